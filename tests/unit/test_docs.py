@@ -20,6 +20,7 @@ FLOWS = sorted((ROOT / "docs" / "flows").glob("*.md"))
 # `src/charm.py` in backticks is a promise. A bare `charm.py` may be any file of that name.
 _FILE = re.compile(r"`((?:src|lib|localjuju|scripts|tests|docs|demo)/[\w./-]+|[\w-]+\.(?:py|toml|ini|yaml|txt))`")
 _LINK = re.compile(r"\]\((?!https?://|#)([^)#\s]+)")
+_SECTION_LINK = re.compile(r"\]\((?!https?://)([^)#\s]*)#([^)\s]+)\)")
 
 
 def test_there_are_pages_to_check():
@@ -42,6 +43,20 @@ def test_files_and_links_of_every_page_exist(page: Path):
 
     assert missing(set(_FILE.findall(text))) == []
     assert [str(link) for link in sorted(links) if not link.exists()] == []
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+def test_a_link_to_a_section_finds_its_heading(page):
+    links = _SECTION_LINK.findall(page.read_text())
+
+    assert [(to, name) for to, name in links if name not in anchors(page.parent / (to or page.name))] == []
+
+
+def anchors(page):
+    """Return the names that GitHub gives to the headings of a page."""
+    prose = re.sub(r"^```.*?^```", "", page.read_text(), flags=re.MULTILINE | re.DOTALL)
+    headings = re.findall(r"^#+ (.+)$", prose, flags=re.MULTILINE)
+    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
 def missing(named: set[str]) -> list[str]:
