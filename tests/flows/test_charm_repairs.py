@@ -87,7 +87,7 @@ def test_a_unit_is_held_through_a_reboot_and_joins_the_others_in_what_was_restor
     assert operator.message(UNITS[2]).startswith("maintenance: controllerd is stopped on purpose")
 
     # The other two have a leader. Their data yields to the backup.
-    *plan, restore = commands("backup", "Restore")
+    *plan, restore = commands("restore", "Restore")
     said = operator.terminal.type(*plan)
     assert operator.has(UNITS[1], 1, 2), "a dry run changes nothing"
     (proposed,) = (line.split()[1:] for line in said.splitlines() if line.startswith("next: "))
@@ -123,14 +123,14 @@ def test_the_commands_of_the_pages_restore_and_recover_three_times_out_of_three(
     for n in range(3):
         terminal.type(*commands("backup", "Keep it elsewhere"))
         operator.write(UNITS[0], 10 + n)
-        terminal.type(*commands("backup", "Restore"))
+        terminal.type(*commands("restore", "Restore"))
         operator.wait_for_three_voters()
         assert all(operator.has(unit, *range(1, 2 + n)) for unit in UNITS)
 
         # Two units are lost, and one of them has its disk left.
         operator.write(UNITS[0], 2 + n)
         three_units.call("pause", unit=UNITS[2])
-        terminal.type(*commands("recover", "On a unit", 1))
+        terminal.type(*commands("recover", "Compare the data of several units"))
         terminal.type(*commands("recover", "On a unit"))
         assert operator.has(UNITS[0], *range(1, 3 + n))
         terminal.type("rm ha.tar 1.tar", f"juju run {UNITS[1]} start-service", f"juju ssh {UNITS[0]} rm -r /root/1")
