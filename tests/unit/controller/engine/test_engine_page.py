@@ -1,4 +1,4 @@
-"""docs/explanation/engine.md: its tables are the tables that run, and its skeleton sweeps."""
+"""The tables of docs/reference/workers.md are the tables that run; the skeleton of explanation/engine.md sweeps."""
 
 from __future__ import annotations
 
@@ -18,13 +18,15 @@ from controller.models.model import ALIVE, Model
 from dbaccessor.database.database import Database
 from sqlitenode import SqliteNode
 
-PAGE = (Path(__file__).parents[4] / "docs" / "explanation" / "engine.md").read_text()
+DOCS = Path(__file__).parents[4] / "docs"
+PAGE = (DOCS / "explanation" / "engine.md").read_text()
+WORKERS = (DOCS / "reference" / "workers.md").read_text()
 UUID = "00000000-0000-4000-8000-000000000001"
 
 
 def of_the_page(heading: str) -> dict[str, set[str]]:
     """The inputs of each manifold in the table of the page that begins with this heading."""
-    (table,) = re.findall(rf"^\| {heading} \|.*\n\|---.*\n((?:\|.*\n)+)", PAGE, re.MULTILINE)
+    (table,) = re.findall(rf"^\| {heading} \|.*\n\|---.*\n((?:\|.*\n)+)", WORKERS, re.MULTILINE)
     rows = [[cell.strip() for cell in row.strip("|").split("|")] for row in table.splitlines()]
     return {name.strip("`"): set(re.findall(r"`([^`]+)`", needs)) for name, _, needs in rows}
 
