@@ -1,4 +1,4 @@
-"""The example of docs/how-to/embed-dbaccessor.md runs as it stands there, and lives through what the page promises."""
+"""The examples of docs/how-to/embed-*.md run as they stand there, and live through what the pages promise."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ from dbaccessor import ownconf
 from dbaccessor.dqlite import native
 
 ROOT = Path(__file__).parents[3]
-PAGE = ROOT / "docs" / "how-to" / "embed-dbaccessor.md"
+PAGES = "\n".join(page.read_text() for page in sorted((ROOT / "docs" / "how-to").glob("embed-*.md")))
 # The page as it was first released. Programs that were written by it run with every later version.
-RELEASED = ROOT / "tests" / "golden" / "released-docs" / "embed-dbaccessor.md"
+RELEASED = (ROOT / "tests" / "golden" / "released-docs" / "embed-dbaccessor.md").read_text()
 ENVIRONMENT = preloaded.environment()
 SECONDS = 40
 
 
-def programs(page: Path) -> dict[str, str]:
-    """The programs of a page, by the name that their first line gives them."""
-    blocks = re.findall(r"```python\n(.*?)```", page.read_text(), re.DOTALL)
+def programs(text: str) -> dict[str, str]:
+    """The programs in this Markdown text, by the name that their first line gives them."""
+    blocks = re.findall(r"```python\n(.*?)```", text, re.DOTALL)
     return {name[1]: block for block in blocks if (name := re.match(r'"""([\w-]+\.py): ', block))}
 
 
@@ -43,10 +43,10 @@ class Inventory:
         self.runner = ["programfile"]
         self.running: dict[int, preloaded.Process] = {}
         self._all: list[preloaded.Process] = []
-        self.write_programs(PAGE)
+        self.write_programs(PAGES)
 
-    def write_programs(self, page: Path) -> None:
-        for name, program in programs(page).items():
+    def write_programs(self, text: str) -> None:
+        for name, program in programs(text).items():
             (self.folder / name).write_text(program)
 
     def state_dir(self, n: int) -> Path:
@@ -85,7 +85,7 @@ class Inventory:
 
     def certify(self) -> list[str]:
         """Run the page's commands that make certificates. Return them."""
-        commands = re.findall(r"^python -m dbaccessor.authority .*", PAGE.read_text(), re.MULTILINE)
+        commands = re.findall(r"^ *(python -m dbaccessor.authority (?:found|sign) .*)", PAGES, re.MULTILINE)
         for command in commands:
             here = command.replace("/tmp/inventory", str(self.folder)).replace("~/inventory-ca", f"{self.folder}/ca")
             done = preloaded.Run("dbaccessor.authority", here.split()[3:], ENVIRONMENT).end(SECONDS)
@@ -244,7 +244,7 @@ def visit(url: str) -> int:
 
 @pytest.mark.parametrize("server", ["uvicorn", "gunicorn"])
 def test_when_the_node_ends_for_good_so_does_its_web_server_and_the_next_process_serves(tmp_path: Path, server: str):
-    (tmp_path / "web.py").write_text(programs(PAGE)["web.py"])
+    (tmp_path / "web.py").write_text(programs(PAGES)["web.py"])
     address = f"127.84.{os.getpid() % 250}.10"
     ownconf.write(tmp_path / "0", "0", {"0": address}, cluster="web-1", found=True, tls="off")
     words = {
