@@ -123,7 +123,7 @@ class Daemon:
         self._engine.end()
 
     def report(self) -> dict[str, Any]:
-        """Return the engine's report and the state of each plugin (docs/reference/metrics.md)."""
+        """Return the engine's report and the state of each plugin (docs/reference/engine-report.md)."""
         return {**self._engine.report(), "plugins": self._plugins.report()}
 
     async def _leave(self) -> Outcome:

@@ -1,4 +1,4 @@
-"""Nothing happens to leases, for long: with every core busy none of a thousand is lost."""
+"""With every core busy for minutes, none of hundreds of leases is lost."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is asked of the libdqlite that is here before a test makes sense (docs/reference/libdqlite.md)."""
+"""What is asked of the libdqlite that is here before a test makes sense (docs/reference/libdqlite-versions.md)."""
 
 from __future__ import annotations
 

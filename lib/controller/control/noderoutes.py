@@ -96,7 +96,7 @@ class NodeRoutes:
         return {key: plain_document(value) for key, value in document.items()}
 
     async def report(self) -> dict[str, Any]:
-        """Return the engine's report (docs/reference/metrics.md)."""
+        """Return the engine's report (docs/reference/engine-report.md)."""
         return self._report()
 
     async def metrics(self) -> tuple[str, bytes]:

@@ -1,4 +1,4 @@
-"""The requests of control.socket that a worker serves, in one table. docs/reference/hactl.md describes each one."""
+"""The requests of control.socket that a worker serves, in one table (docs/reference/control-socket.md)."""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ from controller.machines.provider import Gone, Instance, NotDone, ProviderError,
 from dbaccessor import decoding, transports
 from dbaccessor.plaintext import MOST_IN_REASON, plain
 
-# Python in the image of new instances. It has the packages that agentd needs (docs/reference/localjuju.md).
+# Python in the image of new instances. It has the packages that agentd needs (docs/reference/localjuju-cloud.md).
 PYTHON = "/var/lib/cloud/python3"
 
 START_SECONDS = 20.0  # A repeated request joins a start that is still under way.

@@ -1,4 +1,4 @@
-"""Closes a connection in the middle of an answer, as docs/decisions/10-what-a-client-may-not-ask.md describes."""
+"""Closes a connection in the middle of an answer, as docs/explanation/dangerous-requests.md describes."""
 
 from __future__ import annotations
 

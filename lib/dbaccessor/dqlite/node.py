@@ -156,7 +156,7 @@ class Node:
 
 
 def _snapshot_after(directory: Path) -> int:
-    """Return after how many transactions this node writes a snapshot ("Snapshots delay writes" in libdqlite.md)."""
+    """Return after how many transactions this node writes a snapshot (docs/reference/libdqlite-large-data.md)."""
     state_bytes = 0
     with contextlib.suppress(OSError):  # There is no snapshot, or the library will report this error.
         state_bytes = snapshotfile.state_bytes(directory / Listing.of(directory).snapshot[3])

@@ -1,6 +1,6 @@
 """Checks every SQL statement and database name before it is sent, because some would end the node's process.
 
-docs/decisions/10-what-a-client-may-not-ask.md lists what is refused. The checks also find mistakes that libdqlite does
+docs/explanation/dangerous-requests.md lists what is refused. The checks also find mistakes that libdqlite does
 not report: it ignores surplus parameters, reads missing parameters as NULL, and cuts text at NUL.
 """
 

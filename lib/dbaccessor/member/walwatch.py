@@ -1,9 +1,9 @@
 """Keeps the leader's write-ahead log short: it hands leadership over, or restarts the node.
 
 While reads overlap all the time, the log only grows. Then every node needs more memory, and each read takes longer
-(docs/reference/libdqlite.md). But a node that stops leading has no more readers, and its log is soon empty. So a leader
-whose log stays long hands leadership to another voter. In a cluster of one or two controllers, often no other voter can
-lead. Then this module restarts the node instead, but only if the log is four times as long.
+(docs/reference/libdqlite-wal.md). But a node that stops leading has no more readers, and its log is soon empty. So a
+leader whose log stays long hands leadership to another voter. In a cluster of one or two controllers, often no other
+voter can lead. Then this module restarts the node instead, but only if the log is four times as long.
 """
 
 from __future__ import annotations

@@ -122,7 +122,7 @@ class Worker:
             return
         view, kept_from_restart = shared.view(cluster_view), ""
         if shared.own.deposed and not shared.presence.unreachable:
-            # The node's databases may hold a transaction that raft has dropped (docs/reference/libdqlite.md).
+            # The node's databases may hold a transaction that raft has dropped (docs/reference/libdqlite-wal.md).
             kept_from_restart = decide.restart_problem(view)
             if not kept_from_restart:
                 reason = "this node has lost the leadership or its leader; it restarts from its log"

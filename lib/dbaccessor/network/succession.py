@@ -2,8 +2,7 @@
 
 The voter with the newest log has to start the election. So its proxy sends it raft's TimeoutNow, the message with which
 a leader hands over leadership. Raft itself counts the votes. If a step of this module fails, raft's election timeout
-applies. docs/decisions/23-a-killed-leader-is-succeeded-at-once.md lists the conditions, and says how to remove this
-module.
+applies. docs/explanation/leader-failover.md lists the conditions, and says how to remove this module.
 
 Everything runs on the proxy's loop. The functions at the end of this module build messages to the local node, which
 name another member as their sender. `dbaccessor.dqlite.raft.raftmessages` describes their layout.
@@ -219,7 +218,7 @@ async def _probe_connections(own_id: int, others: Sequence[MemberFact]) -> None:
     """Make the local node send a message to each of the other voters. Two such messages replace a dead connection.
 
     The node notices a dead connection only when it sends on it. Without these messages, the node could lose its next
-    vote request or vote on that connection: see "A vote that is lost" in docs/reference/libdqlite.md.
+    vote request or vote on that connection: see "A vote that is lost" in docs/reference/libdqlite-elections.md.
     """
     try:
         for other in others:

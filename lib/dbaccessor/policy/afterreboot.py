@@ -2,7 +2,7 @@
 
 An operator may remove members by force while their machines are off, and another member then goes on alone. When the
 removed members boot, they get no hook, and must not form a quorum on their old data. So before the first hook, a member
-starts only if all other members answer. docs/reference/charm.md has the whole rule ("After a reboot").
+starts only if all other members answer. docs/explanation/after-a-reboot.md has the whole rule.
 """
 
 from __future__ import annotations

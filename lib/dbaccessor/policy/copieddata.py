@@ -1,6 +1,6 @@
 """Decides what a controller does with a data directory that is a copy, while the others have no leader. Pure.
 
-docs/reference/files.md has the rule ("Copied directories"). A node whose data is a copy does not vote, because a quorum
+docs/reference/copied-state.md has the rule. A node whose data is a copy does not vote, because a quorum
 of such nodes could elect a leader that lacks writes of another member. If two members have their original directories,
 no node with a copy begins a new epoch, because these two members could elect a leader in the old epoch.
 

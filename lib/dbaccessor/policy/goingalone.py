@@ -45,7 +45,7 @@ def go_on_alone(view: View, conf: ControllerConf, identity: Identity, running: R
 def _why_only_this_node_votes(view: View, conf: ControllerConf, identity: Identity, running: Running) -> str:
     """If there are two voters and the other one can never vote again, return why. Return "" in all other cases.
 
-    "A voter that cannot vote" in docs/reference/libdqlite.md describes the two cases, and says why no write is lost.
+    docs/reference/libdqlite-elections.md describes the two cases, and says why no write is lost.
     """
     other = view.peer(controller_of(running.co_voter))
     if conf.own_address is None or _leader_or_rival(view, identity) or _behind(conf, identity, running):

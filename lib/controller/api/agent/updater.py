@@ -1,9 +1,9 @@
 """Flow 3, hop 4: writes the controllers' published addresses to agent.conf. Juju calls this the api-address-updater.
 
 With only wrong addresses, the machine could never reach a controller again. So the updater removes old addresses and
-authorities only after it has reached a controller with the new ones (docs/flows/3-api-addresses.md). It asks for the
-authorities on each new connection, and then once an hour. That is often enough, because agents with the old authorities
-can still connect for much longer after a change.
+authorities only after it has reached a controller with the new ones (docs/explanation/agent-connections.md). It asks
+for the authorities on each new connection, and then once an hour. That is often enough, because agents with the old
+authorities can still connect for much longer after a change.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Compares the log of a stopped node with the leader's log. After a disk was set back, they can contradict each other.
 
 Raft relies on a rule: if two logs have an entry with the same index and term, they are equal up to this entry. After a
-disk was set back to an old state, this rule can be wrong (docs/reference/files.md). libdqlite 1.18.7 then aborts,
-silently stops following, or has other rows than the leader. So we compare the last entry that has the same term in both
-logs.
+disk was set back to an old state, this rule can be wrong (docs/reference/copied-state.md). libdqlite 1.18.7 then
+aborts, silently stops following, or has other rows than the leader. So we compare the last entry that has the same term
+in both logs.
 """
 
 from __future__ import annotations

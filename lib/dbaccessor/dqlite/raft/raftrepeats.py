@@ -1,6 +1,6 @@
 """Removes the copies of log entries that a leader sends while a follower has not acknowledged the first copy.
 
-"A log that is sent again and again" in docs/reference/libdqlite.md says why. A connection delivers all bytes in order,
+docs/reference/libdqlite-partitions.md says why. A connection delivers all bytes in order,
 or it ends, so one copy is enough. But after `pause_seconds`, the next copy passes, because the acknowledgement may be
 lost, and because the follower must hear from its leader.
 """

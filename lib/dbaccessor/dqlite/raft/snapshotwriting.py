@@ -1,4 +1,4 @@
-"""Makes the kernel write a new snapshot to the disk early ("Snapshots delay writes" in docs/reference/libdqlite.md)."""
+"""Makes the kernel write a new snapshot to the disk early (docs/reference/libdqlite-large-data.md)."""
 
 from __future__ import annotations
 
