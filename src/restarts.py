@@ -29,7 +29,7 @@ from dbaccessor import naturalorder
 from dbaccessor.status import Cluster
 from dbcluster import UnitBag
 
-# Counted from the refresh that made the restart due. Each hook that waits without a limit begins the count again.
+# Counted from the refresh that made the restart due, or from the end of the last wait without a limit.
 DEADLINE_SECONDS = 600.0
 # Longer than an election, and longer than the restart of another member.
 UNWELL_SECONDS = 10.0
@@ -129,7 +129,7 @@ def _before(view: View, cluster: Cluster) -> Wait | None:
         if bag.code == view.code:
             return Wait(f"{unit} first", unlimited=True)
         if not view.expired:
-            return Wait(f"{unit} first, or {DEADLINE_SECONDS / 60:g} minutes after the change")
+            return Wait(f"{unit} first, for at most {DEADLINE_SECONDS / 60:g} minutes")
     return None
 
 

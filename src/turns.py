@@ -58,13 +58,15 @@ def is_its_turn(unit: ops.Unit, now: Facts, report: HookStatus, *, resumes: bool
                 logger.info("restarting after a refresh: %s", reason)
                 return True
             case restarts.Pause(after):
-                workload.postpone()
+                workload.stop_count()
                 resume = f"juju run {unit.name} resume-refresh"
                 report.say(ops.BlockedStatus(f"restart pending: paused after {after}; to go on: {resume}"))
                 return False
             case restarts.Wait(reason, soon, unlimited):
                 if unlimited:
-                    workload.postpone()
+                    workload.stop_count()
+                else:
+                    workload.start_count()
                 pending = ops.WaitingStatus(f"restart pending: {reason}")
                 if not soon or clock - begin >= restarts.PATIENCE_SECONDS:
                     report.say(pending)

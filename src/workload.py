@@ -34,6 +34,8 @@ SERVICE = "ha-controller.service"
 # A file in the state directory. While it exists, controllerd may still run with an older unit file or with older code.
 # The file contains the digest of the code that controllerd ran before the change.
 RESTART_DUE = "restart-due"
+# The file's modification time says since when the restart has been due. It has this value during an unlimited wait.
+_NOT_COUNTING = 0
 _LOG_LEVEL = re.compile(r" --log-level (\w+)")
 _CODE = re.compile(r'"HA_CONTROLLER_CODE=([^"]*)"')
 # Finds the Juju unit that owns the service and the data, and the folder of this unit's charm. Both are in systemd's
@@ -87,7 +89,7 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
     marker = paths.STATE_DIR / RESTART_DUE
     # If there is no unit file yet, no process can run with an older one.
     if paths.UNIT_FILE.exists() and not files.holds(paths.UNIT_FILE, service.encode(), mode=0o644):
-        postpone() if marker.exists() else _write(marker, f"{installed_code()}\n", 0o600)
+        marker.touch() if marker.exists() else _write(marker, f"{installed_code()}\n", 0o600)
     changed = _write(paths.UNIT_FILE, service, 0o644)
     if not _boot_link().is_symlink():
         # `systemctl enable` does the same, but its message does not say whether the disk is full.
@@ -109,14 +111,22 @@ def _boot_link() -> Path:
 def due_seconds() -> float | None:
     """Return for how long a restart has been due, by the wall clock; None if none is due."""
     try:
-        return time.time() - (paths.STATE_DIR / RESTART_DUE).stat().st_mtime
+        since = (paths.STATE_DIR / RESTART_DUE).stat().st_mtime
     except FileNotFoundError:
         return None
+    return 0.0 if since == _NOT_COUNTING else time.time() - since
 
 
-def postpone() -> None:
-    """Let `due_seconds` count from now."""
-    (paths.STATE_DIR / RESTART_DUE).touch()
+def stop_count() -> None:
+    """Keep `due_seconds` at zero until `start_count` is called. The next hook may come hours later."""
+    os.utime(paths.STATE_DIR / RESTART_DUE, (_NOT_COUNTING, _NOT_COUNTING))
+
+
+def start_count() -> None:
+    """Let `due_seconds` count from now, unless it counts already."""
+    marker = paths.STATE_DIR / RESTART_DUE
+    if marker.stat().st_mtime == _NOT_COUNTING:
+        marker.touch()
 
 
 def is_taken_back(running: str) -> bool:

@@ -148,7 +148,7 @@ def test_of_three_units_that_are_refreshed_at_the_same_moment_one_restarts(monke
         said.append(f"{out.unit_status.name}: {out.unit_status.message}")
 
     assert calls == [["daemon-reload", "restart ha-controller.service"], ["daemon-reload"], ["daemon-reload"]]
-    assert said[1:] == [f"waiting: restart pending: {APP}/0 first, or 10 minutes after the change"] * 2
+    assert said[1:] == [f"waiting: restart pending: {APP}/0 first, for at most 10 minutes"] * 2
 
 
 def test_the_turn_comes_with_the_bag_of_the_unit_before(machine: Machine):
@@ -193,6 +193,29 @@ def test_a_refresh_that_pauses_goes_on_when_an_operator_says_so(machine: Machine
         assert own_bag(after).serves_with == own_bag(after).code
         with pytest.raises(testing.ActionFailed, match="no restart is pending"):
             machine.run(machine.context.on.action("resume-refresh"), after)
+
+
+@pytest.mark.parametrize("pause", ["first", "none"])
+def test_hours_of_waiting_without_a_limit_do_not_use_up_the_wait_for_a_missing_voter(machine, monkeypatch, pause):
+    monkeypatch.setattr(restarts, "PATIENCE_SECONDS", 0.0)
+    on = machine.context.on
+    with machine.controllerd:
+        _, out = refreshed(machine, 1)
+        machine.run(on.update_status(), first_serves(out, **{"pause-after-unit-refresh": "first"}))
+        machine.controllerd.status["cluster"]["members"][2]["answers"] = False
+        now = time.time()
+        monkeypatch.setattr(time, "time", lambda: now + 3600)
+
+        if pause == "first":
+            with pytest.raises(testing.ActionFailed, match="has not restarted yet"):
+                machine.run(on.action("resume-refresh"), first_serves(out, **{"pause-after-unit-refresh": pause}))
+        else:
+            waiting = machine.run(on.config_changed(), first_serves(out))
+            assert waiting.unit_status == ops.WaitingStatus("restart pending: the quorum would be lost")
+        assert RESTART not in machine.systemd.calls
+
+        machine.run(on.update_status(), first_serves(out))
+        assert RESTART in machine.systemd.calls, "the count has begun, and ten minutes are over on this clock"
 
 
 def test_a_process_that_ended_early_runs_the_new_code_and_the_refresh_pauses_all_the_same(machine: Machine):

@@ -14,7 +14,7 @@ OLD, NEW = "0ld", "new"
 SERVES, BEHIND = UnitBag(code=NEW, serves_with=NEW), UnitBag(code=OLD, serves_with=OLD)
 HAS_IT, SILENT = UnitBag(code=NEW), UnitBag()
 LATE = DEADLINE_SECONDS
-FOR_SOME_TIME = "first, or 10 minutes after the change"
+FOR_SOME_TIME = "first, for at most 10 minutes"
 
 
 def status(roles: str = "vvv", *, here: int = 1, silent: str = "", leader: str | None = "0") -> Status:
