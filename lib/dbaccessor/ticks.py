@@ -25,6 +25,11 @@ async def following_tick(seconds: float, urgent: asyncio.Event | None = None) ->
 
     All callers with the same period wake up at the same moment.
     """
+    now = asyncio.get_running_loop().time()
+    tick = following(now, seconds)
+    if urgent is None:
+        await asyncio.sleep(tick - now)  # Much cheaper than a timeout, which cancels the task and raises two errors.
+        return
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout_at(following(asyncio.get_running_loop().time(), seconds)):
-            await (urgent or asyncio.Event()).wait()
+        async with asyncio.timeout_at(tick):
+            await urgent.wait()
