@@ -62,13 +62,19 @@ class WalIndexes:
         # os is used here because Path takes several times as long.
         for name in os.listdir(_DESCRIPTORS):  # noqa: PTH208
             with contextlib.suppress(OSError):
-                if os.readlink(f"{_DESCRIPTORS}/{name}").startswith(_FILE):  # noqa: PTH115
-                    state = os.fstat(int(name))
-                    found[int(name)] = state.st_dev, state.st_ino
+                fd = int(name)
+                is_known = fd in self.files and self.files[fd] == _identity(fd)
+                if is_known or os.readlink(f"{_DESCRIPTORS}/{name}").startswith(_FILE):  # noqa: PTH115
+                    found[fd] = self.files[fd] if is_known else _identity(fd)
         self.files = found
 
     def _read(self, descriptors: Iterable[int]) -> dict[int, int | None]:
         return {fd: _frames(fd, self.files[fd]) for fd in descriptors if fd in self.files}
+
+
+def _identity(fd: int) -> tuple[int, int]:
+    state = os.fstat(fd)
+    return state.st_dev, state.st_ino
 
 
 def _longest(lengths: Iterable[int | None]) -> int | None:
@@ -81,8 +87,7 @@ def _frames(fd: int, identity: tuple[int, int]) -> int | None:
     Return None if the descriptor belongs to another file by now, or if the header is not valid at this moment.
     """
     try:
-        state = os.fstat(fd)
-        if (state.st_dev, state.st_ino) != identity:
+        if _identity(fd) != identity:
             return None
         both = os.pread(fd, 2 * _HEADER.size, 0)
     except OSError:
