@@ -17,6 +17,7 @@ import logging
 import ssl
 import struct
 import threading
+import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, NamedTuple, cast
@@ -117,8 +118,8 @@ class Listener:
 
     def __init__(self, terms: Terms, sender: int) -> None:
         self.ended = False
-        # `heard` counts the pieces of data that have come. If none comes, `network.succession` sets `silent`.
-        self.heard = 0
+        # The monotonic time at which data last arrived. If that is too long ago, `network.succession` sets `silent`.
+        self.heard_at = 0.0
         self.silent = False
         self._sender = sender
         self._terms = terms
@@ -129,7 +130,7 @@ class Listener:
         return self._traffic.log_end
 
     def __call__(self, data: memoryview) -> None:
-        self.heard += 1
+        self.heard_at = time.monotonic()
         self.silent = False
         if self._terms._heard is None:
             return

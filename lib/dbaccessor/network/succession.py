@@ -35,9 +35,11 @@ from dbaccessor.network.raftterms import Terms
 log = logging.getLogger(__name__)
 
 _PAUSE_SECONDS = 0.003
-# A leader counts as silent if it has sent no byte between this many checks in a row. Count checks, not seconds: if this
-# process was paused, seconds have passed, although the leader was not silent.
-_SILENT_CHECKS = 12
+# `watch` measures the leader's silence in steps, and acts after this many. It counts the steps that it meant to sleep,
+# not seconds: if this process was paused, seconds have passed, although the leader was not silent.
+_SILENT_STEPS = 12
+# While the leader is heard, `watch` sleeps this many steps at once, so that an idle controller wakes up less often.
+_LONG_SLEEP_STEPS = 4
 # A candidate uses one term for each election. It uses fewer terms than this until `arrange` ends its candidacy.
 _TERMS = 10
 _PRE_VOTE: Final = 2
@@ -77,13 +79,20 @@ class Succession:
         """
         quiet, last = 0, None
         while True:
-            await asyncio.sleep(self.dialer.timing.silence_seconds / _SILENT_CHECKS)
+            step_seconds = self.dialer.timing.silence_seconds / _SILENT_STEPS
+            steps = _LONG_SLEEP_STEPS if quiet < _LONG_SLEEP_STEPS else 1
+            await asyncio.sleep(steps * step_seconds)
             terms = current()
             leading = None if terms is None else terms.leading
-            now = None if leading is None or leading.ended else (leading, leading.heard)
-            quiet = quiet + 1 if now is not None and now == last else 0
-            last = now
-            if terms is not None and leading is not None and quiet == _SILENT_CHECKS:
+            if terms is None or leading is None or leading.ended:
+                quiet, last = 0, None
+                continue
+            if (leading, leading.heard_at) == last:
+                quiet += steps
+            else:
+                quiet = min(steps, int((time.monotonic() - leading.heard_at) / step_seconds))
+                last = leading, leading.heard_at
+            if quiet == _SILENT_STEPS:
                 leading.silent = True
                 await self.arrange(terms)
 

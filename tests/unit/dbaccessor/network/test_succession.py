@@ -15,6 +15,7 @@ from typing import Any, cast
 import pytest
 
 import fakenode
+import jumpingloop
 import rafttalk
 from dbaccessor import timing
 from dbaccessor.dqlite import native
@@ -184,6 +185,46 @@ def test_a_leader_that_says_nothing_is_succeeded_before_raft_gives_it_up():
         assert succession.log_end(terms) is None, "it speaks again"
 
     asyncio.run(run())
+
+
+def silence_until_succession(monkeypatch, heartbeats, paused_seconds=0.0):
+    """Return the time from the leader's last heartbeat to the succession, without a pause of this process."""
+
+    async def run():
+        loop = asyncio.get_running_loop()
+        monkeypatch.setattr(time, "monotonic", loop.time)
+        begun = loop.create_future()
+
+        class Watching(Succession):
+            async def arrange(self, terms):
+                begun.set_result(loop.time())
+
+        terms = Terms(1)
+        terms.begin(1)
+        listener = Listener(terms, 11)
+        listener(memoryview(opening(11)))
+        pace = timing.for_latency()
+        watching = asyncio.create_task(Watching(SimpleNamespace(timing=pace)).watch(lambda: terms))
+        for _ in range(heartbeats):
+            await asyncio.sleep(pace.heartbeat_seconds)
+            listener(memoryview(append_entries(TERM, 8)))
+        loop.now += paused_seconds
+        last = loop.time()
+        seconds = await begun - last
+        watching.cancel()
+        return seconds
+
+    return jumpingloop.run(run())
+
+
+@pytest.mark.parametrize("heartbeats", range(20, 28))
+def test_a_silent_leader_is_noticed_neither_early_nor_late(monkeypatch, heartbeats):
+    assert 0.719 < silence_until_succession(monkeypatch, heartbeats) < 0.781
+
+
+@pytest.mark.parametrize("heartbeats", range(20, 28))
+def test_after_a_pause_of_this_process_the_leader_has_time_for_several_heartbeats(monkeypatch, heartbeats):
+    assert silence_until_succession(monkeypatch, heartbeats, paused_seconds=60) > 0.36
 
 
 @pytest.mark.parametrize("node", [Node(leader=OTHER), Node(leader=""), Node(role=1), Node(role=2)])
