@@ -15,6 +15,7 @@ from controller.models import store
 from controller.transactor import Transactor, run_idempotent
 from dbaccessor import conf, errors
 from dbaccessor.database.database import Transaction
+from dbaccessor.database.sharedquery import SharedQuery
 
 LOCAL_PROVIDER: Final = "local-provider"
 LOCAL_PROVIDER_CA: Final = "local-provider-ca"
@@ -49,12 +50,14 @@ class ControllerConfig:
 
     def __init__(self, database: Transactor) -> None:
         self._database = database
+        # The provisioners of hundreds of models may ask at the same moment.
+        self._rows = SharedQuery(
+            lambda: database.run(lambda tx: tx.query('SELECT "key", value FROM controller_config'), read_only=True)
+        )
 
     async def all(self) -> dict[str, str]:
         """Return every known key with its value, "" if it is not set."""
-        found = await self._database.run(
-            lambda tx: tx.query('SELECT "key", value FROM controller_config'), read_only=True
-        )
+        found = await self._rows.answer()
         kept = {str(key): str(value) for key, value in found.rows}
         # Leave out the rows that are not settings. The cluster itself uses these rows.
         return {key: kept.get(key, "") for key in KEYS}

@@ -34,6 +34,9 @@ ANOTHER_PROVIDER = "{0} may have an instance of this machine: run hactl controll
 LOST = "the provider no longer lists instance {}: remove the machine and add another"
 
 _COUNTED = ("started", "adopted", "failed-starts", "stopped", "failed-stops", "unknown-stopped", "lost")
+# Unused models ask the provider in this many groups. The models of a group wake up together, and share one read of the
+# settings.
+_GROUPS = 40
 
 
 @dataclass(frozen=True)
@@ -121,9 +124,10 @@ class ComputeProvisioner:
     async def _until_needed(self) -> None:
         """Return when the model gets a machine, or already has instances. Leave the model's database closed."""
         # A controller may become responsible for hundreds of models at once. Spread their requests to the provider.
-        seconds = random.uniform(0, self._pace.idle)
+        seconds, spacing = random.uniform(0, self._pace.idle), self._pace.idle / _GROUPS
         while not self._wake.is_set():
-            await self._rest(seconds)
+            now = asyncio.get_running_loop().time()
+            await self._rest((now + seconds) // spacing * spacing - now)
             seconds = self._pace.idle
             try:
                 provider = await self._find_provider()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import random
 
 import pytest
@@ -95,6 +96,24 @@ def test_a_model_that_never_had_machines_is_left_alone_until_its_first_one_or_th
             await world.add(1)
             async with asyncio.timeout(1):
                 await world.until_states("started")
+
+    random.seed(1)
+    jumpingloop.run(story())
+
+
+def test_many_unused_models_ask_the_provider_at_a_few_common_moments():
+    async def story():
+        moments = []
+
+        async def step(what):
+            moments.append(round(asyncio.get_running_loop().time(), 3))
+
+        async with contextlib.AsyncExitStack() as stack:
+            for _ in range(100):
+                await stack.enter_async_context(working(World(is_unused=True).holder(step=step)))
+            await asyncio.sleep(Pace().idle)
+        assert len(moments) >= 100
+        assert 20 < len(set(moments)) <= 41
 
     random.seed(1)
     jumpingloop.run(story())
