@@ -175,7 +175,7 @@ class Engine:
         was_running, node.worker = node.worker is not None, None
         node.task, node.stopping = None, False
         self._ended(name, node, error, told_to_stop=told_to_stop)
-        if was_running:
+        if was_running and self._running:
             self._bounce_dependants(name)
 
     async def _start_and_run(self, name: str, node: _Node) -> Exception | None:
