@@ -10,7 +10,7 @@ _NUMBER = re.compile(r"(\d+)")
 
 def key(text: str) -> list[str | int]:
     """Return a sort key: `controller/2` comes before `controller/10`."""
-    # The parts are text and number in turn, so two keys can always be compared.
+    # Text and numbers alternate in every key, so comparing two keys never compares a str with an int.
     return [int(part) if n % 2 else part for n, part in enumerate(_NUMBER.split(text))]
 
 

@@ -29,7 +29,7 @@ def write(
     dqlite_port: int = 17666,
     network_latency_ms: int = timing.LATENCY_DEFAULT_MS,
 ) -> ControllerConf:
-    """Write `controller.conf` with these members, and return its content. Leave an equal file unchanged.
+    """Write `controller.conf` with these members, and return its content. An identical file is not rewritten.
 
     - `addresses` has the address of each member by controller id, this controller included.
     - `departed` are the members that have left for good.
@@ -37,7 +37,8 @@ def write(
     - `found` lets this controller create the cluster, unless its state directory belongs to a cluster already. Without
       `found`, a controller with an empty disk waits for the others and joins them.
 
-    If a value in `ControllerConf.covered` has changed, the generation rises above all earlier ones in this directory.
+    If a value in `ControllerConf.covered` has changed, the file's `generation` number is raised above every earlier one
+    in this state directory.
 
     Raises BadConf, and leaves the file unchanged, if the values or the existing file are not valid, if the state
     directory belongs to another cluster or controller, or if an old member is neither in `addresses` nor in `departed`.
@@ -46,7 +47,7 @@ def write(
     store = Store(state_dir)
     old, members, identity = _read(path), store.members(), store.identity()
     gone = {*departed, *(old.departed if old else ())} - addresses.keys()
-    # Only the founder uses this id, and only until the cluster exists.
+    # Without `found`, any member's id will do: the founder's id matters only for creating the cluster.
     founder = controller_id if found else old.bootstrap_controller if old else min(addresses, default="")
     if old is not None:
         if (old.controller_id, old.cluster_uuid) != (controller_id, cluster):

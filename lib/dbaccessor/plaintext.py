@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 MOST_CHARACTERS: Final = 2000
-# The limit for a reason from another service. It leaves room for our own words.
+# The length limit for an error text from another service. It leaves room for the message in which we quote the text.
 MOST_IN_REASON: Final = 500
 
 
@@ -20,7 +20,7 @@ def plain(text: str, most: int | None = MOST_CHARACTERS) -> str:
 
 
 def plain_document(document: Any) -> Any:
-    """Return a copy of a JSON document with all texts in it plain."""
+    """Return a copy of a JSON document with `plain` applied to every string value."""
     match document:
         case str():
             return plain(document)
@@ -33,7 +33,7 @@ def plain_document(document: Any) -> Any:
 
 
 class PlainFormatter(logging.Formatter):
-    """Formats each event as one line, also if its texts contain line breaks. Times are in UTC."""
+    """Formats each log record as one line, even if its message contains line breaks. Times are in UTC."""
 
     converter = staticmethod(time.gmtime)
 
@@ -41,5 +41,5 @@ class PlainFormatter(logging.Formatter):
         return plain(super().formatMessage(record))
 
     def formatException(self, ei: Any) -> str:
-        """Return the traceback. Its lines are indented, so none of them looks like an event."""
+        """Return the traceback. Its lines are indented, so none of them looks like a new log record."""
         return "\n".join(f"  {plain(line)}" for line in super().formatException(ei).splitlines())

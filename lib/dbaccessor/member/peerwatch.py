@@ -1,8 +1,8 @@
 """Asks every other controller for its identity, round after round, and measures how long each has been silent.
 
-It asks all controllers that this node has ever known. If others are silent for long, this node may continue without
-them. So a pause of this process must not count as their silence. If a round begins much too late, this process was
-stopped, or the machine was suspended. Then the silence of every controller is measured from zero again.
+It asks all controllers that this node has ever known. If the others are silent for long, this node may continue without
+them, so a pause of this process must not count as their silence. A very late round reveals such a pause (the process
+was stopped, or the machine suspended), and the silence of every controller is then measured from zero again.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from dbaccessor.policy.situation import Peer
 _FRESH_ROUNDS = 3
 # A controller counts as silent only after this many questions without an answer, however long they took.
 _QUESTIONS = 3
-# If a question took this much longer than its limit, this process was delayed, and the missing answer proves nothing.
+# If a question overran its timeout by this much, this process itself was delayed, so the missing answer proves nothing.
 _OWN_DELAY_SECONDS = 0.25
 # If a round begins this much too late, this process was stopped, or the machine was suspended.
 _PAUSE_SECONDS = 1.0
@@ -39,7 +39,7 @@ class _Record:
 
 
 class PeerWatch:
-    """Asks each controller in `targets()` (id -> IP) for its identity, in rounds. Calls `on_news` if there is news."""
+    """Polls each controller in `targets()` (id -> IP) for its identity. Calls `on_news` on a change or no answer."""
 
     def __init__(self, dialer: Dialer, targets: Callable[[], Mapping[str, str]], on_news: Callable[[], None]) -> None:
         self._loop = asyncio.get_running_loop()
@@ -107,7 +107,7 @@ class PeerWatch:
         return tuple(self._peer(i, r, fresh.get(i), cluster_uuid, now) for i, r in self._in_order())
 
     def record_call(self, controller_id: str) -> None:
-        """This controller has called: measure its silence from zero again. It may still not answer our questions."""
+        """Restart the silence timer of a controller that has connected to us. This does not count as an answer."""
         record = self._records.get(controller_id)
         if record is not None and record.silent_since is not None:
             self._loop.call_soon_threadsafe(_begin_anew, record)

@@ -1,8 +1,8 @@
 """Finds the end of this node's raft log, so that other controllers can compare it with theirs.
 
-The end is certain only while the log does not change. So this module waits until the node has had no leader, or has
-been stopped, for the hold time (`dbaccessor.timing`). It then reads the log of a stopped node once and completely,
-because later entries could be hidden behind a damaged part. After an error, it reads the log again.
+The end is certain only while the log does not change. So this module waits until the node has been leaderless or
+stopped for `Timing.hold_seconds`. The log of a stopped node is then read once, in full, to detect any damage that could
+hide later entries. After an error, the read is retried.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class LogEnd:
         hold_seconds: float,
         closed: int = 0,
     ) -> None:
-        """Find the end of the log if a look is due. Raises OSError. The caller must not start the node meanwhile.
+        """Find the log's end after `hold_seconds` without a leader. Do not start the node meanwhile. Raises OSError.
 
         `silent_seconds`: how long the node has had no leader, None if it is stopped. `closed`: see `raftlog.read`.
         """
@@ -67,7 +67,7 @@ class LogEnd:
             self._of, self._end = (identity, running), UNKNOWN
             self._since, self._read = self._loop.time(), False
         if silent_seconds is not None:
-            # Do not read the segments before the hold time has passed: it would be too expensive in every round.
+            # Reading the log's segment files on every call would be too expensive, so wait for `hold_seconds` first.
             leaderless = silent_seconds >= hold_seconds
             self._end = _end(raftlog.last_entry_on_disk(self._directory), role) if leaderless else UNKNOWN
         elif identity is not None and not self._read and self._loop.time() - self._since >= hold_seconds:
@@ -87,5 +87,5 @@ class LogEnd:
 def _end(last: LastEntry | None, role: str) -> End:
     if last is None:
         return UNKNOWN
-    # Never call a voter's log empty: perhaps the voter has acknowledged entries, and then its files were deleted.
+    # Never report a voter's log as empty: the voter may have acknowledged entries before its files were deleted.
     return End(last, last == NO_ENTRY and role != "voter")

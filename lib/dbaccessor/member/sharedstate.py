@@ -39,7 +39,7 @@ from dbaccessor.tls import tlsfiles
 
 @dataclass(frozen=True)
 class Leading:
-    """What the leader's duties need to know. `members` may be 0.25 s old, so ask again before a change."""
+    """The input of `LeaderDuties`. `members` may be 0.25 s old, so read them again before changing the membership."""
 
     dqlite_id: int
     local: LocalNode
@@ -68,7 +68,7 @@ class SharedState:
         self.status_record = StatusRecord(state_dir)
         # Set this to make the worker decide at once, for example because something has changed.
         self.wake = asyncio.Event()
-        # Commands set these. While one of them is set, the worker decides nothing.
+        # `Commands` sets these flags. While either is set, the worker makes no decisions.
         self.leaving = self.stopping = False
 
         self.store = Store(state_dir)
@@ -76,7 +76,7 @@ class SharedState:
         self.reader = ConfReader(state_dir / FILE_NAME)
         self.known = KnownMembers(self.store)
         self._start_permit = StartPermit(start_permit, self.store.data_dir)
-        # What the charm has to publish about this node. None while the node is no member.
+        # What the charm has to publish about this node. None while the node is not a member.
         self.db_state: DbState | None = None
 
         self.timing = timing.for_latency()
@@ -99,9 +99,9 @@ class SharedState:
         self.damage = ""
         # If this process has founded the cluster, the generation of its configuration at that time. Otherwise 0.
         self.founded_at_generation = 0
-        # The frames in this node's longest write-ahead log. None if unknown, or if the node does not lead.
+        # The number of frames in this node's longest write-ahead log. None if unknown, or if the node does not lead.
         self.log_frames: int | None = None
-        # When a leader began to say that this node is no member. Infinity if no leader says so.
+        # The loop time since which a leader has reported that this node is not a member. Otherwise infinity.
         self._removed_since = math.inf
 
         self.connector = MemberConnector(self.dialer, lambda: self.own.local, lambda: self.own.terms)
@@ -114,9 +114,9 @@ class SharedState:
             application,
             epoch=lambda: self.identity and self.identity.epoch,
         )
-        # The identity in the row that this node last wrote into the database. None before the first write.
+        # The identity that this node last registered in the database (`schema.noderows`). None until it has done so.
         self.announced_as: Identity | None = None
-        # Why this node's row cannot be written, or "".
+        # Why this node cannot register itself in the database, or "".
         self.row_problem = ""
 
     @property
@@ -129,7 +129,7 @@ class SharedState:
 
     @property
     def announced(self) -> bool:
-        """Return whether the database contains the row of this identity."""
+        """Return whether this node has registered its current identity in the database (`schema.noderows`)."""
         return self.identity is not None and self.announced_as == self.identity
 
     def load(self) -> None:
@@ -179,7 +179,7 @@ class SharedState:
         await self.proxy.stop()
 
     async def look(self) -> ClusterView:
-        """Examine the disk, ask this node, and publish what has changed. Return how the cluster looks now."""
+        """Check the disk, probe the local node, and update what peers are told. Return how the cluster looks now."""
         self.disk.look()
         await self.own.look()
         await self._start_permit.look(self.identity, running=self.own.running)
@@ -199,7 +199,7 @@ class SharedState:
         return cluster_view
 
     async def log_problem(self, identity: Identity) -> str:
-        """Return why the node must not start with its log, or "". Raises NotReady or DialError if it is not known."""
+        """Return why the node must not start with its log, or "". Raises NotReady or DialError if it cannot tell."""
         leader, directory = self.cluster_view().leaders_word, self.store.data_dir
         if leader is not None and (ip := self.dialer.book.addresses.get(leader.controller_id)) is not None:
 
@@ -210,8 +210,8 @@ class SharedState:
         hold_seconds, peers = self.timing.hold_seconds, self.peers.peers(identity.cluster_uuid)
         unclear = [p.controller_id for p in peers if not p.answers and (p.silent_seconds or 0.0) < hold_seconds]
         if unclear and await asyncio.to_thread(raftmembers.voters, directory) == (identity.name,):
-            # As the only voter, the node would lead at once. But if its disk was set back to an old state, there may be
-            # other voters by now, and they may have a leader.
+            # The node's log lists it as the only voter, so it would lead at once. But if its disk was rolled back, the
+            # cluster may have other voters by now, and they may have a leader.
             raise errors.NotReady(f"this node can lead alone, but controller {', '.join(unclear)} has not answered yet")
         return ""
 
@@ -221,7 +221,7 @@ class SharedState:
         )
 
     def leading(self) -> Leading | None:
-        """Return what the leader's duties need to know. Return None if this node does not lead, or is about to stop."""
+        """Return the input of `LeaderDuties`, or None if this node does not lead or is about to stop."""
         identity, conf, local, cluster_view = self.identity, self.conf, self.own.local, self.cluster_view()
         if self.stopping or identity is None or conf is None or local is None or not cluster_view.leading:
             return None
@@ -289,6 +289,6 @@ class SharedState:
         )
 
     def connection_problem(self) -> tuple[str, str]:
-        """Return the problem of this controller that may make all others seem silent, and its remedy, or ("", "")."""
+        """Return (problem, remedy) if this controller cannot use its address or its certificate; else ("", "")."""
         own = self.problems().own()
         return "; ".join(reason for _, reason, _ in own), "; ".join(remedy for _, _, remedy in own)

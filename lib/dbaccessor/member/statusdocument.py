@@ -49,7 +49,7 @@ def of(shared: SharedState) -> dict[str, Any]:
 
 
 def cluster_section(shared: SharedState, identity: Identity, waits: Iterable[Mapping[str, Any]]) -> Cluster:
-    """Return the `cluster` part. Without a leader, `problem` is the first wait that has a remedy or is for a leader."""
+    """Return the `cluster` part. With no leader, `problem` is the first of `waits` with a remedy or topic "leader"."""
     conf, view, book = shared.conf, shared.cluster_view(), shared.dialer.book
     members = tuple(sorted(view.members, key=lambda m: naturalorder.key(m.name)))
     leader, ailing, addresses = view.leader, view.ailing, book.addresses
@@ -66,7 +66,7 @@ def cluster_section(shared: SharedState, identity: Identity, waits: Iterable[Map
         health, advice = "no-quorum", ""
         if wait := next((w for w in waits if w["remedy"] or w["for"] == "leader"), None):
             problem, advice = wait["reason"], wait["remedy"]
-        elif silent and not quorum.has_quorum(members, ids):  # A quorum elects a leader by itself.
+        elif silent and not quorum.has_quorum(members, ids):  # With a quorum, an election needs no help.
             problem, advice = remedies.no_quorum(conf, silent, silent)
     elif silent:
         health, (problem, advice) = "degraded", remedies.silence(conf, silent)
@@ -123,7 +123,7 @@ def engine_report(status: Mapping[str, Any], databases: Mapping[str, Any]) -> di
         "reason": status["reason"],
         "role": own["role"] if own is not None else "",
         "members": {str(role): sum(m["role"] == str(role) for m in members) for role in Role},
-        # As in the metric, -1 means that the quorum is lost, and 0 that the cluster cannot lose another voter.
+        # As in `ha_controller_db_quorum_margin`: -1 if the quorum is lost, 0 if the cluster cannot lose another voter.
         "quorum-margin": section["may-lose"] if section["leader"] is not None else -1,
         "ready-seconds": status["ready-seconds"],
         "last-handover": status["last-handover"],

@@ -1,4 +1,4 @@
-"""Records the worker's state, its waits and its last handover, for the status document."""
+"""Records the worker's state, what it is waiting for, and its last handover of leadership, for the status document."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from dbaccessor.tls.tlsfiles import BadCredentials
 
 log = logging.getLogger(__name__)
 
-# A file in the state directory. The process that hands over ends at once, so the next process reports the result.
+# A file in the state directory. A process exits right after it hands over leadership, so the next reports the result.
 LAST_HANDOVER = "last-handover.json"
 _CAUSES = ("listen", "certificate", "disk")
 
@@ -61,11 +61,12 @@ class StatusRecord:
     def decided(
         self, action: actions.Action, problems: Problems, *, leader: bool, running: bool, announced: bool
     ) -> None:
-        """Record a decision and the problems. The state is "serving" only if this node's row exists (`announced`)."""
+        """Record a decision and the problems. "serving" requires `announced`: the node is listed in the database."""
         wait = action if isinstance(action, actions.Wait) else getattr(action, "notice", None)
         own = problems.own()
         waits = problems.waits()
-        if wait is not None and not (own and wait.topic == "leader"):  # A problem in `own` may hide the leader.
+        # Do not report a missing leader if this machine's own address or certificate may be what cuts it off.
+        if wait is not None and not (own and wait.topic == "leader"):
             waits.insert(0, (wait.topic, wait.reason, wait.remedy))
         # Some reports show only the first wait. So put problems of this machine first: they may cause the other waits.
         self.show(sorted(waits, key=lambda each: each[0] not in _CAUSES))
@@ -107,7 +108,7 @@ class StatusRecord:
             return None
 
     def show(self, waits: Iterable[tuple[str, str, str]]) -> None:
-        """Show exactly these waits: (topic, reason, remedy). A topic keeps its start time when its reason changes."""
+        """Replace the status's `waits` with these (topic, reason, remedy). A topic that remains keeps its `since`."""
         fresh = {}
         for topic, reason, remedy in waits:
             before = self._waits.get(topic)
@@ -137,14 +138,14 @@ class Problems:
     certificate: BadCredentials | None
     distrusted: Mapping[str, str]
     registry: str = ""
-    # Why this node cannot restart, although its databases may contain a transaction that raft has dropped.
+    # Why this node cannot do a restart that it needs: its databases may contain a transaction that raft has dropped.
     restart: str = ""
     # True if this controller cannot use its address or its certificate. Then the other controllers may seem silent
     # although they run.
     unreachable: bool = False
 
     def own(self) -> list[tuple[str, str, str]]:
-        """Return (topic, reason, remedy) for each problem of this machine that can make all others seem silent."""
+        """Return (topic, reason, remedy) for each local problem that can cut this controller off from its peers."""
         return [w for w in self.waits() if w[0] in ("listen", "certificate")] if self.unreachable else []
 
     def waits(self) -> list[tuple[str, str, str]]:

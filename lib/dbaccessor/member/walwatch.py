@@ -1,9 +1,9 @@
-"""Keeps the leader's write-ahead log short: it hands leadership over, or restarts the node.
+"""Keeps the leader's write-ahead log short, by handing leadership over or by restarting the node.
 
 While reads overlap all the time, the log only grows. Then every node needs more memory, and each read takes longer
 (docs/reference/libdqlite-wal.md). But a node that stops leading has no more readers, and its log is soon empty. So a
 leader whose log stays long hands leadership to another voter. In a cluster of one or two controllers, often no other
-voter can lead. Then this module restarts the node instead, but only if the log is four times as long.
+voter can lead. Then this module restarts the node instead, but only once the log reaches `HUGE_FRAMES`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ from dbaccessor.member.sharedstate import SharedState
 log = logging.getLogger(__name__)
 
 _LOOK_SECONDS = 0.5
-# From 1,000 frames on, libdqlite tries to empty the log by a checkpoint. These limits are 32 MiB and 128 MiB.
+# Hand over leadership at LONG_FRAMES (32 MiB); failing that, restart at HUGE_FRAMES (128 MiB). libdqlite itself tries
+# to empty the write-ahead log with a checkpoint from 1,000 frames on.
 LONG_FRAMES = 8_000
 HUGE_FRAMES = 32_000
 # Act only if the log is long in this many checks in a row. After one large transaction, it soon becomes short again.
@@ -45,9 +46,9 @@ class WalWatch:
             await self.look()
 
     async def look(self) -> None:
-        """Look once, and act if necessary. Errors of the node and the cluster are logged, not raised."""
+        """Check the log's length, and hand over or restart if needed. Logs node and cluster errors, without raising."""
         shared = self._shared
-        # If the node runs, but does not answer, it may be busy with writes. Then assume that nothing has changed.
+        # Keep the previous `_led` while a running node does not answer: it may only be busy with writes.
         if shared.own.probe is not None or not shared.own.running:
             self._led = shared.cluster_view().leading
         shared.log_frames = shared.own.wal_indexes.frames() if self._led else None
@@ -70,6 +71,6 @@ class WalWatch:
             self._not_before, self._trouble = asyncio.get_running_loop().time() + _PAUSE_SECONDS, ""
         except (errors.DbAccessorError, OSError) as error:
             self._not_before = now + _AGAIN_SECONDS
-            if str(error) != self._trouble:  # The same problem may last for days.
+            if str(error) != self._trouble:  # Log a problem only once: it may last for days.
                 log.warning("the write-ahead log has %d frames, and nothing could be done yet: %s", frames, error)
             self._trouble = str(error)

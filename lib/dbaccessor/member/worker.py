@@ -2,10 +2,11 @@
 
 One loop makes all changes to the node. It reads controller.conf, looks (`dbaccessor.member.sharedstate`), asks `decide`
 (`dbaccessor.policy.decide`), and carries out the one Action that `decide` returns (`dbaccessor.member.executor`).
-Commands from outside take turns with the loop (`dbaccessor.member.commands`).
+Commands from outside run between two steps of the loop (`dbaccessor.member.commands`).
 
-Other parts run at the same time, and do not change the node: they ask the other controllers, keep records about
-members, do the leader's duties, report news to the charm, and watch the write-ahead log. The proxy has its own thread.
+Other tasks run at the same time, and stop the node only through a command. They poll the other controllers, keep
+records about members, do the leader's duties, report news to the charm, and watch the write-ahead log. The proxy has
+its own thread.
 
 To end the worker, call `commands.stop`, and then cancel `run`.
 """
@@ -103,7 +104,7 @@ class Worker:
             else:
                 await self._step()
         except (errors.DbAccessorError, OSError, TimeoutError) as error:
-            if not waiting:  # If only `look` has failed, do not postpone the next step.
+            if not waiting:  # Only a failed step postpones the retry; a failed `look` does not.
                 self._retry_at = self._loop.time() + _RETRY_SECONDS
             record = self._shared.status_record
             sentence = f"{record.state}: {str(error) or type(error).__name__}"
@@ -122,7 +123,8 @@ class Worker:
             return
         view, kept_from_restart = shared.view(cluster_view), ""
         if shared.own.deposed and not shared.presence.unreachable:
-            # The node's databases may hold a transaction that raft has dropped (docs/reference/libdqlite-wal.md).
+            # Restart the node if possible: its databases may hold a transaction that raft has dropped
+            # (docs/reference/libdqlite-wal.md).
             kept_from_restart = decide.restart_problem(view)
             if not kept_from_restart:
                 reason = "this node has lost the leadership or its leader; it restarts from its log"
@@ -181,7 +183,7 @@ class Worker:
     def backup(
         self, wanted: Sequence[str], listed: Collection[str], version: str, dqlite_version: str
     ) -> AsyncIterator[bytes]:
-        """Return an archive of the `wanted` databases, part by part. `listed` are all databases. Raises NotReady."""
+        """Stream an archive of the `wanted` databases. `listed` names all the cluster's databases. Raises NotReady."""
         identity, shared = self.identity, self._shared
         if identity is None:
             raise errors.NotReady("this controller is in no cluster")
@@ -217,7 +219,7 @@ class Worker:
 
     @property
     def stuck(self) -> bool:
-        """Return whether a call into libdqlite hangs. If so, end the process without waiting for that call."""
+        """Return whether a call into libdqlite hangs. If so, the program should exit without waiting for it."""
         return self._shared.own.stuck
 
     def status(self) -> dict[str, Any]:

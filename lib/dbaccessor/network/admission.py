@@ -1,4 +1,4 @@
-"""Decides whether to serve another controller, by its Hello and its certificate. Pure.
+"""Decides whether to serve another controller, from its Hello and its certificate. Does no I/O.
 
 With TLS, the handshake has already refused every caller without a valid certificate (`dbaccessor.tls.tlscontext`).
 """
@@ -24,7 +24,8 @@ def refusal(hello: Hello, own: Answer, peer: Peer | None = None, departed: Colle
     """Return why the local node must not serve `hello`, or None if it may. `own` is the node's present Answer.
 
     `peer` is the identity in the caller's certificate, None without TLS. With the purpose "identity", only a Hello that
-    contradicts the certificate is refused. So two nodes can find out that their clusters or epochs differ.
+    contradicts the certificate is refused: nodes of different clusters or epochs must be able to ask each other, to
+    discover that they differ.
     """
     if peer is not None and (reason := _false_claim(hello, peer)) is not None:
         return Refusal("identity", reason)
@@ -49,9 +50,9 @@ def refusal(hello: Hello, own: Answer, peer: Peer | None = None, departed: Colle
 
 
 def departure(hello: Hello, own: Answer, peer: Peer, departed: Collection[str]) -> Refusal | None:
-    """Return why a controller that is gone for good is refused, or None if the caller may connect.
+    """Return a Refusal if the caller is a controller that has left for good, or None if it may connect.
 
-    A controller is gone for good if controller.conf lists it as departed, or if its certificate's authority was
+    A controller has left for good if controller.conf lists it as departed, or if its certificate's authority was
     replaced. But it may connect as long as raft lists it as a member, because the quorum that removes it may need its
     vote. The certificate proves the controller id, but not the Dqlite id in the Hello. So raft must list a member with
     both ids.
@@ -70,7 +71,7 @@ def departure(hello: Hello, own: Answer, peer: Peer, departed: Collection[str]) 
 def is_credible(hello: Hello, own: Answer, peer: Peer) -> bool:
     """Return whether to believe the Hello.
 
-    It must agree with the certificate. If the certificate is retired, the Hello must not name a newer epoch.
+    It must agree with the certificate. If the certificate's authority was replaced, it must not name a newer epoch.
     """
     return _false_claim(hello, peer) is None and not (peer.retired and newer_epoch(own.epoch, hello.epoch))
 

@@ -26,8 +26,8 @@ from dbaccessor.dqlite.raft.raftfiles import Listing
 from dbaccessor.network.preamble import BadFrame
 from dbaccessor.network.tlsstream import Stream
 
-# Copy the files only if they have at least this size. libdqlite itself can send less data. More data may take it too
-# long, because it tries for only 50 s to make a node a voter.
+# Copy the files only if they total at least this size, and leave smaller amounts to libdqlite's own replication. That
+# may be too slow for larger amounts, because libdqlite gives up promoting a node to voter after 50 s.
 LEAST_BYTES = 64 << 20
 _PART_BYTES = 1 << 20
 _PART_SECONDS = 15.0
@@ -96,10 +96,10 @@ def read(directory: Path) -> Iterator[tuple[str, int, bytes]]:
 
 
 def _open_segments(directory: Path) -> tuple[Listing, list[tuple[str, bytes]]]:
-    """Return the contents of the open segments, and the listing that they belong to.
+    """Return a listing of `directory`, and the name and content of each open raft segment in it.
 
-    Entries in open segments have no index, so nothing would show a gap. The node fills one segment after another. So we
-    read the newest first: then the older ones are complete. If a segment was renamed, we read all again.
+    Entries in open segments carry no index, so a gap in the copy would go unnoticed. To avoid one, read the newest
+    segment first: the node fills them in order, so the older ones are complete by then. Start again after a rename.
     """
     for _ in range(_ATTEMPTS):
         listing = Listing.of(directory)

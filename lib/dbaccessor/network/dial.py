@@ -34,7 +34,7 @@ class Distrusted(DialError):
 
 
 class RefusedByPeer(DialError):
-    """The other controller answered, but refused the request. `answer` contains its identity."""
+    """The other controller answered, but refused the request. `answer` contains that controller's identity."""
 
     def __init__(self, message: str, answer: Answer) -> None:
         super().__init__(message)
@@ -181,7 +181,7 @@ class Dialer:
 
 
 async def _open_tls(ip: str, port: int, context: ssl.SSLContext) -> Streams:
-    """Open a TLS connection. If cancelled, return at once: asyncio.open_connection would wait for the other side."""
+    """Open a TLS connection. Unlike asyncio.open_connection, this does not wait for the other side when cancelled."""
     loop = asyncio.get_running_loop()
     plain, _ = await loop.create_connection(asyncio.Protocol, ip, port)
     reader = asyncio.StreamReader(loop=loop)
@@ -206,7 +206,7 @@ class Conversation:
         self._open: tuple[Streams, tlscontext.Peer | None] | None = None
 
     async def ask(self, entry: int = 0) -> Answer:
-        """Ask once, also for the log entry at index `entry` if that is not 0. Raises DialError within `ask_seconds`."""
+        """Return the Answer, which describes log entry `entry` unless 0. Raises DialError within `ask_seconds`."""
         dialer = self._dialer
         try:
             async with asyncio.timeout(dialer.timing.ask_seconds):
@@ -249,7 +249,7 @@ def prepare(stream: socket.socket) -> None:
 
 
 def describe(error: BaseException) -> str:
-    """Return what went wrong, as the end of a sentence that names the other side."""
+    """Return what went wrong, worded to follow the peer's name, as in "<peer>: no answer in time"."""
     if isinstance(error, TimeoutError):
         return "no answer in time"
     if isinstance(error, asyncio.IncompleteReadError):

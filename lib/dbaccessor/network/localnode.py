@@ -63,7 +63,7 @@ class LocalNode:
         self._question: asyncio.Task[Probe | None] | None = None
 
     async def probe(self, deadline_seconds: float) -> Probe | None:
-        """Return the answer to the pending question, or else to a new one. Return None if it comes too late."""
+        """Ask the node for its leader and members, sharing any pending request. Return None on timeout or error."""
         if self._question is None or self._question.done():
             self._question = asyncio.create_task(self._ask())
         question = self._question

@@ -1,4 +1,4 @@
-"""Lists the write transactions of this process, so that the proxy's thread can end them.
+"""Lists the transactions of this process, so that the proxy's thread can end one that blocks other writers.
 
 Their connections go directly to the local node, not through the proxy. If the program blocks its event loop during a
 transaction, other controllers may wait for the write lock. Only another thread can then end the transaction.
@@ -21,7 +21,7 @@ writers: set[OwnWriter] = set()
 
 @dataclass(eq=False)
 class OwnWriter:
-    """One write transaction. `descriptor` is None until the transaction has the write lock of the local node."""
+    """One transaction. `descriptor` returns its socket, and is None unless it holds the local node's write lock."""
 
     heard: float = field(default_factory=time.monotonic)
     descriptor: Callable[[], int] | None = None
@@ -31,7 +31,7 @@ class OwnWriter:
         return time.monotonic() - self.heard
 
     def beat(self) -> float:
-        """Record that the event loop runs. Return for how long it may have been blocked."""
+        """Record that the event loop is running. Return the seconds since the last call: it may have been blocked."""
         seconds, self.heard = self.silent_seconds, time.monotonic()
         return seconds
 
@@ -44,7 +44,7 @@ class OwnWriter:
 
 @contextlib.contextmanager
 def writing() -> Iterator[OwnWriter]:
-    """List one write transaction in `writers` while the block runs."""
+    """List one transaction in `writers` while the block runs."""
     writer = OwnWriter()
     writers.add(writer)
     try:

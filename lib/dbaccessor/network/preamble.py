@@ -34,7 +34,7 @@ MAGIC = b"HAC1"
 HEADER = struct.Struct("<4sI")
 # The first byte of a TLS connection.
 HANDSHAKE = b"\x16"
-# In a cluster of a hundred members, an Answer has about 10 kB. This program never sends more than this limit.
+# The largest frame accepted, in bytes. Ours stay below it: with a hundred members, an Answer has about 10 kB.
 MAX_FRAME = 256 * 1024
 
 Purpose = Literal["identity", "raft", "client", "terms", "copy", "membership"]
@@ -120,7 +120,7 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     empty: bool = False
     ailing: str = ""
     copied: bool = False
-    # In the JSON, this field keeps its old name, because earlier versions know only that name.
+    # In the JSON, this field is still called "bereft-at", because earlier versions know only that name.
     log_end_without_leader: LastEntry | None = msgspec.field(default=None, name="bereft-at")
     entry: Entry | None = None
 
@@ -153,7 +153,7 @@ def body_length(header: bytes) -> int:
 
 
 def decode(kind: type[_T], body: bytes) -> _T:
-    """Return the frame with this body. Raises BadFrame."""
+    """Parse the JSON body of a frame as a `kind`. Raises BadFrame."""
     try:
         return decoding.from_json(body, kind)
     except msgspec.DecodeError as error:

@@ -29,10 +29,10 @@ log = logging.getLogger(__name__)
 
 
 class Presence:
-    """The identity, the dialers and the proxy. Use it on the worker's loop, except where a method says otherwise.
+    """Owns this controller's identity, dialers and proxy. Use it on the worker's loop, unless a method says otherwise.
 
     The proxy's loop calls `on_request` to carry out a membership request, and `on_member` with the id of each
-    controller that calls from this epoch. `wake` is called when the worker has to decide again.
+    known controller that connects and is in this node's epoch. `wake` is called when the worker has to decide again.
     """
 
     def __init__(
@@ -46,7 +46,7 @@ class Presence:
         self.identity: Identity | None = None
         # The newest epoch of this cluster that any controller has reported, if it is newer than this node's own.
         self.heard_epoch: Epoch | None = None
-        # Controllers of this epoch that have connected, although this controller's configuration has never named them.
+        # The ids of controllers in this node's epoch that have connected, although controller.conf never named them.
         self.strangers: frozenset[str] = frozenset()
         # Why the proxy does not listen on the configured address; None if it does.
         self.listen_problem: CannotListen | None = None
@@ -126,8 +126,8 @@ class Presence:
     async def listen(self) -> None:
         """Listen on the configured address. If that fails, `listen_problem` says why.
 
-        The proxy then keeps the previous address, unless it now belongs to another controller. Without a certificate,
-        this method does nothing.
+        After a failure, the proxy keeps listening on the previous address, unless that address now belongs to another
+        controller. Without a certificate, this method does nothing.
         """
         conf = self._conf
         if conf is None or conf.own_address is None or not self.certified:
@@ -163,7 +163,7 @@ class Presence:
         self._hear(answer.cluster_uuid, answer.superseded or answer.epoch)
 
     def _hello(self, hello: Hello) -> None:
-        """Take note of a caller's Hello, on the proxy's loop. Wakes the worker only if the Hello contains news."""
+        """Take note of a caller's Hello, on the proxy's loop. Wakes the worker only if it names a newer epoch."""
         identity = self.identity
         if identity is None or hello.cluster_uuid != identity.cluster_uuid:
             return

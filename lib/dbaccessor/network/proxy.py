@@ -38,15 +38,15 @@ log = logging.getLogger(__name__)
 
 # Limit for the TLS handshake and the preamble together.
 _PREAMBLE_SECONDS = 2.0
-# On a connection with the purpose "identity", a caller may ask often. Close it if no question comes for this long.
+# A connection with the purpose "identity" stays open for further questions. Close it if none comes for this long.
 _QUESTION_SECONDS = 15.0
 _PROBE_SECONDS = 0.2
 # Members hold a few connections to each other. A connection beyond this limit is closed at once, not queued.
 _MAX_CONNECTIONS = 512
-# At most this many connections may be for clients (purposes "client" and "terms"). Keep the others for controllers.
+# At most this many connections may be for clients (purposes "client" and "terms"). The rest are for controllers.
 _MAX_CLIENTS = 384
 # At most this many connections may still be in the TLS handshake or the preamble. If one more arrives, close the
-# oldest: a controller finishes these steps at once, so the oldest caller is probably no controller.
+# oldest: a controller finishes these steps at once, so the oldest caller is probably not a controller.
 _MAX_STRANGERS = 64
 # If the node reads nothing for this long, close the raft connection instead of delivering the messages that wait. Most
 # of them are duplicates, because the leader repeats unacknowledged entries at every heartbeat. The node would need
@@ -77,7 +77,7 @@ class Proxy:
         self.terms: Callable[[], Terms | None] = lambda: None
         self.data_dir = Path()
         self.listening: tuple[str, int] | None = None
-        # Starts an election as soon as the leader is gone. If None, raft starts one later, after its election timeout.
+        # Starts an election as soon as the leader is gone. If this is None, raft waits for its election timeout.
         self.succession: Succession | None = None
         self._on_request = on_request
         self._on_hello = on_hello
@@ -90,14 +90,14 @@ class Proxy:
         # Asks the local node for its leader. `_current_facts` replaces this object when a node with another id runs.
         self._local = LocalNode(0)
         self._told: dict[tuple[str, str], float] = {}
-        # `_count_and_log` calls this on the proxy's thread, with the reason in one word.
+        # Called on the proxy's thread for each connection that is refused or cut off, with the reason in one word.
         self.on_refused: Callable[[str], None] = lambda word: None
 
     def start(self) -> None:
         self.thread.start()
 
     async def listen(self, ip: str, port: int) -> None:
-        """Listen on this address instead of the previous one. After CannotListen, the previous listener stays open.
+        """Listen on this address instead of the previous one. On failure, raise CannotListen and keep the previous.
 
         If the proxy already listens on this address, only check that the machine still has the address. If the machine
         has lost it, raise CannotListen, but keep the listener: the address may return.
@@ -156,7 +156,7 @@ class Proxy:
                 continue
             if len(self._strangers) >= _MAX_STRANGERS:
                 longest = next(iter(self._strangers))
-                # The cancelled task ends a little later. Remove it now, so that the next caller ends another task.
+                # Cancellation takes effect later. Remove the task now, or the next connection would evict it again.
                 del self._strangers[longest]
                 longest.cancel()
             stream = Stream(connection)
@@ -175,7 +175,7 @@ class Proxy:
         except (OSError, EOFError) as error:
             log.debug("a connection from %s ended: %r", ip, error)
         except asyncio.CancelledError:
-            pass  # Closed on purpose. The proxy owns this task, so the cancellation may end here.
+            pass  # Closed on purpose. The proxy owns this task, so the cancellation need not propagate.
         except Exception:
             log.exception("a connection from %s failed in an unexpected way", ip)
 
@@ -189,14 +189,14 @@ class Proxy:
             guest = Guest(ip, hello, peer)
             accepted, dqlite_id = await self._answer(stream, guest)
             if not accepted:
-                # An orderly close may take a second. Meanwhile `_accept` may end this connection to accept another.
+                # A graceful close may take a second. Let `_accept` evict this connection meanwhile, if it needs room.
                 self._strangers[_this_task()] = None
                 await stream.close_gracefully()
                 return
             if hello.purpose != "identity":
                 break
             if not hello.controller_id and len(self.thread.serving) > _MAX_CLIENTS:
-                return  # Keep the remaining connections for raft. A program outside the cluster can connect again.
+                return  # Close this non-member's connection to leave room for raft. The caller can reconnect.
             try:
                 async with asyncio.timeout(_QUESTION_SECONDS):
                     hello = await self._next_hello(stream, ip)
@@ -233,7 +233,7 @@ class Proxy:
             await self.succession.arrange(terms)
 
     def _terms_of(self, dqlite_id: int) -> Terms | None:
-        """Return the terms of the node with this id. None if it is stopping, or if another node runs now."""
+        """Return the raft terms of the local node. None if it is stopping, or no longer has this Dqlite id."""
         terms = self.terms()
         return terms if terms is not None and terms.dqlite_id == dqlite_id else None
 
@@ -283,7 +283,7 @@ class Proxy:
         return refusal is None, own.dqlite_id
 
     def _count_and_log(self, ip: str, word: str, sentence: str) -> None:
-        """Count `word`. Log `sentence` once a minute for each caller, so that no caller can fill the disk."""
+        """Count `word` in the metrics. Log each `sentence` at most once a minute per `ip`, to spare the disk."""
         self.on_refused(word)
         now = time.monotonic()
         if now - self._told.get((ip, sentence), float("-inf")) < _LOG_SECONDS:

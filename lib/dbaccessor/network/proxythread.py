@@ -64,7 +64,7 @@ class ProxyThread:
         task = self.loop.create_task(work)
         self.serving.add(task)
         task.add_done_callback(self.serving.discard)
-        # A task that is cancelled before its first step runs no `finally`.
+        # Use a callback, because a task that is cancelled before it starts never runs its `finally` blocks.
         task.add_done_callback(lambda _: close())
         return task
 

@@ -25,7 +25,7 @@ _RECORD = 16 * 1024
 _BURST = 8
 
 Listener = Callable[[memoryview], None]
-# Receives all bytes, and returns those that may pass.
+# A Filter is given each piece of data that was read, and returns the bytes to forward.
 Filter = Callable[[memoryview], memoryview]
 
 
@@ -68,9 +68,9 @@ class Pump:
         return 0.0 if since is None else self._loop.time() - since
 
     def idle_seconds(self) -> float:
-        """Return for how long a client has sent nothing and waited for no answer. 0 if this is no client's connection.
+        """Return how long a client has been silent with no request pending. 0 if the other side is not a client.
 
-        Call this every few seconds: only this restarts the idle time of a client that is still reading an answer.
+        Call this every few seconds: only this call resets the idle time while a client is still reading an answer.
         """
         if self.owed is None:
             return 0.0
@@ -100,7 +100,7 @@ class Pump:
             await self.outer.close_gracefully()
 
     def close(self) -> None:
-        """Close both sockets if `run` was never started."""
+        """Close both sockets. This is needed only if `run` was never started."""
         self.inner.close()
         self.outer.close()
 
@@ -113,7 +113,7 @@ class Pump:
 class _Way:
     """One direction: copies from `source` to `sink`. While the sink accepts nothing, the source is not read.
 
-    Every raft message passes here, so this class spends only one read and one write on it. Both directions share
+    Every raft message passes here, so speed matters: a message costs only one read and one write. Both directions share
     `buffer`.
     """
 
@@ -127,16 +127,16 @@ class _Way:
     passing: Filter | None = None
     pending: memoryview | bytes = b""
     stopped: bool = False
-    # When the sink stopped accepting data; None while it accepts all.
+    # The loop time at which the sink stopped accepting data; None while it accepts everything.
     blocked_since: float | None = None
 
     def __post_init__(self) -> None:
-        # If a read returns less than this, the source is probably empty. If it is not, the loop calls `_move` again.
+        # `_move` stops after a read shorter than this: the source is probably drained. Any rest triggers another call.
         self.whole = _RECORD if isinstance(self.source, ssl.SSLSocket) else len(self.buffer)
 
     def start(self) -> None:
         self.loop.add_reader(self.source.fileno(), self._move)
-        # The TLS layer may hold bytes that it has already decrypted. The loop does not report them.
+        # Read once right away: the TLS layer may hold decrypted bytes, for which `add_reader` does not fire.
         self.loop.call_soon(self._move)
 
     def stop(self) -> None:

@@ -6,8 +6,8 @@ bytes between the other end and the network.
 While the network is cut, the kernel retransmits lost data after longer and longer pauses. So after a cut of two
 seconds, a connection can stay silent for two more. If the leader loses another voter in this time, it has no majority,
 and steps down. So `DeadLinks` ends a silent connection early. Raft then connects again at once, and retries until it
-succeeds. The kernel's own limit, TCP_USER_TIMEOUT, must be longer. If it were this short, it would also end the
-connection to a living peer that reads nothing, and an idle connection after a single lost probe.
+succeeds. The kernel's TCP_USER_TIMEOUT cannot do this job: such a short timeout would also end the connection to a live
+peer that reads nothing, and an idle connection after a single lost keepalive probe.
 """
 
 from __future__ import annotations
@@ -33,20 +33,20 @@ from dbaccessor.network.tlsstream import Stream
 from dbaccessor.state.identity import controller_of
 from dbaccessor.tls.tlsfiles import BadCredentials
 
-# Pause between two attempts to reach a peer that was reached a moment ago.
+# The pause between connection attempts to a peer that was still reachable a moment ago.
 _PERSIST_PAUSE_SECONDS: Final = 0.05
-# A node with many databases needs seconds to start. Its controller answers already, so ask it less often. But do not
-# give up before the node runs: the library would pause for a second, and the node would have no leader meanwhile.
+# The pause between attempts while the peer answers but its node is still starting, which takes seconds with many
+# databases. If we gave up, libdqlite would wait a second before it retries, and leave that node without a leader.
 _STARTING_PAUSE_SECONDS: Final = 0.1
-# A leader may repeat a large message to a follower only after this part of the longest election timeout. This pause is
-# half of the shortest election timeout, so the follower hears from its leader in time.
+# Drop a leader's repeats of a large message for this fraction of the longest election timeout. That equals half of the
+# shortest election timeout, so the follower still hears from its leader in time.
 _REPEAT_PAUSE: Final = 1 / 4
 _LOOK_SECONDS: Final = 0.2
-# End a connection after this many retransmissions in a row without an answer. The first comes 0.2 s after the data, or
-# later on a slow network. Each pause is twice as long as the one before.
+# End a connection after this many unanswered TCP retransmissions in a row. The kernel first retransmits after 0.2 s
+# (later on a slow network), and then doubles the pause each time.
 _ATTEMPTS: Final = 2
-# If more data than this is unacknowledged, it is a snapshot, because the heartbeats of many seconds are smaller. On a
-# new connection, the snapshot would start again from its first byte. So only the kernel may end this connection.
+# `DeadLinks` leaves a connection with this much unacknowledged data to the kernel's timeout. So much data is a snapshot
+# (many seconds of heartbeats are smaller), and on a new connection a snapshot would start again from its first byte.
 _MUCH_BYTES: Final = 256 * 1024
 # The beginning of struct tcp_info (linux/tcp.h). The third byte counts retransmissions. The fourth counts probes, which
 # the kernel sends if it has no data, or if the peer's buffer is full. A living peer always answers them.
@@ -54,7 +54,7 @@ _INFO_BYTES: Final = 8
 
 
 class RaftDialer:
-    """Connects with the addresses, the identity and the certificates of `dialer`. Create it before `thread` starts."""
+    """Opens raft connections with the addresses, identity and certificates of `dialer`. Create before `thread` runs."""
 
     def __init__(self, dialer: Dialer, thread: ProxyThread) -> None:
         self.dialer = dialer
@@ -166,12 +166,12 @@ class DeadLinks:
             self.look()
 
     def look(self) -> None:
-        """End each connection that has waiting data and a silent peer."""
+        """End each connection that has unacknowledged data and a silent peer."""
         self._connections = {c: end for c, end in self._connections.items() if c.fileno() >= 0}
         for connection, end in self._connections.items():
             attempts = max(connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _INFO_BYTES)[2:4])
             if attempts >= _ATTEMPTS and 0 < _waiting_bytes(connection) < _MUCH_BYTES:
-                # Make the kernel discard the waiting data, which must not arrive after that of the next connection.
+                # Make the kernel discard the queued data, so that it cannot arrive after data on the next connection.
                 connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 1)
                 end()
 

@@ -3,8 +3,8 @@
 All raft messages from other nodes pass the proxy, which reads them. The limit is the newest term in these messages and
 in the files that the node had when it started. In a later term, the node has acknowledged nothing, and has committed
 nothing that needs another node's acknowledgement. libdqlite itself does not report its term. To confirm a read,
-`dbaccessor.database.confirm` accepts this limit as a voter's answer. This takes one thread wake-up, and a question to
-the node takes three.
+`dbaccessor.database.confirm` uses this limit instead of asking the voter's node, which saves two of three thread
+wake-ups.
 
 Another process asks for the limit over a connection with the purpose "terms". Each byte from the client is a question.
 Each answer is the three numbers of a Word, as little-endian 64-bit integers.
@@ -35,7 +35,7 @@ _MOST_QUESTIONS = 64
 
 
 class Word(NamedTuple):
-    """What a node knows about raft's terms. `newest` is the limit: the node has acknowledged nothing in a later term.
+    """What a node knows about raft's terms. The node has acknowledged nothing in a term later than `newest`.
 
     `led` is the newest term in which a leader has sent the node a message. `leader` is this leader's Dqlite id, or 0.
     """
@@ -71,7 +71,7 @@ class Terms:
         self._lock = threading.Lock()
 
     def begin(self, stored: int | None) -> None:
-        """Make `word` available. `stored` is the newest term in the node's files before its start, or None."""
+        """Make `word` available. `stored` is the newest term in the node's files at its start, None if unknown."""
         with self._lock:
             self._begun = True
             self._stored = stored
@@ -85,10 +85,10 @@ class Terms:
 
     @property
     def led_in(self) -> tuple[int, ...]:
-        """Return the terms in which another node has followed this node since its start, in the order of the messages.
+        """Return the terms in which this node has had a follower since it started, in the order heard.
 
-        Terms that were in the node's files at its start are left out: messages about them concern an earlier run. Only
-        a node without other voters can lead in such a term again, and it then leads from its start on.
+        Terms up to the one stored at the start are left out, because messages about them concern an earlier run. Only a
+        sole voter can lead in such a term again, and it is then the leader from the moment it starts.
         """
         stored = self._stored
         return () if stored is None else tuple(term for term in self._followed if term > stored)
@@ -114,7 +114,7 @@ class Terms:
 
 
 class Listener:
-    """Reads the bytes of one raft connection from `sender` before the node does. For the proxy's thread."""
+    """Reads the bytes of one raft connection from `sender` before the node does. Use it on the proxy's thread."""
 
     def __init__(self, terms: Terms, sender: int) -> None:
         self.ended = False
@@ -158,7 +158,7 @@ class Listener:
 
 @dataclass(eq=False)
 class Informant:
-    """Answers one client's questions about `terms`, on the proxy's loop. Ends when another node runs."""
+    """Answers one client's questions about `terms`, on the proxy's loop. Ends when the node stops or restarts."""
 
     stream: Stream
     terms: Terms
@@ -172,7 +172,7 @@ class Informant:
         loop, fd = asyncio.get_running_loop(), self.stream.socket.fileno()
         loop.add_reader(fd, self._answer)
         try:
-            self._answer()  # The TLS layer may already have read a question, which the loop does not report.
+            self._answer()  # `add_reader` does not fire for a question that the TLS layer has already buffered.
             await self._over
         finally:
             loop.remove_reader(fd)
@@ -192,7 +192,7 @@ class Informant:
         if not self._send_answers(len(questions)):
             self._over.set_result(None)
         elif isinstance(stream, ssl.SSLSocket) and stream.pending():
-            # The loop does not report questions that the TLS layer has already read. Let raft's messages go first.
+            # `add_reader` does not fire for questions buffered by TLS. Schedule them, so that raft's messages go first.
             asyncio.get_running_loop().call_soon(self._answer)
 
     def _send_answers(self, times: int) -> bool:
@@ -202,7 +202,7 @@ class Informant:
             return False
         answers = _ANSWER.pack(*word) * times
         try:
-            # If the answers do not fit into the socket's buffer, the client does not read them: end the connection.
+            # If the answers do not fit into the socket's buffer, the client has stopped reading: disconnect it.
             return self.stream.socket.send(answers) == len(answers)
         except OSError:
             forget_failure()

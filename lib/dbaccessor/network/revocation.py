@@ -29,7 +29,7 @@ LOOK_SECONDS = 1.0
 # whole request after the same time.
 STUCK_SECONDS = 10.0
 # Our own clients close an unused connection after 5 s (`dbaccessor.database.pool`), and end a transaction after 10 s by
-# default. So a client that is silent for longer, and waits for no answer, is frozen, cut off or busy.
+# default. So a client that is silent for this long with no request pending is frozen, cut off or busy: disconnect it.
 IDLE_CLIENT_SECONDS = 15.0
 # A client loses its write lock if it is silent for FROZEN_SECONDS while another client has waited for _WAIT_SECONDS.
 # These checks run every WRITERS_LOOK_SECONDS. So a frozen client delays others by less than a second.
@@ -40,7 +40,7 @@ _WAIT_SECONDS = 0.2
 
 @dataclass(eq=False)
 class Guest:
-    """An accepted connection. Without TLS, `peer` is None. `pump` copies Dqlite's bytes, None if there are none."""
+    """An accepted connection. `peer` is None without TLS. `pump` is set only if the connection leads to the node."""
 
     ip: str
     hello: Hello
@@ -50,11 +50,11 @@ class Guest:
 
 @dataclass(eq=False)
 class Admitted:
-    """The accepted connections for Dqlite's bytes or raft's terms, each under the task that serves it.
+    """The accepted connections with the purpose "raft", "client", "terms" or "copy", keyed by their serving tasks.
 
     `facts` returns the local node's present Answer. `departed` returns the ids of controllers that left for good. For
     each connection that is closed, `count_and_log` gets the address, the reason in one word, and a sentence. `stretch`
-    is greater than 1 on a slow network: it multiplies the time for which a client may be silent.
+    is greater than 1 on a slow network: it multiplies the time for which a client with a write lock may be silent.
     """
 
     facts: Callable[[], Awaitable[Answer]]
@@ -101,7 +101,8 @@ class Admitted:
                 if owed.holds_lock and max(pump.stuck_seconds, owed.idle_seconds) >= limit_seconds:
                     reason = f"others wait to write, and it was silent for {limit_seconds:g} s in its transaction"
                     self._end(task, guest, "frozen", reason)
-        if others_wait:  # `own` writers that wait do not count: the same event loop blocks them.
+        # End this process's writer only if a client waits. Our other writers share its blocked event loop anyway.
+        if others_wait:
             for writer in own:
                 if writer.descriptor is not None and writer.silent_seconds >= limit_seconds:
                     writer.end()

@@ -35,18 +35,19 @@ from dbaccessor.network.raftterms import Terms
 log = logging.getLogger(__name__)
 
 _PAUSE_SECONDS = 0.003
-# `watch` measures the leader's silence in steps, and acts after this many. It counts the steps that it meant to sleep,
-# not seconds: if this process was paused, seconds have passed, although the leader was not silent.
+# `watch` sleeps in short steps, and acts after this many without data from the leader. It counts steps, not elapsed
+# time, so that a pause of this process is not mistaken for silence of the leader.
 _SILENT_STEPS = 12
 # While the leader is heard, `watch` sleeps this many steps at once, so that an idle controller wakes up less often.
 _LONG_SLEEP_STEPS = 4
-# A candidate uses one term for each election. It uses fewer terms than this until `arrange` ends its candidacy.
+# To end a failed candidacy, `arrange` moves the node this many terms past the old leader's. The node uses one term for
+# each election, and will have used fewer than this by then.
 _TERMS = 10
 _PRE_VOTE: Final = 2
 
 
 def of_proven_library(dialer: Dialer, version: str) -> Succession | None:
-    """Return None if the functional tests have not run on this libdqlite: it may not understand our messages."""
+    """Return a Succession, or None for an untested libdqlite version, which may not understand our raft messages."""
     if version in native.PROVEN:
         return Succession(dialer)
     log.warning("libdqlite %s is not proven: a killed leader is replaced only after raft's election timeout", version)
@@ -111,13 +112,14 @@ class Succession:
                     await self._begin_in(terms.asked_in, node)
 
     async def arrange(self, terms: Terms) -> None:
-        """If the leader is lost and this log is the newest, start an election. Ends within two election timeouts."""
+        """Start an election if the leader is lost and this node has the newest log. Takes under 2 election timeouts."""
         timing, word, end = self.dialer.timing, terms.word, log_end(terms)
         if word is None or end is None:
             return
         try:
             with closing(LocalNode(terms.dqlite_id)) as node:
-                async with asyncio.timeout(timing.election_seconds / 2):  # Later, raft's own election is as fast.
+                # Give up after the shortest election timeout: from then on, raft's own election is just as fast.
+                async with asyncio.timeout(timing.election_seconds / 2):
                     silent = terms.leading is not None and terms.leading.silent
                     settled = await self._settle(node, word.leader, end, silent=silent)
                 if settled is None:
@@ -127,7 +129,7 @@ class Succession:
                 await self._ask_for_votes(node, old, lead_now(word.led, end))
                 if not await self._is_led(node, timing.election_seconds):
                     log.warning("this node did not get a majority; it stops asking for votes")
-                    # Otherwise it would ask for ever, and depose the leader of the others when it reaches them again.
+                    # A lone candidate raises its term for ever, and would depose the others' leader on reconnecting.
                     await _end_candidacy(terms.dqlite_id, other, word.led + _TERMS)
         except (OSError, TimeoutError) as error:
             log.debug("the election is left to raft: %r", error)
@@ -135,7 +137,7 @@ class Succession:
     async def skip_terms(self, node: LocalNode) -> None:
         """Bring a node that has just started into a term that no leader has used yet, unless it follows a leader.
 
-        If a majority of the disks was set back to an old state, their nodes could elect a leader in a term that an
+        If a majority of the disks was rolled back to an old state, their nodes could elect a leader in a term that an
         earlier leader has used. Raft would then take two different entries for the same one, because their index and
         term are equal. So the new term is made from the clock, which gives a later term than all earlier ones.
         """
@@ -169,7 +171,7 @@ class Succession:
         # Give this reset some time to arrive. The second message then opens a new connection.
         await asyncio.sleep(_PAUSE_SECONDS)
         await _probe_connections(own_id, others)
-        # As the last step, ask where the other logs end. Then the answers are still true when this node asks for votes.
+        # Ask where the other voters' logs end only now, so that the answers are still current when the election starts.
         ends = await asyncio.gather(*(self._log_end_of(other, old) for other in others))
         known = {m.dqlite_id: e for m, e in zip(others, ends, strict=True) if e is not None} | {own_id: end}
         return (old, others[0]) if len(known) >= majority and next_leader(known) == own_id else None
@@ -224,7 +226,7 @@ class Succession:
 
 
 async def _probe_connections(own_id: int, others: Sequence[MemberFact]) -> None:
-    """Make the local node send a message to each of the other voters. Two such messages replace a dead connection.
+    """Make the local node send a message to each of the other voters. After two calls, a dead connection is reopened.
 
     The node notices a dead connection only when it sends on it. Without these messages, the node could lose its next
     vote request or vote on that connection: see "A vote that is lost" in docs/reference/libdqlite-elections.md.
@@ -237,7 +239,7 @@ async def _probe_connections(own_id: int, others: Sequence[MemberFact]) -> None:
 
 
 async def _end_candidacy(own_id: int, other: MemberFact, term: int) -> None:
-    """Ask the local node for a vote in this later term, in the name of `other`. This ends the node's own candidacy."""
+    """End the local node's candidacy, by sending it a vote request for a later `term` in the name of `other`."""
     await _send_as(other, own_id, losing_vote_request(other.dqlite_id, term))
 
 
@@ -254,7 +256,7 @@ def introduction(dqlite_id: int, name: str) -> bytes:
 
 
 def connection_probe(dqlite_id: int) -> bytes:
-    """Return a request for a pre-vote in term 0. To refuse it, the node uses its connection to this member."""
+    """Return a pre-vote request for term 0. The node's refusal tests its connection to the member `dqlite_id`."""
     return _message(REQUEST_VOTE, 0, dqlite_id, 0, 0, _PRE_VOTE)
 
 

@@ -28,7 +28,7 @@ def forget_failure() -> None:
 
     With Python 3.13.5 and OpenSSL 3.5, an error of one connection stays in this queue. Later, when another connection
     of the thread has nothing to read, Python raises the old error there. So a reset by one peer would end all
-    connections. Every handshake first empties the queue. So this function starts a handshake without any data.
+    connections. OpenSSL empties the queue at the start of every handshake, so this function starts a dummy one.
     """
     with contextlib.suppress(ssl.SSLWantReadError):
         _UNTOUCHED.wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO(), server_side=True).do_handshake()

@@ -57,14 +57,14 @@ class PutAside:
 
 @dataclass(frozen=True)
 class Forget:
-    """Give up an identity whose data is gone. When this node joins again, its old Dqlite id is removed."""
+    """Discard this node's identity, as its data is gone. When it rejoins, its old Dqlite id leaves the cluster."""
 
     reason: str
 
 
 @dataclass(frozen=True)
 class Supersede:
-    """A newer epoch exists. Record this durably, then close all connections and stop the node."""
+    """A forced reconfiguration has begun a newer `epoch`. Save it to disk, close all connections, and stop the node."""
 
     epoch: Epoch
     reason: str
@@ -74,7 +74,7 @@ class Supersede:
 class Reconfigure:
     """Make this node the only member. `dropping` has the raft names of the members that are left behind.
 
-    If an operator ordered this, `gives_up` is a sentence on what else is lost, "" for nothing.
+    If an operator ordered this, `gives_up` says in a sentence which writes are lost as well, "" for none.
     """
 
     dropping: tuple[str, ...]
