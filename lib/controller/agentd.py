@@ -78,7 +78,7 @@ async def _run(agent: Agent, state_dir: Path, machine: ownmachine.Machine | None
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
-    # Write agentd.json only after the signal handlers are set: its reader may send a signal to this process.
+    # `introduce` writes our pid to agentd.json. Set the handlers first: a reader of that file may signal us at once.
     if machine is not None:
         ownmachine.introduce(state_dir, machine)
         log.info("machine %d of model %s (%s)", machine.number, machine.model, machine.uuid)

@@ -1,8 +1,8 @@
 """Flow 3, hop 1: reports the addresses at which other machines can dial this controller. It runs on every controller.
 
 Four times a second, the reporter asks the kernel for the addresses, in two requests. After a change, it writes the
-addresses to the database. It may miss an address that exists for less than a quarter of a second. That spares every
-agent a message.
+addresses to the database. It may miss an address that exists for less than a quarter of a second. That is welcome:
+reporting such an address would only send every agent a useless update.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from dbaccessor.database.database import Database, Transaction
 
 log = logging.getLogger(__name__)
 
-# How often to check that the rows are still there, even if the addresses are the same.
+# How often to check that the database still has this controller's addresses, even if they have not changed.
 _CONFIRM_SECONDS = 30.0
 
 Endpoints = tuple[tuple[str, ...], int]
@@ -42,7 +42,7 @@ class AddressReporter(Poller):
     """The worker. `own` returns the addresses and the port at which this controller can be dialled now."""
 
     without = "the addresses of this controller are not reported"
-    # Agents must learn of changed addresses within five seconds. This pause is one of several delays.
+    # Poll often: an address change must reach the agents within five seconds, and later steps add their own delays.
     look_seconds = 0.25
 
     def __init__(self, database: Database, controller_id: str, own: Callable[[], Endpoints]) -> None:

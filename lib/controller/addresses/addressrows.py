@@ -7,7 +7,7 @@ Each function is a step of its caller's transaction in the `controller` database
 | controller_node | the members, and where their nodes listen | dbaccessor |
 | controller_api_address | the addresses of each controller | that controller (`controller.addresses.addressreporter`) |
 | space, subnet | the spaces | the operator or the charm |
-| api_servers | the published lists | only the responsible `controller.addresses.addresssetter` |
+| api_servers | the published lists | only the primary controller (`controller.addresses.addresssetter`) |
 """
 
 from __future__ import annotations
@@ -30,7 +30,8 @@ CLIENTS: Final = "clients"
 MANAGEMENT_SPACE: Final = "juju-mgmt-space"  # This setting names the space whose addresses agents dial.
 
 
-# Returns the tables above and the settings in one row. If this row is the same as before, nothing has changed.
+# A query that returns all addresses, spaces, settings and published lists as one row. Compare two results to detect a
+# change in any of them.
 ALL: Final = (
     "SELECT (SELECT json_group_array(json_array(controller_id, dqlite_bind_address)) FROM controller_node),"
     " (SELECT json_group_array(json_array(controller_id, address, port)) FROM controller_api_address),"
@@ -78,7 +79,7 @@ _IS_MEMBER = "SELECT 1 FROM controller_node WHERE controller_id = ?"
 
 
 async def controllers(tx: Transaction, default_port: int) -> tuple[Controller, ...]:
-    """Return the addresses of all members. A controller that has not reported yet gets `default_port`."""
+    """Return the addresses of all members. A controller that has not reported its port yet gets `default_port`."""
     nodes = await tx.query("SELECT controller_id, dqlite_bind_address FROM controller_node")
     rows = await tx.query("SELECT controller_id, address, port FROM controller_api_address")
     reported: dict[str, list[str]] = {}
@@ -145,7 +146,7 @@ async def spaces(tx: Transaction) -> Spaces:
 async def set_space(tx: Transaction, name: str, subnets: Iterable[str]) -> bool:
     """Make `subnets` the subnets of this space, and create the space if necessary. Return whether anything changed.
 
-    A subnet of another space is moved to this one. Raises BadSpace, without any change.
+    A subnet that belongs to another space is moved to this one. Raises BadSpace before it changes anything.
     """
     wanted = {str(network) for network in networks(subnets)}
     if problem := own_space_problem(name):

@@ -1,8 +1,8 @@
-"""Flow 3, hop 2: publishes the lists of API addresses for agents and for clients, on the responsible controller.
+"""Flow 3, hop 2: publishes the lists of API addresses for agents and for clients, on the primary controller.
 
-At each look, the setter compares all data that the lists depend on, and after a change it computes both lists anew. So
-a setter also finds a change that was made before it started. The setter writes a list only if its addresses have
-changed. Another order of the same addresses is no change.
+The setter polls all data that the lists depend on. At its start, and whenever this data changes, it recomputes both
+lists. So it also finds a change that was made before it started. The setter writes a list only if its addresses or
+notes have changed. A different order of the same addresses does not count as a change.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ log = logging.getLogger(__name__)
 
 
 class AddressSetter(Poller):
-    """The worker. `default_port` is the API port of a controller that has not reported yet."""
+    """The worker. `default_port` is assumed for a controller that has not reported its API port yet."""
 
     without = "the lists of addresses stay as they are"
-    # Agents must learn of changed addresses within five seconds. This pause is one of several delays.
+    # Poll often: an address change must reach the agents within five seconds, and other steps add their own delays.
     look_seconds = 0.5
 
     def __init__(self, database: FencedDatabase, default_port: int) -> None:
@@ -36,12 +36,12 @@ class AddressSetter(Poller):
         self._default_port = default_port
         self._found = Selection({}, {})
         self._changes = 0
-        # The answer to `addressrows.ALL` when both lists were last up to date.
+        # What the query `addressrows.ALL` returned the last time that both lists were up to date.
         self._settled: Sequence[object] = ()
 
     async def look(self) -> bool:
         """Bring both lists up to date. Return whether a list was published."""
-        # Usually nothing has changed, and the cheapest read shows this. Otherwise, do a read that is surely up to date.
+        # Usually nothing has changed, so start with a cheap read that may be stale. Confirm a change in a transaction.
         if self._settled and (await self._database.peek(addressrows.ALL)).rows == self._settled:
             return False
         if not await self._database.run(self._is_outdated, read_only=True, deadline_seconds=DEADLINE_SECONDS):
@@ -79,8 +79,8 @@ class AddressSetter(Poller):
         controllers = await addressrows.controllers(tx, self._default_port)
         space = await addressrows.setting(tx, MANAGEMENT_SPACE)
         found = selection.select(controllers, await addressrows.spaces(tx), space)
-        # This warning is not about a controller's address. It is here because every controller's status shows these
-        # notes.
+        # The warning about the provider's URL is unrelated to API addresses. Add it to the notes anyway, because they
+        # appear in every controller's status.
         if (url := await addressrows.setting(tx, LOCAL_PROVIDER)) and (warning := localprovider.warning_for(url)):
             found = replace(found, notes=(*found.notes, warning))
         for note in found.notes:

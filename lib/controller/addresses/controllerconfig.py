@@ -26,7 +26,7 @@ def _check_space(value: str) -> None:
         raise ValueError(problem)
 
 
-# For each setting, the function that checks its values. It raises ValueError.
+# For each setting, the function that checks a value, and raises ValueError if the value is invalid.
 KEYS: Final[Mapping[str, Callable[[str], object]]] = {
     LOCAL_PROVIDER: localprovider.parse_url,  # The address of the service that starts machines.
     LOCAL_PROVIDER_CA: localprovider.parse_ca,  # The authorities that signed the provider's certificate, as PEM.
@@ -50,7 +50,7 @@ class ControllerConfig:
 
     def __init__(self, database: Transactor) -> None:
         self._database = database
-        # The provisioners of hundreds of models may ask at the same moment.
+        # Concurrent callers share one query, because the provisioners of hundreds of models may ask at once.
         self._rows = SharedQuery(
             lambda: database.run(lambda tx: tx.query('SELECT "key", value FROM controller_config'), read_only=True)
         )
@@ -59,14 +59,14 @@ class ControllerConfig:
         """Return every known key with its value, "" if it is not set."""
         found = await self._rows.answer()
         kept = {str(key): str(value) for key, value in found.rows}
-        # Leave out the rows that are not settings. The cluster itself uses these rows.
+        # The table also has internal rows, such as the cluster's uuid. They are not settings, so leave them out.
         return {key: kept.get(key, "") for key in KEYS}
 
     async def config(self) -> Mapping[str, str]:
         return {key: value for key, value in (await self.all()).items() if value}
 
     async def set(self, changes: Mapping[str, str]) -> None:
-        """Set each key, or unset it with "". May be repeated. Raises Refused, and then nothing has changed."""
+        """Set each key, or unset it with "". Safe to retry. If it raises Refused, nothing has changed."""
         for key, value in changes.items():
             _check(key, value)
 

@@ -48,7 +48,10 @@ class Watcher:
 
 
 class PublishedAddresses:
-    """Both published lists. `run` notifies the watchers. `port` is the API's port until a list is published."""
+    """Reads the address lists for agents and for clients, and notifies watchers while `run` is running.
+
+    Until a list is published, the nodes' own addresses are used, with the API port `port`.
+    """
 
     def __init__(self, database: Database, port: int) -> None:
         self._database = database
@@ -80,7 +83,8 @@ class PublishedAddresses:
             await ticks.following_tick(_LOOK_SECONDS)
 
     async def _look(self) -> None:
-        # An outdated answer only delays the watchers by half a second. A confirmed read would ask every voter.
+        # Ask only the leader: a linearizable read would contact every voter. A stale answer only delays the watchers
+        # until the next poll, half a second later.
         found = await self._database.read(
             _REVISION, (AGENTS,), consistency="leader", deadline_seconds=_DEADLINE_SECONDS
         )

@@ -53,7 +53,7 @@ class Spaces:
 
 @dataclass(frozen=True)
 class Controller:
-    """One controller: the addresses that it reported, and the address that its node binds, or ""."""
+    """One controller and the addresses that it reported. `bind_address` is where its Dqlite node listens, or ""."""
 
     controller_id: str
     addresses: tuple[str, ...]
@@ -61,7 +61,7 @@ class Controller:
     port: int = 17070
 
 
-# One of the lists. It maps each controller's id to the controller's addresses, the best address first.
+# The list for agents or for clients. It maps each controller's id to its addresses, the best address first.
 Servers = Mapping[str, tuple[HostPort, ...]]
 
 
@@ -81,7 +81,7 @@ class Selection:
 
 
 def select(controllers: Iterable[Controller], spaces: Spaces, management_space: str = "") -> Selection:
-    """Return both lists. The order of the controllers, and of their reported addresses, does not matter."""
+    """Return the lists for agents and for clients. The order of controllers and addresses in the input is ignored."""
     controllers = sorted(controllers, key=lambda c: naturalorder.key(c.controller_id))
     on_one_machine = all(scopes.scope_of(c.bind_address) is Scope.LOCAL_MACHINE for c in controllers)
     near, far = (Purpose.MACHINE_OR_CLOUD_LOCAL,) * 2 if on_one_machine else (Purpose.CLOUD_LOCAL, Purpose.PUBLIC)

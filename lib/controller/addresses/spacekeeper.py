@@ -1,4 +1,4 @@
-"""Flow 3, hop 2: copies the charm's management space into the database, on the responsible controller.
+"""Flow 3, hop 2: copies the charm's management space into the database, on the primary controller.
 
 The keeper always compares the whole management space in controller.conf with the rows, so it does not need to see every
 change. Each unit has its own controller.conf. If the rows come from another unit's newer file, the keeper leaves the
@@ -25,14 +25,14 @@ from dbaccessor.database.database import Transaction
 
 log = logging.getLogger(__name__)
 
-# How often to check the rows, even if controller.conf is the same.
+# How often to compare the database with controller.conf, even if the file has not changed.
 _CONFIRM_SECONDS = 10.0
-# This row is in the table of the settings, but is no setting: hactl and the API do not show it, and cannot set it.
+# The key under which the settings table stores the CharmSpace. It is internal: hactl and the API cannot show or set it.
 _KEY: Final = "charm-space"
 
 
 class CharmSpace(msgspec.Struct, frozen=True, rename="kebab"):
-    """What the charm set last: the space, or "" for none, and which controller.conf it comes from."""
+    """The management space that the charm set last, or "". The other fields identify the controller.conf it is from."""
 
     space: str = ""
     generation: int = 0
@@ -50,7 +50,7 @@ class CharmSpace(msgspec.Struct, frozen=True, rename="kebab"):
 
 
 async def charm_space(tx: Transaction) -> CharmSpace:
-    """Return what the charm set last. If it has never set a space, the result names none."""
+    """Return the management space that the charm set last. If the charm has never set one, `space` is ""."""
     return decoding.from_json(await addressrows.setting(tx, _KEY) or "{}", CharmSpace)
 
 
@@ -63,7 +63,7 @@ async def refuse_setting(tx: Transaction) -> None:
 
 
 async def refuse_space(tx: Transaction, name: str, subnets: Iterable[str] = ()) -> None:
-    """Raise Refused if the charm has set space `name`, or if a subnet lies in the charm's space. Raises BadSpace."""
+    """Raise Refused if `name` is the charm's space, or if one of `subnets` lies in that space. May raise BadSpace."""
     charm = await charm_space(tx)
     if not charm.space:
         return
@@ -90,7 +90,7 @@ class SpaceKeeper(Poller):
         self._changes = 0
 
     async def look(self) -> bool:
-        """Update the rows if controller.conf is new, or if it is time to check them. Return whether they changed."""
+        """Apply controller.conf if it has changed, or if a periodic check is due. Return whether any row changed."""
         conf, now = self._conf(), asyncio.get_running_loop().time()
         if conf is None or (conf == self._seen and now < self._confirm_at):
             return False
@@ -107,12 +107,12 @@ class SpaceKeeper(Poller):
 
 
 async def apply(tx: Transaction, conf: ControllerConf) -> bool:
-    """Make the rows match this controller.conf, unless they come from a newer one. Return whether they changed."""
+    """Store the management space of `conf`, unless the stored one is from a newer file. Return whether rows changed."""
     before, wanted = await charm_space(tx), conf.management_space
     name = "" if wanted is None else wanted.name
     new = CharmSpace(name, conf.generation, conf.cluster_uuid, conf.application)
     if before == CharmSpace() and wanted is None:
-        return False  # The charm has never set a space, so all rows are the operator's.
+        return False  # The charm has never set a space, so leave the operator's spaces alone.
     if before.cluster_uuid == conf.cluster_uuid and before.generation > conf.generation:
         return False
     changed = before != new

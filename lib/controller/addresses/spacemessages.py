@@ -15,8 +15,8 @@ class Space(msgspec.Struct, frozen=True):
 class Answer(msgspec.Struct, frozen=True, rename="kebab"):
     """The answer to every request about spaces: all spaces, and the published addresses of each controller.
 
-    Only the charm can change `charm_space`. The `notes` tell the operator, for example, which controller has no address
-    in the management space.
+    `charm_space` names the space that the charm has set, which only the charm can change. The `notes` tell the
+    operator, for example, which controller has no address in the management space.
     """
 
     spaces: tuple[Space, ...]

@@ -19,7 +19,7 @@ class SpaceService:
         return await self._database.run(_read, read_only=True)
 
     async def set(self, name: str, subnets: tuple[str, ...]) -> Answer:
-        """Set this space's subnets, and take them from other spaces. Create the space if necessary. Raises Refused."""
+        """Create or update a space with these subnets, moving them out of any other space. Raises Refused."""
 
         async def change(tx: Transaction) -> Answer:
             try:
@@ -32,7 +32,7 @@ class SpaceService:
         return await run_idempotent(self._database, change)
 
     async def remove(self, name: str) -> Answer:
-        """Remove a space, if it exists. Raises Refused for the default, the management and the charm's space."""
+        """Remove a space, if it exists. Raises Refused if it is the default, the management or the charm's space."""
 
         async def change(tx: Transaction) -> Answer:
             if name == DEFAULT_SPACE:

@@ -53,7 +53,10 @@ class OutsideCertificate:
 
 
 class ServerCertificate:
-    """Makes the TLS contexts of new connections. `outside` is for clients that do not ask for `juju-apiserver`."""
+    """Makes the TLS contexts of new connections.
+
+    A client that does not send the server name `juju-apiserver` gets the `outside` certificate, if there is one.
+    """
 
     def __init__(self, keyring: Keyring, outside: OutsideCertificate | None = None) -> None:
         self._keyring = keyring

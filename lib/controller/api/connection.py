@@ -95,7 +95,7 @@ async def connect(
 
 
 class Connection:
-    """One connection to one controller, which `controller_id` names. Several tasks may share it. Close it after use."""
+    """One connection to the controller `controller_id`. Several tasks may share the connection. Close it after use."""
 
     def __init__(self, address: HostPort, controller_id: str, websocket: ClientConnection) -> None:
         self.address = address
@@ -156,8 +156,8 @@ class Connection:
     async def watch(self, type: str, version: int, request: str) -> Callable[[], Coroutine[Any, Any, messages.Nothing]]:
         """Create a notify watcher, and return a function that waits for its next change.
 
-        The function raises Over when the connection ends. The watcher reports only changes after this call, so read the
-        current state next.
+        The returned function raises Over when the connection ends. The watcher reports only later changes, so read the
+        current state after this call.
         """
         made = await self.call(type, version, request, None, messages.NotifyWatchResult)
         if made.error is not None:

@@ -48,13 +48,13 @@ class Pace:
     retry: float | None = None
 
     def slower(self, times: float) -> Pace:
-        """Return this pace with longer timeouts for each address, and with fewer dials at a time."""
+        """Return this pace with the interval between dials, and the timeout for each address, multiplied by `times`."""
         return dataclasses.replace(self, interval=times * self.interval, attempt=times * self.attempt)
 
 
-# A client dials failed addresses again, because a person waits for the result. An agent does not: it soon calls `dial`
-# again, in a new order. An agent's interval is longer, because all agents of a dead controller dial the other
-# controllers at the same moment, and these answer slowly. With a short interval, each agent would start handshakes with
+# A client retries failed addresses within one call of `dial`, because a person waits for the result. An agent does not:
+# it soon calls `dial` again, in a new order. An agent's interval is longer: when a controller dies, all its agents dial
+# the other controllers at once, which then answer slowly. With a short interval, each agent would start handshakes with
 # all controllers.
 AGENT = Pace(interval=0.5, attempt=5.0, total=60.0)
 CLIENT = Pace(interval=0.25, attempt=5.0, total=30.0, retry=2.0)
@@ -101,7 +101,7 @@ class DialError(Exception):
 
 
 class Untrusted(DialError):
-    """An address showed a certificate that is not trusted. First find out which server is at this address."""
+    """A server presented an untrusted certificate. Before retrying, find out which server is at that address."""
 
 
 async def dial(
@@ -120,7 +120,7 @@ async def dial(
     """
     made: list[tuple[HostPort, _T]] = []
     failures: dict[HostPort, Failure] = {}
-    news = asyncio.Event()  # A dial has succeeded or failed.
+    news = asyncio.Event()  # Set whenever a dial succeeds or fails.
 
     async def attempt(address: HostPort) -> None:
         while True:
@@ -153,7 +153,7 @@ async def dial(
                             await news.wait()
                     for task in running.values():
                         if task.done():
-                            task.result()  # Raises the unexpected exceptions of `connect`.
+                            task.result()  # Re-raise any unexpected exception from `connect`.
         winner = made[0] if made else None
     finally:
         for task in running.values():

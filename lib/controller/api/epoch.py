@@ -16,7 +16,7 @@ def text_of(epoch: Epoch) -> str:
 
 
 def parse(text: str) -> Epoch | None:
-    """Return the epoch for number:tag, or None for any other text."""
+    """Parse an epoch that is written as "number:tag". Return None for any other text."""
     number, colon, tag = text.partition(":")
     if not (colon and tag and number.isascii() and number.isdigit()):
         return None

@@ -107,7 +107,7 @@ def _dump(netlink: socket.socket, kind: int, body: bytes) -> Iterator[bytes]:
 
 def _link(message: bytes) -> tuple[int, str] | None:
     _, _, index, flags, _ = _LINK.unpack_from(message)
-    # The kernel sends the name first. Do not read the other attributes, dozens for each interface.
+    # The kernel sends the name first. Stop there, to avoid parsing dozens of other attributes for each interface.
     found = next((value for kind, value in _attributes(message[_LINK.size :]) if kind == _IFLA_IFNAME), b"")
     name = found.rstrip(b"\0").decode(errors="replace")
     return (index, name) if flags & _UP and name else None
@@ -116,9 +116,9 @@ def _link(message: bytes) -> tuple[int, str] | None:
 def _address(message: bytes) -> tuple[int, InterfaceAddress | None]:
     family, prefix, flags, _, index = _ADDRESS.unpack_from(message)
     attributes = dict(_attributes(message[_ADDRESS.size :]))
-    if _IFA_FLAGS in attributes:  # The attribute has all 32 flags, the header only 8.
+    if _IFA_FLAGS in attributes:  # Prefer the attribute: it has all 32 flag bits, the header only 8.
         (flags,) = struct.unpack("=I", attributes[_IFA_FLAGS])
-    # On a point-to-point link, IFA_ADDRESS is the address of the other end.
+    # Prefer IFA_LOCAL: on a point-to-point link, IFA_ADDRESS is the address of the other end.
     packed = attributes.get(_IFA_LOCAL, attributes.get(_IFA_ADDRESS))
     unusable = _DUPLICATE | _DEPRECATED | _TENTATIVE | (_TEMPORARY if family == socket.AF_INET6 else 0)
     if packed is None or flags & unusable or family not in (socket.AF_INET, socket.AF_INET6):

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from controller.api import messages, scopes
 
-# The smallest IPv6 network that a provider assigns. Its owner can choose every address in it.
+# A /64 is the smallest IPv6 network that a provider assigns. Its owner can use any address in it, so it is one source.
 _IPV6_PREFIX = 64
 
 
@@ -21,8 +21,8 @@ class Limits:
     connections: int = 4000
     unauthenticated: int = 512  # Connections that have not logged in.
     unauthenticated_per_source: int = 256
-    requests: int = 64  # On one connection at a time.
-    watchers: int = 32  # On one connection.
+    requests: int = 64  # Concurrent requests on one connection.
+    watchers: int = 32  # Watchers on one connection.
     failures: int = 5  # Failed logins on one connection.
     bytes_before_login: int = messages.MOST_BYTES_BEFORE_LOGIN
     handshake_seconds: float = 5.0  # For the TLS handshake.

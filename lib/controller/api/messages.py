@@ -74,7 +74,7 @@ class Request(msgspec.Struct, frozen=True, rename="kebab", omit_defaults=True, k
 
 
 class Response(msgspec.Struct, frozen=True, rename="kebab", omit_defaults=True, kw_only=True):
-    """The answer to one request. With an `error`, `response` is {}, because python-libjuju requires the field."""
+    """The answer to one request. Even an error has `response`, set to {}, because python-libjuju requires the field."""
 
     request_id: int
     response: msgspec.Raw = msgspec.Raw(b"")
@@ -92,7 +92,7 @@ Servers = tuple[tuple[HostPort, ...], ...]
 
 
 class LoginParams(msgspec.Struct, frozen=True, rename="kebab", omit_defaults=True, kw_only=True):
-    """A login. Agents send their nonce. Our own agents and clients also send the newest epoch that they have seen."""
+    """A login. Agents send the `nonce` from agent.conf. Our agents and clients also send the newest epoch they know."""
 
     auth_tag: str | None = None
     credentials: str | None = None
@@ -113,7 +113,7 @@ class UserInfo(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
 
 class LoginResult(msgspec.Struct, frozen=True, rename="kebab", omit_defaults=True, kw_only=True):
-    """The answer to a login. From now on, dial the `servers` and trust the authorities in `ca_cert`."""
+    """The answer to a login. For later connections, dial the `servers` and trust the authorities in `ca_cert`."""
 
     controller_tag: str
     server_version: str
@@ -142,8 +142,8 @@ class Entity(msgspec.Struct, frozen=True):
     tag: str
 
 
-# The answer about an entity is much longer than its tag. Without this limit, a request of 1 MiB could cause an answer
-# of 100 MiB.
+# Limit the entities in one request, because the answer about an entity is much longer than its tag. Otherwise a request
+# of 1 MiB could cause an answer of 100 MiB.
 SomeEntities = Annotated[tuple[Entity, ...], msgspec.Meta(max_length=MOST_ENTITIES)]
 
 
@@ -177,7 +177,7 @@ class HostPortsResult(msgspec.Struct, frozen=True):
 
 
 class BytesResult(msgspec.Struct, frozen=True):
-    """The answer to Machiner's CACert: the authorities that sign the controllers' certificates, in PEM."""
+    """The answer to Machiner.CACert: the authorities that sign the controllers' certificates, in PEM."""
 
     result: bytes = b""
 
@@ -188,13 +188,13 @@ class EntityPassword(msgspec.Struct, frozen=True):
 
 
 class EntityPasswords(msgspec.Struct, frozen=True):
-    """The parameters of Agent's SetPasswords and UserManager's SetPassword."""
+    """The parameters of the API methods Agent.SetPasswords and UserManager.SetPassword."""
 
     changes: tuple[EntityPassword, ...] = ()
 
 
 class RegisterParams(msgspec.Struct, frozen=True, kw_only=True):
-    """The parameters of Registration's Complete: a registration's one-time secret, and the password to set."""
+    """The parameters of Registration.Complete: a registration's one-time secret, and the password to set."""
 
     user: str
     secret: str

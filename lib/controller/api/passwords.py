@@ -44,7 +44,7 @@ def hashed(password: str) -> str:
 
 
 def matches(password: str, kept: str | None) -> bool:
-    """Return whether `password` matches the hash `kept`. For an unknown user (None), this takes just as long."""
+    """Return whether `password` matches the hash `kept`. If the user is unknown (None), take just as long."""
     if len(password) > _MOST_CHARACTERS:
         return False
     if kept is None:
@@ -57,7 +57,7 @@ def matches(password: str, kept: str | None) -> bool:
             return False
         salt, digest = (base64.b64decode(text, validate=True) for text in encoded)
         return hmac.compare_digest(_scrypt(password, salt, log2_n, r, p), digest)
-    except ValueError:  # `kept` was not written by `hashed`.
+    except ValueError:  # `kept` is not in the format that `hashed()` produces.
         return False
 
 
@@ -75,6 +75,6 @@ def secret_matches(secret: str, kept: str | None) -> bool:
 
 
 def _scrypt(password: str, salt: bytes, log2_n: int, r: int, p: int) -> bytes:
-    # A password may contain characters that UTF-8 cannot encode (lone surrogates).
+    # Use surrogatepass, because a password may contain lone surrogates, which strict UTF-8 cannot encode.
     secret = password.encode(errors="surrogatepass")
     return hashlib.scrypt(secret, salt=salt, n=1 << log2_n, r=r, p=p, maxmem=_MOST_MEMORY, dklen=32)

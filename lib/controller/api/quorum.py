@@ -15,9 +15,9 @@ _T = TypeVar("_T")
 
 Status = Callable[[], Awaitable[Mapping[str, Any]]]
 
-# If the status reports no quorum, a query still waits this long for a new leader. If the controller has also stopped
-# serving, the query does not wait. Most elections end sooner. On a slow network, an election can take longer. Then the
-# query fails although a leader will come, and the user can try again.
+# A query waits this long for a new leader even if the status reports no quorum, unless the controller has also stopped
+# serving. Most elections end within this time. If one takes longer, for example on a slow network, the query fails
+# although a leader will be elected, and the user can try again.
 _ELECTION_SECONDS: Final = 2.0
 _LOOK_SECONDS: Final = 0.25
 
@@ -40,7 +40,7 @@ async def require(status: Status) -> None:
 async def answer(query: Awaitable[_T], status: Status, *, changes: bool = False) -> _T:
     """Return the result of a query, or raise NoQuorum as soon as it is clear that the database cannot answer.
 
-    If the query `changes` something, raise Indefinite instead, because the change may have happened.
+    If `changes` is true, the query is a write. Then raise Indefinite instead, because the write may have happened.
     """
     loop = asyncio.get_running_loop()
     latest = loop.time() + _ELECTION_SECONDS

@@ -43,14 +43,14 @@ _SCOPES = tuple(
 
 
 class Purpose(enum.Enum):
-    """From where the address is dialled: the same cloud, anywhere, or the same cloud and perhaps the same machine."""
+    """Where the dialling side is: in the same cloud, anywhere (PUBLIC), or on the same machine or cloud."""
 
     CLOUD_LOCAL = "cloud-local"
     PUBLIC = "public"
     MACHINE_OR_CLOUD_LOCAL = "machine-or-cloud-local"
 
 
-# For each purpose, the tier of each scope, 0 for the best. Addresses whose scope is not listed are never used.
+# For each purpose, the rank of each scope: 0 is the best. Addresses whose scope is not listed are never used.
 _TIERS: dict[Purpose, dict[str, int]] = {
     Purpose.CLOUD_LOCAL: {Scope.LOCAL_CLOUD: 0, Scope.LOCAL_FAN: 1, Scope.PUBLIC: 2, Scope.UNKNOWN: 2},
     Purpose.PUBLIC: {Scope.PUBLIC: 0, Scope.LOCAL_CLOUD: 1, Scope.LOCAL_FAN: 2, Scope.UNKNOWN: 2},
@@ -61,7 +61,7 @@ _TIERS[Purpose.MACHINE_OR_CLOUD_LOCAL] = {Scope.LOCAL_MACHINE: 0, **_TIERS[Purpo
 class HostPort(msgspec.Struct, frozen=True, rename="kebab"):
     """A host name or numeric address, and a port. `str` returns host:port, with brackets around an IPv6 address.
 
-    Juju's clients expect the other fields in messages. `type` and `scope` always follow from `host`.
+    The other fields exist because Juju's clients expect them. `type` and `scope` are always derived from `host`.
     """
 
     host: str = msgspec.field(name="value")
@@ -79,7 +79,7 @@ class HostPort(msgspec.Struct, frozen=True, rename="kebab"):
 
 
 def parse(value: str) -> IPAddress | None:
-    """Return the numeric address without a zone, and ::ffff:10.0.0.1 as 10.0.0.1. Return None for a host name."""
+    """Parse an IP address, or return None for a host name. Drop a zone (%eth0), and unwrap ::ffff:10.0.0.1 to IPv4."""
     try:
         ip = ipaddress.ip_address(value)
     except ValueError:
@@ -111,7 +111,7 @@ def can_be_dialled(value: str) -> bool:
 
 
 def prioritised(servers: Iterable[HostPort], purpose: Purpose) -> tuple[HostPort, ...]:
-    """Return the addresses that can be used for this purpose, the best first. In each tier, IPv4 comes first."""
+    """Return the addresses that can be used for this purpose, sorted by best scope, then IPv4 first."""
     tiers = _TIERS[purpose]
     usable = [server for server in servers if server.scope in tiers]
     return tuple(sorted(usable, key=lambda server: (tiers[server.scope], server.type != "ipv4")))

@@ -63,7 +63,7 @@ class DetailsForCharm:
     """Provides the ClientDetails that the charm passes on to related applications.
 
     The charm can pass on new details only in a hook. So each hook reports a digest of the details that it has passed
-    on. While the present details have another digest, `hooks` requests another hook.
+    on. As long as that digest differs from the digest of the current details, `hooks` requests another hook.
     """
 
     def __init__(self, controller: ThisController, addresses: PublishedAddresses, hooks: CharmHooks) -> None:
@@ -119,7 +119,7 @@ class ApiServer:
         self._server = Server(domain, sources, certificate.context)
 
     async def run(self) -> None:
-        """Serve until cancelled. Raises OSError, and Bounce if controller.conf has another address or port."""
+        """Serve until cancelled. Raises OSError, or Bounce (a restart) when the configured address or port changes."""
         if self._server is None or self._served_endpoint is None:
             await self._until_moved()
         else:
@@ -151,7 +151,7 @@ class ApiServer:
         }
 
     async def add_user(self, user: str, access: str) -> dict[str, Any]:
-        """Add a user, and return the registration string for the first password. Raises Refused."""
+        """Add a user, and return the registration string with which the user sets a password. Raises Refused."""
         return await self._registration(user, lambda hashed, valid: self._users.add(user, access, hashed, valid))
 
     async def open_registration(self, user: str) -> dict[str, Any]:
@@ -189,7 +189,7 @@ class ApiServer:
 
 
 def _endpoint(conf: ControllerConf | None) -> tuple[str, int] | None:
-    """Return the address to bind, "" for all, and the port. Return None if there must be no API."""
+    """Return the address and port to bind, where "" means all addresses. Return None if the API must not be served."""
     if conf is None or conf.tls == "off":
         return None
     own = conf.own_address

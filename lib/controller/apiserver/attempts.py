@@ -21,29 +21,29 @@ _V = TypeVar("_V")
 
 
 class Attempts:
-    """Remembers the results of logins at one controller. If it remembers too many, it forgets the oldest ones."""
+    """Records the outcomes of logins at one controller. Above a size limit, the oldest records are dropped."""
 
     def __init__(self) -> None:
-        # The buckets: name and source -> (the number of tokens taken, the time of that count).
+        # The token buckets that limit failed logins: (user name, source) -> (tokens taken, time of the last update).
         self._taken: OrderedDict[tuple[str, str], tuple[float, float]] = OrderedDict()
         self._ranks: OrderedDict[str, int] = OrderedDict()
         self.failures = 0
         self.refused = 0
 
     def wait_seconds(self, name: str, source: str, now: float) -> float:
-        """Return how many seconds a login with this name from `source` must wait, or 0.
+        """Return the seconds until `source` may try to log in with this name again, or 0 if it may try now.
 
-        Each login that must wait is counted in `refused`.
+        Each call that returns more than 0 is counted in `refused`.
         """
         wait = max(0.0, (self._tokens(name, source, now) + 1 - BURST) * SECONDS)
         self.refused += wait > 0
         return wait
 
     def rank(self, source: str) -> int:
-        """Return the rank of logins from this source. If many logins wait, those with a low rank come first.
+        """Return the rank of this source in the queue for password checks. Logins with a low rank are checked first.
 
-        The rank is the number of logins that have failed since the last success. If the last login succeeded, the rank
-        is -1. An unknown source has the rank 0. So a source that guesses, even slowly, does not delay the others.
+        The rank is the number of failed logins since the source's last success: -1 if its last login succeeded, 0 if
+        the source is unknown. So a source that guesses passwords, even slowly, does not delay the others.
         """
         return self._ranks.get(source, 0)
 

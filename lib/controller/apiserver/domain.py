@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 
 
 class ThisController:
-    """What this controller tells agents and clients about itself. All but the name and the uuid may change."""
+    """What this controller tells agents and clients about itself. Only the name and the cluster's uuid are fixed."""
 
     name: Final = "ha-controller"
 
@@ -49,7 +49,7 @@ class ThisController:
             raise errors.NotReady(f"{error}; {error.remedy}") from error
 
     def note_newer_epoch(self, epoch: Epoch) -> None:
-        """Record an epoch that is newer than this controller's. A client or agent has sent it at its login."""
+        """Record that a client or agent sent an epoch at its login that is newer than this controller's."""
         if self.newer_epoch is None or epoch.number > self.newer_epoch.number:
             log.warning(
                 "a client or agent has seen epoch %d, this controller has %d: compare `hactl status -v` on the others",

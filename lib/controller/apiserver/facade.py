@@ -58,7 +58,7 @@ def constant(result: object) -> Method:
 
 @dataclass(frozen=True)
 class Facade:
-    """A named table of methods, and who may use it. If `superuser` is true, only superusers may."""
+    """A named table of API methods, with flags for who may call them. `superuser` restricts `users` to superusers."""
 
     name: str
     version: int
@@ -82,7 +82,7 @@ class Facades:
         self.by_name = {facade.name: facade for facade in facades}
 
     def versions(self, identity: Identity) -> tuple[FacadeVersions, ...]:
-        """Return the facades that a login lists for this identity, with their versions."""
+        """Return the facades that this identity may use, with their versions, for the answer to its login."""
         return tuple(
             FacadeVersions(name, (f.version,)) for name, f in sorted(self.by_name.items()) if f.serves(identity)
         )

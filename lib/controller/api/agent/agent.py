@@ -1,4 +1,4 @@
-"""Flow 3, hops 4 and 6: runs the caller and the updater of one agent.conf, and shows their state in a file."""
+"""Flow 3, hops 4 and 6: runs an agent's two workers, `Caller` and `Updater`, and writes their state to a file."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ async def connect(address: HostPort, conf: AgentConf) -> Connection:
 
 
 class Agent:
-    """The agent of one agent.conf. It shows its state in the file `state_path`, for people and tests."""
+    """The agent that one agent.conf configures. It writes its state to `state_path`, for people and tests to read."""
 
     def __init__(
         self,

@@ -4,7 +4,7 @@ The format is Juju's, and this module knows only some of its keys. So a change r
 change, and keeps all other bytes.
 
 Juju's format has no keys for two facts, so they are in the map `values`: the newest epoch that the agent has seen, and
-which addresses belong to the same controller. With the second fact, the agent dials all controllers equally often.
+which addresses belong to the same controller. The agent needs this grouping to dial all controllers equally often.
 """
 
 from __future__ import annotations
@@ -57,10 +57,10 @@ class AgentConf:
 
     @property
     def controllers(self) -> tuple[tuple[HostPort, ...], ...]:
-        """The addresses of each controller. If the file has no valid groups, each address counts as a controller."""
+        """The addresses, grouped by controller. Without a valid grouping, each address counts as one controller."""
         sizes = [int(s) for s in self.values.get(GROUPS, "").split(",") if s.isascii() and s.isdigit()]
         if sum(sizes) != len(self.apiaddresses) or 0 in sizes:
-            # Another program has changed `apiaddresses` without the groups in `values`.
+            # Another program has changed `apiaddresses`, but has not updated the group sizes in `values`.
             return tuple((address,) for address in self.apiaddresses)
         ends = [sum(sizes[: n + 1]) for n in range(len(sizes))]
         return tuple(self.apiaddresses[end - size : end] for end, size in zip(ends, sizes, strict=True))
@@ -145,7 +145,7 @@ def _without_repeats(controllers: Iterable[Sequence[HostPort]]) -> tuple[tuple[H
 
 
 def with_passwords(conf: AgentConf, password: str, old: str) -> AgentConf:
-    """Return the file with this password, and with `old`, which the agent tries if `password` is refused."""
+    """Return `conf` with both passwords set. The agent falls back to `old` if `password` is refused."""
     if (conf.apipassword, conf.oldpassword) == (password, old):
         return conf
     return _changed(conf, {"apipassword": password, "oldpassword": old})
@@ -166,9 +166,9 @@ def with_authorities(conf: AgentConf, cacert: str) -> AgentConf:
     return _changed(conf, {"cacert": cacert})
 
 
-# PyYAML's C code is ten times as fast as its Python code, but deeply nested text crashes it. So SafeLoader, which is
-# Python code, reads the file. The C code reads only the texts that `_changed` makes from it. Some builds of PyYAML have
-# no C code.
+# PyYAML's C loader is ten times as fast as its Python loader, but crashes on deeply nested input. So the Python loader
+# parses the file from disk, and the C loader only parses the edited text in `_changed`. Fall back to the Python classes
+# if PyYAML was built without its C code.
 _QUICK_LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _QUICK_DUMPER = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
 
@@ -271,7 +271,7 @@ def _changed(conf: AgentConf, changes: Mapping[str, Any]) -> AgentConf:
 
 
 def _holds(after: Mapping[str, _Entry], before: Mapping[str, _Entry], changes: str) -> bool:
-    """Return whether `after` has the changed values, all other keys with their old values, and nothing else."""
+    """Return whether `after` equals `before` with `changes` (lines of YAML) applied, and differs in nothing else."""
     changed = _entries(f"# format 2.0\n{changes}", _QUICK_LOADER)
     wanted = {key: entry.value for key, entry in (*before.items(), *changed.items())}
     return list(after) == list(wanted) and all(_equal(after[key].value, wanted[key]) for key in wanted)
@@ -284,7 +284,7 @@ def _equal(one: yaml.Node, other: yaml.Node) -> bool:
 
 
 class _Dumper(_QUICK_DUMPER):  # type: ignore[misc,valid-type]
-    """Quotes every text, so that no YAML reader takes it for a number or a date."""
+    """Quotes every string, so that no YAML reader takes it for a number or a date."""
 
 
 def _quoted(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:

@@ -1,10 +1,10 @@
 """Flow 3, hop 4: reads agent.conf, and replaces it as a whole, under a lock.
 
-Other processes can write the file too. So `update` first takes a lock beside the file, and then changes the file's
+Other processes can write the file too. So `update` first locks agent.conf.lock, and then reads and changes the file's
 current content.
 
-After a reboot, the file may be an old one: some images write the first agent.conf again. So agentd keeps a copy of the
-content with which it logged in last.
+Some machine images write the initial agent.conf again at a reboot, which undoes all later changes. So agentd keeps a
+backup of the content with which it last logged in.
 """
 
 from __future__ import annotations
@@ -24,17 +24,17 @@ from dbaccessor import files
 
 log = logging.getLogger(__name__)
 
-# An agent.conf has a few kilobytes, certificates included.
+# A generous size limit: a real agent.conf has only a few kilobytes, certificates included.
 _MOST_BYTES = 1 << 20
 _LOOK_SECONDS = 0.02
 
 
 class AgentConfFile:
-    """One agent.conf. Its methods block on the disk. `update` and `keep` also wait for the lock: use a thread."""
+    """One agent.conf. Its methods do blocking I/O. Run `update` and `keep` in a thread: they also wait for a lock."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        # The result of the last parse. When the addresses change, the file is read several times, and parsing is slow.
+        # The last parse is cached, because parsing is slow and each address change reads the file several times.
         self._last: AgentConf | None = None
 
     def read(self) -> AgentConf:
@@ -59,14 +59,14 @@ class AgentConfFile:
             raise BadAgentConf(f"{self.path}: {error}") from error
 
     def last_good(self) -> AgentConf | None:
-        """Return the copy that `keep` made, or None if it cannot be read."""
+        """Return the backup of the last agent.conf that worked (see `keep`), or None if it cannot be read."""
         try:
             return AgentConfFile(self._copy).read()
         except BadAgentConf:
             return None
 
     def keep(self) -> None:
-        """Copy the current content, because the agent has logged in with it. An error is only logged."""
+        """Back up the file as agent.conf.last-good. Call this once the content has worked. Errors are only logged."""
         try:
             with self._lock(5.0):
                 content = self.read().text.encode()
@@ -86,10 +86,10 @@ class AgentConfFile:
             after = change(before)
             try:
                 if after.text == before.text:
-                    if stat.S_IMODE(self.path.stat().st_mode) & 0o077:  # Other users could read the password.
+                    if stat.S_IMODE(self.path.stat().st_mode) & 0o077:  # The password must be private to the owner.
                         self.path.chmod(0o600)
                     return before, False
-                self._replace(self.path.resolve(), after.text.encode())  # The target, if the path is a symbolic link.
+                self._replace(self.path.resolve(), after.text.encode())  # For a symbolic link, replace its target.
             except OSError as error:
                 raise BadAgentConf(f"{self.path} cannot be written: {error.strerror}") from error
             self._last = after

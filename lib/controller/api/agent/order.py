@@ -17,7 +17,7 @@ _RECENT_SECONDS = 30.0
 
 
 class Failures:
-    """The addresses that have failed recently. `now` is the time of any monotonic clock."""
+    """The addresses that have failed recently. The methods take the time, `now`, from any monotonic clock."""
 
     def __init__(self) -> None:
         self._failed_at: dict[HostPort, float] = {}

@@ -1,9 +1,9 @@
 """Flow 3, hop 4: writes the controllers' published addresses to agent.conf. Juju calls this the api-address-updater.
 
-With only wrong addresses, the machine could never reach a controller again. So the updater removes old addresses and
-authorities only after it has reached a controller with the new ones (docs/explanation/agent-connections.md). It asks
-for the authorities on each new connection, and then once an hour. That is often enough, because agents with the old
-authorities can still connect for much longer after a change.
+If agent.conf had only wrong addresses, the machine could never reach a controller again. So the updater removes old
+addresses and certificate authorities only after it has reached a controller with the new ones
+(docs/explanation/agent-connections.md). It asks for the authorities on each new connection, and then once an hour. That
+is often enough, because the old authorities keep working for much longer than an hour after a change.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class Updater:
             try:
                 await self._follow(connected.connection)
             except RequestFailed as error:
-                # Usually the connection has ended, and `Caller` is opening another one.
+                # The usual cause is that the connection has ended. Then `Caller` is already opening another one.
                 self._say(f"cannot read the controllers' addresses: {error}")
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(_AGAIN_SECONDS):
@@ -152,7 +152,7 @@ class Updater:
         await connection.close()
 
     def _inside(self, answered: HostPort) -> tuple[Network, ...]:
-        """Return the networks of this machine's containers. An address there never leads to another machine."""
+        """Return this machine's container networks. The agent skips addresses in them: they reach no other machine."""
         try:
             found = interfaces.container_networks(self._own())
         except OSError as error:

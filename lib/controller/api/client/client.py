@@ -8,7 +8,7 @@ address fails, or does not answer at once, the client dials the others. The clie
 
 - The controller cannot accept logins now.
 - The controller has an older epoch than the client has seen: the cluster has gone on without this controller.
-- The controller refuses the password. If the cluster has gone on without this controller, it lacks newer passwords.
+- The controller refuses the password. A controller that the cluster has left behind may not know the current one.
 
 The client does not follow redirects, and a redirect does not change the store.
 """
@@ -34,8 +34,8 @@ log = logging.getLogger(__name__)
 
 _T = TypeVar("_T")
 
-# A controller ends an unfinished login after twenty seconds, and the client waits longer than that. If many clients log
-# in at once, logins are slow. With a shorter timeout, each client would then repeat its login at the next controller.
+# The client waits longer than the twenty seconds after which a controller aborts a login. Logins are slow when many
+# clients log in at once. With a shorter timeout, each would add to the load by retrying at the next controller.
 _LOGIN_SECONDS = 25.0
 
 # If a controller refuses the password, the client tries the password once at each of the others. It stops after this
@@ -54,7 +54,7 @@ _IF_REPLACED = (
 
 
 class ClientError(Exception):
-    """The client is not logged in. The message says what to do. The store has not changed."""
+    """The client could not log in. The message says what to do. A failed login does not change the store."""
 
 
 class Denied(ClientError):
@@ -162,7 +162,7 @@ class Client:
         return await self.connection.call(type, version, request, params, kind, deadline_seconds=deadline_seconds)
 
     async def reconnect(self) -> None:
-        """Log in again, at the last good address first. Raises a ClientError or StoreError."""
+        """Log in again, trying the address of the last login first. Raises a ClientError or StoreError."""
         known = self._store.find(self.name)
         account = known.account or Account("")
         user = self._user or account.user
@@ -283,7 +283,7 @@ def _addresses(endpoints: Sequence[str]) -> list[HostPort]:
 
 
 async def _why_skipped(made: Connection, error: RPCError, name: str, user: str) -> str:
-    """Return why this controller is skipped. Raises a ClientError if all other controllers would answer the same."""
+    """Return the reason to skip this controller. Raises a ClientError if every controller would give this error."""
     if error.code in (messages.TRY_AGAIN, messages.SUPERSEDED, messages.UNAUTHORIZED):
         return str(error)
     await made.close()
@@ -297,7 +297,7 @@ def _has_no_quorum(error: RPCError) -> bool:
 
 
 def _not_this_cluster(entry: Entry, result: LoginResult) -> str:
-    """Return why a successful login must not be used, or "" if it can be used."""
+    """Return why the client must reject a controller that has accepted its login, or "" if there is no reason."""
     if result.controller_tag != f"controller-{entry.uuid}":
         return f"it belongs to another cluster ({result.controller_tag})"
     return epoch.why_refused(entry.epoch, result.epoch)

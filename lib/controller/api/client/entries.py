@@ -1,4 +1,4 @@
-"""Flow 3, hop 5: the two files in which a client stores clusters, with the address to dial first. Pure.
+"""Flow 3, hop 5: the content of a client's controllers.yaml and accounts.yaml, and which address to dial first. Pure.
 
 The formats are those of Juju's own client, so python-libjuju can read the files. Unknown keys are kept, because another
 version or another program may need them.
@@ -78,7 +78,7 @@ def _parsed(name: object, value: object, kind: type[_T]) -> _T:
     if not isinstance(name, str) or not isinstance(value, dict):
         raise BadStore(f"the controller {name!r} is not a mapping of names to values")
     known = {field.encode_name for field in msgspec.structs.fields(kind)} - {"extra"}
-    # Juju writes null for unknown values.
+    # Juju writes null for a value that it does not know. Drop such keys, so that the defaults apply.
     details = {k: v for k, v in value.items() if k in known and v is not None}
     extra = {k: v for k, v in value.items() if k not in known}
     try:
@@ -108,7 +108,7 @@ def after_login(
       only if the login used a loopback address.
     - `ca_cert`, if given, replaces the trusted authorities. So the client no longer trusts an authority that the
       cluster has dropped, for example after the loss of a controller.
-    - `details` has more keys for the entry, written with _ instead of -, and their values from the login.
+    - `details` are further values from the login to store in the entry. Each _ in their names is stored as -.
     """
     local = connected.startswith("localhost:") or scopes.hostport(connected).scope == Scope.LOCAL_MACHINE
     left_out = {Scope.LINK_LOCAL} if local else {Scope.LINK_LOCAL, Scope.LOCAL_MACHINE}
@@ -125,7 +125,7 @@ def after_login(
 
 
 class _Dumper(yaml.SafeDumper):
-    """Writes texts with several lines as blocks, and endpoints in one line, as Juju does."""
+    """Writes multi-line strings as YAML blocks, and the list of endpoints on one line, as Juju does."""
 
 
 def _text(dumper: _Dumper, value: str) -> yaml.Node:

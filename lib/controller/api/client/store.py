@@ -61,13 +61,13 @@ class Known:
 
 
 def default_directory() -> Path:
-    """Return the folder of the store: HA_CONTROLLER_DATA, or one in the user's data folder."""
+    """Return the store's folder: $HA_CONTROLLER_DATA, or else ha-controller in the user's data folder."""
     details = os.environ.get(ENVIRONMENT)
     return Path(details) if details else Path(platformdirs.user_data_dir("ha-controller"))
 
 
 class Store:
-    """The files of one folder. A method that changes them waits up to `lock_seconds` for another process's lock."""
+    """A client's controllers.yaml and accounts.yaml. A write waits up to `lock_seconds` for another process's lock."""
 
     def __init__(self, directory: Path | None = None, *, lock_seconds: float = _LOCK_SECONDS) -> None:
         self.directory = directory or default_directory()
@@ -147,7 +147,7 @@ class Store:
             fresh = entries.after_login(there, servers, connected, epoch, **details)
             return replace(controllers, entries={**controllers.entries, name: fresh})
 
-        # Most logins do not change the file, and need no lock.
+        # Most logins do not change the file, so check that first, without the lock.
         now = self.controllers()
         if change(now) == now:
             return False
@@ -156,7 +156,7 @@ class Store:
             return self._write(CONTROLLERS, now, change(now))
 
     def set_account(self, name: str, account: Account | None) -> bool:
-        """Store the account at a controller; None removes it. Return whether the file changed. Raises Unknown."""
+        """Store the account for controller `name`; None removes it. Return whether the file changed. Raises Unknown."""
         with self._locked():
             self.find(name)
             accounts = self.accounts()

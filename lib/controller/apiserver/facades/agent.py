@@ -8,7 +8,7 @@ from controller.apiserver.domain import Domain
 from controller.apiserver.facade import Facade, Method
 from controller.apiserver.session import Session
 
-# An agent's password needs 128 random bits, which are 22 characters in base64. Much shorter passwords are refused.
+# An agent's password should have 128 random bits, which are 22 characters in base64. The minimum is a little lower.
 _FEWEST_CHARACTERS = 20
 _MOST_CHARACTERS = 256
 

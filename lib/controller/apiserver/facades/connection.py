@@ -19,7 +19,7 @@ def facades() -> tuple[Facade, ...]:
         await caller.logins.register(asked, caller.address)
         return Nothing()
 
-    # A watcher tells the caller when to read again. It belongs to the connection that made it.
+    # Wait until the watched data changes; the caller then reads it again. A connection sees only its own watchers.
     async def wait(caller: Session, asked: Request) -> Nothing:
         await caller.watcher(asked.id).next()
         return Nothing()

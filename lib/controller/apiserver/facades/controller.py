@@ -19,7 +19,7 @@ _DERIVED = ("ca-cert", "controller-uuid", "controller-name")
 
 
 class ConfigSet(msgspec.Struct, frozen=True):
-    """The parameters of ConfigSet. An empty text or null unsets a key."""
+    """The parameters of ConfigSet. An empty string or null unsets a key."""
 
     config: dict[str, str | int | bool | None] = {}
 
@@ -64,7 +64,7 @@ def facades(domain: Domain, status: quorum.Status) -> tuple[Facade, ...]:
 
     return (
         Facade("Controller", 11, methods, users=True),
-        # Juju has no method Status. Only superusers may read this document, here and at /introspection/cluster.
+        # Status is our addition to Juju's facade. Like /introspection/cluster, it shows the status to superusers only.
         Facade("HighAvailability", 2, {"Status": Method(Nothing, show)}, users=True, superuser=True),
     )
 
