@@ -1,6 +1,6 @@
-"""Counters of changes in a database. A watcher often reads one counter, and reads rows only if the counter has changed.
+"""Counters of changes in a database. A watcher polls one counter, and reads rows only if the counter has changed.
 
-Each transaction that changes the rows of a subject also raises the subject's counter.
+Each counter belongs to a subject, a named group of rows. Every transaction that changes these rows increments it.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _COUNT = "SELECT count FROM change_counter WHERE subject = ?"
 
 
 async def bump(tx: Transaction, subject: str) -> None:
-    """Raise the counter of `subject`. Watchers see the change once this transaction is committed."""
+    """Increment the counter of `subject`. Watchers see the change once this transaction is committed."""
     await tx.execute(_BUMP, (subject,))
 
 

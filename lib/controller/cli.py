@@ -59,13 +59,13 @@ app = typer.Typer(
     no_args_is_help=True,
     add_completion=False,
     pretty_exceptions_enable=False,
-    rich_markup_mode=None,  # Boxes around every help text would break commands that are copied from it.
+    rich_markup_mode=None,  # Rich would draw boxes around help texts, which break commands copied from them.
 )
 
 
 def main() -> None:
     os.umask(0o077)  # Files of recovered and restored data are for their owner only.
-    # hactl prints the error itself. The client's log lines are for programs that embed the client.
+    # Silence the API client's warnings: they are for programs that embed it, and hactl prints errors itself.
     logging.getLogger("controller.api").setLevel(logging.ERROR)
     app()
 
@@ -89,7 +89,7 @@ def options(
     context.obj = state_dir
 
 
-# In the order of `hactl --help`. Each verb has the name of its function.
+# The subcommands (verbs), grouped and ordered as in `hactl --help`. Each is named after its function.
 VERBS: dict[str, tuple[Callable[..., None], ...]] = {
     "The cluster": (status.status, engine.engine, leases.leases),
     "Its data": (sql.sql, backup.backup, backup.restore, recover.recover),

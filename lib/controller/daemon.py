@@ -50,8 +50,9 @@ log = logging.getLogger("controllerd")
 
 STATE_DIR = Path("/var/lib/ha-controller")
 
-# When controllerd ends, the engine stops each worker before the worker's inputs. If a worker does not stop within this
-# time, the engine stops its inputs anyway. The service manager kills the process after 40 seconds.
+# When controllerd ends, the engine stops each worker before the worker's inputs. If a worker other than the node does
+# not stop within this time, the engine stops its inputs anyway. Keep this well below the 40 seconds after which the
+# service manager kills the process.
 _ABANDON_SECONDS = 12.0
 _LEFT_SECONDS = 1.0
 # Before this controller leaves the cluster, its workers get this much time to give up their leases.
@@ -172,7 +173,7 @@ def main(arguments: list[str] | None = None) -> int:
             log.info("controllerd %s, libdqlite %s, %s", __version__, library.version, options.state_dir)
             _read_patches()
             asyncio.run(_run(options.state_dir, options.start_permit, library))
-            gc.freeze()  # Without this, Python would visit every object once more when it exits.
+            gc.freeze()  # Speeds up the exit: Python's last garbage collection then skips all existing objects.
     except directorylock.Owned as error:
         log.error("%s", error)
         return _ALREADY_RUNS
@@ -186,10 +187,10 @@ def main(arguments: list[str] | None = None) -> int:
 
 
 def _read_patches() -> None:
-    """Load all schema patches into memory, while the files on the disk have the same version as this process.
+    """Load all schema patches into memory at start-up, when the files on disk still match this process's version.
 
-    A refresh of the charm replaces these files, but this process may run for days after it. If it read the patches only
-    when it creates a database, the database would get a newer schema than this process understands.
+    A refresh of the charm replaces these files, but this process may run for days after it. If it loaded the patches on
+    demand, a new database could get a newer schema than this process understands.
     """
     patching.controller_patches()
     schema.controller_patches()

@@ -39,7 +39,7 @@ async def bring_up_to_date(databases: Databases) -> tuple[Patch, ...]:
     patches = schema.controller_patches()
 
     async def apply(tx: Transaction) -> tuple[Patch, ...]:
-        # The lowest version of all controllers, this one included: a node writes its row before it serves.
+        # The lowest version that any controller runs. This controller is included: its node has written its row by now.
         (lowest,) = (await tx.query("SELECT coalesce(min(application), 0) FROM controller_node")).rows[0]
         waiting = await patching.apply(
             tx, patches, own_version=schema.VERSION, lowest_version=int(str(lowest)), ledger=schema.LEDGER
@@ -51,7 +51,7 @@ async def bring_up_to_date(databases: Databases) -> tuple[Patch, ...]:
 
 
 class Patched(Offer):
-    """Offers databases, and applies waiting patches when all controllers run the version that the patches need.
+    """Offers the databases, and applies the `waiting` patches once all controllers run the version that they need.
 
     `again` applies the patches that can be applied, and returns those that still wait. It is idempotent.
     """
@@ -76,7 +76,7 @@ class Patched(Offer):
 
 
 def manifold(node: str) -> Manifold:
-    """Return the manifold. `node` is the name of the manifold that offers the Databases."""
+    """Return the domain-schema manifold. `node` is the name of the manifold that offers the Databases."""
 
     def make(get: Getter) -> Callable[[], Awaitable[Offer]]:
         databases = get(node, Databases)

@@ -30,7 +30,7 @@ from dbaccessor.plaintext import plain
 
 log = logging.getLogger(__name__)
 
-# One hash needs 16 MiB of memory, and one core for a fifth of a second.
+# Password hashing is limited, because one hash needs 16 MiB of memory, and one core for a fifth of a second.
 _HASHES_AT_ONCE = 2
 _WAITING_FROM_ONE_SOURCE = 16
 
@@ -62,7 +62,7 @@ class Logins:
                 "go to another controller",
                 messages.SUPERSEDED,
             )
-        if model_uuid and not identity.is_agent:  # An agent's secret is in its model's database, so the model exists.
+        if model_uuid and not identity.is_agent:  # For an agent, finding its secret has proved that the model exists.
             model = await self._domain.models.of(model_uuid)
             if model is None or model.life == DEAD:
                 raise RPCError(f'unknown model: "{model_uuid}"', messages.MODEL_NOT_FOUND)
@@ -108,7 +108,7 @@ class Logins:
         return identity
 
     async def register(self, asked: RegisterParams, address: str) -> None:
-        """Set the password of a user who has a one-time secret. Raises RPCError."""
+        """Set the password of a user who has a one-time secret. Raises RPCError and DbAccessorError."""
         await quorum.require(self._status)
         kept = await self.hashed(asked.password, address)
         if not await self._domain.users.register(asked.user, passwords.hashed_secret(asked.secret), kept):
@@ -150,12 +150,12 @@ class Logins:
         self._comparing[password, kept] = answer
         try:
             async with self._turn_to_hash(source):
-                # Many logins may have arrived before the first one failed. So check again: earlier failures count now.
+                # Check the limit on failed logins again: other logins may have failed while this one waited.
                 self._require_patience(name, source)
                 answer.set_result(await asyncio.to_thread(passwords.matches, password, kept))
             return answer.result()
         finally:
-            answer.cancel()  # If there is no result, this tells the waiting logins to compare for themselves.
+            answer.cancel()  # If no result was set, the logins that wait for it must do their own comparison.
             del self._comparing[password, kept]
 
     @contextlib.asynccontextmanager
@@ -163,7 +163,7 @@ class Logins:
         """Wait for a turn to compute a hash. Raises RPCError.
 
         The more logins from a source have failed or are waiting, the later its next login gets a turn. Such a source
-        also leaves one turn free for the others. So even many guesses delay other users only a little.
+        never gets the last free turn. So a source that guesses passwords delays other users only a little.
         """
         waiting = self._waiting[source]
         if waiting >= _WAITING_FROM_ONE_SOURCE:

@@ -30,7 +30,7 @@ _Now = Callable[[Session], Identity | None]
 
 
 async def follow_membership(domain: Domain, sessions: set[Session]) -> None:
-    """End all of `sessions` when this controller was removed from the cluster, because it then has no database."""
+    """End all sessions once this controller is removed from the cluster, because it then has no database."""
     while True:
         await ticks.following_tick(_LOOK_SECONDS)
         if not domain.controller.is_member:

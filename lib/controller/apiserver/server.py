@@ -71,7 +71,7 @@ class Server:
             await self._accept(listener, group)
 
     def report(self) -> dict[str, Any]:
-        self._context()  # Report a missing certificate even if no connection has come yet.
+        self._context()  # Updates `_unusable`, so a missing certificate shows even before the first connection.
         return {
             "certificate": self._unusable or "ok",
             "connections": len(self._connections) - len(self._unauthenticated),
@@ -83,7 +83,7 @@ class Server:
 
     async def _accept(self, listener: socket.socket, group: asyncio.TaskGroup) -> None:
         while True:
-            # While connections are queued, `accept` returns without a pause. This line lets other tasks run, so that
+            # While connections are queued, `accept` never yields to the event loop. Yield here, so that
             # open connections are served even during a flood of new ones.
             await asyncio.sleep(0)
             try:
@@ -111,8 +111,8 @@ class Server:
     def _has_room(self, source: str) -> bool:
         """Return whether the server accepts a new connection from `source`.
 
-        If too many connections have not logged in, make room: find the source with most of these connections, and end
-        its oldest one. So one source cannot keep the other sources out.
+        If too many connections have not logged in, make room: find the source (IPv4 address or IPv6 network) that has
+        the most of them, and end its oldest one. So one source cannot keep the other sources out.
         """
         limits = self._limits
         if len(self._connections) >= limits.connections:

@@ -29,7 +29,7 @@ _REVOKED = "this login is not valid any more: log in again"
 
 
 class Session:
-    """The session of one connection. Facade methods get it as `caller`. After the login, it is in `sessions`."""
+    """The session of one connection. Facade methods get it as `caller`. On login, it adds itself to `sessions`."""
 
     def __init__(
         self,
@@ -83,7 +83,7 @@ class Session:
         `hashed` returns the hash of a password, or raises RPCError. `write(new, old)` replaces the stored hash `old` by
         `new`. It returns False if the database no longer has `old`.
         """
-        if len(asked.changes) > 1:  # With many changes, one request would compute many hashes.
+        if len(asked.changes) > 1:  # Otherwise one request could make the server compute many costly hashes.
             raise RPCError("one password at a time", messages.BAD_REQUEST)
         try:
             for wanted in asked.changes:

@@ -66,8 +66,8 @@ class Stream:
         self._over: str | None = None
         writer.transport.set_write_buffer_limits(high=_WRITE_BUFFER_BYTES)
         peer = writer.get_extra_info("peername")
-        # Keep the whole address, because it also shows where an agent's machine is. For the limits, only the address's
-        # source counts (`controller.api.limits.source_of`).
+        # Keep the whole address, because it is recorded for an agent's machine. The limits use only the /64 network of
+        # an IPv6 address (`controller.api.limits.source_of`).
         self.address = str(peer[0]) if peer else "?"
 
     def trust(self) -> None:
@@ -127,7 +127,7 @@ class Stream:
         with contextlib.suppress(Closed, TimeoutError, OSError):
             async with asyncio.timeout(_FAREWELL_SECONDS):
                 if self._protocol.state is State.OPEN and self._over is None:
-                    # A close frame has room for a reason of 123 bytes.
+                    # Truncate the reason, because a close frame has room for only 123 bytes of it.
                     self._protocol.send_close(code, reason.encode()[:120].decode(errors="ignore"))
                 await self._flush()
                 # Read and drop what the client still sends, until it closes too. Closing with unread bytes would reset
@@ -192,7 +192,7 @@ class Stream:
 
     async def _flush(self) -> None:
         for data in self._protocol.data_to_send():
-            if data:  # Empty data means: close only the sending direction. TLS cannot do that.
+            if data:  # Skip empty data: it asks for a half-close of the connection, which TLS cannot do.
                 self._writer.write(data)
         try:
             async with asyncio.timeout(self._write_seconds):

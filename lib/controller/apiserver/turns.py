@@ -1,7 +1,7 @@
 """Limits how many callers do something expensive at the same time.
 
-The next turn goes to the caller with the lowest rank. The last free turn is reserved for callers with rank 0 or lower.
-Such a caller waits only if another one of them has taken the reserved turn.
+Each caller states a rank, and the next turn goes to the lowest rank. The last free turn is reserved for callers with
+rank 0 or lower, so callers with a higher rank can never occupy all turns.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class Turns:
                 await given
             except asyncio.CancelledError:
                 if not given.cancelled():
-                    self._pass_on()  # The caller got the turn just before it was cancelled.
+                    self._pass_on()  # The caller was cancelled just after it got the turn, so release the turn.
                 raise
         try:
             yield

@@ -61,7 +61,7 @@ class UserStore:
         return [user.shown for user in await self.users()]
 
     async def add(self, user: str, access: str, secret_hash: str, valid_seconds: int) -> None:
-        """Add a user. If the user exists, but has not set a password yet, replace the secret. Raises Refused."""
+        """Add a user. If the user exists but has no password yet, replace the registration secret. Raises Refused."""
         if NAME.fullmatch(user) is None:
             raise errors.Refused(
                 f"{user!r} is no user name: up to 251 letters, digits and .+-, with a letter or digit first"
@@ -149,7 +149,7 @@ class UserStore:
         await run_idempotent(self._database, change)
 
     async def register(self, name: str, secret_hash: str, password_hash: str) -> bool:
-        """If this secret is valid, set the password, and make the secret invalid. Return whether this is done."""
+        """If the registration secret is valid, set the password and use up the secret. Return whether it succeeded."""
 
         async def change(tx: Transaction) -> bool:
             user = await _find(tx, name)
@@ -178,14 +178,14 @@ async def _find(tx: Transaction, name: str) -> User | None:
 
 
 async def _require(tx: Transaction, name: str) -> User:
-    """Return this user. Raises Refused with the names of all users if there is none."""
+    """Return the user with this name. If there is none, raise Refused with a list of the existing users."""
     if (found := await _find(tx, name)) is None:
         raise errors.Refused(f"there is no user {name}; there are: {', '.join(u.name for u in await _all(tx))}")
     return found
 
 
 def _refuse_application(name: str) -> None:
-    """Raise Refused for the user of a related application: all its units read the password from one Juju secret."""
+    """Raise Refused for a related application's user. Its password is in a Juju secret, so it must not change here."""
     if APPLICATION.fullmatch(name) is not None:
         raise errors.Refused(
             f"the password of {name} is in a Juju secret of its application: to replace it, run `juju remove-relation`,"

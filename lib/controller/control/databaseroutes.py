@@ -23,8 +23,8 @@ from dbaccessor.unixhttp import Response
 
 _LONGEST_SECONDS = 3600.0
 _DATABASES_SECONDS = 10.0
-# The handler waits this much longer than the request's own deadline. So the request normally ends first, and its error
-# says more than a timeout here.
+# The handler waits this much longer than the request's own deadline. So the request normally fails first, with a more
+# specific error than the handler's timeout.
 _LATE_SECONDS = 60.0
 # The timeout for one part of a backup. The first part comes only after all databases have been copied.
 _PART_SECONDS = 600.0
@@ -58,7 +58,7 @@ _Asked = TypeVar("_Asked", SqlRequest, DatabasesRequest)
 
 
 class DatabaseRoutes:
-    """The handlers of one controllerd. The manifest of each backup names `version` and `dqlite_version`."""
+    """Handles SQL and backup requests. `version` and `dqlite_version` are written into each backup's manifest."""
 
     def __init__(self, worker: Worker, loop: asyncio.AbstractEventLoop, version: str, dqlite_version: str) -> None:
         self._worker = worker
@@ -76,7 +76,7 @@ class DatabaseRoutes:
     def _handler(
         self, kind: type[_Asked], answer: Callable[[_Asked, float], Coroutine[Any, Any, dict[str, Any]]]
     ) -> unixhttp.Handler:
-        """Return a handler for requests with this body. `answer` gets the body and the deadline in seconds."""
+        """Return a handler that decodes the body as `kind`, and calls `answer` with it and the deadline in seconds."""
 
         def handle(body: bytes) -> Response:
             asked = decoding.from_json(body or b"{}", kind)
@@ -115,8 +115,8 @@ class DatabaseRoutes:
                 after = await _counters(transaction)
                 if not question.apply:
                     raise _RollBack
-        # Dqlite's reply does not count rows that triggers and foreign keys changed. SQLite's own counter does. But it
-        # counts a dropped table's rows only if other tables refer to them, so `_rows_dropped` counts them.
+        # Use SQLite's own counter, because Dqlite's reply leaves out rows that triggers and foreign keys changed. That
+        # counter misses the rows of a dropped table unless other tables refer to it, so `gone` covers that case.
         rows = max(after[0] - before[0], gone)
         return {"rows-affected": rows, "applied": question.apply, **({"schema": True} if after[1] != before[1] else {})}
 
@@ -130,10 +130,10 @@ class DatabaseRoutes:
         listed = self._wait(self._worker.databases.names(), _DATABASES_SECONDS)
         wanted = listed if asked.databases is None else asked.databases
         if not asked.unlisted:
-            # Check all names first: once the first byte is sent, an error can reach only the log.
+            # Check all names first: once the response has begun, an error can be logged, but not sent to the client.
             _refuse_unlisted(wanted, listed)
         parts = self._parts(self._worker.backup(wanted, listed, *self._versions))
-        first = next(parts)  # An error before the first byte still becomes an error response.
+        first = next(parts)  # Fetch one part before answering, so that an early error becomes an error response.
         return 200, "application/x-tar", _chained(first, parts)
 
     def _parts(self, stream: AsyncIterator[bytes]) -> Generator[bytes]:
@@ -190,16 +190,16 @@ class _RollBack(Exception):
 def bounded(sql: str, rows: int, params: tuple[Any, ...]) -> tuple[str, tuple[Any, ...]]:
     """Return the SQL and its parameters, with a LIMIT if its form allows one. Raises Refused if the SQL writes.
 
-    The limit is in a SELECT around the statement. If the statement has two columns `id`, this SELECT renames the second
-    one to `id:1`. `column_names` returns the original names.
+    The statement is wrapped in an outer SELECT that has the LIMIT. This renames duplicate columns: a second `id`
+    becomes `id:1`. `column_names` restores the original names.
     """
     statement = statements.check(sql, params)
     if statement.kind is not statements.Kind.READ:
         raise errors.Refused(f"{statement.verb} changes something: to allow that, add --write")
     if statement.verb not in ("SELECT", "VALUES"):
         return sql, params
-    # The statement may end in a comment. The line break after the text ends this comment. If the comment follows a
-    # semicolon, `check` refuses the SELECT around the statement, and the statement runs without a limit.
+    # The line break before ")" keeps a trailing SQL comment from swallowing the LIMIT. If such a comment follows a
+    # semicolon, `check` refuses the outer SELECT, and the statement runs without a limit.
     text = re.sub(r";\s*\Z", "", sql)
     inside = f"SELECT * FROM (\n{text}\n) LIMIT ?"
     try:

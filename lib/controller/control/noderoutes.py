@@ -37,7 +37,7 @@ class _Rebuild(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class NodeRoutes:
-    """The handlers of one controllerd. `facts` go into the status document.
+    """Handles requests about the node and the engine. `facts` are fixed fields of the status document.
 
     `report` returns the engine's report, and `counted` the engine's metrics. `address_notes` returns the notes on the
     published API addresses, as this controller saw them last. `leave` first gives up all leases that this controller
@@ -91,7 +91,7 @@ class NodeRoutes:
         lines = msgspec.to_builtins(headline.of(status))
         document = {"schema": SCHEMA, **self._facts, **status, "headline": lines, "address-notes": notes}
         document["api-addresses"] = []
-        with contextlib.suppress(OSError):  # If the kernel does not answer, the list stays empty.
+        with contextlib.suppress(OSError):  # If the network interfaces cannot be read, the list stays empty.
             document["api-addresses"] = own_endpoints(self._worker.conf)[0]
         return {key: plain_document(value) for key, value in document.items()}
 

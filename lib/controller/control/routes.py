@@ -35,7 +35,7 @@ _STATUS: dict[type[errors.DbAccessorError], int] = {
 
 
 class Sockets:
-    """Serves the handlers of both sockets in a state directory, on threads of their own.
+    """A worker that serves the config-change socket and the control socket of a state directory, on separate threads.
 
     The node's manifold has this worker as an input. So controllerd answers before the node starts, and until the node
     has stopped.
@@ -71,7 +71,7 @@ class Route:
 
     @property
     def changes(self) -> bool:
-        """Whether the request may have changed something if its outcome is not known."""
+        """Whether the request can change something. If so, a timeout leaves its outcome unknown."""
         return self.method != "GET" and not self.reads
 
 

@@ -18,13 +18,13 @@ from controller.machines.machineservice import Machines
 from controller.models.model import CONTROLLER
 from controller.models.service import Models
 
-# The fields of bodies: a name, a type, and a default value if the field is optional.
+# The fields of request bodies. Each has a name, a type, and a default value if the field is optional.
 _NAME: Final = ("name", str)
 _USER: Final = ("user", str)
 _ACCESS: Final = ("access", Literal["login", "superuser"], "login")
 _SETTING: Final = (("key", str), ("value", str))
 _MODEL: Final = ("model", str)  # A model's name or uuid.
-_OF_MODEL: Final = (*_MODEL, CONTROLLER)  # The model that the machines belong to.
+_OF_MODEL: Final = (*_MODEL, CONTROLLER)  # The model that the machines belong to; by default the controller model.
 _NUMBERS: Final = ("numbers", Annotated[tuple[int, ...], msgspec.Meta(min_length=1)])
 # The caller chooses the uuids of new machines, so that a repeated request adds the same machines, and no others.
 _ADD_MACHINES: Final = (("uuids", tuple[str, ...]), ("manual", bool, False), _OF_MODEL)

@@ -1,8 +1,8 @@
 """The dependency engine: runs every worker whose inputs are available, and restarts a worker when an input changes.
 
 The engine has one rule: when a worker starts or ends, the engine *bounces* every worker that has this worker as an
-input. A bounce stops a worker that runs, and starts a worker that does not run. The engine also starts a worker whose
-inputs are missing. This worker raises Missing when it asks for a missing input, and stays stopped until the next
+input. A bounce stops a worker that runs, and starts a worker that does not run. A worker is started even if its
+inputs are missing. It then raises Missing when it asks for such an input, and stays stopped until the next
 bounce. So the engine needs neither an order of starts nor a record of which inputs are available.
 
 docs/explanation/engine.md has a table of what follows when a worker ends.
@@ -62,7 +62,7 @@ class Delays:
 
 @dataclass
 class _Node:
-    """The present state of one manifold. `task` covers the worker's delay, its start and its run."""
+    """The present state of one manifold. `task` waits for the start delay, then starts and runs the worker."""
 
     manifold: Manifold
     worker: Worker | None = None
@@ -154,7 +154,7 @@ class Engine:
         node = self._nodes[name]
         if not self._running or node.uninstalled or node.held_back or node.task is not None or node.manifold.constant:
             return
-        # Clear `hurry` here, not in the task, because a bounce may set it before the task's first step.
+        # Clear `hurry` here. The task would clear it too late, and lose a `_bounce` that came before its first step.
         node.hurry.clear()
         node.task = asyncio.get_running_loop().create_task(self._live(name, node, delay_seconds), name=name)
 
@@ -169,7 +169,7 @@ class Engine:
         except asyncio.CancelledError:
             if self._running and not node.stopping:
                 # The engine did not cancel this task: other code has cancelled something that the worker waited for.
-                # Treat this as a failure, because a restart without a delay could repeat it endlessly.
+                # Treat this as a failure, so that the restart is delayed. Otherwise it could repeat in a tight loop.
                 error = self._filtered(node, EngineError("cancelled by other code than the engine"))
         told_to_stop = node.stopping or not self._running
         was_running, node.worker = node.worker is not None, None
@@ -207,8 +207,8 @@ class Engine:
             self._fatal = self._fatal or error
             self._ending.set()
         elif told_to_stop:
-            # Start the worker again, even after Missing or Uninstall: these errors are about the old inputs. Nothing
-            # else would start it, because the bounce for the new inputs has already come.
+            # Start the worker again, even after Missing or Uninstall: these errors are about the old inputs. The
+            # inputs have changed already, so no later `_bounce` would start the worker.
             if not meant:
                 log.error("%s failed while it stopped: %s", name, sentence(error), exc_info=error)
             self._say(node, "stopped", "told to stop")
@@ -241,7 +241,7 @@ class Engine:
     def _bounce(self, name: str, node: _Node) -> None:
         """Stop the worker if it runs, and start it if it does not.
 
-        If the worker waits for its start, only end the delay, because a worker looks up its inputs when it starts.
+        If the worker is still in its start delay, only cut the delay short: it will get the new inputs when it starts.
         """
         if node.task is None:
             self._begin(name, self._delays.bounce)
@@ -281,7 +281,7 @@ class Engine:
         return {name: task for name, task in tasks.items() if task is not None and not task.done()}
 
     async def _wait_for(self, tasks: dict[str, asyncio.Task[None]]) -> None:
-        await asyncio.sleep(0)  # Most workers end within one turn of the loop, so they need no timer.
+        await asyncio.sleep(0)  # Most workers end within one turn of the event loop, which saves the timed wait below.
         loop = asyncio.get_running_loop()
         began = loop.time()
         limits = {name: began + self._abandon_seconds(name) for name in tasks}
@@ -335,7 +335,7 @@ class Engine:
             told["why"] = node.why
         report = getattr(node.worker, "report", None)
         if callable(report):
-            with contextlib.suppress(Exception):  # An error in a report must have no effect.
+            with contextlib.suppress(Exception):  # A worker's faulty `report` must not break the engine's report.
                 # Encode each report alone. Then, if one cannot be encoded, the others are still in the document.
                 told["report"] = json.loads(msgspec.json.encode(report(), enc_hook=repr))
         return told

@@ -12,7 +12,10 @@ from collections.abc import AsyncIterator
 
 
 class Fortress:
-    """A fortress, locked at first. It is also a worker that runs until cancelled, so that a manifold can offer it."""
+    """A lock that admits any number of visitors while it is unlocked. It starts locked.
+
+    It is also a worker that runs until cancelled, so that a manifold can offer it.
+    """
 
     def __init__(self) -> None:
         self._unlocked = asyncio.Event()

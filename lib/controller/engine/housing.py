@@ -1,7 +1,7 @@
 """Flags, and a decorator that makes a manifold run only while all of its flags say yes. Plain data.
 
-A flag is a worker whose output answers one question. This answer never changes: when it is no longer true, the flag
-ends. The engine then stops every worker that depends on the flag, and starts a new flag. So a worker that depends on
+A flag is a worker whose output answers one question. A flag never changes its answer: it ends when the answer is out
+of date. The engine then stops every worker that depends on the flag, and starts a new flag. So a worker that depends on
 flags runs only while their answers are yes, and does not have to watch them.
 """
 
@@ -19,7 +19,7 @@ Decorator = Callable[[Manifold], Manifold]
 @runtime_checkable
 class Flag(Protocol):
     def check(self) -> bool:
-        """Return the answer. It stays the same as long as the flag's worker lives."""
+        """Return the flag's answer, yes or no. It stays the same as long as the flag's worker lives."""
         ...
 
 

@@ -32,7 +32,7 @@ class Missing(Exception):
 
 
 class Bounce(Exception):
-    """Raised by run: start the worker again after the bounce delay. Nothing is wrong."""
+    """Raised by `run` to ask for a restart after a short delay (`Delays.bounce`). This is not a failure."""
 
 
 class Uninstall(Exception):
@@ -47,17 +47,17 @@ class Getter(Protocol):
         ...
 
 
-# Replaces an error before the engine handles it. None means that the worker has finished and nothing is wrong.
+# Translates a worker's error before the engine handles it. If it returns None, the worker counts as finished normally.
 Filter = Callable[[Exception], Exception | None]
 
 
 @dataclass(frozen=True)
 class Manifold:
-    """One worker in the table.
+    """Tells the engine how to start one worker, and which other workers it needs as inputs.
 
     `start` creates the worker and must not wait: slow work belongs in `run`. The engine calls `start` even if inputs
-    are missing, and then the getter raises Missing. `output` returns what other workers get from this worker. Every
-    error of `start` and `run` goes through `filter` first.
+    are missing, and the Getter then raises Missing. `output` returns what other workers get from this worker. Every
+    error of `start` and `run` goes through `filter` before the engine handles it.
 
     `constant` means that the manifold has no inputs, and that its output never changes. Then the engine does not call
     `run`, so thousands of such manifolds cost little.
@@ -82,5 +82,5 @@ def check(manifolds: Manifolds) -> None:
     try:
         graphlib.TopologicalSorter({name: manifold.inputs for name, manifold in manifolds.items()}).prepare()
     except graphlib.CycleError as error:
-        cycle = reversed(error.args[1])  # Each name in `args[1]` needs the name before it.
+        cycle = reversed(error.args[1])  # graphlib lists each input before the manifold that needs it.
         raise EngineError(f"these need one another in a circle: {' -> '.join(cycle)}") from None

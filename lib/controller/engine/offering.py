@@ -30,11 +30,11 @@ def offer(make: Callable[[Getter], object], inputs: tuple[str, ...] = ()) -> Man
 
 def lend(value: object) -> Manifold:
     """Return a manifold that offers a value from outside of this engine, such as the controller's own lease manager."""
-    # `Offer(None)` reports nothing, because the worker that owns the value reports in its own engine.
+    # `Offer(None)` keeps the value out of this engine's report. The engine that owns the value reports it already.
     return Manifold(lambda _: Offer(None), output=lambda _: value, constant=True)
 
 
-# Prepares a value, and returns the worker that runs from then on. The manifold offers that worker's `value`.
+# A function that prepares a value, and returns it in an Offer. This Offer then runs as the manifold's worker.
 Prepare = Callable[[], Awaitable[Offer]]
 
 
@@ -54,8 +54,8 @@ class _Preparing:
 def gate(make: Callable[[Getter], Prepare], inputs: tuple[str, ...] = ()) -> Manifold:
     """Return a manifold that first prepares its value. Workers that need the value start after the preparation.
 
-    `make` gets the inputs, and returns the function that prepares the value. This function may take long. It returns
-    the worker that offers the value from then on. If an input has changed meanwhile, the value is prepared again.
+    `make` gets the inputs, and returns a Prepare function, which may take long. Its result, an Offer, then runs as the
+    manifold's worker. If an input has changed during the preparation, the value is prepared again.
     """
     prepared: list[tuple[tuple[object, ...], Offer]] = []
 

@@ -27,7 +27,8 @@ UNKNOWN_INSTANCES = (
     "hactl engine names them, and hactl controller-config local-provider= keeps them running"
 )
 
-# A table in the database "controller". A program that embeds only `dbaccessor` has neither this table nor machines.
+# `hactl restore` warns about instances only if the database "controller" has this table. A program that embeds only
+# `dbaccessor` has neither this table nor machines.
 _MODELS = "model"
 
 ForceOption = Annotated[

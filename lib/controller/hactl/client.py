@@ -19,7 +19,7 @@ from controller.api.registration import BadRegistration
 from controller.hactl import output
 from controller.hactl.output import Failure, Format, FormatOption, columns
 
-# These times are short, because a person waits for the answer. A running controller answers well within them.
+# These timeouts are short, because a person waits for the answer. A running controller answers well within them.
 PACE = Pace(interval=0.25, attempt=3.5, total=3.5, retry=1.0)
 
 EXIT_CODES: dict[type[Exception], int] = {
@@ -83,7 +83,7 @@ def login(
 
 
 def logout(name: _Name = "") -> None:
-    """Forget your name and password at a controller.
+    """Forget your user name and password for a controller.
 
     This machine keeps the controller's addresses.
     """
@@ -155,7 +155,7 @@ def show_controller(
 
 
 def is_current() -> bool:
-    """Return whether there is a current controller. An unreadable store counts as none."""
+    """Return whether the user's client store names a current controller. False if the store cannot be read."""
     try:
         return bool(Store().controllers().current)
     except StoreError:

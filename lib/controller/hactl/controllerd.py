@@ -18,7 +18,7 @@ IN_DOUBT = "outcome unknown, check before you retry"
 
 # controllerd may need this long for an answer from the database, because it waits for the leader for up to 20 s.
 DATABASE_SECONDS = 25.0
-# controllerd may need this long after a restart until its workers answer. `post` repeats a request for this time.
+# How long `post` keeps repeating a request. After a restart, controllerd's workers may need this long to answer.
 _BACK_SECONDS = 10.0
 _BACK_LOOK_SECONDS = 0.2
 
@@ -33,7 +33,7 @@ class Refused(msgspec.Struct, frozen=True):
 
 
 class AfterDoubt(Failure):
-    """controllerd has refused the repetition of a request, perhaps because the first attempt had succeeded."""
+    """controllerd refused a retry after an attempt with an unknown outcome. That attempt may have succeeded."""
 
 
 def ask(
@@ -73,9 +73,9 @@ def get(state_dir: Path, target: str, kind: type[_T]) -> _T:
 
 
 def post(state_dir: Path, target: str, document: object, kind: type[_T]) -> _T:
-    """Post a request that may be repeated, and return the answer as `kind`. Repeat it while its outcome is unknown.
+    """Post an idempotent request, and return the answer as `kind`. Retry while the outcome is unknown.
 
-    Raises Failure: AfterDoubt if a repetition was refused.
+    Raises Failure, or its subclass AfterDoubt if a retry was refused.
     """
     path, body = state_dir / unixhttp.CONTROL, msgspec.json.encode(document)
     doubt, deadline = "", 0.0
@@ -91,7 +91,8 @@ def post(state_dir: Path, target: str, document: object, kind: type[_T]) -> _T:
         else:
             if status == 200:
                 return decoded(answer, kind)
-            # The answer "not done" (503) does not end the doubt: it is about this attempt, not about earlier attempts.
+            # Retry after 409 (outcome unknown). On a retry, 503 (not done) is no final answer either: an earlier
+            # attempt may still have succeeded.
             if status != 409 and not (doubt and status == 503):
                 failure = refusal(status, answer)
                 raise AfterDoubt(str(failure), failure.code) if doubt else failure
@@ -153,6 +154,6 @@ def unreachable(path: Path, error: NoSocket | SocketTimeout, instead: str = "") 
 def is_controller(state_dir: Path) -> bool:
     """Return whether this is a controller's machine. Raises PermissionError if this user may not read `state_dir`.
 
-    A stopped controllerd leaves no socket, but the machine is still a controller's.
+    A stopped controllerd leaves no socket, so its lock file and controller.conf count too.
     """
     return any((state_dir / name).exists() for name in (unixhttp.CONTROL, directorylock.LOCK, conf.FILE_NAME))

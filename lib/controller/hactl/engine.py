@@ -29,7 +29,7 @@ def engine(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
 
 
 class Manifold(msgspec.Struct, frozen=True, rename="kebab"):
-    """One worker. Each kind of worker has another form of `report`."""
+    """One worker's entry in the engine report. The form of `report` depends on the kind of worker."""
 
     state: str
     since: str = ""
@@ -43,7 +43,7 @@ class Manifold(msgspec.Struct, frozen=True, rename="kebab"):
 
 
 class Plugin(msgspec.Struct, frozen=True):
-    """One entry point. If it is not used, `why` has the reason."""
+    """One plugin's entry in the engine report. If the plugin is not used, `why` has the reason."""
 
     state: str
     source: str = ""
@@ -106,7 +106,7 @@ def _workers(report: Report, now: datetime.datetime) -> Iterator[str]:
 
 
 def _says(report: Any) -> str:
-    """Return the note for a worker: whether a flag holds, or which instances a provisioner will stop soon, or ""."""
+    """Return a note from a worker's report: whether its lease is held, which instances it will stop soon, or ""."""
     match report:
         case {"holds": True, "token": str(token)}:
             return f"yes, by {token}"

@@ -33,7 +33,7 @@ def leases(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
 
 
 def _names(state_dir: Path) -> dict[str, str]:
-    """Return the models' names by uuid. Without a leader nothing is returned, and hactl shows the uuids."""
+    """Return the models' names by uuid. Without a leader the result is empty, so hactl shows the uuids."""
     try:
         found = controllerd.decoded(controllerd.ask(state_dir, "GET", "/models"), dict[str, tuple[Model, ...]])
     except Failure:

@@ -26,7 +26,7 @@ def machines(
 ) -> None:
     """Which machines does a model have?
 
-    Also shows what they wait for. Every controller gives the same answer, because it asks the leader.
+    Also shows what each machine waits for. Every controller gives the same answer, because it asks the leader.
     """
     found = _ask(context.obj, "/machines", {"model": model})
     shown = tuple(machine for machine in found if all or machine.state != "stopped")
@@ -88,7 +88,7 @@ def remove_machine(
 ) -> None:
     """Remove machines from a model, for good.
 
-    The command returns at once, and may be repeated.
+    The command returns at once, and is safe to repeat.
     """
     _tell(model, _ask(context.obj, "/machines/remove", {"numbers": numbers, "model": model}), format, "removed")
 
@@ -99,7 +99,7 @@ def retry_provisioning(
     model: ModelOption = CONTROLLER,
     format: FormatOption = Format.TEXT,
 ) -> None:
-    """Try again to start machines in the state error.
+    """Try again to start machines whose state is `error`.
 
     The command returns at once; `hactl machines` shows the progress.
 

@@ -54,7 +54,7 @@ def destroy_model(
 ) -> None:
     """Destroy a model and all that is in it.
 
-    There is no way back. The command may be repeated.
+    This cannot be undone. The command is safe to repeat.
 
     \b
     Examples:
@@ -78,7 +78,7 @@ def destroy_model(
 def _begin_to_destroy(state_dir: Path, name_or_uuid: str) -> Model:
     """Begin to destroy a model, and return it.
 
-    The request contains the uuid, because a new model may have the same name by the time that the request is repeated.
+    The request names the model by uuid. Otherwise a retry could destroy a new model that has taken the same name.
     """
     found = next((m for m in _models(state_dir) if name_or_uuid in (m.name, m.uuid)), None)
     if found is None:

@@ -38,7 +38,7 @@ class Failure(Exception):
 
 
 def ends_program(verb: _F, codes: Mapping[type[Exception], int]) -> _F:
-    """Return a verb that catches a Failure, or an error in `codes`, and ends the program with the exit code for it."""
+    """Wrap the command `verb`, so that a Failure or an error in `codes` ends the program with its exit code."""
 
     errors: tuple[type[Exception], ...] = (Failure, *codes)
 
@@ -56,7 +56,7 @@ def ends_program(verb: _F, codes: Mapping[type[Exception], int]) -> _F:
 def print_json(document: Any, indent: int = 2) -> None:
     """Print a document with indentation. A `msgspec.Raw` is text that is JSON already."""
     text = msgspec.json.format(msgspec.json.encode(document), indent=indent).decode()
-    # JSON allows some control characters in a text. Escape them for the terminal: for JSON, the meaning is the same.
+    # JSON strings may contain some raw control characters. Escape them to protect the terminal; the value is the same.
     typer.echo("".join(c if c.isprintable() or c == "\n" else json.dumps(c)[1:-1] for c in text))
 
 

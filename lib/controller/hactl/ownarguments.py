@@ -7,16 +7,16 @@ import os
 import sys
 from pathlib import Path
 
-_SECRET = "hac1_"  # Registration strings begin with this. An import of `api.registration` would take time.
+_SECRET = "hac1_"  # The prefix of registration strings. Copied from `api.registration`, which is slow to import.
 
 
 def hide() -> None:
-    """Overwrite each registration string in the process's memory. `sys.argv` keeps it. Does nothing without /proc."""
+    """Mask registration strings in the command line that `ps` shows, but not in `sys.argv`. A no-op without /proc."""
     secrets = [os.fsencode(word) for word in sys.argv if _SECRET in word]
     if not secrets:
         return
     with contextlib.suppress(OSError):
-        # The fields arg_start and arg_end of proc(5). The second field, the program's name, may contain spaces.
+        # Read arg_start and arg_end (proc(5)). Split after the ")" that ends the program's name, which may have spaces.
         start, end = map(int, Path("/proc/self/stat").read_text().rpartition(")")[2].split()[45:47])
         with Path("/proc/self/mem").open("r+b", buffering=0) as memory:
             memory.seek(start)

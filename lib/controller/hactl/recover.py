@@ -61,7 +61,7 @@ def recover(
     paths = list(dict.fromkeys(directories or [context.obj]))
     backup.require_access(paths)
     try:
-        # `_plan` asks the other controllers, and raises an error if an answer is a reason to refuse. Call it before
+        # `_plan` asks the other controllers, and may refuse the recovery because of their answers. Call it before
         # controllerd is stopped, so that a refused command stops nothing.
         plan, where = _plan(paths, use, into, salvage=salvage, force=force, apply=apply)
         if not apply:
@@ -89,8 +89,8 @@ def _plan(
 ) -> tuple[Plan, Target | None]:
     """Return the plan for these directories, and the state directory for its result. Changes nothing.
 
-    If another controller's answer is a reason to refuse the plan, raise CannotRecover. Without `apply`, add the reason
-    to the plan's warnings instead.
+    Raise CannotRecover if the check of the other controllers fails, for example because one follows a leader. Without
+    `apply`, add that reason to the plan's warnings instead.
     """
     from dbaccessor.recover import comparison, newcluster
 

@@ -15,7 +15,7 @@ from controller.hactl.output import Format, FormatOption, columns
 def spaces(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
     """Which subnets does each space have?
 
-    Also shows which addresses agents and clients get. * marks `juju-mgmt-space`.
+    Also shows which addresses agents and clients get. A star marks the space that `juju-mgmt-space` names.
     """
     found = controllerd.get(context.obj, "/spaces", Answer)
     output.tell(format, found, _lines(found))
@@ -47,7 +47,7 @@ def remove_space(
 ) -> None:
     """Remove a space.
 
-    Its subnets then belong to the space alpha. The command may be repeated.
+    Its subnets then belong to the space alpha. The command is safe to repeat.
     """
     found = controllerd.post(context.obj, "/spaces/remove", {"name": name}, Answer)
     output.tell(format, found, _lines(found))

@@ -47,7 +47,7 @@ _T = TypeVar("_T")
 
 @dataclass
 class Shell:
-    """The database to ask, the limits, and the format of the answers. If `indent` is 0, JSON is printed in one line."""
+    """The settings of one `hactl sql` run: database, limits and output format. With `indent` 0, JSON is one line."""
 
     state_dir: Path
     namespace: str
@@ -178,7 +178,7 @@ def _write(shell: Shell, statement: str, yes: bool) -> None:
 def _effect(tried: Outcome) -> str:
     if not tried.schema:
         return _rows(tried)
-    # For a change of the schema, SQLite counts only the rows of dropped tables.
+    # For a schema change, `rows_affected` counts only the rows of dropped tables, so these rows are deleted.
     return f"the schema and deletes {_rows(tried)}" if tried.rows_affected else "the schema"
 
 
@@ -230,7 +230,7 @@ def _statements(typed: Iterator[str | None]) -> Iterator[str]:
             yield line.strip()
             continue
         text += line if line.endswith("\n") else f"{line}\n"
-        if sqlite3.complete_statement(text.encode(errors="replace").decode()):  # `_one` checks whether it is UTF-8.
+        if sqlite3.complete_statement(text.encode(errors="replace").decode()):  # `_one` later refuses invalid UTF-8.
             yield text.strip()
             text = ""
     if text.strip():

@@ -49,7 +49,7 @@ def status(
 
 
 def exit_code(status: Status) -> int:
-    """Return 0 if healthy (also for a single controller), 3 if degraded or in no cluster, 4 without a quorum."""
+    """Return 0 if healthy (even with one controller), 3 if degraded, not serving or in no cluster, 4 if no quorum."""
     if status.cluster is None:
         return DEGRADED
     match status.cluster.health:

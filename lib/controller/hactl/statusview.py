@@ -24,7 +24,7 @@ def parse(body: bytes) -> Status:
 
 
 def lines(status: Status, now: datetime.datetime, verbose: bool = False) -> Iterator[Text]:
-    """Yield the text for a person: the answer, what to do, the members, and this controller.
+    """Yield the text for a person: the cluster's health, what to do, the members, and this controller.
 
     Only `verbose` text has Dqlite ids and the cluster's uuid and epoch. No line depends on the terminal's width.
     """
@@ -85,7 +85,7 @@ def _problems(status: Status, now: datetime.datetime) -> Iterator[tuple[str, str
             yield f"{wait.reason} (for {age(wait.since, now)})", wait.remedy
             shown.add(wait.reason)
     serves = status.state == "serving" and cluster is not None and cluster.leader is not None
-    if status.reason not in shown and not serves:  # While a controller serves, its reason only names the leader.
+    if status.reason not in shown and not serves:  # While serving, `reason` names the leader, not a problem.
         yield status.reason, ""
     if conf.problem:
         yield f"a newer controller.conf was refused: {conf.problem}", ""

@@ -59,7 +59,7 @@ def next_step() -> str:
 
 @contextmanager
 def _ending_in_order() -> Iterator[None]:
-    """Let a lost terminal or SIGTERM end this program as Ctrl-C does, so that the service is started again."""
+    """Turn SIGHUP and SIGTERM into SystemExit, so that the caller's `finally` still starts the service again."""
 
     def end(number: int, _: object) -> None:
         sys.exit(128 + number)

@@ -37,7 +37,7 @@ def add_user(
 ) -> None:
     """Add a user, and print a registration string.
 
-    With this string, the user sets a password once.
+    The user needs this string to set a password. It works only once.
 
     \b
     Examples:

@@ -38,12 +38,13 @@ _ASK = "SELECT holder, incarnation, epoch, count FROM fence WHERE name = ?"
 
 
 class FencedDatabase:
-    """A database that a worker uses under one responsibility. The first use raises the fence.
+    """A database that a worker can use only while its controller holds a lease.
 
-    `run` and `read` raise the errors of Database, and
+    The first `run` or `read` writes the lease's token into the table `fence`, which locks out former holders. Both
+    methods raise the errors of Database, and
 
-    - Lost if the responsibility is over. The worker must do nothing more.
-    - Fenced if a later holder has raised the fence, or the database was emptied. Nothing was done.
+    - Lost if the lease has ended. The worker must do nothing more.
+    - Fenced if a later holder has written its own token, or the database was emptied. Nothing was done.
     - Missing after `close`. The engine then stops the worker without an error.
     """
 
@@ -55,9 +56,10 @@ class FencedDatabase:
         self._closed = False
 
     def close(self) -> None:
-        """Refuse every further use of this database, because a worker under this responsibility is about to delete it.
+        """Refuse every further use of this database, because a worker of the lease's holder is about to delete it.
 
-        The deletion also removes the fence. Another worker that finds no fence would end the responsibility.
+        The deletion also removes the table `fence`. Without `close`, another worker that shares the lease would find
+        no token there, and end the lease.
         """
         self._closed = True
 
@@ -88,7 +90,7 @@ class FencedDatabase:
     async def peek(
         self, sql: str, params: Parameters = (), *, consistency: Consistency = "leader", deadline_seconds: float = 5
     ) -> Rows:
-        """Read without checking the fence. This is cheap, but may be outdated: use it only to watch for changes."""
+        """Read without checking the fence. Use this only to watch for changes: it is cheap, but may be stale."""
         return await self._database.read(sql, params, consistency=consistency, deadline_seconds=deadline_seconds)
 
     async def _raise(self, deadline: float) -> None:
@@ -122,7 +124,7 @@ class FencedDatabase:
     def _check_token(self, found: tuple[str, Token, str] | None) -> None:
         mine = self._holding
         if found is None:
-            self._check_open()  # The database may have been closed and emptied since this transaction began.
+            self._check_open()  # If `close` was called meanwhile, the deletion is intended: raise Missing instead.
             raise Fenced(f"the fence of {mine.key} is gone: the database {self._database.name} was emptied")
         incarnation, token, holder = found
         if (incarnation, token) != (mine.incarnation, mine.token):

@@ -1,7 +1,7 @@
 """Flow 2, hop 3: what this process may conclude from the answers to its heartbeats. No clock, no I/O.
 
-The duration of a lease counts from when this process sent the latest heartbeat that has committed. Every heartbeat has
-a different number. So the number in the row shows which heartbeat has committed, even if answers were lost.
+A lease's duration counts from the moment this process sent its latest committed heartbeat. Every heartbeat writes a
+different number into this process's heartbeat row. So the row shows which one has committed, even if answers were lost.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class Attempt:
 
 @dataclass(frozen=True)
 class Held:
-    """A lease that this process holds. `number` is how many leases it had claimed before this one."""
+    """A lease that this process holds. `number` counts the claims that this process made before this one."""
 
     row: Row
     responsibility: Responsibility
@@ -30,7 +30,7 @@ class Held:
 
 
 class Heart:
-    """The heartbeats of this process. `beats` is the number that their row had in the last answer."""
+    """Numbers the heartbeats of this process. `beats` is the heartbeat number that the database last returned."""
 
     def __init__(self) -> None:
         self.beats = 0
@@ -44,10 +44,10 @@ class Heart:
         return self._last
 
     def heard(self, beats: int) -> float | None:
-        """Return when heartbeat number `beats` was sent, or None if no new heartbeat has committed.
+        """Return the time at which heartbeat number `beats` was sent, or None if no new heartbeat has committed.
 
-        `beats` is the number that an answer shows in the row. If an older heartbeat arrives only now, it fails, because
-        it expects the number of the previous answer.
+        `beats` is the number that the database has just returned. All other attempts are forgotten: a delayed heartbeat
+        cannot commit now, because the row no longer has the number that this heartbeat expects.
         """
         self.beats = beats
         sent = self._attempts.get(beats)

@@ -28,13 +28,13 @@ log = logging.getLogger(__name__)
 
 _TICK_SECONDS = 0.2
 _RETRY_SECONDS = 0.05
-# Why a lease was lost, in this order: it was not renewed in time; another controller took it; its row was freed; a
-# later holder raised the fence of a database.
+# The ways to lose a lease: it was not renewed in time ("late"), another controller took it ("taken-over"), its row was
+# freed ("freed"), or a FencedDatabase found a later holder's token ("fenced").
 LOSSES: Final = ("late", "taken-over", "freed", "fenced")
 
 
 class Keeper:
-    """The leases that this process holds. The lease manager runs `run`.
+    """The leases that this process holds. The lease manager calls `run`, which keeps them renewed.
 
     `is_current` returns whether the leases were read in the cluster's current epoch. If not, heartbeats renew nothing.
     `note` is called with each row that the keeper has freed.
@@ -60,7 +60,7 @@ class Keeper:
         self._note = note
         self._timing = timing
         self._clock = clock
-        # Responsibilities that are over. Each is forgotten once no worker runs under it.
+        # The Responsibility of each lease that has ended here. It is kept until no worker uses it any more.
         self._former: dict[Key, Responsibility] = {}
         self._heart = Heart()
         # The time at which the latest committed heartbeat was sent, on the holder's clock.
@@ -80,14 +80,14 @@ class Keeper:
             group.create_task(self._watch_for_ever())
 
     def grant(self, claim: Attempt, responsibility: Responsibility) -> Held:
-        """Hold the lease that the attempt `claim` has claimed."""
+        """Record that this process now holds the lease of the successful `claim`, and start renewing it."""
         held = self.held[claim.row.key] = Held(claim.row, responsibility, self.claimed)
         seconds, before = claim.row.duration_seconds, self._renewed_at
         lasts = seconds - self._timing.margin_seconds(seconds)
 
-        # One heartbeat renews hundreds of leases, so it only sets `_renewed_at`, and `ends_at` reads that. Only
-        # heartbeats after this grant count. Before it, this process may have been paused for so long that another
-        # controller has taken the lease.
+        # One heartbeat renews hundreds of leases, so it only sets `_renewed_at`, which `ends_at` reads. Heartbeats
+        # from before this call do not count: if this process was paused after its claim, another controller may have
+        # taken the lease before they committed.
         def ends_at() -> float:
             return lasts + (claim.sent if self._renewed_at == before else max(claim.sent, self._renewed_at))
 
@@ -105,11 +105,11 @@ class Keeper:
         return self.counters["claims"]
 
     def compare(self, claimed: int, changes: Changes) -> None:
-        """Lose each held lease whose row is free now, or belongs to another holding.
+        """Treat a held lease as lost if `changes` shows that its row is free, or that it was claimed again.
 
-        `claimed` is the value that the property `claimed` had when the query for `changes` was sent. The answer may not
-        show later claims. If the heartbeats were in time, only an operator can cause such a loss: by restoring older
-        data, or by changing the rows.
+        `claimed` is the value of `self.claimed` when the query for `changes` was sent. Leases claimed later are
+        skipped, because `changes` may not show them yet. If the heartbeats were in time, only an operator can cause
+        such a loss: by restoring older data, or by changing the rows.
         """
         rows = {row.key: row for row in changes.rows}
         for key in list(self.held) if changes.complete else self.held.keys() & rows.keys():
@@ -122,9 +122,9 @@ class Keeper:
                 self.lose(held, f"controller {row.holder} has taken over", "taken-over")
 
     def lose(self, held: Held, why: str, kind: str) -> None:
-        """End a lease in this process, without a change of its row. `kind` is one of LOSSES."""
+        """End a lease in this process, and count it as lost. Its row stays unchanged. `kind` is one of LOSSES."""
         if held.responsibility.why_over not in ("", LATE):
-            kind = "fenced"  # The responsibility has ended already, because a later holder raised a fence.
+            kind = "fenced"  # A FencedDatabase has ended the lease already: it found a later holder's token.
         if self.end(held, why):
             self.counters["lost"] += 1
             self.losses[kind] += 1
@@ -148,7 +148,7 @@ class Keeper:
         return True
 
     async def until_unused(self, key: Key) -> None:
-        """Return when all workers under earlier holdings of this lease have ended."""
+        """Wait for the end of all workers that still run from the last time this process held the lease."""
         former = self._former.get(key)
         if former is not None:
             await former.until_unused()
@@ -156,7 +156,7 @@ class Keeper:
                 del self._former[key]
 
     def may_free(self, row: Row) -> bool:
-        """Return True if the lease has ended here, and its workers have ended or its time has run out."""
+        """Return True if this process no longer holds the lease, and either its workers ended or it has expired."""
         former = self._former.get(row.key)
         return row.key not in self.held and (former is None or former.is_unused or self._runs_out_in(row, former) <= 0)
 
@@ -187,7 +187,7 @@ class Keeper:
     async def free(self, row: Row, why: str, deadline: float) -> None:
         """Remove the holder from the row of a lease that has ended in this process. Raises DbAccessorError."""
         now: Row | None = row
-        # Stop if the row has another token: then the row belongs to a newer holding of the lease.
+        # Repeat until the row is free, or has another token because the lease was claimed again.
         while now is not None and now.is_of(row):
             freed = dataclasses.replace(
                 now, holder="", incarnation="", renewals=now.renewals + 1, since=int(self._clock.wall()), late=0
@@ -270,7 +270,7 @@ class Keeper:
         return self._timing.renew_seconds(self._shortest)
 
     def _lose_over(self) -> None:
-        """Lose the leases whose time has passed, and those that a later holder's fence has ended."""
+        """Treat as lost the leases that have expired, and those that a FencedDatabase has ended."""
         ended, self._ended = self._ended, []
         late = self._earliest_end <= self._clock.boottime()
         for held in list(self.held.values()) if late else ended:
@@ -286,5 +286,5 @@ class Keeper:
                 self._lose_over()
             self._former = {key: former for key, former in self._former.items() if not former.is_unused}
             left, now = self._earliest_end - self._clock.boottime(), asyncio.get_running_loop().time()
-            # Sleep one tick at most: leases run out while the machine is suspended, but the loop's clock stands still.
+            # Wake up every tick: a suspend of the machine pauses `asyncio.sleep`, but leases still expire meanwhile.
             await asyncio.sleep(max(0.001, min(ticks.following(now, _TICK_SECONDS) - now, left)))

@@ -11,7 +11,7 @@ from controller.apiserver.facade import Facade, Method, constant
 from controller.apiserver.session import Session
 from controller.models.model import CONTROLLER, Model
 
-# Juju's clients need an owner. Models that an operator added on a controller have none.
+# The owner shown for a model that has none, such as one from `hactl add-model`. Juju's clients require an owner.
 _OWNER = "admin"
 _CLOUD = "cloud-ha-controller"
 _CLOUD_TYPE = "manual"
