@@ -11,17 +11,18 @@ from collections.abc import Iterator
 
 log = logging.getLogger(__name__)
 
-# With a network latency of 10 ms, a leader sends a heartbeat every 15 ms. Python's default, 5 ms, is a third of that.
+# How long a thread may keep the GIL while another waits. Python's default, 5 ms, is too long: with a network latency of
+# 10 ms, a leader must send a heartbeat every 15 ms.
 _SWITCH_SECONDS = 0.001
-# How many new objects start a collection. With Python's default, 700, the start of 1,000 models causes eight full
-# collections of 20 to 150 ms each. With this number, it causes one.
+# How many new objects trigger a garbage collection. With Python's default, 700, starting 1,000 models causes eight full
+# collections of 20 to 150 ms each. With this value, it causes one.
 _YOUNG_OBJECTS = 10_000
 
 
 def prepare() -> None:
     """Let other threads take the GIL within a millisecond, and exempt all present objects from garbage collection.
 
-    The node's and the proxy's threads sometimes wait for the GIL. A full collection holds it until it has visited every
+    The node's and the proxy's threads sometimes wait for the GIL. A full collection holds the GIL while it visits every
     object. With all the objects of controllerd, that can take longer than a heartbeat interval.
     """
     sys.setswitchinterval(_SWITCH_SECONDS)
@@ -35,7 +36,7 @@ def ends_on_error() -> Iterator[None]:
     """If the block raises an error, log it, and end this process at once with status 1.
 
     Put this around the `async with DbAccessor(…)` of a service, so that its service manager starts it again. An
-    ordinary exit would wait for every thread, and a thread may wait for ever inside the library.
+    ordinary exit would wait for every thread, and a thread may be stuck for ever inside libdqlite.
     """
     try:
         yield

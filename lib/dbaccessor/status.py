@@ -15,7 +15,7 @@ import msgspec
 from dbaccessor.epoch import Epoch
 
 SCHEMA = 1
-NOT_HA = "not HA: may lose 0"  # The advice of a healthy cluster that is not highly available begins with this.
+NOT_HA = "not HA: may lose 0"  # How `Cluster.advice` begins if the cluster is healthy but not highly available.
 
 _NODE_NAME = re.compile(r"\bcontroller-(\d+)-\d+\b")
 
@@ -24,7 +24,7 @@ Level = Literal["active", "waiting", "blocked"]
 
 
 class Wait(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
-    """One wait of controllerd: for what, since when, why, and what would end it."""
+    """Something that controllerd is waiting for: what, since when, why, and what would end the wait."""
 
     for_: str = msgspec.field(name="for")
     since: str
@@ -68,7 +68,7 @@ class Cluster(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     problem: str = ""
     advice: str = ""
     dropped: Sequence[str] = []
-    log_ended_at: int = 0  # 0: never reconfigured by force.
+    log_ended_at: int = 0  # The last log index at the latest forced reconfiguration, 0 if there was none.
     members: Sequence[Member] = []
 
     @property
@@ -77,7 +77,7 @@ class Cluster(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
 
 class Line(msgspec.Struct, frozen=True):
-    """One line in `juju status`. `level` is Juju's. With "blocked", the text says what an operator must do."""
+    """One line in `juju status`. `level` is Juju's status name. If "blocked", `text` says what to do."""
 
     level: Level
     text: str

@@ -10,12 +10,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
-# A tick that is nearer than this part of the period is skipped, because the caller has only just done its work.
+# Skip a tick that is less than this fraction of the period away, because the caller has only just done its work.
 _NEAREST = 0.1
 
 
 def following(now: float, seconds: float) -> float:
-    """Return the next multiple of `seconds` after `now`. Skip one that is too near."""
+    """Return the next multiple of `seconds` after `now`, skipping one that is less than a tenth of `seconds` away."""
     tick = (now // seconds + 1) * seconds
     return tick if tick - now >= _NEAREST * seconds else tick + seconds
 

@@ -1,7 +1,8 @@
 """All durations of the database layer, in one table that follows from one setting: the network latency.
 
 Dqlite derives its heartbeat interval (1.5 latencies) and its election timeout (random, 15 to 30 latencies) from that
-setting. Our own durations are constant up to the default latency, and grow in proportion to a larger one.
+setting. Our own durations are constant up to the default latency. Above it, those that `for_latency` sets grow in
+proportion to the latency.
 """
 
 from __future__ import annotations
@@ -22,20 +23,20 @@ class Timing:
     election_seconds: float  # The longest election timeout.
     hold_seconds: float  # How long all others must be silent before a forced reconfiguration is possible.
     silence_seconds: float  # If a majority has heard nothing from the leader for this long, it elects another one.
-    ask_seconds: float  # One question and its answer, including the connection.
-    reach_seconds: float  # One attempt to connect to another host.
-    connect_seconds: float  # One attempt to open a raft connection.
+    ask_seconds: float  # The timeout for asking a peer about its state, including the time to connect.
+    reach_seconds: float  # The timeout for one TCP connect to another host.
+    connect_seconds: float  # The timeout for opening a raft connection, including the handshakes.
     join_seconds: float
     handover_seconds: float
-    watch_seconds: float = 0.5  # Between two rounds of questions to all members.
-    seen_seconds: float = 5.0  # A peer that was reached within this time should still be there.
-    persist_seconds: float = 3.0  # For such a peer, a failed attempt to connect is repeated for this long.
-    starting_seconds: float = 10.0  # The same for a peer that answers, but whose node is still starting.
-    settle_seconds: float = 10.0  # How long a membership change may wait for the roles to settle.
+    watch_seconds: float = 0.5  # The interval at which all members are asked about their state.
+    seen_seconds: float = 5.0  # A peer that was reached at most this long ago is presumed to be up.
+    persist_seconds: float = 3.0  # How long to retry connecting to a peer that was reached within `seen_seconds`.
+    starting_seconds: float = 10.0  # How long to retry connecting to a peer whose node is still starting.
+    settle_seconds: float = 10.0  # How long a membership change may wait for Dqlite to finish assigning roles.
 
 
 def stretch(latency_ms: int) -> float:
-    """Return how many times longer than by default our own durations are on a network of this latency."""
+    """Return the factor by which our own default durations are multiplied on a network of this latency."""
     return max(1.0, latency_ms / LATENCY_DEFAULT_MS)
 
 
@@ -46,7 +47,7 @@ def for_latency(latency_ms: int = LATENCY_DEFAULT_MS) -> Timing:
         heartbeat_seconds=1.5 * latency,
         election_seconds=30 * latency,
         hold_seconds=2.5 * times,
-        # At the default latency, this is less than the shortest election timeout. At a small latency, it is longer.
+        # Shorter than Dqlite's shortest election timeout (0.9 s) at the default latency, but longer at a low latency.
         silence_seconds=0.72 * times,
         # Connecting takes two latencies, TLS two more, and a question and its answer another two.
         ask_seconds=0.48 * times,

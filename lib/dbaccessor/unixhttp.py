@@ -86,7 +86,7 @@ def request(
         except OSError as error:
             raise NoSocket(f"controllerd does not listen on {path}: {error}") from error
         try:
-            # If the server refuses the headers, it does not read the body. Then sending fails, but there is a response.
+            # Ignore a failed send: a server that rejects the headers does not read the body, but still responds.
             with contextlib.suppress(BrokenPipeError, ConnectionResetError):
                 connection.request(method, target, body=body)
             response = connection.getresponse()
@@ -142,7 +142,7 @@ def serving(path: Path, routes: Mapping[tuple[str, str], Handler]) -> Iterator[N
         server = _Server(str(path), routes)
     finally:
         os.umask(previous)
-    # Without an interval, the thread sleeps until a client connects. `end` wakes it.
+    # With a poll interval of None, the thread sleeps until a client connects or `server.end` wakes it.
     thread = threading.Thread(target=server.serve_forever, args=(None,), name=path.name, daemon=True)
     thread.start()
     try:
@@ -193,7 +193,7 @@ class _Server(socketserver.ThreadingMixIn, socketserver.UnixStreamServer):
             return super().get_request()
         except OSError:
             if not self._ending:
-                time.sleep(_FULL_SECONDS)  # Without this pause, the server's loop would try again all the time.
+                time.sleep(_FULL_SECONDS)  # Pause, or the accept loop would spin while file descriptors are exhausted.
             raise
 
 
@@ -229,7 +229,7 @@ class _RequestHandler(http.server.BaseHTTPRequestHandler):
             self.wfile.write(b"0\r\n\r\n")
         except OSError as error:
             log.info("%s ended early: %s", self.path, error)
-        except Exception:  # The client notices that the last chunk is missing.
+        except Exception:  # Just log it: the missing final chunk tells the client that the response failed.
             log.exception("%s ended early", self.path)
         finally:
             getattr(parts, "close", lambda: None)()

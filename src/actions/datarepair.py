@@ -17,7 +17,7 @@ import msgspec
 import paths
 from dbaccessor.state import hold
 
-# The actions have parameters with the same names as these options of hactl.
+# Finds hactl's options in its messages, to rewrite them as action parameters: `--force` becomes `force=true`.
 _OPTION = re.compile(r"--(force|salvage|new-cluster)\b")
 
 
@@ -55,7 +55,7 @@ def restore(unit: str, file: str, *, new_cluster: bool, apply: bool, say: Callab
 def recover(
     unit: str, directories: Sequence[str], *, salvage: bool, force: bool, apply: bool, say: Callable[[str], None]
 ) -> dict[str, str]:
-    """Make the newest of these directories the cluster's data, or say what would be done. [] means the unit's own."""
+    """Make the newest of these directories the cluster's data, or say what would be done. Default: the unit's own."""
     switches = [f"--{name}" for name, wanted in (("salvage", salvage), ("force", force), ("apply", apply)) if wanted]
     found = directories or [str(paths.STATE_DIR)]
     answer = hactl(["recover", "--into", str(paths.STATE_DIR), *switches], found, say)
@@ -83,9 +83,9 @@ def _after(unit: str) -> dict[str, str]:
 
 
 def _again(unit: str, action: str, given: Mapping[str, object]) -> str:
-    """Return the `juju run` command that does what this action has only described.
+    """Return the `juju run` command that really performs the action after this dry run.
 
-    Juju begins a new line at the first space after 80 columns. So the paths, which can be long, are at the end.
+    Paths, which can be long, come last, because Juju wraps its output at the first space after 80 columns.
     """
     words = [f"{key}={'true' if value is True else value}" for key, value in given.items() if value]
     return shlex.join(["juju", "run", unit, action, f"apply={unit}", *words])

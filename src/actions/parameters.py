@@ -1,4 +1,4 @@
-"""The parameters of the charm's actions, typed. Juju has checked them against actions.yaml, which has their names."""
+"""Typed parameters of the charm's actions. They are declared in actions.yaml, against which Juju validates them."""
 
 from __future__ import annotations
 

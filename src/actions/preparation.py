@@ -12,9 +12,9 @@ from dbcluster import UnitBag
 
 
 def against_refresh(status: Status | str, units: Mapping[str, UnitBag]) -> list[str]:
-    """Return everything that would delay a refresh, or make it stop the cluster. `units` are the bags of all units.
+    """Return everything that would delay a refresh, or make it stop the cluster. `units` has each unit's databag.
 
-    If controllerd does not answer, `status` says why.
+    `status` is controllerd's status, or a string that says why controllerd does not answer.
     """
     problems = []
     if isinstance(status, str):
@@ -32,9 +32,9 @@ def against_refresh(status: Status | str, units: Mapping[str, UnitBag]) -> list[
 
 
 def against_switchover(status: Status | str, units: Mapping[str, str]) -> str:
-    """Return why this unit must not hand leadership over, "" if it may. `units` has the unit of each controller id.
+    """Return why this unit must not hand leadership over, "" if it may. `units` maps controller ids to units.
 
-    If controllerd does not answer, `status` says why.
+    `status` is controllerd's status, or a string that says why controllerd does not answer.
     """
     if isinstance(status, str):
         return status

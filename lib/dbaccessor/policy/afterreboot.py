@@ -1,8 +1,8 @@
 """Decides whether a member may start after a reboot, before any hook of the charm has run. Pure.
 
 An operator may remove members by force while their machines are off, and another member then goes on alone. When the
-removed members boot, they get no hook, and must not form a quorum on their old data. So before the first hook, a member
-starts only if all other members answer. docs/explanation/after-a-reboot.md has the whole rule.
+removed members boot, Juju runs no hook on them, and they must not form a quorum on their old data. So before the first
+hook, a member starts only if all other members answer. docs/explanation/after-a-reboot.md has the whole rule.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from dbaccessor.state.identity import Identity, controller_of
 
 
 def wait(view: View, identity: Identity) -> Wait | None:
-    """Return a Wait that names the members without an answer, or None if the node may start."""
+    """Return a Wait that names the members that have not answered, or None if the node may start."""
     if view.may_start:
         return None
-    # The log of a spare names no members, so use those that this node remembers.
+    # `last_members` can be empty, because a spare's log lists no members. Then use the members this node remembers.
     members = {controller_of(name) for name in view.last_members or view.members} - {identity.controller_id}
     confirming = {p.controller_id for p in view.peers if p.holds_data and p.epoch == identity.epoch}
     missing = naturalorder.sort(members - confirming)

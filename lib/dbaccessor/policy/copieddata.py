@@ -1,11 +1,11 @@
 """Decides what a controller does with a data directory that is a copy, while the others have no leader. Pure.
 
-docs/reference/copied-state.md has the rule. A node whose data is a copy does not vote, because a quorum
-of such nodes could elect a leader that lacks writes of another member. If two members have their original directories,
-no node with a copy begins a new epoch, because these two members could elect a leader in the old epoch.
+A copy may lack the newest writes. So a node on a copy does not vote: a quorum of such nodes could elect a leader that
+lacks committed writes. Nor does it begin a new epoch while two members still have their original directories, because
+those two could elect a leader in the old epoch. docs/reference/copied-state.md has the whole rule.
 
-`dbaccessor.state.store` notices that a directory is a copy. If a whole disk was set back to an old state, its directory
-is no copy: `dbaccessor.dqlite.raft.logcomparison` is for that case.
+`dbaccessor.state.store` detects copies, but not a whole disk that was rolled back to a snapshot.
+`dbaccessor.dqlite.raft.logcomparison` handles that case.
 """
 
 from __future__ import annotations

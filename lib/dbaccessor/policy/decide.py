@@ -7,10 +7,10 @@ Three rules outrank all others:
 
 1. *Bootstrap*: a controller founds the cluster only if controller.conf names it as the founder, nothing shows that the
    cluster exists already, and the controller has no identity and no data.
-2. *Reconfigure*: a node without a leader makes itself the only member if three *witnesses* agree (`goingalone`): the
-   configuration names no other controller that could have data; every other member has been silent for the hold time;
-   nothing shows that this node's log is old. There is one exception: if one of two voters answers but can never vote
-   again, the other voter also goes on alone.
+2. *Reconfigure*: a node without a leader makes itself the only member (`goingalone`) if three checks, the *witnesses*,
+   pass: the configuration names no other controller that could have data; every other member has been silent for
+   `hold_seconds`; nothing shows that this node's log is out of date. There is one exception: if one of two voters
+   answers but can never vote again, the other voter also goes on alone.
 3. A node starts only on data that certainly belongs to this controller, cluster and epoch. Other data is put aside.
 """
 
@@ -38,7 +38,7 @@ def decide(view: View) -> Action:
     identity = view.disk.identity
     if identity is not None:
         if identity.state == "left" and identity.controller_id == conf.controller_id and _same_cluster(identity, conf):
-            # Check this first: the checks below could give up the identity, and then this controller would join again.
+            # Check this first: the checks below could discard the "left" identity, and the controller would rejoin.
             return Wait("left", f"{identity.name} left the cluster for good", remedies.of(conf).after_leaving)
         verdict = _whose_data(view, conf, identity)
         if verdict is not None:
@@ -63,13 +63,13 @@ def restart_problem(view: View) -> str:
         return action.reason
     later = epochs.later_epoch(conf, identity)
     if later and len(_led_by_another(view, identity)) < quorum.quorum(len(view.members)):
-        # A node of an ended epoch is started only while the others have a leader.
+        # This node's epoch is outdated, so it may start again only if the others keep a leader while it is stopped.
         return f"{later}, and the others may have no leader without this one's vote"
     return ""
 
 
 def _whose_data(view: View, conf: ControllerConf, identity: Identity) -> Action | None:
-    """Rule 3: return what to do if the data on disk must not be used, or None if it may be used."""
+    """Return what to do if the data on disk is not of this controller, cluster and epoch (rule 3), else None."""
     disk = view.disk
     if identity.superseded is None and (newer := epochs.newer_epoch(view, identity)):
         reason = f"epoch {newer} exists; this node's data is of epoch {identity.epoch} and must not be used any more"
@@ -78,8 +78,8 @@ def _whose_data(view: View, conf: ControllerConf, identity: Identity) -> Action 
         return PutAside(f"data of epoch {identity.epoch} was superseded by epoch {identity.superseded}")
     if view.running is not None:
         if identity.controller_id != conf.controller_id:
-            # The file belongs to another controller, and lists this controller among the others. So `decide` cannot use
-            # the file.
+            # This controller.conf was written for another controller, so it lists this node as one of its peers. No
+            # decision can be based on it.
             return Wait(
                 "configuration",
                 f"the configuration is controller {conf.controller_id}'s, this node is controller"
@@ -126,12 +126,12 @@ def _stopped(view: View, conf: ControllerConf, identity: Identity) -> Action:
         joining = _join(view, conf, resuming=True)
         if isinstance(joining, Join):
             return joining
-        # This node may be a voter already, and the others may need its vote to elect a leader.
+        # Start anyway: this node may be a voter already, and the others may need its vote to elect a leader.
         reason = f"starts, to complete its joining later: {joining.reason}"
     else:
         reason = f"starts on the data of {identity.name}, epoch {identity.epoch}"
-    # If this node's epoch has ended, its vote could help the voters of that epoch to elect a leader, on data that was
-    # given up. If these voters have a leader already, this node may start, because they need no vote.
+    # Do not start if a later epoch exists: this node's vote could help the old epoch's voters to elect a leader on
+    # abandoned data. If they have a leader already, the vote changes nothing, so this node may start.
     if (later := epochs.later_epoch(conf, identity)) and not _led_by_another(view, identity):
         return Wait("epoch", later, f"start a controller of that epoch; if none is left, go on with {RECOVER}")
     wait = afterreboot.wait(view, identity)
@@ -141,9 +141,9 @@ def _stopped(view: View, conf: ControllerConf, identity: Identity) -> Action:
 
 
 def _led_by_another(view: View, identity: Identity) -> list[Peer]:
-    """Return the peers that follow another leader in this node's epoch.
+    """Return the peers in this node's epoch that follow a leader other than this node.
 
-    A peer that still names this node as the leader has not noticed that this node has stopped.
+    A peer that still names this node as its leader does not count: it has not yet noticed that this node has stopped.
     """
     return [p for p in view.holders if p.leader not in ("", identity.name) and p.epoch == identity.epoch]
 
@@ -220,7 +220,7 @@ def _running(view: View, conf: ControllerConf, identity: Identity, running: Runn
             notice = Wait("epoch", later, remedy)
         return Serve(f"{identity.name} is a member; the leader is {running.leader}", notice)
     if running.silent_seconds < view.hold_seconds:
-        # With a thousand databases, libdqlite does not answer for two seconds while it makes a snapshot.
+        # A node that does not answer may just be busy: a snapshot of 1,000 databases blocks libdqlite for two seconds.
         return Serve(goingalone.ELECTION if running.answers else "this controller's node is busy, and answers later")
     if not running.answers:
         remedy = f"if this stays, see the log and restart {remedies.of(conf).process}"

@@ -1,4 +1,4 @@
-"""Compares the epochs of the controllers. Of two epochs, the one with the higher number counts."""
+"""Compares the epochs of the controllers. An epoch supersedes every epoch with a lower number."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def rival_of(one: Epoch | None, other: Epoch | None) -> bool:
 
 
 def rival_notice(view: View, identity: Identity) -> Wait | None:
-    """Return a Wait if any peer is in a rival epoch: two clusters have diverged, and no rule says which one counts."""
+    """Return a Wait if any peer is in a rival epoch: the cluster has split, and an operator must pick one part."""
     for peer in view.holders:
         if rival_of(identity.epoch, peer.epoch):
             return Wait(

@@ -58,8 +58,8 @@ def _other_epoch_or_leader(view: View, identity: Identity) -> str:
             follows = f"controller {peer.controller_id} follows {peer.leader}"
             return f"the cluster has a quorum: {follows}; mend the path to it"
     if newer := newer_epoch(view, identity):
-        # The worker's next step puts this data aside. If a new epoch began here now, it could get the same number as
-        # the existing one.
+        # Refuse, because a rebuild here could begin an epoch with the same number as `newer`. The worker is about to
+        # put this node's data aside anyway.
         data = f"this node's data, of epoch {identity.epoch}"
         return f"epoch {newer} exists: {data}, is put aside now, and the node joins it"
     rival = rival_notice(view, identity)
@@ -69,7 +69,7 @@ def _other_epoch_or_leader(view: View, identity: Identity) -> str:
 def _no_voter(role: str, identity: Identity, voters: frozenset[str]) -> str:
     if role != "voter":
         return f"this node is a {role or 'node of unknown role'}: choose one that was a voter"
-    # The recorded role is not enough: if this node's own log contradicts it, the voters in this log may be old.
+    # Check the log as well as `role`: if the log does not list this node as a voter, its list of voters may be stale.
     return "" if identity.name in voters else "this node's own log names it no voter: choose one that was a voter"
 
 
@@ -112,9 +112,9 @@ def _voters_suffice(view: View, identity: Identity, voters: frozenset[str]) -> s
 def _silent_majority(view: View, identity: Identity, voters: frozenset[str]) -> str:
     """Return a refusal if the silent voters could be a quorum without the others.
 
-    A leader among them may have demoted one more voter, in particular this node, and this node may not know that yet.
-    So this function counts one voter fewer when it computes the quorum. In a cluster of two voters, one silent voter is
-    then enough for a refusal.
+    The quorum is computed for one voter fewer than `voters`, because a leader among the silent voters may have demoted
+    a voter (even this node) without this node's knowledge. So in a cluster of two voters, one silent voter is enough
+    for a refusal.
     """
     departed = view.conf.departed if view.conf is not None else ()
     others = {controller_of(v) for v in voters} - {identity.controller_id, *departed}

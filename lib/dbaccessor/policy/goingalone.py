@@ -1,4 +1,4 @@
-"""Rule 2 of `policy.decide`: whether a node that has had no leader for the hold time goes on alone. Pure."""
+"""Decides whether a node that has lost its leader makes itself the only member (rule 2 of `policy.decide`). Pure."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from dbaccessor.policy.situation import Peer, Running, View
 from dbaccessor.state.identity import Identity, controller_of
 
 ELECTION: Final = "no leader; an election may be under way"
-# After a partition, several elections can fail. If there is still no leader after this many hold times, raft is stuck.
+# Wait this many times `hold_seconds` for an election before raft counts as stuck. After a partition, several can fail.
 _ELECTION_HOLDS = 4
 
 
 def go_on_alone(view: View, conf: ControllerConf, identity: Identity, running: Running) -> Reconfigure | Wait:
-    """Return Reconfigure. If something still speaks against it, return a Wait with the first such reason.
+    """Return Reconfigure if this node may become the only member, or else a Wait with the first reason why not.
 
-    The reason contains no time, because each new text would run a hook of the charm (`policy.headline`).
+    The reason never includes a duration, because every change of its text triggers a charm hook (`policy.headline`).
     """
     others = tuple(n for n in view.members if controller_of(n) != identity.controller_id)
     if reason := _why_only_this_node_votes(view, conf, identity, running):
@@ -69,7 +69,7 @@ def _is_older(peer: Peer, view: View) -> bool:
 
 
 def _is_gone(peer: Peer, view: View) -> bool:
-    """Return whether `peer` has departed and is silent. A silent peer that has not departed may have gone on alone."""
+    """Return whether `peer` was removed for good and is silent. A merely silent peer may run as its own cluster."""
     departed = view.conf is not None and peer.controller_id in view.conf.departed
     return departed and not peer.answers and (peer.silent_seconds or 0.0) >= view.hold_seconds
 
@@ -91,21 +91,21 @@ def _election(view: View, identity: Identity, running: Running) -> Wait | None:
 
 
 def _configuration_names_others(view: View, conf: ControllerConf) -> Wait | None:
-    """Witness 1: return a Wait unless the configuration shows that no other controller can hold data.
+    """Return a Wait unless controller.conf shows that no other controller can hold data (witness 1 in `decide`).
 
-    It must give this controller an address, be newer than the last join, and name others only if they have no data.
+    The file must give this controller an address, be newer than the last join, and name no peer that may have data.
     """
     if conf.own_address is None:
         remedy = remedies.no_address(conf)[1]
         return Wait("leader", "no leader, and the configuration gives this controller no address", remedy)
     named = {*conf.others, *conf.db_unresolved} - {conf.controller_id}
     if not all(_surely_without_data(view.peer(i)) for i in named):
-        # Also name silent members that the configuration does not have yet. Leave out departed ones: they are gone.
+        # The message also lists silent peers that are missing from the configuration, unless they have departed.
         asked = named | {p.controller_id for p in view.peers} - set(conf.departed)
         silent = [i for i in asked if not view.peer(i).answers]
         return Wait("leader", *remedies.no_quorum(conf, silent, [controller_of(name) for name in view.members]))
-    # The configuration must be newer than the last join, so that it names the controller that joined. The generation of
-    # the join is enough if it names all controllers that joined then: the check above shows that they have no data.
+    # Require a configuration newer than the last join, or it might omit the controller that joined. Accept the same
+    # generation if the configuration names all controllers that joined in it: they have no data, as checked above.
     names_all = bool(view.recorded_by) and set(view.recorded_by) <= conf.others.keys()
     if conf.generation < (view.recorded_generation if names_all else view.recorded_generation + 1):
         return Wait(
@@ -118,7 +118,7 @@ def _configuration_names_others(view: View, conf: ControllerConf) -> Wait | None
 
 
 def _members_not_silent(view: View, others: tuple[str, ...]) -> Wait | None:
-    """Witness 2: return a Wait if any other member that was ever known may still serve this cluster.
+    """Return a Wait if any other member, past or present, may still serve this cluster (witness 2 in `decide`).
 
     A member does not serve if it has been silent for the hold time, has no data of this cluster, or gave up its epoch.
     """
@@ -138,21 +138,21 @@ def _members_not_silent(view: View, others: tuple[str, ...]) -> Wait | None:
 
 
 def _log_may_be_old(conf: ControllerConf, identity: Identity, running: Running) -> Wait | None:
-    """Witness 3: return a Wait if anything shows that this node's log is not the newest."""
+    """Return a Wait if anything suggests that this node's log is not the newest (witness 3 in `decide`)."""
     behind = _behind(conf, identity, running)
     return Wait("leader", f"no leader; {behind}", f"compare the members' data with {RECOVER}") if behind else None
 
 
 def _behind(conf: ControllerConf, identity: Identity, running: Running) -> str:
-    """Return what shows that this node's log may not be the newest, "" for nothing."""
+    """Return a reason to doubt that this node's log is the newest, or "" if there is none."""
     if running.role != "voter":
         return f"this node is a {running.role or 'node of unknown role'}, whose log may be old or empty"
     if 0 < conf.db_epoch < identity.epoch.number:
-        return ""  # The charm knows only the previous epoch, whose log ended where this epoch began.
+        return ""  # `conf` describes the log of an earlier epoch, which cannot be ahead of this epoch's log.
     if later := epochs.later_epoch(conf, identity):
-        return later  # Terms begin anew with each epoch, so they cannot be compared.
+        return later  # The logs cannot be compared, because raft's terms restart in each epoch.
     own, newest = running.last, LastEntry(conf.db_last_term, conf.db_last_index)
-    # If this node's log is newer than the reported one, this node became a voter after the report.
+    # This node must be in `db_voters`, unless its log is newer than that report: then it was promoted afterwards.
     if conf.db_voters and conf.controller_id not in conf.db_voters and not (newest.term and own > newest):
         return f"the newest known voters were {', '.join(naturalorder.sort(conf.db_voters))}, not this controller"
     # Every voter has entries, so NO_ENTRY means here that a newer libdqlite wrote the log in an unknown format.
@@ -164,7 +164,7 @@ def _behind(conf: ControllerConf, identity: Identity, running: Running) -> str:
 
 
 def _surely_without_data(peer: Peer) -> bool:
-    """Return whether `peer` has certainly never acknowledged an entry: it has no data, or an empty log.
+    """Return whether `peer` certainly holds no log entries: it answers, and reports no data or an empty log.
 
     Such a peer joins again when it hears of a new epoch.
     """

@@ -1,7 +1,7 @@
 """Describes this controller and its cluster, in one line each, for `juju status`, `hactl status` and the log. Pure.
 
-The charm shows the lines as they are. When a line changes, controllerd asks for a hook
-(`dbaccessor.member.charmhooks`). So no line contains a number that changes often.
+The charm shows the lines verbatim. No line contains a number that changes often, because controllerd triggers a charm
+hook whenever a line changes (`dbaccessor.member.charmhooks`).
 """
 
 from __future__ import annotations
@@ -12,7 +12,8 @@ from typing import Any, Final
 
 from dbaccessor.status import NOT_HA, Headline, Line, without_node_ids
 
-_BLOCKING: Final = ("disk", "listen")  # For these waits, a unit needs an operator even if it seems to serve.
+# A full disk or a failure to listen needs an operator, so the unit shows "blocked" even if it seems to serve.
+_BLOCKING: Final = ("disk", "listen")
 _ROLES: Final = ("voter", "stand-by", "spare")
 
 
@@ -21,7 +22,7 @@ def of(status: Mapping[str, Any]) -> Headline:
     if cluster is None:
         return Headline(own, Line("waiting", "no cluster yet"))
     if not _serves(status) or any(wait["for"] == "listen" for wait in status["waits"]):
-        return Headline(own, own)  # This controller sees its cluster only in part, so say what it waits for.
+        return Headline(own, own)  # This controller cannot judge the cluster now, so repeat its own line.
     return Headline(own, Line("active", _cluster(cluster)))
 
 

@@ -1,4 +1,4 @@
-"""Flow 1, hop 5: what an operator can do about a problem, and the sentences about silent controllers. Pure.
+"""Flow 1, hop 5: the texts that tell an operator which controllers do not answer, and how to fix a problem. Pure.
 
 There are two sets of remedies. `UNIT` is for units of the charm, and names what to do with Juju and hactl. `SERVICE` is
 for programs that embed the database, and names functions of `dbaccessor`. `of` chooses the set: if controller.conf has
@@ -14,12 +14,12 @@ from typing import Final
 from dbaccessor import naturalorder
 from dbaccessor.conf import ControllerConf
 
-RECOVER: Final = "hactl recover"  # It works on files, so it helps with and without a charm.
+RECOVER: Final = "hactl recover"  # This command works on files, so it is a remedy with or without a charm.
 
 
 @dataclass(frozen=True)
 class Remedies:
-    """Parts of sentences. `process` is what an operator stops and starts, `status` is what shows more about a node."""
+    """Phrases for advice to operators. `process` names what to stop and start, `status` the command for details."""
 
     process: str
     status: str
@@ -81,7 +81,7 @@ def silence(conf: ControllerConf | None, silent: Collection[str]) -> tuple[str, 
 def no_quorum(conf: ControllerConf | None, silent: Collection[str], members: Collection[str]) -> tuple[str, str]:
     """Return a problem and its remedy, for a cluster that has no quorum because `silent` controllers do not answer.
 
-    A controller that never was a member has not failed: it is still starting.
+    A silent controller that is not in `members` has not joined yet, so it is reported as starting, not as failed.
     """
     if not silent:
         return "no quorum, though every controller that was not removed answers", of(conf).rebuild

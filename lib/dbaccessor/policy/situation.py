@@ -15,8 +15,8 @@ class Disk:
 
     - `marked_id`: the Dqlite id for which the data directory was created
     - `copied`: the data directory is not the one that was created for this identity, or has lost its marker
-    - `last`: where the log of the stopped node ends; unknown until the node has been stopped for the hold time
-    - `damage`: why the library refused to start on the data, or what is missing in a copy
+    - `last`: where the log of the stopped node ends; unknown until the node has been stopped for `View.hold_seconds`
+    - `damage`: why libdqlite refused to start on the data, or what is missing in a copy
     - `held`: the clusters of which this controller once had data
     """
 
@@ -35,8 +35,8 @@ class Running:
 
     - `answers`: it has just reported its leader and its members
     - `silent_seconds`: for how long it has reported no leader, without a break
-    - `last`: where its log ends; known when the node has had no leader for the hold time
-    - `removed`: for the hold time, the leader has said that this node is no member
+    - `last`: where its log ends; known once the node has had no leader for `View.hold_seconds`
+    - `removed`: the leader has been reporting for `View.hold_seconds` that this node is not a member
     - `co_voter`: the raft name of the other voter if this node's log names two voters, this node included; else ""
     - `out_of_reach`: the node lacks more of the leader's data than libdqlite can send
     """
@@ -90,18 +90,18 @@ class View:
     peers: tuple[Peer, ...] = ()
     # The raft names of all members of this epoch that this node has ever known, itself included.
     members: tuple[str, ...] = ()
-    # The controllers that connect to this node in its own epoch, although this node does not know them.
+    # The controllers that have connected to this node and are in the same epoch, but that this node does not know.
     strangers: frozenset[str] = frozenset()
     # The newest epoch of this cluster that any controller has reported, if it is newer than this node's.
     heard_epoch: Epoch | None = None
     # The highest generation of the configuration that another member recorded when it joined.
     recorded_generation: int = 0
-    recorded_by: tuple[str, ...] = ()  # The controllers that recorded it, () if unknown.
+    recorded_by: tuple[str, ...] = ()  # The controllers that recorded `recorded_generation`, () if unknown.
     peers_asked: bool = True  # Whether this process has asked every known member at least once.
-    # False after a reboot, until a hook of the charm has run or all members have answered.
+    # False after a reboot, until a charm hook has run or the node has started (see `afterreboot`).
     may_start: bool = True
-    # The raft names of all members, from the leader's list. If no leader answers, they are from the stopped node's log.
-    # This is set only while `may_start` is False.
+    # The raft names of all members, from the leader's list or, if no leader answers, from the stopped node's log.
+    # Used only while `may_start` is False.
     last_members: tuple[str, ...] = ()
     hold_seconds: float = 2.5
 

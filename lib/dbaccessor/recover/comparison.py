@@ -82,7 +82,7 @@ class Plan:
 
 
 def look(path: Path) -> Candidate:
-    """Read a state directory, or a data directory elsewhere. Does not raise: `problem` says what cannot be read."""
+    """Read a state directory or a bare data directory. Read errors are reported in `Candidate.problem`, not raised."""
     try:
         return _look(path)
     except OSError as error:
@@ -107,7 +107,7 @@ def _look(path: Path) -> Candidate:
     log = raftlog.read(data_dir, members.closed)
     if log.index and (wrong := raftlog.metadata_damage(data_dir)):
         log = dataclasses.replace(log, damage="; ".join(filter(None, (log.damage, wrong))))
-    # Only a folder under aside/ must match its SHA256SUMS. Data that is in use may have an old SHA256SUMS.
+    # Verify checksums only in a bare data directory, such as one under aside/. Live data may have a stale SHA256SUMS.
     changed = _changed_since(data_dir) if bare else ""
     if changed and not log.damage:
         log = dataclasses.replace(log, damage=changed, complete=False)
@@ -159,7 +159,7 @@ def _check(chosen: Candidate, salvage: bool) -> None:
         raise Undecided(f"{chosen.path}: {chosen.problem}")
     damaged = f"{chosen.path} is damaged: {chosen.log.damage}"
     if chosen.log.damage and not chosen.has_entries:
-        # Otherwise the cluster would begin with an empty database.
+        # Refuse even with `salvage`, because the cluster would begin with an empty database.
         raise Undecided(f"{damaged}; no log entry can be read: give another member's directory, or restore a backup")
     if not chosen.log.complete and not salvage:
         raise Undecided(
@@ -213,7 +213,7 @@ def _loss(chosen: Candidate, other: Candidate) -> Loss | None:
         return Loss(other.path, "its data cannot be compared, because its epoch is not known")
     if (its.cluster_uuid, its.epoch) != (mine.cluster_uuid, mine.epoch):
         if its.cluster_uuid == mine.cluster_uuid and its.epoch.number < mine.epoch.number:
-            return None  # The chosen epoch replaced this earlier one, and the loss was reported then.
+            return None  # `other` is of an earlier epoch. Any loss was reported when that epoch was superseded.
         return Loss(other.path, f"all that was written to it in epoch {its.epoch} of cluster {its.cluster_uuid}")
     more = other.log.index - chosen.log.index
     if other.reach > chosen.reach:

@@ -27,7 +27,7 @@ from dbaccessor.tls import tlscontext, tlsfiles
 
 
 class CannotRecover(RuntimeError):
-    """Nothing was changed, or the message says that the next start completes the change."""
+    """The recovery failed. Nothing was changed, unless the message says that the next start completes the change."""
 
 
 @dataclass(frozen=True)
@@ -52,7 +52,7 @@ def owning(directories: Sequence[Path]) -> Iterator[None]:
             try:
                 diskchanges.finish(Store(directory))
             except NewerFile:
-                continue  # `comparison.look` reports this.
+                continue  # `comparison.look` will report the file from a newer version as this directory's problem.
             except (errors.DbAccessorError, OSError, RuntimeError) as error:
                 raise CannotRecover(f"an interrupted change in {directory} cannot be completed: {error}") from error
         yield
@@ -68,7 +68,7 @@ def target(into: Path, chosen: Identity | None, *, cluster_uuid: str | None = No
     configuration = configuration_of(into)
     try:
         here = store.identity()
-        # Read these files before any change: the recovery needs some of them when it can no longer be undone.
+        # Read these files only to fail early: the recovery needs some of them after its point of no return.
         store.members()
         store.journal()
     except NewerFile as error:
@@ -121,7 +121,7 @@ def begin_anew(
 ) -> Identity:
     """Replace the target's data by what `build` writes. The target becomes the only member, in epoch `number` or later.
 
-    Returns the new identity, which `build` gets too. See `diskchanges.replace_data`. Raises CannotRecover.
+    Returns the new identity, which is also passed to `build`. See `diskchanges.replace_data`. Raises CannotRecover.
     """
     identity = Identity(
         cluster_uuid=where.cluster_uuid,
@@ -143,7 +143,7 @@ def begin_anew(
 def supersede(others: Sequence[Candidate], winner: Identity) -> None:
     """Mark the other state directories as superseded by the new epoch, so that no node starts on their present data.
 
-    A controller whose file cannot be written learns of the epoch from the cluster.
+    Write errors are ignored, because such a controller will learn of the new epoch from the cluster.
     """
     for other in others:
         own = other.identity

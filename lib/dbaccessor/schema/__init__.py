@@ -25,7 +25,8 @@ from dbaccessor.dqlite import statements, tokens
 
 _FILE: Final = re.compile(r"(\d{4})-[\w-]+\.sql")
 _NEEDS: Final = re.compile(r"--[ \t]*needs version ([0-9]+)[ \t\r]*(?:\n|\Z)")
-# Also finds misspelled lines of this kind. If one were ignored, its patch would run beside older controllers.
+# Matches misspelled "needs version" comments, so that `parse` can reject them. Otherwise the patch would not wait for
+# older controllers to be upgraded.
 _MEANT: Final = re.compile(r"needs?[\W_]*version", re.IGNORECASE)
 
 _LEDGER: Final = re.compile(r"[a-z]+")
@@ -63,7 +64,7 @@ def load(folder: Path | Traversable) -> tuple[Patch, ...]:
 
 
 def check_numbers(patches: Sequence[Patch]) -> None:
-    """Raise ValueError unless the patches are numbered 1, 2, 3 and so on. If two share a number, one never runs."""
+    """Raise ValueError unless the patches are numbered 1, 2, 3 and so on. A duplicate number would skip a patch."""
     if [p.number for p in patches] != list(range(1, len(patches) + 1)):
         raise ValueError(f"the patches are not numbered 0001, 0002 and so on: {', '.join(p.name for p in patches)}")
 
@@ -194,10 +195,10 @@ async def _run_statement(tx: Transaction, statement: str) -> None:
 
 async def empty(tx: Transaction) -> None:
     """Drop everything in the database. Run the transaction with `foreign_keys=False`."""
-    # Some builds of SQLite overwrite free pages. The raft entry would then contain all these pages, and a leader can
-    # lose its leadership while it replicates a large entry.
+    # Some builds of SQLite overwrite freed pages by default. Turn that off, or the raft entry would contain all these
+    # pages, and a leader can lose its leadership while it replicates a large entry.
     await tx.query("PRAGMA secure_delete = OFF")
-    # Dropping a virtual table also drops the tables that hold its data.
+    # Drop virtual tables before ordinary ones, because dropping one also drops the tables that hold its data.
     for kind, condition in (("TRIGGER", ""), ("VIEW", ""), ("TABLE", "AND sql LIKE 'CREATE VIRTUAL%'"), ("TABLE", "")):
         found = await tx.query(
             "SELECT name FROM sqlite_schema WHERE type = ? AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' " + condition,

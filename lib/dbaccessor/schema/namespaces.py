@@ -36,8 +36,8 @@ CONTROLLER: Final = "controller"
 _NAME: Final = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")
 FENCE: Final = "schema_incarnation"
 
-# Returns the given names that are in the list, each with its column `complete` (`Databases._complete`), or "" if the
-# database needs a newer program. The result is one row of JSON, because Dqlite would send many rows in several parts.
+# Maps each given database that exists to its `complete` column (see `Databases._complete`), or to "" if it needs a
+# newer program. The result is a single JSON row, because Dqlite would split many rows over several responses.
 _LISTED: Final = (
     "SELECT json_group_object(namespace, iif(needs <= ?, complete, '')) FROM namespace_list"
     " WHERE namespace IN (SELECT value FROM json_each(?))"
@@ -70,7 +70,7 @@ class Databases:
         self._unlisted: dict[str, Database] = {}
         # A lock for each database that is being created or deleted, as long as a caller holds or awaits the lock.
         self._changing: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        # The names that the next query looks up in the list, each with the latest deadline of its callers.
+        # The names that the next query looks up in `namespace_list`, each with the latest deadline of its callers.
         self._wanted: dict[str, float] = {}
         self._listed = SharedQuery(self._find_wanted)
 
@@ -85,15 +85,15 @@ class Databases:
     def permanent(self, name: str) -> Database:
         """Return this process's handle to a database that is never deleted. Create the database before you use it.
 
-        For other databases, each new connection first looks in the list whether the database still exists. After a
-        change of leader, hundreds of connections wait for that. Connections of this handle do not.
+        Unlike `database`, this handle does not check `namespace_list` for each new connection. So after a change of
+        leader, it does not wait for that check together with hundreds of other connections.
         """
         if name not in self._handles:
             self._handles[name] = self._open(name)
         return self._handles[name]
 
     def unlisted(self, name: str) -> Database:
-        """Return a handle that does not check the list. If the database is missing, the first request creates it."""
+        """Return a handle that does not check `namespace_list`. Its first request creates a missing database."""
         if name not in self._unlisted:
             self._unlisted[name] = self._open(name)
         return self._unlisted[name]
@@ -152,7 +152,7 @@ class Databases:
             incarnation, lowest = await _idempotent(self.unlisted(CONTROLLER), insert, deadline)
             waiting = await self._build(name, incarnation, patches, lowest, deadline)
             if not waiting:
-                # When another controller creates this database too, the record tells it that all patches have run.
+                # Record that all patches have run, so that `create` on other controllers can return early.
                 record = "UPDATE namespace_list SET complete = ? WHERE namespace = ? AND incarnation = ?"
                 with contextlib.suppress(errors.DbAccessorError):
                     await self.unlisted(CONTROLLER).run(
@@ -167,7 +167,7 @@ class Databases:
     async def _build(
         self, name: str, incarnation: str, patches: Sequence[Patch], lowest: int, deadline: float
     ) -> tuple[Patch, ...]:
-        """Delete the content of an earlier incarnation, and apply the patches. Return the patches that wait."""
+        """Clear what a deleted database of this name left, and apply the patches. Return those that must wait."""
         database = self.unlisted(name)
         while True:
             found, done = await database.run(_look, read_only=True, deadline_seconds=retry.left(deadline))
@@ -192,10 +192,10 @@ class Databases:
                 return (*waiting, *patches[len(part) :])
 
     def _complete(self, patches: Sequence[Patch]) -> str:
-        """Return the value of the column `complete` for a database in which all these patches have run.
+        """Return the hash that `namespace_list.complete` holds once all these patches have run in a database.
 
-        The value contains the epoch, so it is not valid after a restore, which begins a new epoch. A restored database
-        may lack patches that its row reports.
+        The hash includes the epoch, so that a restore, which begins a new epoch, invalidates it. This is necessary
+        because a restored database may lack patches that its row reports as applied.
         """
         return hashlib.sha256("\n".join([str(self._epoch()), *(p.digest for p in patches)]).encode()).hexdigest()
 
@@ -215,7 +215,7 @@ class Databases:
             self.forget(name)
 
     async def _left_behind(self, name: str, deadline: float) -> str:
-        """Return the incarnation of a database that has content, but no row in the list. Return "" for all others.
+        """Return the incarnation of a database that has content but no row in `namespace_list`, or else "".
 
         `create` writes the row before the content. So if content has no row, a deletion was interrupted.
         """
@@ -256,16 +256,16 @@ class Databases:
             raise errors.NoDatabase(f"there is no database {name!r}: create it first")
 
     async def _look_up(self, name: str, deadline: float) -> str | None:
-        """Return the database's column `complete`, which may be "". Return None if there is no such database.
+        """Return the database's `complete` value in `namespace_list` (possibly ""), or None if it has no row there.
 
-        After a change of leader, hundreds of databases need new connections at once. So callers share one query.
+        After a change of leader, hundreds of databases need new connections at once. So they share one query.
         """
         self._wanted[name] = max(deadline, self._wanted.get(name, deadline))
         async with retry.in_time(deadline, f"no leader has answered in time whether there is a database {name!r}"):
             return (await self._listed.answer()).get(name)
 
     async def _find_wanted(self) -> dict[str, str]:
-        """Return the wanted databases that are in the list, each with its column `complete`."""
+        """Look up all names in `_wanted` with one query. Return the `complete` value of each database that exists."""
         wanted, self._wanted = self._wanted, {}
         asked, left = (self._version, json.dumps(list(wanted))), retry.left(max(wanted.values()))
         found = await self.unlisted(CONTROLLER).read(_LISTED, asked, deadline_seconds=left)
@@ -294,14 +294,14 @@ def check_name(name: str) -> None:
 
 
 async def _fence(tx: Transaction) -> str:
-    """Return the incarnation to which the content of this database belongs, "" if there is no content."""
+    """Return the incarnation (the random id from `create`) stored in this database, or "" if it has none."""
     known = await tx.query("SELECT 1 FROM sqlite_schema WHERE name = ?", (FENCE,))
     rows = (await tx.query(f"SELECT incarnation FROM {FENCE}")).rows if known.rows else ()
     return str(rows[0][0]) if rows else ""
 
 
 async def _look(tx: Transaction) -> tuple[str, frozenset[int]]:
-    """Return the incarnation to which the content belongs, and the numbers of the patches that have run."""
+    """Return the incarnation id stored in this database, and the numbers of the patches that have run."""
     incarnation = await _fence(tx)
     known = await tx.query("SELECT 1 FROM sqlite_schema WHERE name = 'schema_patch'")
     rows = (await tx.query("SELECT number FROM schema_patch")).rows if known.rows else ()

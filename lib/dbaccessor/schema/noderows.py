@@ -14,7 +14,8 @@ from dbaccessor.dqlite.wire import Parameters
 from dbaccessor.network.preamble import MembershipRequest
 from dbaccessor.state.identity import Identity, Known
 
-# A recorded generation never falls: a node goes on alone only if its controller.conf is newer than all records.
+# max() keeps `generation` from falling. That column stops a node with an outdated controller.conf from making itself
+# the only member: the file must be newer than every recorded generation.
 _UPSERT = (
     "INSERT INTO controller_node (controller_id, dqlite_node_id, name, dqlite_bind_address, generation)"
     " VALUES (?, ?, ?, ?, ?) ON CONFLICT (controller_id) DO UPDATE SET dqlite_node_id = excluded.dqlite_node_id,"
@@ -88,7 +89,7 @@ async def rows(database: Database) -> tuple[tuple[NodeRow, ...], tuple[Known, ..
 
 
 async def record_joining(database: Database, request: MembershipRequest, generation: int) -> None:
-    """Write a node's row before the leader adds it. `generation` is the node's or the leader's, whichever is higher."""
+    """Write a node's row before the leader adds the node. `generation` is the higher of the node's and the leader's."""
     row = (request.controller_id, str(request.dqlite_id), request.name, request.address, generation)
     await _execute(database, _UPSERT, row)
 
@@ -98,7 +99,7 @@ async def delete(database: Database, name: str) -> None:
 
 
 async def forget_dropped(database: Database, names: Iterable[str]) -> None:
-    """Delete the rows of these dropped members. The cluster has refused them, so they know the new epoch."""
+    """Delete these members from `controller_dropped`. Call this once they have learnt of the new epoch."""
     await _execute(database, "DELETE FROM controller_dropped WHERE name = ?", *((name,) for name in names))
 
 

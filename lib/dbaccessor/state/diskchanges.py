@@ -19,7 +19,7 @@ from dbaccessor.dqlite.raft import newlog
 from dbaccessor.state.identity import Identity, Journal, Known, controller_of, merge_known, new_epoch
 from dbaccessor.state.store import ASIDE, IDENTITY, NewerFile, Store
 
-# Why the old data is put aside.
+# The operations that replace the data directory, each with the reason to record when the old data is put aside.
 _REPLACING = {
     "bootstrap": "replaced by a new cluster",
     "recover": "replaced by hactl recover",
@@ -28,7 +28,7 @@ _REPLACING = {
 
 
 def bootstrap(store: Store, *, cluster_uuid: str, controller_id: str) -> Identity:
-    """Create a cluster with one member in the (empty) data directory. Raises OSError; then everything is undone."""
+    """Create a cluster with one member. Raises OSError; the change is then undone, unless it was already final."""
     identity = Identity(
         cluster_uuid=cluster_uuid,
         controller_id=controller_id,
@@ -64,14 +64,14 @@ def go_on_alone(store: Store, identity: Identity, dropping: tuple[str, ...]) -> 
     """Make this (stopped) node the only member, in a new epoch. Blocking. Afterwards the store has the new identity.
 
     Raises DbAccessorError or OSError. If the store still has the old epoch after that, nothing has changed. If it has
-    the new epoch, a new process must call `finish`: the library keeps the directory locked after a failed recovery.
+    the new epoch, a new process must call `finish`: libdqlite keeps the directory locked after a failed recovery.
     """
     last = node.last_entry(store.data_dir, identity.dqlite_id, identity.name)
     epoch = new_epoch(max(identity.epoch.number, highest_epoch(store.state_dir)) + 1)
     journal = Journal(operation="reconfigure", dqlite_id=identity.dqlite_id, epoch=epoch, dropping=dropping)
     try:
         store.save_journal(journal)
-        # A copied directory becomes the original now, so record its fingerprint.
+        # Record the directory's current fingerprint, so that a copied directory counts as the original from now on.
         alone = msgspec.structs.replace(identity, epoch=epoch, state="member", fingerprint=store.fingerprint())
         store.save_identity(msgspec.structs.replace(alone, log_ended_at=last.index))
     except OSError:
@@ -87,7 +87,7 @@ def replace_data(
     """Give this controller a new identity and new data, which `build` writes into the folder it gets. Blocking.
 
     `identity` has a new id and a new epoch. `build` returns the members that are left behind (`_leave_behind`). The old
-    data is put aside. Raises what `build` raises, and what `go_on_alone` raises.
+    data is put aside. Raises DbAccessorError, OSError, or whatever `build` raises.
     """
     before, epoch = store.identity(), identity.epoch
     journal = Journal(operation=operation, dqlite_id=identity.dqlite_id, epoch=epoch, replaced=before)
@@ -115,7 +115,7 @@ def finish(store: Store) -> str | None:
     done = identity is not None and identity.epoch == journal.epoch
     if identity is None or not done:
         if operation == "bootstrap" and identity is None:
-            store.delete_unfinished_data()  # The first release built a new cluster in the data directory itself.
+            store.delete_unfinished_data()  # The first release did not use staging, and may have left partial data.
     elif operation in _REPLACING:
         store.swap_in_staging(_REPLACING[operation], journal.replaced)
         _leave_behind(store, identity, journal.left, [k for k in store.members().known if k.dropped])
@@ -133,7 +133,7 @@ def finish(store: Store) -> str | None:
 def _leave_behind(store: Store, identity: Identity, left: Sequence[Known], before: Iterable[Known]) -> None:
     """Record this node as the only member, and the members in `left` as dropped.
 
-    This node asks dropped members repeatedly, until they know the new epoch. `before` has the records to keep.
+    This node keeps contacting dropped members until they know the new epoch. `before` has the existing records to keep.
     """
     members = store.members()
     addresses = {**members.addresses, **{k.controller_id: k.address for k in left if k.address}}

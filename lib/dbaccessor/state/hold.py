@@ -14,7 +14,7 @@ def is_held(state_dir: Path) -> bool:
 
 
 def hold(state_dir: Path) -> bool:
-    """Create the hold, durably. Return whether there was none before."""
+    """Durably create the file that keeps the service stopped. Return False if it existed already."""
     if is_held(state_dir):
         return False
     (state_dir / FILE_NAME).touch(mode=0o600)

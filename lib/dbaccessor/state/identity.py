@@ -29,7 +29,7 @@ class Identity(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     state: str = "joining"
     fingerprint: str = ""
     superseded: Epoch | None = None
-    log_ended_at: int = 0  # The last index of the log when this node last went on alone.
+    log_ended_at: int = 0  # The index at which the log ended when this node was last forced to be the only member.
     schema: int = SCHEMA
 
     @property
@@ -40,7 +40,7 @@ class Identity(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 class Known(msgspec.Struct, frozen=True, rename="kebab"):
     """One member that this node has heard of: its raft name, and its last address ("" if it was never known).
 
-    `dropped`: a forced reconfiguration left this member behind. It is asked until it knows the new epoch.
+    `dropped`: a forced reconfiguration left this member behind. This node contacts it until it knows the new epoch.
     """
 
     controller_id: str
@@ -57,10 +57,10 @@ class Members(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `recorded` is the highest generation that another member wrote into the database when it joined. `recorded_by` has
       the controllers that wrote this number, () if they are unknown.
     - `role` is the last role of the present identity, "" if it never had one.
-    - `closed` is the last index in the closed segments. It shows later whether one of them is missing.
+    - `closed` is the last index in the raft log's closed segment files, kept to detect later that a file is missing.
     - `addresses` has the last known address for each controller id, also from old configurations.
-    - `held` has the clusters of which this controller has given up data or an identity. It never founds these clusters
-      again.
+    - `held` has the clusters whose data or identity this controller once had and gave up. The controller never
+      bootstraps these clusters again.
     """
 
     generation: int = 0
@@ -91,7 +91,7 @@ class Journal(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
 
 class DbState(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
-    """What the charm writes into its unit databag. A change of `last_index` or `last_term` alone is not written."""
+    """A report for the charm's unit databag. It is not rewritten if only `last_index` or `last_term` has changed."""
 
     cluster_uuid: str
     epoch: Epoch
@@ -108,7 +108,7 @@ class DbState(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
 
 def node_name(controller_id: str, dqlite_id: int) -> str:
-    """Return the raft address of a node. It contains no IP address, so a new address does not change the membership."""
+    """Return a node's raft name, which raft uses as its address. It has no IP, so membership survives a new IP."""
     return f"controller-{controller_id}-{dqlite_id}"
 
 
@@ -125,7 +125,7 @@ def dqlite_id_of(name: str) -> int:
 
 
 def merge_known(old: Iterable[Known], new: Iterable[Known]) -> tuple[Known, ...]:
-    """Return the union by raft name. The newer entry counts, but if it has no address, it gets the older entry's."""
+    """Merge both lists by raft name. An entry in `new` wins, but keeps the address from `old` if it has none."""
     merged = {k.name: k for k in old}
     for entry in new:
         before = merged.get(entry.name)

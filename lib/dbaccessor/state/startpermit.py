@@ -17,14 +17,14 @@ log = logging.getLogger(__name__)
 
 
 class StartPermit:
-    """Without a `file`, there is no charm, and the node may always start."""
+    """Tracks whether the node may start after a reboot. If `file` is None (there is no charm), it always may."""
 
     def __init__(self, file: Path | None, data_dir: Path) -> None:
         self._file = file
         self._data_dir = data_dir
         self._read_for: Identity | None = None
         self.given = file is None
-        # The members in the log of the stopped node, as long as the permit is not given.
+        # The members listed in the stopped node's raft log. Read only while `given` is False.
         self.logged_members: tuple[str, ...] = ()
 
     async def look(self, identity: Identity | None, *, running: bool) -> None:
@@ -41,6 +41,6 @@ class StartPermit:
         elif self._file.exists():
             self.given = True
         elif identity != self._read_for:
-            # The log of a stopped node does not change.
+            # Read the log only once for each identity, because it does not change while the node is stopped.
             self.logged_members = await asyncio.to_thread(raftmembers.names, self._data_dir)
             self._read_for = identity

@@ -1,7 +1,7 @@
 """Stores what a controller knows about itself and the other members (docs/reference/files.md).
 
-If the data directory of an identity is gone, its Dqlite id must never be used again. The other members rely on the log
-entries that the node with this id has acknowledged.
+If the data directory of an identity is gone, its Dqlite id must never be used again: the other members assume that the
+node with this id still has every log entry that it acknowledged.
 """
 
 from __future__ import annotations
@@ -98,8 +98,8 @@ class Store:
     def forget_identity(self, cluster_uuid: str) -> None:
         """Remove the identity, and what the charm was told about it, so that this node starts anew.
 
-        First add its cluster to `Members.held` (`cluster_uuid` if there is no identity). Also remove the recorded role,
-        because the next identity begins without a vote and without a log.
+        The identity's cluster (or `cluster_uuid`, if there is no identity) is first added to `Members.held`. The
+        recorded role is cleared too, because the next identity begins without a vote and without a log.
         """
         identity, members = self.identity(), self.members()
         cluster = identity.cluster_uuid if identity is not None else cluster_uuid
@@ -113,7 +113,7 @@ class Store:
     # The data directory
 
     def make_data_dir(self, dqlite_id: int) -> str:
-        """Create the (empty) data directory with its marker. Return its fingerprint."""
+        """Create an empty data directory, marked with `dqlite_id`. Return the directory's fingerprint."""
         self.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.mark(dqlite_id)
         return self.fingerprint()
@@ -125,7 +125,7 @@ class Store:
         """Return the Dqlite id that the data directory was created for, None without a valid marker."""
         try:
             content = (self.data_dir / MARKER).read_bytes()
-            # Without the newline at its end, the number may be cut off.
+            # Require the final newline: without it, the file may have been truncated in the middle of the number.
             return int(content) if content.endswith(b"\n") else None
         except (FileNotFoundError, NotADirectoryError, ValueError):
             return None
@@ -137,7 +137,7 @@ class Store:
             return False
 
     def fingerprint(self) -> str:
-        """Return a text that no copy of the data directory has, "" if the directory does not exist."""
+        """Return a string that tells the data directory apart from any copy of it, or "" if it does not exist."""
         try:
             return nodedir.fingerprint(self.data_dir)
         except FileNotFoundError:
@@ -148,19 +148,19 @@ class Store:
         return self.marked_id() is None or not nodedir.same_directory(identity.fingerprint, self.fingerprint())
 
     def missing_entries(self) -> str:
-        """Return which entries are missing, "" for none. The library does not notice if a closed segment is gone."""
+        """Describe the log entries lost with a missing segment file, "" if none. libdqlite does not notice the loss."""
         return salvage.missing(raftlog.closed_until(self.data_dir), self.members().closed)
 
     def put_aside(self, reason: str) -> Path | None:
         """Move the data directory under aside/, with a copy of the identity inside. Return None if it has no files.
 
-        The original identity.json stays. After a kill, the next start gives up this identity, because its data is gone.
+        identity.json stays. If the process is then killed, the next start finds no data and discards the identity.
         """
         if not self.has_files():
             return None
         if (identity := self.identity()) is not None:
             Store(self.data_dir).save_identity(identity)
-        # Earlier versions left a SHA256SUMS here when they undid a change. It does not match the present files.
+        # Remove the stale SHA256SUMS that earlier versions left here when they undid a change.
         (self.data_dir / SUMS).unlink(missing_ok=True)
         return nodedir.put_aside(self.data_dir, self.state_dir / ASIDE, reason)
 
@@ -183,7 +183,7 @@ class Store:
     def swap_in_staging(self, reason: str, replaced: Identity | None) -> None:
         """Put the data directory aside, if it has files, and move the staged one into its place.
 
-        Put the identity `replaced` and the files' checksums beside the old data. After a kill, call this again.
+        The old data is stored with its identity (`replaced`) and its checksums. If interrupted, call this again.
         """
         if not self.staging_dir.exists():
             return

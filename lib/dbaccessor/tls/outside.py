@@ -31,13 +31,13 @@ class Chain:
 
     @property
     def pem(self) -> str:
-        """The part that a server sends. It does not contain `root`, because clients that trust `root` have it."""
+        """The certificates that a server sends. `root` is left out, because clients that trust it have it already."""
         return "".join(map(signing.pem, (self.certificate, *self.between)))
 
 
 def request(names: Iterable[str]) -> tuple[str, str]:
     """Return a new private key, and the request for its certificate with these addresses and host names."""
-    # Some authorities, such as Vault by default, sign for RSA keys only.
+    # Use RSA, because some authorities, such as Vault by default, sign only requests with RSA keys.
     key = rsa.generate_private_key(public_exponent=65537, key_size=2048)
     wanted = x509.SubjectAlternativeName([_general(name) for name in names])
     builder = signing.REQUEST.add_extension(wanted, critical=False)

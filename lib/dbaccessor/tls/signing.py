@@ -73,14 +73,14 @@ def _name(text: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text)])
 
 
-# The subject of each certificate. Clients ignore it, and compare the alternative names instead. It has no dot, so it is
-# no host name, and an outside authority does not have to check who owns it.
+# The subject of each leaf certificate. Clients ignore it and check the alternative names instead. It has no dot, so an
+# outside authority does not take it for a host name whose ownership must be verified.
 _NAME = _name("ha-controller")
 REQUEST = x509.CertificateSigningRequestBuilder().subject_name(_NAME)
 
 
 def digest(text: str) -> str:
-    """Return a short name for a certificate or a request. The name is no secret."""
+    """Return a short hash that identifies a certificate or a request. The hash is not secret."""
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
@@ -89,14 +89,14 @@ def new_key() -> str:
 
 
 def request(key: str) -> str:
-    """Return a certificate request for this key. It names no owner: `sign` gets the controller id."""
+    """Return a certificate request for this key. It does not name the controller: `sign` adds that id."""
     return pem(REQUEST.sign(_load_key(key), hashes.SHA256()))
 
 
 def found(now: datetime.datetime, before: str = "") -> Authority:
     """Return a new self-signed authority. `before` is the certificate of the authority that it replaces, if any.
 
-    The new certificate is valid from the same moment as `before`, because other controllers' clocks may be days behind.
+    The new certificate is backdated to the start of `before`, so that controllers whose clocks are days slow accept it.
     """
     begins = x509.load_pem_x509_certificate(before.encode()).not_valid_before_utc if before else now - _BACKDATED
     key = ec.generate_private_key(ec.SECP256R1())
@@ -107,7 +107,7 @@ def found(now: datetime.datetime, before: str = "") -> Authority:
 
 
 def succeed(old: Authority, now: datetime.datetime, most: int) -> Authority:
-    """Return the authority that replaces `old`, with at most `most` links back to earlier ones."""
+    """Return the authority that replaces `old`, with a `chain` of at most `most` certificates."""
     new = found(now, old.certificate)
     signer = x509.load_pem_x509_certificate(old.certificate.encode())
     own = x509.load_pem_x509_certificate(new.certificate.encode())
@@ -135,7 +135,7 @@ def sign(authority: Authority, request_text: str, controller_id: str, now: datet
     if not good or not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
         raise BadRequest(f"the certificate request of controller {controller_id} is not signed by a key of P-256")
     purposes = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
-    # Our code checks the URI. The host name is for Juju's own clients, which ask for it and know no controller ids.
+    # Controllers identify each other by the URI. Juju's own clients know no controller ids, and expect this host name.
     owner = [x509.UniformResourceIdentifier(tlsfiles.uri(controller_id)), x509.DNSName(tlsfiles.API_SERVER)]
     extensions = (purposes, x509.SubjectAlternativeName(owner)) if controller_id else (purposes,)
     until = min(now + LEAF_LIFETIME, issuer.not_valid_after_utc)
@@ -163,7 +163,7 @@ def _only(leaf: x509.Certificate) -> x509.NameConstraints:
     names = tlsfiles.extension(leaf, x509.SubjectAlternativeName) or x509.SubjectAlternativeName([])
     hosts = [x509.IPAddress(ipaddress.ip_network(ip)) for ip in names.get_values_for_type(x509.IPAddress)]
     domains = [x509.DNSName(name) for name in names.get_values_for_type(x509.DNSName)] or [x509.DNSName(_NOWHERE)]
-    # The next line forbids all URIs, including those that name a controller (`tlsfiles.uri`).
+    # Permitting only a reserved domain forbids all real URIs, including those that name a controller (`tlsfiles.uri`).
     others = [x509.UniformResourceIdentifier(_NOWHERE), x509.RFC822Name(_NOWHERE)]
     everywhere = [x509.IPAddress(ipaddress.ip_network(net)) for net in ("0.0.0.0/0", "::/0")]
     return x509.NameConstraints([*hosts, *domains, *others], None if hosts else everywhere)

@@ -105,7 +105,7 @@ class Keyring:
             return self._contexts
 
     def problem(self) -> BadCredentials | None:
-        """Return what is wrong with the files now, even if the last good ones still serve."""
+        """Return what is wrong with the current files, even if the last good ones are still in use."""
         try:
             self.current()
         except BadCredentials as error:
@@ -118,7 +118,7 @@ class Keyring:
         return None if contexts is None else contexts.credentials.certificate.not_valid_after_utc
 
     def _look(self) -> None:
-        """Load the files if they have changed. Load bad files each time: their certificate may become valid later."""
+        """Load the files if they have changed or were last rejected: a certificate may have become valid since."""
         signature = tuple(files.stamp(self.directory / name) for name in tlsfiles.FILES)
         if signature == self._signature and self._bad is None:
             return
@@ -181,7 +181,7 @@ def _contexts(credentials: Credentials, *, also_retired: bool) -> Contexts:
         load_chain(client, credentials.pem)
     except ssl.SSLError as error:
         raise BadCredentials(f"{tlsfiles.CERTIFICATE} cannot be used: {error.reason}", "replace the files") from error
-    server.num_tickets = 0  # In a resumed session, certificates are not checked.
+    server.num_tickets = 0  # Disable session resumption, because a resumed session skips the certificate checks.
     return Contexts(credentials, server, client, trusted)
 
 
@@ -189,7 +189,7 @@ def verifying(protocol: int, anchors: str) -> ssl.SSLContext:
     """Return a TLS context that accepts only certificates of these authorities (PEM). Raises ssl.SSLError."""
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    # The certificate names a controller, not a host. The caller compares that name.
+    # The certificate names a controller, not a host, so the caller checks the controller id instead.
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
     context.verify_flags |= ssl.VERIFY_X509_STRICT

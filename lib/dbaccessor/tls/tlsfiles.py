@@ -38,7 +38,7 @@ RETIRED = "retired.pem"
 FILES = (CA, CERTIFICATE, KEY, RETIRED)
 API = "api.pem"
 
-# The host name in every controller's certificate. Juju's clients ask for it, whatever address they dial.
+# The host name in every controller's certificate. Juju's clients expect it, whatever address they dial.
 API_SERVER = "juju-apiserver"
 
 _Extension = TypeVar("_Extension", bound=x509.ExtensionType)
@@ -57,7 +57,7 @@ class BadCredentials(Exception):
 
 @dataclass(frozen=True)
 class Credentials:
-    """The content of files that fit together. `pem` holds certificate, chain and key, for OpenSSL."""
+    """The content of a consistent set of TLS files. `pem` holds certificate, chain and key, for OpenSSL."""
 
     controller_id: str
     certificate: x509.Certificate
