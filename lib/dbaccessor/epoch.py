@@ -6,7 +6,7 @@ import msgspec
 
 
 class Epoch(msgspec.Struct, frozen=True):
-    """A number that rises with each forced reconfiguration, and a random tag that tells two equal numbers apart."""
+    """A number that rises with each forced reconfiguration, and a random tag to tell epochs of equal number apart."""
 
     number: int
     tag: str

@@ -49,7 +49,7 @@ class LibraryTooOld(DbAccessorError):
 
 
 def unwrap_group(error: BaseException) -> BaseException:
-    """Return the only error inside a group of one, as a TaskGroup raises it. Return any other error unchanged."""
+    """Unwrap an exception group that holds only one error, as from a TaskGroup. Return any other error unchanged."""
     while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
         error = error.exceptions[0]
     return error
@@ -66,9 +66,8 @@ RANGE: Final = 25
 NOT_LEADER: Final = IOERR | 40 << 8
 LEADERSHIP_LOST: Final = IOERR | 41 << 8
 
-# libdqlite sends one of these messages if the node loses its leadership during a query. It also answers "nonempty
-# statement tail" to a query with several statements, but `dbaccessor.dqlite.statements` refuses such a query before it
-# is sent.
+# libdqlite sends one of these messages if the node loses its leadership during a query. "nonempty statement tail" can
+# also mean a query with several statements, but not here: `dbaccessor.dqlite.statements` never lets one through.
 _LOST_MEANWHILE = frozenset({"nonempty statement tail", "barrier error"})
 
 # With these primary codes, SQLite says that it did not execute the statement. After any other code, the statement may
@@ -84,7 +83,7 @@ def is_plain(code: int) -> bool:
 
 
 def spoils_connection(code: int) -> bool:
-    """Return whether to close a connection after this failure, because it may still hold locks or a transaction."""
+    """Return whether this failure may leave locks or a transaction on the connection, which must then be closed."""
     harmless = is_plain(code) or code & 0xFF == BUSY or code == NOT_LEADER
     return not harmless or code in (NOT_FOUND, INTERRUPT)
 

@@ -20,7 +20,7 @@ def holds(path: Path, content: bytes, *, mode: int = 0o600) -> bool:
 
 
 def stamp(path: Path) -> tuple[int, ...]:
-    """Return a value that changes when the file is replaced or written, or gets another mode. () without a file."""
+    """Return a value that changes when the file is replaced, written or given another mode; () if there is no file."""
     try:
         found = path.stat()
     except OSError:
@@ -44,7 +44,7 @@ def replace(path: Path, content: bytes, *, mode: int = 0o600) -> bool:
 def replacing(path: Path, *, mode: int = 0o600, temporary: Path | None = None) -> Iterator[IO[bytes]]:
     """Yield a new file, which replaces `path` when the block ends. After an error, the new file is deleted.
 
-    A caller that holds a lock may name the `temporary` file, to overwrite what a killed process has left.
+    A caller that holds a lock may pass a fixed `temporary` path, so that a killed process's leftover file is replaced.
     """
     if temporary is None:
         temporary = path.with_name(f".{path.name}.{secrets.token_hex(4)}")

@@ -1,3 +1,3 @@
-"""The import path of OutsideConnector in the first released documentation. New programs import it from `dbaccessor`."""
+"""Keeps the first documented import path of OutsideConnector working. New programs import it from `dbaccessor`."""
 
 from dbaccessor.database.connectors import OutsideConnector as OutsideConnector

@@ -14,7 +14,7 @@ from dbaccessor.dqlite.wire import Value
 
 MAX_RESULT_BYTES = 64 << 20
 
-# With this text, libdqlite 1.18.1 reports a failure after it has executed a statement without columns.
+# libdqlite 1.18.1 answers a query without columns with this failure message, although it has executed the query.
 _NO_COLUMNS = "not an error"
 
 
@@ -38,7 +38,7 @@ class Rows:
 
 
 async def read_rows(channel: Channel) -> Rows:
-    """Return all rows of the query that was sent in the current conversation.
+    """Return all rows of the query that was sent in the current `Channel.conversation`.
 
     Raises what `Channel.receive` and `expect` raise, and Refused if the result or its column names are too long.
     """

@@ -18,7 +18,7 @@ from typing import Final
 from dbaccessor import errors
 from dbaccessor.dqlite.tokens import Token, split
 
-# Opening "" or ":memory:" ends the node's process. For "X-wal" and "X-journal", Dqlite opens the database X.
+# The allowed database names. "" and ":memory:" would end the node's process; "X-wal" and "X-journal" would open X.
 _DATABASE: Final = re.compile(r"(?!.*-(?:journal|shm|wal)$)[A-Za-z0-9][A-Za-z0-9._-]{0,127}", re.IGNORECASE)
 # SQLite's own limits (SQLITE_MAX_VARIABLE_NUMBER, SQLITE_MAX_SQL_LENGTH).
 MAX_PARAMETERS = 32766
@@ -43,7 +43,7 @@ class Statement:
 
     @property
     def counts_rows(self) -> bool:
-        """Return whether the node counts this statement's rows. If not, it repeats the previous statement's count."""
+        """Return whether the node counts the rows that this statement changes. If not, it reports a stale count."""
         return self.verb in _COUNTED
 
 
@@ -68,7 +68,7 @@ _PRAGMAS_ALONE = frozenset(
 # Pragmas that list what SQLite supports. They are accepted only as tables, such as `pragma_function_list`.
 _LISTS = frozenset({"COLLATION_LIST", "FUNCTION_LIST", "MODULE_LIST", "PRAGMA_LIST"})
 _PRAGMA_TABLE: Final = re.compile("pragma_(.*)", re.IGNORECASE | re.DOTALL)
-# Dqlite sends values from columns of these types in a special form. It aborts if a value does not fit that form.
+# Refused column types: Dqlite sends their values in a special form, and aborts if a value does not fit that form.
 _DEADLY_TYPES = frozenset({"BOOLEAN", "DATE", "DATETIME", "TIMESTAMP"})
 # All column names of a result must fit into one page of 4 KiB, together with a header and one row.
 _MAX_NAMES_BYTES = 3600
@@ -83,7 +83,7 @@ def is_database_name(name: str) -> bool:
 
 
 def check(sql: str, params: Sequence[object] = ()) -> Statement:
-    """Return what the statement is, or raise Refused with the reason."""
+    """Check the statement and its parameters, and return its description. Raises Refused with the reason."""
     statement = _read_known(sql) if len(sql) <= _LONGEST_KNOWN else _read(sql)
     if isinstance(params, Mapping) or not hasattr(params, "__getitem__"):
         raise errors.Refused(f"the values are in a {type(params).__name__}, which has no order: give a tuple or a list")
@@ -109,7 +109,7 @@ def dropped_table(sql: str) -> str | None:
     last = tokens[-1]
     if last.kind == "word":
         return sql[last.start : last.end]
-    quote = sql[last.start]  # In a quoted name, a quote is written twice. A name in brackets has no "]".
+    quote = sql[last.start]  # Undo the doubling of quotes inside the name. Brackets have no such escape.
     return last.text if quote == "[" else last.text.replace(quote * 2, quote)
 
 

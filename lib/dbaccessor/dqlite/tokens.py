@@ -10,8 +10,8 @@ from typing import Final
 from dbaccessor import errors
 
 # The part of SQLite's token grammar that matters here. A quote inside quotes is doubled. An unterminated comment ends
-# with the text; an unterminated quote is an error. Every character beyond ASCII belongs to a name; only a byte order
-# mark before a token is space. A vertical tab is space only after another space character.
+# with the text; an unterminated quote is an error. Every non-ASCII character is part of a name, except that a byte
+# order mark before a token is whitespace. A vertical tab is whitespace only after other whitespace.
 _TOKEN: Final = re.compile(
     r"""
       (?P<space>   [\ \t\r\n\f][\ \t\r\n\f\v]* | \ufeff | --[^\n]* | /\*.*?(?:\*/|\Z) )

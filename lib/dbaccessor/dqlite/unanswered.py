@@ -11,7 +11,7 @@ from dbaccessor.dqlite import wire
 
 _ROWS = 7
 _FAILURE = 0
-# The last byte of a message with rows if more rows follow. No other message with rows ends with this byte.
+# A message with rows ends with this byte if, and only if, more rows follow.
 _MORE = 0xEE
 
 
@@ -24,7 +24,7 @@ class Owed:
         self._moved = clock()
         self._requests = _Messages(len(wire.HELLO))
         self._answers = _Messages(0)
-        # When the client asked for the write lock. None if it has not asked, or has released the lock.
+        # The time at which the client asked for the write lock. None if it has not asked, or has released the lock.
         self._locks_since: float | None = None
         self.holds_lock = False
 
@@ -57,12 +57,12 @@ class Owed:
             self.holds_lock |= self._locks_since is not None and kind != _FAILURE
 
     def restart_idle_clock(self) -> None:
-        """Restart `idle_seconds` at 0. Also call this while the client still reads earlier bytes: then it is busy."""
+        """Reset `idle_seconds` to 0. Also call this while the client is still reading a response: it is not idle."""
         self._moved = self._clock()
 
 
 class _Messages:
-    """Splits a stream into messages, after its first `skip` bytes. Sets `lost` and stops at a message without body."""
+    """Splits a stream into messages, after its first `skip` bytes. Gives up at an empty body, and sets `lost`."""
 
     def __init__(self, skip: int) -> None:
         self.lost = False
@@ -72,7 +72,7 @@ class _Messages:
         self._head = bytearray()
 
     def feed(self, data: memoryview) -> Iterator[tuple[int, int, int]]:
-        """Yield the type, the last byte and the mark of each message that ends in `data`. Exhaust this generator."""
+        """Yield (type, last byte, `Request.mark`) for each message that ends in `data`. Exhaust this generator."""
         while data and not self.lost:
             if self._skip:
                 passed = min(self._skip, len(data))

@@ -20,7 +20,7 @@ _F64: Final = struct.Struct("<d")
 
 
 class ProtocolError(ValueError):
-    """The bytes are no message of this protocol, or the protocol cannot carry a value."""
+    """The bytes are not a valid message, or a value cannot be encoded in this protocol."""
 
 
 def encode_u64(value: int) -> bytes:
@@ -41,7 +41,7 @@ def encode_text(text: str) -> bytes:
 
 
 def encode_parameters(values: Parameters, schema: int) -> bytes:
-    """Return a statement's parameters: their number, the type of each, then the values. Schema 0 allows at most 255."""
+    """Encode a statement's parameters: their count, their types, then their values. `schema` 0 allows at most 255."""
     codes = bytearray(struct.pack("<I", len(values)) if schema else bytes([len(values)]))
     data = bytearray()
     for value in values:
@@ -70,7 +70,7 @@ def _encode_value(value: Value) -> tuple[int, bytes]:
 
 
 def within(body: bytes, end: int) -> int:
-    """Return `end`. Raises ProtocolError if the body is shorter."""
+    """Check that `body` has at least `end` bytes, and return `end`. Raises ProtocolError."""
     if end > len(body):
         raise ProtocolError(f"a response ends {end - len(body)} bytes too early")
     return end
@@ -95,7 +95,7 @@ def text_at(body: bytes, offset: int) -> tuple[str, int]:
     end = body.find(b"\0", offset)
     if end < 0:
         raise ProtocolError("a text in a response does not end")
-    # SQLite stores any bytes as text. One text that is not UTF-8 must not make its whole row unreadable.
+    # SQLite accepts any bytes as text. Replace invalid UTF-8, so that one such value does not make its row unreadable.
     return body[offset:end].decode("utf-8", "replace"), within(body, offset + (end - offset) // WORD * WORD + WORD)
 
 

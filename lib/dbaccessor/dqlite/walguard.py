@@ -1,6 +1,6 @@
 """Lets SQLite ask for the parts of a wal-index in any order. Without this, libdqlite from 1.18.2 on aborts the process.
 
-docs/decisions/19-parts-of-the-index-in-order.md says how. Our functions run on the node's threads, which must first get
+See docs/decisions/19-parts-of-the-index-in-order.md. Our callbacks run on the node's threads, which must first acquire
 the GIL. They keep the GIL while they call SQLite (ctypes.PyDLL), because these calls are quick and never block.
 """
 
@@ -47,7 +47,7 @@ _DQLITE: Final = b"dqlite-"
 
 
 def install(path: str) -> bool:
-    """Protect every connection that the library at `path` opens from now on. Call this once in a process.
+    """Wrap xShmMap on every connection that the libdqlite at `path` opens from now on. Call this once per process.
 
     Return False, and change nothing, if the library gives no access to SQLite, for example because SQLite is linked
     into it statically.
@@ -106,7 +106,7 @@ def _in_order(sqlite: Any, methods: Any) -> Any:
 
     callback = sqlite.callback(_SHM_MAP, shm_map, error=_IOERR_SHMMAP)
     copy = sqlite.new("io_methods_2 *", methods[0])
-    # Version 3 adds methods for memory-mapped database files. Dqlite's files are not mapped.
+    # The copy omits the methods of version 3. They are for memory-mapped database files, which Dqlite does not have.
     copy.iVersion = 2
     copy.xShmMap = callback
     _keep_for_ever(callback, copy)

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Mapping
 _DESCRIPTORS = "/proc/self/fd"
 _FILE = "/memfd:dqlite-shm"
 _VERSION = 3007000
-# iVersion, three words, mxFrame, and the rest of one copy.
+# One copy of the wal-index header. Only iVersion and mxFrame (the log's length in frames) are unpacked.
 _HEADER = struct.Struct("=I12xI28x")
 # The time between two listings of the memory files. A listing takes a system call for each descriptor, and there can be
 # thousands. Between two listings, only the logs whose length has changed lately are read.
@@ -25,16 +25,17 @@ _LIST_SECONDS = 5.0
 
 
 class WalIndexes:
-    """`files` maps the descriptor of each known memory file to its device and inode. Each listing replaces the dict."""
+    """Finds the memory files that hold this process's wal-indexes, and reads the lengths of the logs from them.
+
+    `files` maps each file's descriptor to its device and inode. A new listing replaces this dict and never modifies it.
+    """
 
     def __init__(self) -> None:
         self.files: Mapping[int, tuple[int, int]] = {}
         self._listed_at = float("-inf")
-        # These three are from the last listing: the length of each log; the logs in use, whose length had changed since
-        # the listing before; and the length of the longest log that was not in use.
-        self._lengths: dict[int, int | None] = {}
-        self._in_use: tuple[int, ...] = ()
-        self._longest_idle: int | None = None
+        self._lengths: dict[int, int | None] = {}  # The length of each log at the last listing, by descriptor.
+        self._in_use: tuple[int, ...] = ()  # The logs whose length changed between the last two listings.
+        self._longest_idle: int | None = None  # The greatest length among the logs that did not change.
 
     def frames(self) -> int | None:
         """Return the length of the longest log in frames, None if no log can be read."""

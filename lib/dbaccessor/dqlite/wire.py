@@ -26,13 +26,13 @@ HELLO: Final = struct.pack("<Q", 1)
 MAX_BODY_BYTES = 64 << 20
 
 _ROWS: Final = 7  # The type of a response with rows.
-# The length of the body in words, the type, the schema, and the mark of a request.
+# A message's header: the body's length in words, the type, the schema (the body's format), and `Request.mark`.
 HEADER: Final = struct.Struct("<IBBH")
 _ROWS_DONE: Final = b"\xff" * WORD
 _ROWS_MORE: Final = b"\xee" * WORD
 
-_LONGEST_KNOWN = 4096  # The encoding of a longer statement is not cached.
-# A request with more parameters uses schema 1, which counts them in four bytes instead of one.
+_LONGEST_KNOWN = 4096  # Encoded statements are cached only up to this many characters.
+# A request with more parameters than this uses schema 1, which stores their count in four bytes instead of one.
 _MAX_SHORT_PARAMETERS = 255
 
 # Values of `Request.mark`. Nodes ignore this field. The leader's proxy learns from it that a client asks for the write
@@ -44,7 +44,7 @@ UNLOCKS: Final = 2
 class RequestType(enum.IntEnum):
     """The requests. The comments name the fields: an int is sent as one word of 8 bytes, a str as text."""
 
-    LEADER = 0  # (0,)
+    LEADER = 0  # (0,); a placeholder, because a request needs a body
     OPEN = 3  # (name, flags, vfs)
     EXEC_SQL = 8  # (database, statement), and parameters
     QUERY_SQL = 9  # (database, statement), and parameters
@@ -212,8 +212,8 @@ def _decode_failure(body: bytes) -> Failure:
     return Failure(code, body[start:].split(b"\0", 1)[0].decode("utf-8", "replace"))
 
 
-# Every confirmed read asks for the members, and some reads also ask for the leader. The node sends the same bytes each
-# time until the cluster changes, so the decoded values are cached.
+# The decoded leader and members are cached, because the node sends the same bytes until the cluster changes. Every
+# linearizable read asks for the members, and some reads also ask for the leader.
 @functools.lru_cache(maxsize=8)
 def _decode_server(body: bytes) -> Server:
     return Server(*_fields(body, u64_at, text_at))
@@ -248,7 +248,7 @@ def _decode_rows(body: bytes) -> RowsPart:
         columns.append(name)
     rows: list[tuple[Value, ...]] = []
     # A row begins with the type codes of its values, four bits each. After the last row comes _ROWS_DONE or _ROWS_MORE.
-    # They cannot be type codes, because the types 14 and 15 do not exist.
+    # These markers cannot be mistaken for type codes, because the types 14 and 15 do not exist.
     code_bytes = ((count + 1) // 2 + WORD - 1) // WORD * WORD
     while (marker := body[offset : offset + WORD]) != _ROWS_DONE and marker != _ROWS_MORE:
         if not count:

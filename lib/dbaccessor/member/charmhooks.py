@@ -30,11 +30,11 @@ from dbaccessor.status import Headline, Line
 log = logging.getLogger(__name__)
 
 _LOOK_SECONDS = 0.5
-# The node may report a change before the change is on disk. So wait this long. That is enough, unless the disk is slow.
+# Wait this long before reading the log: the node may report a change before it is on disk. A slow disk may need longer.
 _WRITTEN_SECONDS = 0.1
 _FIRST_PAUSE_SECONDS = 3.0
 _LONGEST_PAUSE_SECONDS = 300.0
-# The longest pause in two cases: nothing can be written, because there is no leader; or a unit is being removed.
+# The longest pause between hook requests in urgent cases: there is no leader, so writes fail; or a unit is leaving.
 _LONGEST_PAUSE_IN_NEED_SECONDS = 8.0
 # Request a hook only after `juju status` has been out of date for this long. An election takes less time.
 _LASTING_SECONDS = 1.0
@@ -43,15 +43,15 @@ _HOOK_SECONDS = 15.0
 
 
 class Shown(msgspec.Struct, frozen=True):
-    """What a hook has shown in `juju status`. None: this is not known, or another unit shows it."""
+    """What a hook has shown in `juju status`. A line is None if it is unknown, or if another unit shows it."""
 
     controller: Line | None = None
     cluster: Line | None = None
-    clients: str | None = None  # Identifies what the hook has told related applications, "" if nothing yet.
+    clients: str | None = None  # A digest of what the hook has told related applications, "" if nothing yet.
 
 
 class CharmHooks:
-    """Looks for news. If there is any, calls `notify`, which requests a hook."""
+    """Watches for changes that the charm has to act on, and then calls `notify`, which requests a hook."""
 
     def __init__(self, shared: SharedState) -> None:
         self._shared = shared
@@ -60,7 +60,7 @@ class CharmHooks:
         self._hook_due = 0.0
         self._differs_since = math.inf
         self._shown = Shown()
-        # Identifies what related applications should know now. The API server sets this.
+        # A digest of what related applications should know now. The API server sets this.
         self.present_clients: str | None = None
         self.notify: Callable[[], None] = lambda: None
 
@@ -71,7 +71,7 @@ class CharmHooks:
 
     @property
     def clients(self) -> str | None:
-        """Return `clients` of the last hook: None if there are no related applications."""
+        """Return the digest of what the last hook told related applications, None if there are none."""
         return self._shown.clients
 
     def end(self) -> None:
@@ -92,7 +92,7 @@ class CharmHooks:
             self.ask_for_a_newer_map(shared.conf, cluster_view)
 
     async def update(self, identity: Identity, cluster_view: ClusterView) -> None:
-        """Save a new db-state if the role or the voters have changed. Its log index is at least that of the change."""
+        """Save a new db-state if the role or the voters have changed, with a log index at or after that change."""
         fresh = db_state(identity, cluster_view.members, self._shared.db_state)
         if fresh is None or fresh == self._shared.db_state:
             return
@@ -108,8 +108,8 @@ class CharmHooks:
 
     def has_shown(self, shown: Shown) -> None:
         """Record what a hook shows now. Any thread may call this."""
-        # Perhaps this hook has changed nothing, although related applications are out of date. Another hook would not
-        # help now, so keep the pause before the next request. After any other hook, end the pause.
+        # Allow the next hook request at once. The exception is a hook that changed nothing although related
+        # applications are out of date: another hook right now would do no better.
         if shown != self._shown or shown.clients in (None, self.present_clients):
             self._hook_due = 0.0
         self._shown = shown
@@ -132,7 +132,7 @@ class CharmHooks:
 
         The operator may have removed the unit of the silent controller. Juju still lists this unit for a minute after
         `remove-unit --force`, and runs no hook on the other units when it is finally gone. So only a requested hook can
-        notice that. The pauses between the requests grow, so a machine that is down for another reason costs little.
+        notice that. The pauses between requests grow, so a machine that is merely down causes few hooks.
         """
         now, why = time.monotonic(), "" if cluster_view.leader else "no leader"
         if conf is None or not (cluster_view.leader or conf.bootstrapped):
@@ -155,10 +155,10 @@ class CharmHooks:
 
 
 def db_state(identity: Identity, members: tuple[Member, ...], before: DbState | None) -> DbState | None:
-    """Return the db-state without the last log index, None while this node is no member.
+    """Return what the charm publishes about this node, with `last_index` left at 0. Return None for a non-member.
 
-    If only this index would change, return `before`. Otherwise each hook would request the next one, because every hook
-    raises the index.
+    If nothing but the log index has changed, return `before`. Every hook raises the index, so publishing each new index
+    would cause an endless chain of hooks.
     """
     own = next((m for m in members if m.dqlite_id == identity.dqlite_id), None)
     if own is None or identity.state != "member":

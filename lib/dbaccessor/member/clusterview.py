@@ -24,7 +24,7 @@ _ASTRAY = "it does not follow the leader; if this stays, restart it"
 
 @dataclass(frozen=True)
 class ClusterView:
-    """The cluster, as the three sources describe it. `answers` has the other controllers' recent answers, by id."""
+    """The cluster as this controller sees it. `answers` has the other controllers' recent answers, by id."""
 
     identity: Identity | None = None
     probe: Probe | None = None
@@ -34,7 +34,7 @@ class ClusterView:
 
     @cached_property
     def leader(self) -> str:
-        """Return the leader's raft name, or "". A node without a vote trusts a leader that lists it as a member."""
+        """Return the leader's raft name, or "". A non-voter that knows none trusts a leader that lists this node."""
         if self.probe is None or self.identity is None:
             return ""
         if self.probe.leader or self.own_role == "voter":
@@ -48,7 +48,7 @@ class ClusterView:
 
     @cached_property
     def alive(self) -> frozenset[int]:
-        """Return the Dqlite ids of the nodes that run in this epoch. A controller may answer without a running node."""
+        """Return the Dqlite ids of the nodes that run in this epoch. Skip controllers that answer but run no node."""
         own = self.identity
         if own is None:
             return frozenset()
@@ -61,7 +61,7 @@ class ClusterView:
 
     @property
     def ailing(self) -> dict[int, str]:
-        """Return the problem of each node in `alive` that has one, by Dqlite id. Most nodes report it themselves."""
+        """Return the problems of `alive` nodes, by Dqlite id: what each reports, or that it ignores the leader."""
         told = {}
         for answer in (a for a in self.answers.values() if a.dqlite_id in self.alive):
             if problem := answer.ailing or (_ASTRAY if self._is_astray(answer) else ""):
@@ -96,7 +96,7 @@ class ClusterView:
 
     @cached_property
     def own_role(self) -> str:
-        """Return this node's role. If no source says it now, return the last known role, "" if there was none."""
+        """Return this node's role. If `members` does not list this node, return its last known role, or ""."""
         if self.identity is None:
             return ""
         for member in self.members:
@@ -112,11 +112,11 @@ class ClusterView:
             return None
         same = [a for a in self.answers.values() if a.cluster_uuid == own.cluster_uuid and a.epoch == own.epoch]
         leaders = (a for a in same if a.leading and a.members and following in ("", a.name))
-        # A machine that was set back to an old state may believe that it leads. So choose the one with most followers.
+        # A machine restored to an old state may wrongly claim to lead. So choose the claimant with the most followers.
         return max(leaders, key=lambda leader: sum(a.leader == leader.name for a in same), default=None)
 
     def _is_astray(self, answer: Answer) -> bool:
-        """Return whether the other node follows another leader than this node, or is a voter that follows no leader."""
+        """Return whether the answering node follows a different leader from ours, or is a voter that follows none."""
         votes = any(m.dqlite_id == answer.dqlite_id and m.role is Role.VOTER for m in self.members)
         return self.leader != "" and answer.leader != self.leader and (votes or answer.leader != "")
 

@@ -1,6 +1,6 @@
 """Carries out commands from outside: stop, leave for good, be the only member, hand leadership over, restart.
 
-Commands come at any moment from the service manager, the charm, an operator, or the watch over the write-ahead log.
+Commands come at any moment from the service manager, the charm, an operator, or `dbaccessor.member.walwatch`.
 They stop or change the node under the lock `acting`, which each step of the worker needs too. While `leaving` or
 `stopping` is set, the worker decides nothing.
 """
@@ -35,7 +35,7 @@ _LEAVE_SECONDS = 25.0
 _PAUSE_SECONDS = 0.1
 _PATIENCE_SECONDS = 2.0
 _LATE_SECONDS = 2.0
-# `finish` waits this long. If no member answers, libdqlite's handover tries each of them for five seconds.
+# `finish` waits this long for a hanging handover: libdqlite tries each member that does not answer for five seconds.
 _FINISH_SECONDS = 30.0
 
 
@@ -58,9 +58,10 @@ class Commands:
             cluster_view = self._shared.cluster_view()
             if cluster_view.leader and len(cluster_view.members) > 1:
                 await self._hand_over(cluster_view)
-            self._shared.raft_dialer.stop()  # For the reason given in `Executor.stop_node`.
+            self._shared.raft_dialer.stop()  # Retries of failed connections would delay the node's stop.
             ran = self._shared.own.running
-            # If the other members stop too, libdqlite's handover returns only after its last attempt to connect.
+            # Wait briefly for a handover that is still running. If the other members stop too, libdqlite's handover
+            # returns only after its last attempt to connect.
             await self._shared.own.finish(_LATE_SECONDS)
             await self._shared.own.stop()
             if ran:
@@ -122,7 +123,7 @@ class Commands:
             cluster_view = await self._shared.look()
             problem, remedy = self._shared.connection_problem()
             if problem and not force:
-                # With this problem, all others may seem silent. So require force even if `forcedrebuild.plan` does not.
+                # A local connection problem can make running controllers seem down. So always require force here.
                 outcome = Outcome(
                     False,
                     f"perhaps the others run, and only this controller cannot reach them: {problem} ({remedy});"
@@ -154,7 +155,7 @@ class Commands:
             now = self._shared.identity
             if before is None or now is None or now.epoch == before.epoch:
                 return Outcome(False, problem)
-            # The new epoch is saved, and cannot be undone. The worker only has to start the node.
+            # Report success despite the error: the new epoch is saved for good, and the worker will start the node.
             return Outcome(True, f"{done} (epoch {now.epoch}), but it does not run yet: {problem}; see its status")
         return Outcome(True, done)
 
@@ -167,19 +168,21 @@ class Commands:
         return Outcome(bool(heir), f"{heir} leads now" if heir else "no other voter could keep the leadership")
 
     async def give_leadership_away(self) -> str:
-        """Return the voter that leads now, or "" if none could keep leadership. Raises DbAccessorError or OSError."""
+        """Hand leadership over. Return the new leader, "" if none could keep it. Raises DbAccessorError or OSError."""
         identity, local, cluster_view = self._shared.identity, self._shared.own.local, self._shared.cluster_view()
         if identity is None or local is None or self._shared.stopping:
             return ""
         if not quorum.has_quorum(cluster_view.members, cluster_view.alive - {identity.dqlite_id}):
-            # After a handover, this node may restart. The next leader then loses its majority, and restarts as well.
+            # The others have no quorum without this node, which may restart after a handover. The new leader would then
+            # lose its majority, and restart as well.
             return ""
         return await hand_leadership_over(identity, local, cluster_view)
 
     async def restart_node(self) -> None:
         """Stop the node, so that the worker starts it again. Raises NotReady if the worker would not start it."""
         async with self.acting:
-            # A leaving node must run until the leader has removed it, and the worker would not start it again.
+            # Do nothing during a stop or a leave: the worker would not start the node again, and a leaving node must
+            # run until the leader has removed it.
             if self._shared.stopping or self._shared.leaving:
                 return
             view = self._shared.view(await self._shared.look())
@@ -234,7 +237,7 @@ async def request_removal(shared: SharedState, identity: Identity, local: LocalN
                 try:
                     await hand_leadership_over(identity, local, shared.cluster_view())
                 except (errors.DbAccessorError, OSError) as error:
-                    log.info("leadership was not handed over: %s", error)  # Leadership may have moved by itself.
+                    log.info("leadership was not handed over: %s", error)  # It may have moved already, so go on.
             elif leader:
                 try:
                     outcome = await shared.dialer.membership(leader, request, _LEAVE_SECONDS)

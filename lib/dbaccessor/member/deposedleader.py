@@ -14,11 +14,11 @@ from collections.abc import Mapping
 
 from dbaccessor.dqlite.wallength import WalIndexes
 
-# A shorter log can only reach 1,000 frames if it grows by more than 500 after the last record.
+# A log this long counts as a risk. A shorter one must grow by over 500 frames to reach libdqlite's bug at 1,000.
 _LONG_FRAMES = 500
-# For 500 more frames of 4 KiB, this process writes 2 MiB. To be safe, this limit is half of that.
+# Writing this much counts as a risk too. 500 more frames of 4 KiB take 2 MiB; to be safe, the limit is half of that.
 _MUCH_BYTES = 1 << 20
-# Keep records for this long. A leader that loses contact with the others steps down some tenths of a second later.
+# Keep measurements this long. That covers the tenths of a second in which a leader that lost contact steps down.
 _LOOKED_AT_SECONDS = 1.5
 _IO = "/proc/self/io"
 
@@ -28,7 +28,7 @@ class GivenUp:
 
     def __init__(self, indexes: WalIndexes) -> None:
         self._indexes = indexes
-        # The write-ahead logs known at the last look. `may_hold_dropped_transaction` also examines newer ones.
+        # The write-ahead logs known at the last `look`, so that logs created since then can be checked separately.
         self._known: Mapping[int, tuple[int, int]] = {}
         # For each look: the time, the length of the longest log, and the bytes written by then. None means unknown.
         self._looks: collections.deque[tuple[float, int | None, int | None]] = collections.deque()

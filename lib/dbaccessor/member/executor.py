@@ -41,9 +41,9 @@ _T = TypeVar("_T")
 class Executor:
     def __init__(self, shared: SharedState) -> None:
         self._shared = shared
-        # Why libdqlite refused to start the node while the disk was full, or "". Perhaps the data is not damaged.
+        # Why libdqlite refused to start the node while the disk was full, or "". This does not count as damaged data.
         self._refused_without_room = ""
-        # Why only a new process can complete an interrupted change on disk, or "". This process ends at `_ends_at`.
+        # The error that leaves an interrupted change on disk to a new process, or "". If set, exit at `_ends_at`.
         self._needs_new_process, self._ends_at = "", 0.0
         self._has_started = False
 
@@ -58,8 +58,8 @@ class Executor:
                 log.warning("%s", diskchanges.finish(self._shared.store))
                 return
             except errors.Refused as error:
-                # libdqlite keeps the directory locked until this process ends. End the process only after a pause. So
-                # an operator can read the reason, and the service manager does not restart it all the time.
+                # libdqlite now keeps the directory locked, so this process has to end. Pause first, so that an operator
+                # can read the reason, and the service manager does not restart the process in a tight loop.
                 self._needs_new_process, self._ends_at = str(error), clock.time() + _NEW_PROCESS_SECONDS
             except (errors.DbAccessorError, OSError) as error:
                 raise errors.NotReady(f"{_INTERRUPTED}: {str(error) or type(error).__name__}") from error
@@ -78,7 +78,7 @@ class Executor:
         return conf
 
     async def carry_out(self, action: actions.Action) -> None:
-        """Carry out the Action. The worker decides again after DbAccessorError, OSError or TimeoutError."""
+        """Carry out the Action. If this raises DbAccessorError, OSError or TimeoutError, the worker decides again."""
         match action:
             case actions.Bootstrap():
                 await self._bootstrap(action)
@@ -145,8 +145,8 @@ class Executor:
     async def _copy_data(self, leader: str, identity: Identity) -> Identity:
         """Replace this node's data by a copy of the leader's data. Return the node's identity.
 
-        If the leader has little data, copy nothing: libdqlite itself can send it. After a copy, the node has a new
-        Dqlite id, as the leader remembers where the old id's log ended. The old data stays until the copy is checked.
+        If the leader has little data, copy nothing: libdqlite itself can send it. The old data stays until the copy is
+        checked. The node then gets a new Dqlite id, because under the old id the leader would expect the old log.
         """
         shared, store = self._shared, self._shared.store
 
@@ -178,7 +178,7 @@ class Executor:
             await _finish_in_thread(store.delete_staging)
 
     async def _new_identity(self, conf: ControllerConf, leader: str) -> Identity:
-        """Create an identity and an empty data directory. Its epoch is the one of the nodes that follow `leader`."""
+        """Create an empty data directory, and an identity in the epoch of the nodes that follow `leader`."""
         epochs = [a.epoch for a in self._shared.peers.answers().values() if a.leader == leader and a.epoch is not None]
         if not epochs:
             raise errors.NotReady(f"no controller follows {leader} any more")
@@ -214,7 +214,7 @@ class Executor:
         log.warning("this node becomes the only member: %s", action.reason)
         await self.stop_node()
         await self._shared.proxy.drop_connections()
-        # `diskchanges.go_on_alone` reads the members from disk. An earlier attempt to save them may have failed.
+        # Save the members in case an earlier save failed, because `diskchanges.go_on_alone` reads them from disk.
         self._shared.known.save()
         try:
             await _finish_in_thread(diskchanges.go_on_alone, self._shared.store, identity, action.dropping)
@@ -261,8 +261,8 @@ class Executor:
     async def _skip_terms(self) -> None:
         """Bring the node into a new term, if this is its first start in this process and no other node runs.
 
-        `Succession.skip_terms` says why. A node in a newer term deposes the leader, and a deposed leader may restart
-        its node. If each restart began a new term, two nodes could depose each other for ever.
+        `Succession.skip_terms` says why. Later starts must not do this: a node in a newer term deposes the leader, and
+        a deposed leader may restart its node. So two nodes could depose each other for ever.
         """
         first, self._has_started = not self._has_started, True
         heir, node = self._shared.proxy.succession, self._shared.own.local
@@ -271,7 +271,7 @@ class Executor:
             await heir.skip_terms(node)
 
     def _wait_for_room(self) -> None:
-        """Raise NotReady while the disk is too full. Each start that fails in libdqlite leaks descriptors."""
+        """Raise NotReady while the disk is too full to retry a start: libdqlite leaks descriptors at each failure."""
         self._shared.disk.look()
         if self._shared.disk.problem:
             raise errors.NotReady(f"{self._refused_without_room}; {self._shared.disk.problem}")
@@ -285,7 +285,7 @@ class Executor:
 
     async def stop_node(self) -> None:
         """Stop the node if it runs. Its data stays as it is. Raises RuntimeError if only a new process can continue."""
-        # A stopping node waits until its attempts to connect have ended. With retries, each could take seconds.
+        # Turn off the dialer's retries: a stopping node waits for its attempts to connect, which could take seconds.
         self._shared.raft_dialer.stop()
         try:
             await self._shared.own.stop()

@@ -18,7 +18,7 @@ class KnownMembers:
     def __init__(self, store: Store) -> None:
         self._store = store
         self._unsaved = False
-        # How often `members` was loaded from disk. Database rows that were read before a load are out of date.
+        # Counts the calls of `load`. If the count changes while a caller reads database rows, those rows are outdated.
         self.loads = 0
         self.members = Members()
 
@@ -34,10 +34,10 @@ class KnownMembers:
     def save(
         self, *, generation: int = 0, recorded: int = 0, recorded_by: tuple[str, ...] = (), **changes: object
     ) -> None:
-        """Write members.json if anything has changed. Generations never decrease; `changes` replace other fields.
+        """Update `members`, and write members.json if it changed. `generation` and `recorded` never decrease.
 
-        A failed write is logged, and repeated at the next call. Meanwhile the node uses the records in memory. A
-        record can forbid an action, but never permits one.
+        `changes` replace the other fields. A failed write is logged, and repeated at the next call. Meanwhile the node
+        goes on with the values in memory, since these values only ever forbid actions.
         """
         before = self.members
         self.members = msgspec.structs.replace(
@@ -59,10 +59,10 @@ class KnownMembers:
 
 
 def _recorders(before: Members, recorded: int, by: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the controllers that have recorded the highest generation, even if their rows are deleted by now."""
+    """Return the controllers that wrote the highest generation into the database, even if their rows are gone."""
     if recorded > before.recorded:
         return tuple(sorted(by))
     if recorded < before.recorded:
         return before.recorded_by
-    # An earlier version saved the generation without names. Then the names are not all known, so the list stays empty.
+    # An empty list means "unknown", because an earlier version saved no names. Keep it empty rather than incomplete.
     return tuple(sorted({*before.recorded_by, *by})) if before.recorded_by else ()

@@ -24,7 +24,7 @@ _STATES = ("waiting", "starting", "bootstrapping", "joining", "serving", "reconf
 _ROLES = ("voter", "stand-by", "spare")
 _ACTIONS = ("bootstrap", "start", "join", "reconfigure", "put-aside", "supersede", "forget")
 
-# A number for each label or tuple of labels, such as "voter". For a metric without labels, only a number.
+# A metric's values by label (such as "voter") or by tuple of labels. A metric without labels has a plain number.
 Values = Mapping[Any, float] | float
 
 
@@ -128,7 +128,7 @@ def _cluster(cluster: Mapping[str, Any] | None) -> Iterator[Metric]:
 
 
 class _Page:
-    """The part of a registry that `generate_latest` uses."""
+    """Stands in for a Prometheus registry: `generate_latest` needs only `collect`."""
 
     def __init__(self, collect: Callable[[], Iterable[Metric]]) -> None:
         self.collect = collect

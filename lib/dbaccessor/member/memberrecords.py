@@ -33,7 +33,7 @@ class MemberRecords:
     def __init__(self, shared: SharedState) -> None:
         self._shared = shared
         self._database = shared.databases.database(CONTROLLER)
-        # Since when this node's row could not be written, or None after a success.
+        # The time since which writing this node's row has been failing, or None after a success.
         self._failing_since: float | None = None
         self._announced_address: str | None = None
 
@@ -47,7 +47,8 @@ class MemberRecords:
             identity, conf, cluster_view = shared.identity, shared.conf, shared.cluster_view()
             writable = cluster_view.leader and not shared.stopping
             if identity is None or conf is None or identity.state != "member" or not writable:
-                shared.row_problem, self._failing_since = "", None  # Nothing can be written now. Other waits say why.
+                # The row cannot be written now. That is not a `row_problem`: the status already reports the cause.
+                shared.row_problem, self._failing_since = "", None
                 continue
             try:
                 if not shared.announced or conf.own_address != self._announced_address:
@@ -100,8 +101,8 @@ class MemberRecords:
         }
         if not now:
             return
-        # Forget a former member in two cases. `earlier` leaves it out if its controller has joined again with a new
-        # node. `unclear` leaves it out if its controller has departed.
+        # Keep remembering a former member, unless its controller has joined again with a new node (left out of
+        # `earlier`) or has departed (left out of `unclear`).
         joining = [Known(r.controller_id, r.name, r.address) for r in rows if r.name not in now]
         joined = {k.controller_id for k in now.values()}
         earlier = [k for k in known.members.known if not k.dropped and (k.name in now or k.controller_id not in joined)]

@@ -61,14 +61,14 @@ class OwnNode:
         self._followed_in: tuple[int, ...] = ()
         # The terms for which `look` has already noticed that this node led.
         self._noted: set[int] = set()
-        # All parts of the worker share this object, because a search for the logs takes a system call per descriptor.
+        # The whole worker shares this object, because finding the write-ahead logs takes a system call per descriptor.
         self.wal_indexes = WalIndexes()
         self._given_up = GivenUp(self.wal_indexes)
-        # When the node was first seen without a leader, and how many messages leaders had sent by then. Else None.
+        # While this voter knows no leader: the time that began, and the count of leaders' messages at that time.
         self._ignoring: tuple[float, int] | None = None
-        # True if the node has to restart from its log. Either raft has stopped in the node. Or the node has lost
-        # leadership, and its databases may contain a transaction that raft has dropped. By now, such a node may lead
-        # again.
+        # True if the node has to restart from its log, for one of two reasons: raft has stopped in the node, or the
+        # node lost leadership and its databases may contain a transaction that raft has dropped. It stays true even if
+        # the node leads again.
         self.deposed = False
 
     @property
@@ -86,7 +86,7 @@ class OwnNode:
         return self._late is not None and not self._late.done()
 
     async def start(self, identity: Identity, latency_ms: int) -> None:
-        """Start the node. After a DbAccessorError, it does not run. After RuntimeError, a new process is needed."""
+        """Start the node. Raises DbAccessorError if it did not start, RuntimeError if a new process is needed."""
         assert self._node is None
         node = Node(
             identity.dqlite_id,
@@ -96,7 +96,7 @@ class OwnNode:
             connect=self._connect,
             latency_ms=latency_ms,
         )
-        # Create the terms before the node listens, because they have to record every raft message to the node.
+        # Create `Terms` before the node listens, because it has to see every raft message to the node.
         terms = self.terms = Terms(identity.dqlite_id)
         call = self._call(node, node.start)
         try:
@@ -134,9 +134,9 @@ class OwnNode:
             self._led_in = self._led_in or _UNKNOWN_TERM
             self._given_up.look()
             return
-        # Between two looks, the node may have been elected and deposed. If so, other nodes have followed it in that
-        # term. Use only terms that were already known at the last look, because `probe` may be older than the newest
-        # term: an answer can come late.
+        # Detect a term in which the node was elected and deposed between two looks: other nodes followed it in that
+        # term, but no look saw it lead. Use only terms that were known at the last look, because a late `probe` may
+        # not show the newest term yet.
         unseen = set(self._followed_in) - self._noted - {led_in}
         for term in unseen:
             log.warning("this node led in term %d between two checks", term)
@@ -164,7 +164,7 @@ class OwnNode:
         self.deposed |= ignored >= _IGNORED_MESSAGES and time.monotonic() - since >= _IGNORING_SECONDS
 
     def record_leader(self, leader: str) -> None:
-        """Record the leader, "" for none. Time without a leader counts only if the node was asked and answered."""
+        """Update `silent_seconds`; `leader` is "" for none. The count restarts if a probe failed or was not made."""
         now = time.monotonic()
         silent = not leader and self.probe is not None and now - self._looked_at < _LOOK_GAP_SECONDS
         self._silent_since = min(self._silent_since, now) if silent else math.inf
@@ -194,7 +194,7 @@ class OwnNode:
         return Handover("done" if call.result() else "kept-vote", seconds)
 
     async def stop(self, limit_seconds: float = _STOP_SECONDS) -> None:
-        """Stop the node, and wait for its threads. After the limit, the node is `stuck`. Raises DbAccessorError."""
+        """Stop the node, and wait for its threads. On a timeout, `stuck` becomes true. Raises DbAccessorError."""
         node, self._node = self._node, None
         if self.local is not None:
             self.local.close()
@@ -213,7 +213,7 @@ class OwnNode:
         call.result()
 
     async def finish(self, limit_seconds: float) -> None:
-        """Wait for a call that hangs, then stop its node. After the limit, give the node up, but keep it in memory."""
+        """Wait for a hanging libdqlite call, then stop its node. On a timeout, abandon the node, but never free it."""
         call, node = self._late, self._late_node
         if call is None or node is None:
             return
@@ -228,7 +228,7 @@ class OwnNode:
             await self.stop(limit_seconds)
 
     def _call(self, node: Node, function: Callable[[], Any]) -> asyncio.Future[Any]:
-        """Start a call that may never return. Unlike asyncio's threads, its thread does not keep the process alive."""
+        """Start a call that may never return. It runs in a daemon thread, as asyncio's threads would block the exit."""
         self._late, self._late_node = _in_thread(function), node
         return self._late
 

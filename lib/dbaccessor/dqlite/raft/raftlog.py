@@ -1,7 +1,7 @@
 """Finds out from a data directory where raft's log ends, and in which term its node was.
 
-Stop the node before you call these functions. Only `last_entry_on_disk` and `closed_until` also work while it runs.
-Only a start of the node shows whether libdqlite accepts the directory.
+Stop the node before you call these functions, except for `last_entry_on_disk`, `closed_until` and `stored_term`. They
+cannot tell whether libdqlite will accept the directory: only starting the node shows that.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from dbaccessor.dqlite.raft.salvage import Segment, Snapshot
 
 log = logging.getLogger(__name__)
 
-# How often to try: if a running node renames its open segments meanwhile, the files are listed and read again.
+# How many times to list and read the files. A running node may rename its open segments during an attempt.
 _ATTEMPTS = 5
 
 
@@ -38,7 +38,7 @@ NO_ENTRY: Final = LastEntry()
 
 
 def last_entry_on_disk(directory: Path) -> LastEntry | None:
-    """Return the newest complete entry in the log here, NO_ENTRY if there is none, None if that is unknown.
+    """Return the log's newest complete entry: NO_ENTRY if the log is empty, None if the entry is unknown.
 
     This entry may be uncommitted: raft can remove the last entries of a deposed leader later.
     """
@@ -77,7 +77,7 @@ def _last_entry(directory: Path, listing: Listing) -> LastEntry:
 
 
 def _position(entry: LastEntry) -> tuple[int, int]:
-    """Return the sort key for entries of one log. The index comes first, because terms can fall (`node.recover`)."""
+    """Return the sort key for entries of one log. The index comes first, because `node.recover` resets the term."""
     return entry.index, entry.term
 
 
@@ -176,7 +176,7 @@ def _read_segment(path: Path, first: int = 0, last: int = 0) -> Segment:
         fd = file.fileno()
         word = raftfiles.read_word(fd, 0)
         if not word and not raftfiles.bytes_from(fd, 0):
-            # The library creates open segments in advance, full of zeros. An empty one of full size is not damaged.
+            # libdqlite creates open segments full of zeros. So only a closed segment or a 0-byte file is damaged.
             missing = last or not os.fstat(fd).st_size
             return Segment(path.name, first, last, damage=f"{path.name} is empty" if missing else "", torn=not last)
         if not raftfiles.is_known(path, word):
@@ -206,8 +206,8 @@ def _read_segment(path: Path, first: int = 0, last: int = 0) -> Segment:
 def metadata_damage(directory: Path) -> str:
     """Return what is wrong with metadata1 and metadata2, which hold the node's term and vote, "" if nothing is.
 
-    Call this only if the log has entries. A new log has no such files yet, but if they are missing later, a node
-    aborts. Raises OSError.
+    Call this only if the log has entries, because a new log does not have these files yet. A node that has entries
+    aborts without the files. Raises OSError.
     """
     found = raftfiles.metadata(directory)
     for name, stored in found.items():
@@ -242,7 +242,7 @@ def keep_one_vote(directory: Path, dqlite_id: int) -> None:
 
 
 def hazard(directory: Path) -> str:
-    """Return why no node may be started on these files, "" if one may. Raises OSError, also for an unknown format.
+    """Return why starting a node on these files is unsafe, or "". Raises OSError, also for an unknown format.
 
     libdqlite itself reports most damage. This function finds what makes it abort, hang or silently leave out entries.
     """

@@ -30,8 +30,8 @@ def _roles(directory: Path) -> dict[str, int]:
     last, listing = raftlog.last_entry_on_disk(directory), Listing.of(directory)
     if last is None:
         return {}
-    # Read the segments only if the log has entries after the snapshot. If it has none, a leader may have sent the
-    # snapshot, and the segments may be older than it.
+    # Read the segments only if the log has entries after the snapshot. Otherwise the snapshot may have come from a
+    # leader, and the segments may list outdated members.
     if last.index > listing.snapshot[1]:
         for segment in reversed([*(name for *_, name in listing.closed), *(name for _, name in listing.opened)]):
             if change := _newest_change(directory / segment):
@@ -56,7 +56,7 @@ def _newest_change(path: Path) -> bytes:
 
 
 def _decode(members: bytes) -> dict[str, int]:
-    """Return name and role from raft's encoding: a version, the number of members, and id, name and role of each."""
+    """Return each member's role by name. Raft encodes a version, a count, then each member's id, name and role."""
     if members[:1] != raftfiles.MEMBERS_VERSION:
         return {}
     (count,) = raftfiles.WORD.unpack_from(members, 1)
@@ -65,5 +65,5 @@ def _decode(members: bytes) -> dict[str, int]:
         begin = offset + raftfiles.WORD.size
         end = members.index(b"\0", begin)
         found[members[begin:end].decode()] = members[end + 1]
-        offset = end + 2  # The zero, and the role.
+        offset = end + 2  # Skip the name's final NUL and the role byte.
     return found

@@ -29,8 +29,8 @@ CONNECT = 11
 _HEAD: Final = struct.Struct("<QQ")
 # libdqlite closes the connection when a message has more payload than this.
 LARGEST_PAYLOAD: Final = 500 << 20
-# A longer header is no raft message. Real headers are far shorter: a batch has some dozens of entries, and a list of a
-# hundred members takes a few kilobytes.
+# A header longer than this cannot be raft's. Real headers are far shorter: a batch has some dozens of entries, and a
+# list of a hundred members takes a few kilobytes.
 _LONGEST_HEADER = 1 << 20
 
 # The term and the index of the last entry in a log.
@@ -38,11 +38,11 @@ LogEnd = tuple[int, int]
 
 
 class UnknownMessage(Exception):
-    """The bytes are not the raft messages that this module knows, but perhaps those of a later version."""
+    """The bytes are not a raft message that this module knows. They may come from a later version of libdqlite."""
 
 
 class Message(NamedTuple):
-    """The words of the header begin with these:
+    """One raft message. `words` is its header, in words of 8 bytes. Depending on `kind`, the header begins with:
 
     - AppendEntries: the term, the index before the entries, its term, the commit index, the number of entries. Then
       come two words for each entry: its term, and its type (lower half) with its size (upper half).
@@ -60,7 +60,8 @@ def _read_message(kind: int, header: bytearray) -> Message:
     words = struct.unpack_from(f"<{len(header) // 8}Q", header)
     if len(header) in _BARE.get(kind, ()):
         return Message(kind, words, 0)
-    if kind == APPEND_ENTRIES and len(words) >= 5 and len(words) - 5 - 2 * words[4] in (0, 1):  # libdqlite adds a word.
+    # An AppendEntries header has five words, and two for each entry. Also accept the unused word that libdqlite adds.
+    if kind == APPEND_ENTRIES and len(words) >= 5 and len(words) - 5 - 2 * words[4] in (0, 1):
         return Message(kind, words, sum(word >> 32 for word in words[6 : 5 + 2 * words[4] : 2]))
     if kind == _INSTALL_SNAPSHOT and len(words) >= 6 and 6 * 8 + words[4] == len(header):
         return Message(kind, words, words[-1])
@@ -81,7 +82,7 @@ class Messages:
         self._greeted = self._is_raft = False
 
     def feed(self, data: memoryview) -> Iterator[tuple[memoryview | bytearray, Message | None]]:
-        """Yield all bytes in order, in pieces. Each piece comes with the message whose header it is, or with None.
+        """Yield all bytes in order, as (piece, message). `message` is None unless the piece is a raft header.
 
         Exhaust this generator. Raises UnknownMessage. After that, `held` has the bytes that were not yielded, and
         `feed` must not be called again.
@@ -135,7 +136,7 @@ class Messages:
 class Traffic:
     """Reads one raft connection, and reports each message as soon as its whole header has come.
 
-    - `heard` gets the term of each message about entries, and whether its sender leads in that term.
+    - `heard` gets the term of each AppendEntries, its result or InstallSnapshot, and whether the sender is the leader.
     - `followed` gets each term in which the sender has accepted entries from the receiver, its leader.
     - `asked` gets each term in which the sender asks for the receiver's vote.
     """

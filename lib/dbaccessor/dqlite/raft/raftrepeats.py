@@ -1,8 +1,8 @@
-"""Removes the copies of log entries that a leader sends while a follower has not acknowledged the first copy.
+"""Drops the duplicates of log entries that a leader keeps sending until the follower acknowledges the first copy.
 
-docs/reference/libdqlite-partitions.md says why. A connection delivers all bytes in order,
-or it ends, so one copy is enough. But after `pause_seconds`, the next copy passes, because the acknowledgement may be
-lost, and because the follower must hear from its leader.
+docs/reference/libdqlite-partitions.md says why. A connection either delivers all bytes in order or ends, so one copy is
+enough. But after `pause_seconds`, the next copy is forwarded, because the acknowledgement may be lost, and because the
+follower must hear from its leader.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Final
 from dbaccessor.dqlite.raft import raftmessages
 from dbaccessor.dqlite.raft.raftmessages import Message, Messages, UnknownMessage
 
-# Smaller copies delay nothing: a connection of 1 Gbit/s carries this much in half a millisecond.
+# Smaller duplicates are forwarded, because they delay nothing: at 1 Gbit/s, this much takes half a millisecond.
 _LARGE_BYTES: Final = 64 * 1024
 
 
@@ -25,9 +25,9 @@ class Repeats:
         self._messages = Messages()
         self._passes = True
         self._is_known = True
-        # The term of the last large message, the index before its entries, and when payload last passed.
+        # Identifies the last large message: its term, and the log index before its entries.
         self._last: tuple[int, ...] = ()
-        self._passed_at = float("-inf")
+        self._passed_at = float("-inf")  # The time at which payload was last forwarded.
 
     def without(self, data: memoryview) -> memoryview:
         """Take the leader's next bytes, in pieces of any size. Return the bytes to send to the follower now."""

@@ -1,7 +1,7 @@
 """Chooses the files of a damaged raft log that together keep the most entries. Pure.
 
-These files are one snapshot or none, and segments that continue it without a gap. A damaged segment can be used up to
-its damage. If a snapshot contains the entries behind the damage, nothing is lost. A damaged snapshot can be replaced by
+It keeps at most one snapshot, and the segments that continue it without a gap. A damaged segment can be used up to
+its damage. If a snapshot contains the entries after the damage, nothing is lost. A damaged snapshot can be replaced by
 an older one if the segments between the two are intact.
 """
 
@@ -22,11 +22,11 @@ class Snapshot:
 
 @dataclass(frozen=True)
 class Segment:
-    """The readable part of a segment: the term of each entry, and the offset `end` behind the last entry.
+    """The readable part of a segment: the term of each entry, and the offset `end` just after the last entry.
 
-    `first` and `last` are 0 for an open segment. `torn`: a killed node can leave this damage at the end of its log. If
-    entries follow, something else caused it. `changes_members`: the segment's first entry changes the members, like the
-    first entry of every log.
+    `first` and `last` are log indexes, 0 for an open segment. `torn` is true if `damage` could be a write that a kill
+    interrupted. That is harmless, unless later segments have entries. `changes_members` is true if the segment's first
+    entry is a membership change, as the first entry of every log is.
     """
 
     name: str
@@ -83,14 +83,14 @@ def choose(
 
 
 def missing(closed_until: int, before: int) -> str:
-    """Return which entries are missing if the closed segments end at `closed_until`, and once ended at `before`."""
+    """Describe the lost entries, or return "". The closed segments once ended at `before`, now at `closed_until`."""
     return f"entries {closed_until + 1} to {before} are missing" if closed_until < before else ""
 
 
 def number(
     snapshots: Sequence[Snapshot], closed: Sequence[Segment], opened: Sequence[Segment], closed_until: int = 0
 ) -> tuple[list[Segment], str]:
-    """Return the open segments with the index of their first entries, and why some are left out, "" if none is.
+    """Return the usable open segments with `first` filled in, and the reason why the log breaks off there, or "".
 
     The open segments continue the newest closed segment. Without closed segments, they continue the newest snapshot: a
     node that receives a snapshot begins a new log after this snapshot.

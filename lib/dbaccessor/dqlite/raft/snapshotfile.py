@@ -28,7 +28,7 @@ _STATE_FORMAT: Final = 1  # The decompressed state begins with this number.
 
 
 def write(path: Path, databases: Mapping[str, Path]) -> None:
-    """Write a state that consists of these databases (SQLite files by name), durably and uncompressed.
+    """Write a snapshot's state file, durably and uncompressed. `databases` maps each name to its SQLite file.
 
     Raises Refused unless each file has pages of 4 KiB and WAL mode: the library would abort on any other file.
     """
@@ -55,7 +55,7 @@ def write(path: Path, databases: Mapping[str, Path]) -> None:
 
 
 def _xxhash(data: bytes) -> int:
-    """Return the xxHash32 of fewer than 16 bytes, as LZ4 uses it for the beginning of a frame."""
+    """Return the xxHash32 of fewer than 16 bytes, which LZ4 uses as the checksum of a frame's header."""
     mask, whole = 0xFFFFFFFF, len(data) // 4 * 4
     value = 374761393 + len(data)
     for (word,) in _SIZE.iter_unpack(data[:whole]):
@@ -84,7 +84,7 @@ def damage(directory: Path, name: str) -> str:
 
 
 def meta_damage(path: Path) -> str:
-    """Return what is wrong with the description of a snapshot, "" if nothing is. Raises UnknownFormat."""
+    """Return what is wrong with a snapshot's `.meta` file, "" if nothing is. Raises UnknownFormat."""
     data, size = path.read_bytes(), raftfiles.WORD.size
     if len(data) < raftfiles.SNAPSHOT_HEAD.size or not raftfiles.is_known(path, raftfiles.WORD.unpack_from(data)[0]):
         return f"{path.name} does not begin like a snapshot's description"
@@ -95,12 +95,12 @@ def meta_damage(path: Path) -> str:
 
 
 def is_cut_off(path: Path) -> bool:
-    """Return whether the file of a compressed state is too short. libdqlite would read such a file for ever."""
+    """Return whether a compressed snapshot file is truncated. libdqlite would read such a file for ever."""
     with path.open("rb", buffering=0) as file:
         fd, size = file.fileno(), path.stat().st_size
         head = os.pread(fd, 5, 0)
         if head[:4] != _MAGIC:
-            return False  # A library without LZ4 has written this state, without compression.
+            return False  # Not compressed: a libdqlite without LZ4 wrote this snapshot.
         if len(head) < 5:
             return True
         flags = head[4]
@@ -115,7 +115,7 @@ def is_cut_off(path: Path) -> bool:
 
 
 def state_bytes(path: Path) -> int:
-    """Return the size of the decompressed state, as libdqlite sends it. Raises OSError."""
+    """Return a snapshot's size after decompression, which is the size that libdqlite sends. Raises OSError."""
     with path.open("rb", buffering=0) as file:
         head = file.read(6 + raftfiles.WORD.size)
     if head[:4] == _MAGIC and len(head) == 6 + raftfiles.WORD.size and head[4] & _CONTENT_SIZE:
@@ -124,7 +124,7 @@ def state_bytes(path: Path) -> int:
 
 
 def decompressed(path: Path) -> Iterator[bytes]:
-    """Yield the state part by part. Raises ValueError if it is damaged, and OSError."""
+    """Yield a snapshot's decompressed content in parts. Raises OSError, or ValueError if the file is damaged."""
     from dbaccessor.dqlite import native  # Only reading a whole snapshot needs the C library.
 
     library = native.load()

@@ -26,13 +26,13 @@ _OUTDATED_SECONDS = 5.0
 
 
 class LeaderDuties:
-    """Does the duties in rounds. A round and a request to `membership` never run at the same time."""
+    """Checks the members and their roles in rounds. A round never changes them while `membership` serves a request."""
 
     def __init__(self, shared: SharedState, membership: Membership) -> None:
         self._shared = shared
         self._membership = membership
         self._deposed_at = float("-inf")
-        # When the leader began to refuse a new node, because its old configuration does not name that node.
+        # The time since which the leader's outdated configuration has kept a new node out. Infinity if it does not.
         self._kept_out_since = math.inf
 
     async def run(self) -> None:
@@ -68,7 +68,7 @@ class LeaderDuties:
         # Remove silent members first. If a voter that answers were removed first, the rest might have no majority.
         for member in sorted(gone, key=lambda m: m.dqlite_id in now.alive):
             if member.dqlite_id in now.alive and await self._membership.are_roles_settling(now, connection):
-                # All members after this one answer too. So they also have to wait for a later round.
+                # Stop here: the list is sorted, so the remaining members answer too and must wait as well.
                 log.info("departed member %s stays until Dqlite has changed the roles", member.name)
                 return False
             problem = await self._membership.remove(now, connection, member)
@@ -82,8 +82,8 @@ class LeaderDuties:
     async def _take_leadership_over(self) -> None:
         """Take leadership from a leader that refuses new nodes, because its controller.conf is no longer updated.
 
-        There are two causes. If the leader has departed for good, it no longer has a charm, and loses leadership at
-        once. If only the agent of its unit is down, it loses leadership after a new node has waited for some seconds.
+        If the leader has departed for good, no charm updates that file any more: take over at once. If only the agent
+        of the leader's unit is down, take over after a new node has waited for some seconds.
         Only a voter with a newer configuration takes leadership, so two voters cannot take it from each other in turn.
         """
         shared, clock = self._shared, asyncio.get_running_loop().time()

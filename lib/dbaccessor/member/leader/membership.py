@@ -29,7 +29,7 @@ log = logging.getLogger(__name__)
 _CHANGE_SECONDS = 5.0
 # Dqlite checks the roles every second. If they are wrong for this long, Dqlite will not correct them.
 _STUCK_SECONDS = 8.0
-# The pause between two handovers of leadership. A second handover costs less than a missing voter.
+# The pause between two handovers to repair stuck roles. It is short: a handover costs less than a missing voter.
 _NUDGE_PAUSE_SECONDS = 10.0
 
 
@@ -40,12 +40,12 @@ class Membership:
         self._shared = shared
         self._database = shared.databases.database(CONTROLLER)
         self.lock = asyncio.Lock()
-        # When the roles were first seen to be wrong. Infinity while they are right.
+        # The time at which the roles were first seen to differ from Dqlite's targets. Infinity while they match.
         self._off_target_since = math.inf
         self._nudged_at = self._promoted_at = -math.inf
 
     async def handle(self, request: MembershipRequest) -> Outcome:
-        """Carry out one request. If the cluster prevents that, the outcome contains the reason."""
+        """Carry out one request to join or leave. If that is not possible, the outcome contains the reason."""
         log.info("%s requested by %s", request.operation, request.name)
         limit = self._shared.timing.join_seconds
         until = asyncio.get_running_loop().time() + limit
@@ -66,7 +66,7 @@ class Membership:
             return now
         with closing(await now.local.connect(_CHANGE_SECONDS)) as connection:
             await self._settle_roles(connection, settled_by)
-            # This may have taken seconds. Meanwhile nodes may have started or stopped, or the configuration changed.
+            # Check again: during that wait, nodes may have started or stopped, or the configuration may have changed.
             now = self._present(request)
             if isinstance(now, Outcome):
                 return now
@@ -97,7 +97,7 @@ class Membership:
                 try:
                     await connection.remove(old.dqlite_id)
                 except errors.NotReady as error:
-                    # While this leader makes a node a voter, it changes no member, for up to 50 s. So hand over.
+                    # A leader that is promoting a node refuses other changes for up to 50 s. So let another voter lead.
                     await self._change_leader(now, connection, f"{old.name} cannot be removed ({error})")
                     raise
                 log.info("removed %s, which %s replaces", old.name, request.name)
@@ -118,7 +118,7 @@ class Membership:
             return Outcome(False, "a leader cannot remove itself: it first has to hand over leadership")
         member = next((m for m in now.members if m.dqlite_id == request.dqlite_id), None)
         if member is None:
-            # The node was removed already. If the leader that removed it was interrupted, the node's row still exists.
+            # The node was removed already. Delete its row, in case the leader that removed it was interrupted.
             if all(m.name != request.name for m in now.members):
                 await self._delete_row(request.name)
             return Outcome(True, "is no member")
@@ -141,7 +141,7 @@ class Membership:
         return problem
 
     async def _delete_row(self, name: str) -> None:
-        """Delete the row of a node that is no member. Failures are only logged: raft's list names the members."""
+        """Delete a removed node's row. A failure is only logged, because raft, not the row, defines the members."""
         try:
             await noderows.delete(self._database, name)
         except errors.DbAccessorError as error:
@@ -160,7 +160,7 @@ class Membership:
         """Wait until the members that answer have the roles that Dqlite aims at.
 
         Give up after `settle_seconds`, or at `until` (on the loop's clock), so that the change itself still has time.
-        This also corrects stuck roles, because LeaderDuties does not get the lock while one request follows another.
+        Also repair stuck roles here, because a stream of requests can keep LeaderDuties from getting the lock.
         """
         clock = asyncio.get_running_loop()
         deadline = min(until, clock.time() + self._shared.timing.settle_seconds)
@@ -171,7 +171,7 @@ class Membership:
             await asyncio.sleep(0.1)
 
     async def are_roles_settling(self, now: Leading, connection: Connection) -> bool:
-        """Return whether Dqlite is still changing the roles. Meanwhile, fewer disks than planned have the data."""
+        """Return whether Dqlite is still changing the roles, in which case the data has fewer replicas than planned."""
         await self.look_at_roles(now, connection)
         return 0 <= asyncio.get_running_loop().time() - self._off_target_since < self._shared.timing.settle_seconds
 
@@ -187,7 +187,7 @@ class Membership:
             return
         others = [m for m in now.members if m.dqlite_id in now.alive - {now.dqlite_id}]
         if others and clock - self._promoted_at >= _NUDGE_PAUSE_SECONDS:
-            # A new leader would have an empty queue of role changes, but no other voter answers. So make a voter first.
+            # A new leader would clear the stuck role changes, but no other voter answers. So promote a node first.
             self._promoted_at = clock
             heir = min(others, key=lambda m: m.role != Role.STANDBY)
             log.warning("the roles have been wrong for %.0f s (%s): making %s a voter", stuck, problem, heir.name)
