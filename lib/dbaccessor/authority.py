@@ -1,7 +1,7 @@
 """A certificate authority in a folder, for clusters without a charm: `python -m dbaccessor.authority --help`.
 
-One file holds the whole authority, with its key: anyone who has the folder can make members. The signed files of a
-member go to tls/ in the member's state directory. They are checked before they replace older files.
+One file holds the whole authority, with its key: anyone who has the folder can issue member certificates. A member's
+signed files go to tls/ in its state directory. They are checked before they replace older files.
 
     found   make the authority                        once
     sign    make or renew one member's files          for each member; again every year, and after rotate and retire
@@ -30,7 +30,7 @@ _MOST = 8
 
 
 class NotDone(Exception):
-    """Nothing was changed. The message is one sentence."""
+    """A command failed and has changed nothing. The message says why, in one sentence."""
 
 
 class Kept(msgspec.Struct, frozen=True, kw_only=True):
@@ -57,7 +57,7 @@ def found(directory: Path) -> None:
 
 
 def sign(directory: Path, controller_id: str, state_dir: Path) -> datetime.datetime:
-    """Create or renew the files for this controller in `state_dir`/tls. Return when the certificate expires.
+    """Create or renew the files for this controller in `state_dir`/tls. Return the certificate's expiry time.
 
     An existing key is kept. A running node uses the new files for its next connection.
     """
@@ -67,7 +67,7 @@ def sign(directory: Path, controller_id: str, state_dir: Path) -> datetime.datet
 
 
 def sign_client(directory: Path, folder: Path) -> datetime.datetime:
-    """Do the same as `sign` in `folder`, for a program that is no controller (`connectors.OutsideConnector`)."""
+    """Like `sign`, but write the files to `folder`, for a program outside the cluster (`OutsideConnector`)."""
     return _issue(_load(directory), "", folder)
 
 
@@ -94,7 +94,7 @@ def _issue(kept: Kept, controller_id: str, folder: Path) -> datetime.datetime:
         leaf = signing.sign(kept.authority, signing.request(key), controller_id, now)
     except signing.BadClock as error:
         raise NotDone(str(error)) from error
-    except (ValueError, TypeError) as error:  # This includes BadRequest. The message must not quote the key.
+    except (ValueError, TypeError) as error:  # Also BadRequest. Omit the error's text: it may quote the key.
         raise NotDone(f"{key_file} holds no key that can be signed: move it away, and sign again") from error
     contents = {
         tlsfiles.KEY: key.encode(),

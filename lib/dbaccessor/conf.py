@@ -34,7 +34,7 @@ class BadConf(ValueError):
 
 
 class ManagementSpace(msgspec.Struct, frozen=True, rename="kebab"):
-    """Agents connect to addresses in this space. `subnets` are those that network-get reports on the units."""
+    """The Juju space whose addresses agents connect to. `subnets` are those that network-get reports on the units."""
 
     name: str
     subnets: tuple[str, ...] = ()
@@ -43,7 +43,7 @@ class ManagementSpace(msgspec.Struct, frozen=True, rename="kebab"):
 class MetricsEndpoint(msgspec.Struct, frozen=True):
     """Where this controller serves its metrics over HTTP, to every caller that can connect.
 
-    Addresses and port are not checked here. Otherwise an error in them would make the whole file invalid, and the
+    `parse` does not check the addresses or the port: a mistake in them would make the whole file invalid, and the
     database would not get its new configuration.
     """
 
@@ -59,7 +59,7 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
       start or to go on alone. They contain the newest report that any member gave to its charm: the voters and the
       epoch of the cluster, and the end of the reporting member's log (0: unknown). See
       `docs/decisions/8-two-advisory-keys.md`.
-    - `generation` rises when a key that `covered` returns has changed. It stays the same when only other keys change:
+    - `generation` rises when one of the values in `covered()` changes. It stays the same when only other keys change:
       the advisory keys, `leaving`, and the keys of this controller alone (`controller_id`, the ports, the latency,
       `lease_seconds`, `tls`, `application`, `metrics`).
     - `leaving` are the controllers whose units Juju is removing, but still lists.
@@ -104,7 +104,7 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
         return {i: a for i, a in self.db_bind_addresses.items() if i != self.controller_id}
 
     def covered(self) -> tuple[object, ...]:
-        """Return the values whose changes raise `generation`. They must be equal in all files of one generation."""
+        """Return the values that cannot change without a new `generation`. All files of a generation agree on them."""
         return (
             self.cluster_uuid,
             self.bootstrap_controller,
@@ -112,7 +112,7 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
             self.db_bind_addresses,
             tuple(sorted(self.db_unresolved)),
             tuple(sorted(self.departed)),
-            # Without a space, add nothing: older versions do not know this key, and must get the same result.
+            # Omit an unset management space: older versions lack this key, and must compute the same tuple.
             *(() if self.management_space is None else (msgspec.to_builtins(self.management_space),)),
         )
 
@@ -207,7 +207,7 @@ def space_problem(name: str) -> str:
 
 
 def own_space_problem(name: str) -> str:
-    """Return why a space with subnets of its own cannot have this name, "" if it can."""
+    """Like `space_problem`, but also refuse Juju's default space, to which no subnets can be assigned."""
     if name == DEFAULT_SPACE:
         return f"{name!r} has no subnets of its own, because Juju puts all other subnets there: choose another name"
     return space_problem(name)
@@ -224,7 +224,7 @@ def _load(text: str) -> Mapping[str, Any]:
     try:
         document = yaml.safe_load(text)
     except (yaml.YAMLError, RecursionError, ValueError, TypeError, AttributeError, KeyError, OverflowError) as error:
-        # PyYAML raises RecursionError for text that is nested too deeply, and Python's errors for wrong dates.
+        # PyYAML raises RecursionError for text that is nested too deeply, and built-in errors for invalid dates.
         raise BadConf(f"not YAML: {' '.join(str(error).split())}") from error
     if not isinstance(document, dict):
         raise BadConf("not a mapping of keys to values")

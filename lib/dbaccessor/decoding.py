@@ -3,7 +3,7 @@
 msgspec analyses a Struct when it first decodes one, and lets other threads run meanwhile. If another thread decodes the
 same Struct at that moment, it reads fields that do not exist yet, and the process ends (SIGSEGV; msgspec 0.22.0). So
 this module analyses one type at a time, and no thread decodes a type before its analysis is done. All code that may run
-beside the proxy's thread must decode with these functions. ruff checks this rule (TID251).
+concurrently with the network proxy's thread must decode with these functions. ruff checks this rule (TID251).
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import msgspec
 _T = TypeVar("_T")
 
 _preparing = threading.Lock()
-# Entries are never removed: there are only as many as types in the source.
+# One decoder for each type. This cache needs no size limit, because the source code has a fixed number of types.
 _decoders: dict[Any, msgspec.json.Decoder[Any]] = {}
 
 

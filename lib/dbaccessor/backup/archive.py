@@ -65,7 +65,7 @@ def padding(size: int) -> bytes:
 
 
 def ending(manifest: Manifest) -> bytes:
-    """Return everything that follows the databases."""
+    """Return the end of the archive: the manifest, its checksum and tar's end-of-archive blocks."""
     text = msgspec.json.format(msgspec.json.encode(manifest), indent=1) + b"\n"
     digest = f"{hashlib.sha256(text).hexdigest()}  {_MANIFEST}\n".encode()
     files = b"".join(

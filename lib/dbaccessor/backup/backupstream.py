@@ -1,4 +1,4 @@
-"""Streams all databases of the running cluster as one archive, with their content at one moment after the request."""
+"""Streams all databases of the running cluster as one archive. All are from the same moment, after the request."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ async def to_file(file: Path, parts: AsyncIterator[bytes]) -> Manifest:
         async for part in parts:
             await asyncio.to_thread(out.write, part)
         out.flush()
-        await asyncio.to_thread(os.fsync, out.fileno())  # `replacing` would do this on the event loop.
+        await asyncio.to_thread(os.fsync, out.fileno())  # Otherwise the fsync in `replacing` would block the loop.
         return await asyncio.to_thread(archive.check, Path(out.name))
 
 
@@ -79,7 +79,7 @@ async def _take(connector: Connector, dialer: Dialer, own_data: Path, folder: Pa
     """Write all databases of the cluster into `folder`, as they are now. Raises DbAccessorError or OSError.
 
     First, a transaction marks the end of the backup in the leader's log. Then the leader's files are copied and read.
-    libdqlite's request Dump also returns a database. But it blocks the node for a second per GB, and fails above 2 GB.
+    We avoid libdqlite's Dump request, because it blocks the node for a second per GB, and fails above 2 GB.
     """
     mark = secrets.randbelow(2**31 - 1) + 1
     deadline = asyncio.get_running_loop().time() + _MARK_SECONDS
@@ -131,7 +131,7 @@ def _patches(path: Path) -> int | None:
 
 @contextlib.contextmanager
 def _temporary_folder() -> Iterator[Path]:
-    """Yield a folder that exists until the block ends. If the disk is full, raise NotReady, which names the folder."""
+    """Yield a folder that exists until the block ends. Turn any OSError, such as a full disk, into NotReady."""
     try:
         with tempfile.TemporaryDirectory(prefix="ha-controller-backup-") as name:
             yield Path(name)

@@ -1,7 +1,7 @@
 """Completes the table `namespace_list` in an unpacked archive: every database to restore needs a correct row there.
 
-Each database has an incarnation, a random value (`dbaccessor.schema.namespaces`). If its row does not have the same
-value, the next `create_database` deletes the database's content. A correct row may be missing for two reasons: the
+Each database stores a random id, its incarnation (`dbaccessor.schema.namespaces`). If its row does not have the same
+id, the next `create_database` deletes the database's content. A correct row may be missing for two reasons: the
 archive has only some databases, or a database was deleted and created again during the backup.
 """
 
@@ -21,12 +21,12 @@ from dbaccessor.dqlite.wire import Parameters
 from dbaccessor.schema import namespaces
 from dbaccessor.schema.namespaces import CONTROLLER
 
-# What a database records about itself: its incarnation, and the program version that its patches need.
+# What a database records about itself: its incarnation (a random id), and the program version that its patches need.
 _Mark = tuple[str, int]
 
 
 def complete(files: Mapping[str, Path], new: Path) -> tuple[dict[str, Path], tuple[str, ...]]:
-    """Add missing databases to the backup's list. Return the databases to restore, and the names that were added.
+    """Add missing rows to the backup's list of databases. Return the databases to restore, and the names added.
 
     The list is a table in the controller database. If this database is missing, create it in the file `new`.
     Changes only the unpacked files. Raises Refused if the list cannot be completed.
@@ -48,10 +48,10 @@ def complete(files: Mapping[str, Path], new: Path) -> tuple[dict[str, Path], tup
 
 
 def _mark(path: Path) -> _Mark | None:
-    """Return what the database in this file records about itself, or None if it records nothing."""
+    """Return the database's incarnation and the program version that it needs, or None if it has no incarnation."""
     with closing(archive.open_database(path)) as database:
         tables = {str(name) for (name,) in database.execute("SELECT name FROM sqlite_schema WHERE type = 'table'")}
-        # An earlier version deleted a database in steps. If it was interrupted, only the first of these tables is left.
+        # Require both tables: in an earlier version, an interrupted deletion left only the FENCE table behind.
         if not {namespaces.FENCE, "schema_patch"} <= tables:
             return None
         row = database.execute(f"SELECT incarnation FROM {namespaces.FENCE}").fetchone()
@@ -62,7 +62,7 @@ def _mark(path: Path) -> _Mark | None:
 
 
 def _enter(controller: sqlite3.Connection, wanted: Mapping[str, _Mark]) -> tuple[str, ...]:
-    # The file is in WAL mode. Without this change, SQLite would write the new rows into a second file.
+    # Leave WAL mode, so that SQLite writes the new rows into the database file itself and not into a -wal file.
     controller.execute("PRAGMA journal_mode = DELETE").fetchall()
     with controller:
         controller.execute("BEGIN")
@@ -88,7 +88,7 @@ async def _apply_schema(controller: sqlite3.Connection) -> None:
 
 
 class _Local:
-    """The part of a transaction that schema patches need, on a local file."""
+    """Stands in for a `Transaction`, so that schema patches can run on a local SQLite file."""
 
     def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database

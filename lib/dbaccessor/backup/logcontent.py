@@ -1,7 +1,7 @@
 """Turns a raft log into SQLite files: takes the databases from its snapshot, and adds the transactions after it.
 
-`write_marked` stops at one marked transaction. So all databases are from the same moment. They contain everything that
-was committed before the marked transaction began.
+The backup first commits a marker transaction, and `write_marked` stops there. So all databases are from the same
+moment. They contain everything that was committed before the marker transaction began.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from dbaccessor.schema.namespaces import CONTROLLER
 # A raft entry is a transaction if it is of the kind _COMMAND, and has the type _FRAMES in its first word.
 _COMMAND: Final = 1
 _FRAMES: Final = 2
-# How a transaction stores its number of pages and their size, after the database's name and two words that we skip.
+# The page count and page size in a transaction's entry. They follow the database's name and two words that we skip.
 _PAGES: Final = struct.Struct("<IH2x")
 # The bytes in a database's first page that contain its number of pages, and its application id.
 _PAGE_COUNT: Final = slice(28, 32)
@@ -34,16 +34,17 @@ _PART_BYTES: Final = 1 << 20
 
 @dataclass(frozen=True)
 class Content:
-    """The databases by name, and the index of the last entry that is in them."""
+    """The database files by name, and the index of the last raft entry that was applied to them."""
 
     databases: dict[str, Path]
     index: int
 
 
 def write_marked(directory: Path, into: Path, mark: int) -> Content:
-    """Write all databases, up to the transaction that gave CONTROLLER the application id `mark`. Changes no log.
+    """Replay the raft log in `directory` into one SQLite file for each database. The log is only read.
 
-    Raises NotReady if the log does not contain this transaction, ValueError if the log is damaged, and OSError.
+    Stop at the transaction that set the controller database's application id to `mark`. Raises NotReady if the log does
+    not contain this transaction, ValueError if the log is damaged, and OSError.
     """
     listing = Listing.of(directory)
     _, snapshot_index, _, snapshot = listing.snapshot
@@ -76,7 +77,7 @@ def _write_snapshot(path: Path, into: Path) -> dict[str, Path]:
         databases[name] = file = into / f"{number}.sqlite"
         size, log_size = state.words(2)
         state.copy(size, file)
-        if log_size:  # Only libdqlite 1.18.1 adds a write-ahead log.
+        if log_size:  # Only snapshots of libdqlite 1.18.1 contain a write-ahead log. Merge it into the database.
             state.copy(log_size, file.with_name(f"{file.name}-wal"))
             with contextlib.closing(sqlite3.connect(file)) as database:
                 database.execute("PRAGMA wal_checkpoint(TRUNCATE)")
@@ -84,7 +85,7 @@ def _write_snapshot(path: Path, into: Path) -> dict[str, Path]:
 
 
 class _Reader:
-    """Reads a snapshot's state from its parts. Raises ValueError if the parts end too early."""
+    """Reads values from a decompressed snapshot, which arrives in `parts`. Raises ValueError if it ends too early."""
 
     def __init__(self, parts: Iterator[bytes]) -> None:
         self._parts = parts
@@ -114,7 +115,7 @@ class _Reader:
 
 
 def _transactions(directory: Path, listing: Listing) -> Iterator[tuple[int, bytes]]:
-    """Yield the index and the content of each entry that is a transaction. All segments must be closed."""
+    """Yield the index and the content of each entry that is a transaction. Reads only closed segments."""
     for index, _, name in listing.closed:
         with (directory / name).open("rb", buffering=0) as file:
             for batch in raftfiles.batches(file.fileno()):

@@ -72,7 +72,7 @@ def _count_rows(path: Path) -> dict[str, int]:
 
 
 def _take_members(controller: Path) -> tuple[Known, ...]:
-    """Delete the members from this database, and return them. The controller adds its own row when it starts."""
+    """Delete the old members from this database, and return them. The restored controller adds itself at its start."""
     with closing(sqlite3.connect(controller, isolation_level=None)) as database:
         found = database.execute("SELECT controller_id, name, dqlite_bind_address FROM controller_node").fetchall()
         database.execute("DELETE FROM controller_node")
@@ -81,7 +81,7 @@ def _take_members(controller: Path) -> tuple[Known, ...]:
 
 
 def _compact(path: Path) -> Path:
-    """Return a copy of this database without free pages, in the WAL mode that a node needs. Rowids stay the same."""
+    """Replace the database by a copy without free pages, and return its path. Keep the rowids; use WAL, as nodes do."""
     copy = path.with_suffix(".compact")
     with closing(archive.open_database(path)) as database:
         database.execute("VACUUM INTO ?", (str(copy),))
@@ -106,7 +106,8 @@ def _refuse(_name: str) -> int:
 def prepare(file: Path, into: Path, *, put_aside: bool, new_cluster: bool, force: bool) -> tuple[Manifest, Target]:
     """Check whether `restore` can work, and return what it restores, and where.
 
-    Changes nothing, so controllerd may run. Raises BadArchive, CannotRecover or OSError if `restore` would refuse.
+    Changes nothing, so it is safe while controllerd runs. Raises BadArchive, CannotRecover or OSError if `restore`
+    would refuse.
     """
     manifest, _ = archive.unpack(file, None)
     where = _target(into, manifest, new_cluster)

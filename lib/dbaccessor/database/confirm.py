@@ -29,8 +29,8 @@ from dbaccessor.state.identity import dqlite_id_of
 
 # How long to wait for the voters' terms after the node has answered.
 _BESIDE_SECONDS = 0.05
-# With fewer voters than this, their terms do not show which node leads. If one of two voters is removed, the other one
-# leads alone. It commits without an acknowledgement, so no other node learns its new term.
+# Raft terms can confirm a leader only with at least this many voters. If one of two voters is removed, the other leads
+# alone and needs no acknowledgements, so no other node learns its new term.
 _FEWEST_VOTERS = 3
 
 
@@ -47,7 +47,7 @@ class Confirmer:
         # The last confirmed leader ("" for none), and the voters at that time. Only used to choose the voters to ask.
         self._leader = ""
         self._voters: frozenset[str] = frozenset()
-        # A term in which `_leader` has led, or 0 if none is known. The leader cannot be in an earlier term now.
+        # A raft term in which `_leader` has led, and so a lower bound for its current term. 0 if none is known.
         self._led = 0
         # The connections to the other voters. A `Follower` asks a voter which leader it follows, and a `Voter` asks a
         # voter for its terms.
@@ -58,7 +58,7 @@ class Confirmer:
         self.on_round: Callable[[str], None] = lambda result: None
 
     def ask_beside(self, connection: Connection) -> Round | None:
-        """Return a round of questions to ask while a read runs. Return None if this way is not possible now."""
+        """Return a Round that polls the voters while a read runs, or None if the read must be confirmed afterwards."""
         identity = self._check_identity()
         known = self._led if len(self._voters) >= _FEWEST_VOTERS and connection.name == self._leader else 0
         if not known or connection.dialled_as != identity:
@@ -66,12 +66,12 @@ class Confirmer:
         return self._round(known)
 
     def _round(self, known: int) -> Round:
-        """Return a round of questions. A voter confirms if it knows no later term than `known`, the leader's term."""
+        """Return a Round in which a voter confirms the read if it has seen no term after `known`, the leader's term."""
         leader, own, now = self._leader, self._connector.own_name, asyncio.get_running_loop().time()
 
         def judge(word: Word) -> bool:
             if word.led > self._led and leader == self._leader and word.leader == dqlite_id_of(leader):
-                self._led = word.led  # Only later reads use this.
+                self._led = word.led  # For later reads. This read is still judged by `known`.
             return known > 0 and word.newest <= known
 
         # This controller's own node comes first, because it needs no network. Voters that answered late come last.
@@ -79,7 +79,7 @@ class Confirmer:
         return Round(order, _needed(self._voters, leader), judge)
 
     async def is_confirmed(self, round_: Round | None, connection: Connection, members: tuple[Member, ...]) -> bool:
-        """Return whether the round confirms the answer that came with `members`. If not, call `confirm_read`."""
+        """Return whether the round confirms the read that returned `members`. If not, call `confirm_read` next."""
         confirmed = await self._hear(round_, connection, members)
         if confirmed:
             self.on_round("beside")
@@ -101,10 +101,10 @@ class Confirmer:
     async def confirm(
         self, connection: Connection, members: tuple[Member, ...] | None = None, *, deadline: float
     ) -> None:
-        """Return when enough other voters confirm that the node of `connection` leads. Raises NotReady.
+        """Wait until enough other voters confirm that the node of `connection` leads. Raises NotReady.
 
-        `members` are those that the node has listed since the last read began. If None, this method asks for them.
-        After any error, it closes the connection, because the data that was read there may be outdated.
+        `members` is the node's member list, fetched after the last read began. If None, this method fetches the list.
+        Any error closes the connection, because the data that was read on it may be stale.
         """
         try:
             if members is None:
@@ -165,7 +165,7 @@ class Confirmer:
         self._leader, self._led = "", 0
 
     def _check_identity(self) -> object:
-        """Return this process's current identity. If it has changed, forget what was learned under the earlier one."""
+        """Return `Connector.identity`. If it has changed (a new epoch), forget the leader and close connections."""
         identity = self._connector.identity
         if identity != self._identity:
             self.close()

@@ -28,7 +28,7 @@ _OTHER = "is of another cluster or epoch"
 _PAUSE_SECONDS = 0.02
 _GROWTH = 1.05
 _LONGEST_PAUSE_SECONDS = 1.0
-# Ask the local node this many times in each pause. It may be the first to know the leader, and this needs no network.
+# Ask the local node this many times in each pause: it may be the first to know the leader, and asking it is cheap.
 _OWN_TIMES = 5
 
 
@@ -36,22 +36,22 @@ class Connector:
     """Connects to the leader and to other members. Subclasses know which addresses to ask, and which answers count."""
 
     def __init__(self, dialer: Dialer) -> None:
-        # The raft names of former leaders that have stopped answering. `dbaccessor.database.pool` uses this set.
+        # The raft names of former leaders that have stopped answering. A `Pool` reuses no idle connection to them.
         self.silent_nodes: set[str] = set()
         self._dialer = dialer
         self._searches = 0
-        # The tasks of the pending questions, by IP address. The key "" has the task that starts them.
+        # The running `_ask` tasks, by the IP address that they ask. The key "" holds the `_keep_asking` task.
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._conversations: dict[str, Conversation] = {}
         self._problems: dict[str, str] = {}
-        # Gets the leader's raft name as soon as a controller reports one.
+        # This future resolves to the leader's raft name as soon as a controller reports one.
         self._news: asyncio.Future[str]
 
     def _addresses_to_ask(self) -> Iterable[str]:
         raise NotImplementedError
 
     def _objection(self, answer: Answer) -> str:
-        """Return why an answer does not count, or ""."""
+        """Return why a controller's answer must be ignored, or "" if it is acceptable."""
         raise NotImplementedError
 
     async def _ask_own(self) -> str:
@@ -59,7 +59,7 @@ class Connector:
         return ""
 
     async def to_leader(self, *, deadline: float) -> Connection:
-        """Return a new connection to the leader. Raises NotReady with the reason at `deadline` (the loop's clock)."""
+        """Return a new connection to the leader. Raises NotReady if none is reached by `deadline` (event loop time)."""
         reason = ""
         with self._searching():
             while name := await self._next_leader(deadline):
@@ -86,7 +86,7 @@ class Connector:
         return news.result() if news.done() else ""
 
     async def _reach(self, name: str, deadline: float) -> Connection:
-        """Connect to this node. Give up if another leader is reported: a machine without power would never answer."""
+        """Connect to the leader `name`. Give up once another leader is reported, because `name` may never answer."""
         dialling = asyncio.create_task(self.to_member(name, deadline=deadline))
         try:
             while not dialling.done():
@@ -154,7 +154,7 @@ class Connector:
 
     @property
     def identity(self) -> object:
-        """Return the identity with which this process connects. Do not use connections with an earlier identity."""
+        """Return the cluster, epoch and ids that this process dials with. If they change, discard older connections."""
         return self._dialer.caller
 
     @property
@@ -207,7 +207,7 @@ class MemberConnector(Connector):
 
 
 class OutsideConnector(Connector):
-    """Connects a program that is no controller to the leader.
+    """Connects a program outside the cluster to the leader.
 
     - `addresses` returns the IP address for each controller id. It is called before every attempt.
     - `cluster_uuid` is the cluster to accept. None accepts the cluster of the first leader that answers.

@@ -33,7 +33,8 @@ __all__ = ["Connector", "Consistency", "Database", "Transaction"]
 
 Consistency = Literal["linearizable", "leader"]
 
-# Dqlite allows one writer at a time, so ours take turns here. The leader answers all readers in one thread.
+# The sizes of the connection pools. Dqlite allows only one writer at a time. More readers would not be faster, because
+# the leader answers all of them in one thread.
 _WRITERS = 1
 _READERS = 8
 
@@ -41,7 +42,7 @@ _T = TypeVar("_T")
 
 
 class Database:
-    """One namespace. Its writing transactions run one after another, and its reads in parallel.
+    """One Dqlite database (a namespace). Its writing transactions run one after another, and its reads in parallel.
 
     The databases of a process share a `confirmer`. Without a `confirmer`, this database creates its own. `gate` is
     called before a connection is opened, see `dbaccessor.database.pool`.
@@ -63,7 +64,7 @@ class Database:
         """Number and name of the schema patches that could not run yet when this program called `create_database`."""
 
     def measure(self, namespace: Namespace) -> Database:
-        """Count requests in `namespace` from now on, and return this database. By default nothing reads the counts."""
+        """Record this database's metrics in `namespace`, and return the database. Otherwise they are not exported."""
         self._measured = self._writers.measured = self._readers.measured = namespace
         return self
 
@@ -191,11 +192,11 @@ class Database:
         if not await self._confirmer.is_confirmed(beside, connection, members):
             await self._confirmer.confirm_read(connection, members, deadline=deadline)
         if isinstance(said, errors.Refused):
-            raise said  # "No such table" may be old data too, so it was confirmed first.
+            raise said  # Only after the confirmation: an error like "no such table" can come from stale data too.
         return said
 
     async def _name_patch(self, error: errors.Refused) -> None:
-        """If a waiting schema patch has run by now, raise Refused and say so: the statement fits the old tables."""
+        """If a postponed schema patch has run by now, it may have caused `error`: raise a Refused that names it."""
         if not self.waiting_patches or error.code != errors.ERROR:
             return
         number, name = next(iter(self.waiting_patches.items()))
@@ -218,7 +219,7 @@ class Database:
         return self._committers[-1]
 
     def close(self) -> None:
-        """Close the committers and the idle connections. Transactions that are running can still finish."""
+        """Close each GroupCommit and the idle connections. Transactions that are running can still finish."""
         for committer in self._committers:
             committer.close()
         self._writers.close()
@@ -244,7 +245,7 @@ class Database:
                 request.answered()
                 return connection
             except BaseException as error:
-                # After NotReady, the connection can still be used. Usually another client holds the write lock.
+                # Keep the connection only after NotReady (usually a busy write lock), and only with foreign keys on.
                 if not isinstance(error, errors.NotReady) or not foreign_keys:
                     connection.close()
                 connections.give_back(connection)

@@ -75,7 +75,7 @@ class Namespace:
         self.replaced = 0
 
     def report(self) -> dict[str, Any]:
-        """Return this database's section of the engine report, under Juju's names."""
+        """Return this database's section of the dependency engine's report, with the keys that Juju uses."""
         return {
             "last-ping-duration": _duration(self.last_ping_seconds),
             "last-ping-attempts": self.last_ping_attempts,
@@ -122,7 +122,7 @@ class Request:
 
 
 def families(namespaces: Mapping[str, Namespace]) -> Iterator[Metric]:
-    """Yield Juju's six metrics and our own. Each has the label "namespace"."""
+    """Yield the six database metrics that Juju defines, and our own. Each has the label "namespace"."""
     for kind, name, what, field in _NUMBERS:
         family = kind(name, what, labels=["namespace"])
         for namespace, space in namespaces.items():

@@ -34,8 +34,8 @@ Given = int | str | None
 
 MAX_WAITING = 4096
 MAX_REQUESTS = 512
-# The limit for a batch's JSON, which is sent twice. If both copies together are well below 64 KiB, they can be sent
-# without waiting for an acknowledgement.
+# The size limit for a batch's JSON, which is sent once for each of the two statements. Both copies together must stay
+# well below 64 KiB: a larger send would have to wait for TCP acknowledgements.
 MAX_BYTES = 28 * 1024
 
 
@@ -54,7 +54,10 @@ class Batch:
     ask: str
     key_width: int = 1
     rising: bool = False
-    """True if each accepted request changes its row, for example raises a counter. Then COMMIT confirms the leader."""
+    """True if each accepted request changes its row, for example increments a counter.
+
+    COMMIT then needs a quorum, so the leader does not have to be confirmed separately.
+    """
 
     def __post_init__(self) -> None:
         for sql, kind in ((self.write, statements.Kind.WRITE), (self.ask, statements.Kind.READ)):
@@ -62,7 +65,7 @@ class Batch:
             if found.kind is not kind:
                 raise errors.Refused(f"{found.verb} cannot be the {kind.value} statement of a batch")
         if statements.fails_in_part(self.write):
-            # COMMIT is sent together with the write. After OR FAIL, it would commit the rows before the error.
+            # OR FAIL keeps the rows written before an error, and the COMMIT that is already sent would commit them.
             raise errors.Refused("OR FAIL is not allowed in a batch: a batch is atomic")
 
 
@@ -123,7 +126,7 @@ class GroupCommit:
         self._connections.close()
         if self._task is not None:
             self._task.cancel()
-        # The task's `finally` also does this. But a task that is cancelled before its first step runs no `finally`.
+        # `_work` also calls this in its `finally`, but that never runs if the task is cancelled before it starts.
         self._fail_all()
 
     def _fail_all(self) -> None:
@@ -244,7 +247,7 @@ class GroupCommit:
 def _encode(values: tuple[Given, ...]) -> bytes:
     for position, value in enumerate(values, 1):
         if value is not None and not isinstance(value, (int, str)):
-            # JSON has no blobs. SQLite reads fractions from JSON with a wrong last digit.
+            # Refuse bytes, because JSON has no blobs, and floats, because SQLite can misread their last digit in JSON.
             raise errors.Refused(f"value {position}: a {type(value).__name__} cannot be in a batch; give int or text")
         problem = statements.value_problem(value)
         if problem:

@@ -17,8 +17,8 @@ from dbaccessor.dqlite.connection import Connection
 
 MAX_WAITING = 256
 
-# Close a connection that was idle for this long. Its node may be gone by now. A request on this connection would then
-# wait in vain, although another node leads. Also, a leader accepts only a limited number of connections.
+# Close a connection that has been idle for this long. If its node has died meanwhile, a request on it would hang
+# instead of going to the new leader. Also, a leader accepts only a limited number of connections.
 IDLE_SECONDS = 5.0
 
 # If a node does not answer a request, the pool asks other controllers again and again whether this node still leads.
@@ -34,7 +34,7 @@ Gate = Callable[[float], Awaitable[None]]
 
 
 class Pool:
-    """Keeps at most `size` connections to the database `name`. In errors, `what` names their users, such as "reads"."""
+    """Keeps at most `size` connections to the database `name`. `what` is a noun for error messages, such as "reads"."""
 
     def __init__(self, connector: Connector, name: str, size: int, what: str, gate: Gate | None = None) -> None:
         self._connector = connector
@@ -48,10 +48,13 @@ class Pool:
         self._suspicions: dict[Connection, asyncio.Task[None]] = {}
         self._loop: asyncio.AbstractEventLoop | None = None
         self.closed = False
-        self.measured = dbmetrics.Namespace()  # Until `Database.measure` replaces it, nothing reads the counts.
+        self.measured = dbmetrics.Namespace()  # Metrics that are not exported. `Database.measure` replaces them.
 
     def deadline(self, seconds: float) -> float:
-        """Return the loop's time `seconds` from now. Raises Refused on a second loop: there, waits would never end."""
+        """Return the event loop's time `seconds` from now.
+
+        Raises Refused if the pool belongs to another event loop, because waiting for a connection would never end.
+        """
         loop = asyncio.get_running_loop()
         if self._loop is not loop:
             if self._loop is not None and not self._loop.is_closed():
@@ -92,7 +95,7 @@ class Pool:
             if fresh:
                 self.drop(connection)
             else:
-                connection.close()  # An old connection may still work. So do not count it as replaced.
+                connection.close()  # Only idle for too long, not broken: `drop` would count it in the metrics.
         if self.closed:
             raise errors.NotReady(
                 f"this handle to {self._name} is closed: its node has stopped, or the database was deleted; get another"
@@ -160,7 +163,7 @@ class Pool:
             self._ageing = loop.call_at(due, self._close_old)
 
     def _suspect(self, connection: Connection) -> None:
-        # Start only one task for each connection. On a slow disk, every answer is slow, and a task may run for long.
+        # Watch each connection with one task at most. On a slow disk every answer gets here, and tasks would pile up.
         if connection not in self._suspicions:
             task = asyncio.get_running_loop().create_task(self._end_if_deposed(connection))
             self._suspicions[connection] = task

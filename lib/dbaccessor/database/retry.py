@@ -1,4 +1,4 @@
-"""Repeats operations that have certainly changed nothing, until the caller's deadline.
+"""Retries a failed operation until the caller's deadline, if the failed attempt has certainly changed nothing.
 
 After NotReady and NotLeader, it is certain that nothing was done. Typical reasons are a busy database, a checkpoint, a
 missing leader, a database that the node closed, or a connection that ended before COMMIT was sent. After Indefinite,

@@ -26,7 +26,7 @@ class SharedQuery(Generic[_T]):
         """Return the answer to a query that starts after this call. Raises what `ask` raises."""
         if self._next is None:
             self._next = asyncio.create_task(self._run_after(self._running))
-            # Read the exception here. Otherwise asyncio would log a warning if no caller is left when a query fails.
+            # Retrieve the exception, or asyncio would log it as never retrieved if all callers have been cancelled.
             self._next.add_done_callback(lambda done: done.cancelled() or done.exception())
         return await asyncio.shield(self._next)
 

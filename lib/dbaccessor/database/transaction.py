@@ -1,8 +1,8 @@
 """Flow 1, hop 7: one transaction, from the statement after BEGIN to COMMIT or ROLLBACK.
 
 Before COMMIT, other voters confirm that the node still leads (`dbaccessor.database.confirm`). Otherwise the transaction
-may have read old data from a leader that was paused and replaced. Writers need this too: if no page has changed, COMMIT
-asks no quorum.
+may have read old data from a leader that was paused and replaced. Writers need this too: a COMMIT that changes no page
+succeeds without a quorum.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ _TOO_LARGE = (
     " network-latency-ms: write less at a time, or raise that option"
 )
 _TOO_LATE = "nothing was committed: the transaction was rolled back at its deadline"
-# At this interval, the transaction shows the leader that its event loop still runs. If other clients wait to write, the
-# leader ends a transaction that sends nothing for three such intervals (`dbaccessor.network.revocation`).
+# An open transaction sends the leader a heartbeat at this interval. If other clients wait to write, the leader ends a
+# transaction that sends nothing for three such intervals (`dbaccessor.network.revocation`).
 _PULSE_SECONDS = 0.2
-# If the event loop stood still for longer, the leader may have ended the transaction.
+# If the event loop was blocked for longer than this, the leader may have missed heartbeats and ended the transaction.
 _PAUSE_SECONDS = 2 * _PULSE_SECONDS
 
 
@@ -62,8 +62,8 @@ class Transaction:
         self._failure: errors.DbAccessorError | None = None
         self._over = False
         self._late = False
-        self._asked = False  # A statement was sent, so the caller may know its answer.
-        self._wrote = False  # A statement was sent that may have changed something.
+        self._asked = False  # Whether a statement was sent. If so, its result must be confirmed by the voters.
+        self._wrote = False  # Whether a statement was sent that may have changed something.
         self._still_seconds = 0.0  # The longest time for which the event loop was blocked.
         self._loop = asyncio.get_running_loop()
         self._writer.beat()
@@ -127,10 +127,10 @@ class Transaction:
         self._timer = self._loop.call_at(min(self._loop.time() + _PULSE_SECONDS, self._deadline), self._pulse)
 
     def _pulse(self) -> None:
-        """Show the leader that this event loop runs. At the deadline, end the transaction: it blocks other writers."""
+        """Send the leader a heartbeat. At the deadline, end the transaction instead, as it blocks other writers."""
         if self._left() > 0:
             self._beat()
-            if not self._connection.waiting:  # A pending request shows that too.
+            if not self._connection.waiting:  # A pending request already serves as a heartbeat.
                 self._question = self._loop.create_task(self._ask())
             self._set_timer()
         elif not self._over:
@@ -154,7 +154,8 @@ class Transaction:
             raise kind(f"nothing was committed: {self._failure}", code=self._failure.code)
         self._beat()
         if self._still_seconds > _PAUSE_SECONDS:
-            # If the leader has ended the connection, this check raises NotReady. COMMIT would raise Indefinite.
+            # The leader may have closed the connection during the pause. Check first, so that the caller gets NotReady
+            # and can retry. A failed COMMIT would raise Indefinite.
             async with self._statement():
                 await self._connection.still_leads(deadline_seconds=self._left())
         if not self._foreign_keys:
@@ -176,7 +177,7 @@ class Transaction:
         """Roll the transaction back, because the block or `commit` has raised `error`.
 
         The block may have raised `error` because of what it read, which may be old data from a deposed leader. So
-        confirm the reads first. If that fails, raise NotReady instead. After ROLLBACK, the connection is usable.
+        confirm the reads first. If that fails, raise NotReady instead. If ROLLBACK succeeds, the connection stays open.
         """
         self._over = True
         if isinstance(error, asyncio.CancelledError):

@@ -25,10 +25,10 @@ _DIAL_PAUSE_SECONDS = 0.1
 _PATIENCE_SECONDS = 0.002
 # For this long, a voter that did not answer in time is asked after the others.
 _SHUN_SECONDS = 5.0
-# The time between two attempts to open a connection for terms. An attempt is costly, and earlier versions refuse it.
+# The pause between two attempts to open a "terms" connection. Each is costly, and voters of older versions refuse all.
 _PAUSE_SECONDS = 2.0
-# Close a connection that has been idle for this long. The voter's controller takes an idle client for a frozen one, and
-# would end the connection a little later (`dbaccessor.network.revocation`).
+# Close a connection that has been idle for this long. A little later, the voter's controller would assume that this
+# client is frozen, and would end the connection itself (`dbaccessor.network.revocation`).
 _IDLE_SECONDS = 10.0
 
 
@@ -46,7 +46,7 @@ class Follower:
     async def leader(self) -> str:
         """Return the raft name of the voter's leader, or "no leader" with the reason.
 
-        The question is sent after this call, never before it.
+        The answer is fresh: it never comes from a question that was sent before this call.
         """
         return await self._answers.answer()
 
@@ -89,7 +89,7 @@ class Round:
         self._began = 0.0
 
     def begin(self) -> None:
-        """Ask the first voters. Only answers to questions that are sent from now on count."""
+        """Ask the first `needed` voters. Answers to questions that were sent before this call do not count."""
         self._began = self._loop.time()
         for voter in tuple(self._asked):
             voter.ask(self)
@@ -109,7 +109,7 @@ class Round:
                 timer.cancel()
 
     def heard(self, voter: Voter, word: Word | None) -> None:
-        """Take the answer of one voter. None means that it has not answered."""
+        """Record one voter's answer. `word` is None if the voter could not be reached, or did not answer."""
         self._asked.discard(voter)
         if word is not None and self._judge(word):
             self.confirmed_by.add(voter.name)
@@ -135,7 +135,7 @@ class Round:
 
 
 class Voter:
-    """Asks one voter for its terms, over one connection. Without this connection, each round gets None."""
+    """Asks one voter for its raft terms, over one connection. While that is down, each Round is told "no answer"."""
 
     def __init__(self, name: str, connector: Connector) -> None:
         self.name = name
@@ -182,4 +182,4 @@ class Voter:
         try:
             self._link = await self._connector.to_terms(self.name, deadline=self._loop.time() + _DIAL_SECONDS)
         except (errors.DbAccessorError, OSError):
-            pass  # Until the next attempt, each round gets None.
+            pass  # `_hear` tries again later. Until then, this voter counts as not answering.

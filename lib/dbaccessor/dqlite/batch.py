@@ -24,7 +24,7 @@ async def commit(
     committed, Indefinite if the batch may have been committed.
 
     BEGIN and `write` are one request. The node stops a request at its first error, so `write` never runs without a
-    transaction. libdqlite 1.18.1 refuses parameters in such a request, so it gets BEGIN as a separate request.
+    transaction. libdqlite 1.18.1 refuses parameters in such a request, so with that version BEGIN is sent separately.
     """
     following = encode(wire.Request(RequestType.QUERY_SQL, (0, ask), (argument,))) + _COMMIT
     async with channel.conversation(True, deadline_seconds):
@@ -45,8 +45,8 @@ async def commit(
 
 async def _carry_out(channel: Channel, requests: bytes) -> tuple[Result, Rows]:
     channel.send(requests)
-    # If the deadline passes now, `ask` may still run later. So the channel must read its answer to the end even then:
-    # otherwise the node would keep the write lock for ever.
+    # The query `ask` is sent, and may run even after the deadline. `querying` makes the channel drain the answer when
+    # it closes. Otherwise the node would keep the write lock for ever.
     channel.querying = True
     written = await channel.receive()
     if isinstance(written, wire.Failure):
@@ -63,7 +63,7 @@ async def _carry_out(channel: Channel, requests: bytes) -> tuple[Result, Rows]:
     ended = await channel.receive()
     if isinstance(ended, wire.Failure):
         if ended.code == errors.ERROR:
-            # COMMIT found no transaction. If BEGIN was a separate request, `write` may have committed by itself.
+            # COMMIT found no transaction. If BEGIN was sent separately, `write` may have run in autocommit mode.
             channel.close()
             raise errors.Indefinite(f"the batch may have been committed: {ended.message}", code=ended.code)
         await _end_open(channel, ended)
@@ -85,19 +85,19 @@ async def _pass_over_the_rest(channel: Channel) -> None:
     except (EOFError, OSError, wire.ProtocolError):
         channel.close()
         return
-    # COMMIT succeeds, or reports that there is no transaction because BEGIN failed. After any other response, a
-    # transaction may still be open.
+    # Two responses to COMMIT are expected: success, or "no transaction" if BEGIN failed. After any other response, a
+    # transaction may still be open, so close the connection.
     if not isinstance(ended, wire.Result) and not (isinstance(ended, wire.Failure) and ended.code == errors.ERROR):
         channel.close()
 
 
 async def _end_open(channel: Channel, refusal: wire.Failure) -> None:
-    """Roll back the transaction that COMMIT left open. Close the channel unless the rollback certainly succeeded."""
+    """Roll back the transaction after a failed COMMIT. Close the channel unless the rollback certainly succeeded."""
     if not errors.is_plain(refusal.code):
         channel.close()  # A checkpoint was in progress, or leadership was lost: the transaction may still be open.
         return
-    # The usual cause is a deferred constraint, which only COMMIT checks. After the rollback, this connection can be
-    # used again. `dbaccessor.database.groupcommit` then commits the halves of the batch separately.
+    # Here COMMIT has usually failed on a deferred constraint. Roll back and keep the connection, because
+    # `dbaccessor.database.groupcommit` will retry each half of the batch separately.
     channel.send(_ROLLBACK)
     with contextlib.suppress(EOFError, OSError, wire.ProtocolError):
         if isinstance(await channel.receive(), wire.Result):

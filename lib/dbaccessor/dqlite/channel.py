@@ -15,7 +15,7 @@ from typing import TypeVar, cast
 from dbaccessor import errors, transports
 from dbaccessor.dqlite import draining, wire
 
-# A response usually takes a millisecond. If it takes this long, another node may lead, so `on_slow` is called.
+# A response usually takes a millisecond. After this long, the leader may have changed, so `on_slow` is called.
 SLOW_SECONDS = 0.3
 
 # The size of the receive buffer. Most responses are far smaller, and a larger one takes several reads.
@@ -23,7 +23,8 @@ _BUFFER_BYTES = 16 * 1024
 # How many bytes may be unread while no caller waits. Beyond that, `Inbox` stops reading, and the node has to wait.
 _UNREAD_BYTES = 256 * 1024
 
-# libdqlite's message for a write with RETURNING that was sent as EXEC_SQL. The connection then keeps the write lock.
+# libdqlite's error for a write with RETURNING that was sent as EXEC_SQL. After this error the connection still holds
+# the write lock, so `expect` closes it.
 _ROWS_YIELDED = "rows yielded"
 
 _R = TypeVar("_R", bound=wire.Response)
@@ -49,7 +50,7 @@ class Channel:
         self._inbox = Inbox(reader, cast(asyncio.Transport, writer.transport))
         self._loop = asyncio.get_running_loop()
         self._closed = False
-        self._turn = asyncio.Semaphore(1)  # Unlike asyncio.Lock, it counts as locked until no task waits for it.
+        self._turn = asyncio.Semaphore(1)  # Not a Lock: this `locked()` also stays true while tasks are queued.
         self._late = False  # Whether the deadline of the latest request has passed.
 
     @property
@@ -77,13 +78,13 @@ class Channel:
         if self.querying:
             draining.leave(self._writer)
         else:
-            # The transport's close() would wait for unsent bytes, for ever if the node is frozen.
+            # Abort, because the transport's close() waits until all bytes are sent: for ever, if the node is frozen.
             transports.abort(self._writer.transport)
 
     async def ask(
         self, request: wire.Request, expected: type[_R], deadline_seconds: float | None, *, changes: bool = False
     ) -> _R:
-        """Send one request and return its response, in a conversation of its own. Raises DbAccessorError."""
+        """Reserve the channel, send one request and return its response. Raises DbAccessorError."""
         data = encode(request)
         async with self.conversation(changes, deadline_seconds):
             self.send(data)
@@ -91,7 +92,7 @@ class Channel:
 
     @contextlib.asynccontextmanager
     async def conversation(self, changes: bool, deadline_seconds: float | None) -> AsyncIterator[None]:
-        """Reserve the channel for one request and its complete response. `changes`: the request could change data."""
+        """Reserve the channel for one request and its whole response. Set `changes` if the request may change data."""
         seconds = self._deadline_seconds if deadline_seconds is None else deadline_seconds
         until = self._loop.time() + seconds
         try:
@@ -100,7 +101,7 @@ class Channel:
                 await self._turn.acquire()
         except TimeoutError as error:
             raise errors.NotReady(f"the connection was busy for {seconds:g} s") from error
-        # Every request needs these timers. They cost a third of what asyncio.timeout costs.
+        # This runs for every request, so use plain timers: they cost a third of what asyncio.timeout costs.
         slow, limit = self._loop.call_later(SLOW_SECONDS, self.on_slow), self._loop.call_at(until, self._end_late)
         try:
             if self._inbox.ended is not None:
@@ -192,7 +193,7 @@ class Inbox(asyncio.BufferedProtocol):
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
 
-    # Called by asyncio.
+    # asyncio calls the following methods.
 
     def get_buffer(self, sizehint: int) -> memoryview:
         return self._view

@@ -18,7 +18,7 @@ __all__ = ["Connection", "Member", "Role", "Value"]
 
 _LEADER = wire.Request(RequestType.LEADER, (0,))
 _MEMBERS = wire.Request(RequestType.CLUSTER, (1,))
-# An empty statement. It succeeds only while the database is open, and a node that steps down closes its databases.
+# An empty statement that tests leadership: it needs an open database, and a node that steps down closes its databases.
 _STILL_LEADS = wire.Request(RequestType.EXEC_SQL, (0, ""))
 _MARKS = {"BEGIN IMMEDIATE": wire.LOCKS, "COMMIT": wire.UNLOCKS, "ROLLBACK": wire.UNLOCKS}
 
@@ -53,7 +53,7 @@ class Connection(Channel):
         super().__init__(reader, writer, deadline_seconds)
         self.name = name
         self.dialled_as = dialled_as
-        # The node does not answer HELLO. Only the response to the first request shows that there is a node.
+        # HELLO has no response, so only the first request will show whether a node is at the other end.
         writer.write(wire.HELLO)
 
     async def __aenter__(self) -> Connection:
@@ -99,7 +99,7 @@ class Connection(Channel):
     async def open_database(self, name: str, *, deadline_seconds: float | None = None) -> None:
         """Open a database, and create it if it is missing. A connection can open only one database.
 
-        Only the leader can do this. Other nodes with libdqlite 1.18.1 report success, but refuse the first statement.
+        Only the leader can do this. With libdqlite 1.18.1, other nodes report success, but refuse the first statement.
         """
         if not statements.is_database_name(name):
             raise errors.Refused(
@@ -115,7 +115,7 @@ class Connection(Channel):
             raise errors.Refused(f"{statement.verb} yields rows: run it with query(), not execute()")
         request = wire.Request(RequestType.EXEC_SQL, (0, sql), params, _MARKS.get(sql, 0))
         answer = await self.ask(request, wire.Result, deadline_seconds, changes=True)
-        # If a statement does not count rows, or inserts none, the node repeats the numbers of an earlier statement.
+        # The node repeats an earlier row count or insert id if this statement sets none. Discard such stale values.
         affected = answer.rows_affected if statement.counts_rows else 0
         return Result(answer.last_insert_id if statement.inserts and affected else None, affected)
 
@@ -125,12 +125,12 @@ class Connection(Channel):
         await self.ask(request, wire.Result, deadline_seconds)
 
     async def set_application_id(self, number: int, *, deadline_seconds: float | None = None) -> None:
-        """Write a number into the header of the database. SQLite does not use it."""
+        """Write `number` into the application id field of the database's header. SQLite itself ignores this field."""
         request = wire.Request(RequestType.EXEC_SQL, (0, f"PRAGMA application_id = {number:d}"))
         await self.ask(request, wire.Result, deadline_seconds, changes=True)
 
     async def query(self, sql: str, params: Parameters = (), *, deadline_seconds: float | None = None) -> Rows:
-        """Run one statement that only reads. Return its rows when the node has marked them as complete."""
+        """Run one statement that only reads. Return its rows once all of them have arrived."""
         return await self.answer(Question(sql, params), deadline_seconds=deadline_seconds)
 
     async def answer(self, question: Question, *, deadline_seconds: float | None = None) -> Rows:
@@ -148,7 +148,7 @@ class Connection(Channel):
         return the Refused error in place of the rows. Raises what `still_leads` raises.
         """
         async with self.conversation(False, deadline_seconds):
-            # The node answers in this order. It executes the query only if it still leads (see _STILL_LEADS).
+            # The node lists the members first, and then runs the query, which fails if the node has stepped down.
             self.send(encode(_MEMBERS) + question.request)
             sent()
             self.querying = True

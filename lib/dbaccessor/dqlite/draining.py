@@ -1,4 +1,7 @@
-"""Closes a connection in the middle of an answer, as docs/explanation/dangerous-requests.md describes."""
+"""Closes a connection safely in the middle of an answer, by reading and discarding the rest of the answer.
+
+Otherwise the node would keep the query's read lock for ever (docs/explanation/dangerous-requests.md).
+"""
 
 from __future__ import annotations
 
@@ -15,22 +18,22 @@ _MOST_BYTES = 1 << 30
 
 
 def leave(writer: asyncio.StreamWriter) -> None:
-    """Take the connection over from its streams and end it in the background. Returns at once and never raises."""
+    """Take over the writer's socket, then drain and close it in the background. Returns at once and never raises."""
     transport = writer.transport
     if transport.is_closing():
         return
-    # The copied descriptor keeps the connection open when the transport is aborted.
+    # Duplicate the descriptor, so that the connection stays open when the transport is aborted below.
     try:
         copy = socket.socket(fileno=os.dup(transport.get_extra_info("socket").fileno()))
     except OSError:
-        return  # No descriptor is free. A proxy between client and node still reads the whole answer.
+        return  # No descriptor is free, so we cannot drain. If the connection goes through a proxy, the proxy does.
     finally:
         transports.abort(transport)
     leave_socket(copy)
 
 
 def leave_socket(stream: socket.socket) -> None:
-    """Take a non-blocking socket over and end its connection, as `leave` does."""
+    """Take over a non-blocking socket. In the background, discard what it still receives, and then close it."""
     with stream:
         try:
             stream.shutdown(socket.SHUT_WR)

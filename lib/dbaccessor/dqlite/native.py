@@ -23,12 +23,12 @@ PROVEN = frozenset({"1.18.0", "1.18.4", "1.18.7"})
 LIBRARY_VARIABLE = "HA_CONTROLLER_LIBDQLITE"
 _SONAME = "libdqlite.so.0"
 
-# One frozen peer occupies threads of libuv's pool for seconds. With libuv's default of 4 threads, a write then takes 3
-# to 4 s instead of 3 ms. libuv reads this variable when it first uses the pool.
+# Enlarge libuv's thread pool, because one frozen peer occupies threads for seconds. With the default of 4 threads, a
+# write then takes 3 to 4 s instead of 3 ms. libuv reads this variable when it first uses the pool.
 _POOL_VARIABLE = "UV_THREADPOOL_SIZE"
 _POOL_SIZE = "64"
 
-# Python closes loaded libraries when it exits. But libuv's threads may still run their code.
+# Keep the library loaded: Python would unload it at exit, while libuv's threads may still be running its code.
 _NEVER_UNLOAD = os.RTLD_NOW | os.RTLD_NODELETE
 
 _DECLARATIONS = """

@@ -54,7 +54,7 @@ class Node:
         latency_ms: int = timing.LATENCY_DEFAULT_MS,
         roles: bool = True,
     ) -> None:
-        """Describe the node without starting it.
+        """Store the node's settings, without starting it.
 
         `name` is the raft address that the other members dial. `bind_address` is "@name" (an abstract socket) or
         "IP:port". After a failed start, the library may keep this address in use until the process ends. `connect` gets
@@ -88,7 +88,7 @@ class Node:
         library, c = self._library, self._library.c
         handle = nodehandle.create(library, self.dqlite_id, self.name, self.directory)
         try:
-            # No process writes here now: the handle locks others out, and this node has not started yet.
+            # Read the term while the files do not change: no other node holds the lock, and this one has not started.
             self.stored_term = raftlog.stored_term(self.directory)
             code = c.dqlite_node_set_bind_address(handle, self.bind_address.encode())
             nodehandle.check(library, handle, f"binding {self.name} to {self.bind_address}", code, passes=True)
@@ -156,9 +156,9 @@ class Node:
 
 
 def _snapshot_after(directory: Path) -> int:
-    """Return after how many transactions this node writes a snapshot (docs/reference/libdqlite-large-data.md)."""
+    """Return the number of transactions between two snapshots of this node (docs/reference/libdqlite-large-data.md)."""
     state_bytes = 0
-    with contextlib.suppress(OSError):  # There is no snapshot, or the library will report this error.
+    with contextlib.suppress(OSError):  # Either no snapshot exists, or the library reports the error at the start.
         state_bytes = snapshotfile.state_bytes(directory / Listing.of(directory).snapshot[3])
     least = min(max(_SNAPSHOT_AFTER, state_bytes >> 17), _KEPT_TRANSACTIONS * 3 // 4)
     return least + secrets.randbelow(least // 4)
@@ -167,7 +167,7 @@ def _snapshot_after(directory: Path) -> int:
 def _check_files(directory: Path, operation: str, dqlite_id: int) -> None:
     """Check the files before the library opens them, and make sure that the node votes only once in each term.
 
-    Raises Refused if the library would abort, hang or leave out entries on these files. Raises NotReady if the files
+    Raises Refused if these files would make the library abort, hang or skip entries. Raises NotReady if the files
     with the node's vote cannot be read or written.
     """
     with nodehandle.locked(directory):
@@ -176,7 +176,7 @@ def _check_files(directory: Path, operation: str, dqlite_id: int) -> None:
         except raftfiles.UnknownFormat as error:
             hazard = str(error)
         except OSError:
-            hazard = ""  # The library will report this error, and whether the data caused it.
+            hazard = ""  # Go on: the library will meet the same error, and can tell whether the data caused it.
         if hazard:
             raise errors.Refused(f"{operation}: {hazard}")
         try:
@@ -190,7 +190,7 @@ def recover(directory: Path, dqlite_id: int, name: str) -> None:
 
     Raises NotReady if another process uses the directory or the disk is full. Raises Refused if the data cannot be
     read; this process then keeps the directory locked. This function appends an entry of term 1, even if the last term
-    was higher. So terms from before and after it cannot be compared.
+    was higher. So terms from before and after a recovery cannot be compared.
     """
     library = native.load()
     _check_files(directory, f"recovery of {name}", dqlite_id)

@@ -1,4 +1,4 @@
-"""Examines, moves and copies the data directory of a node: does it have data, and is it a copy?"""
+"""Moves and copies a node's data directory, and finds out whether it has data and whether it is a copy."""
 
 from __future__ import annotations
 
@@ -18,27 +18,27 @@ from dbaccessor.dqlite.raft import raftfiles
 
 _WORD32, _WORD64 = 2**32 - 1, 2**64 - 1
 
-# _IOR('v', 1, long). On some processors (POWER), this request has another number. The kernel then refuses this one, and
-# `_generation` returns None.
+# The ioctl that reads an inode's generation: _IOR('v', 1, long). On some processors (POWER) its number differs, so the
+# call fails there and `_generation` returns None.
 _FS_IOC_GETVERSION = 0x80087601
 
-# A fingerprint with an inode's generation begins with this letter, all others with a hexadecimal digit.
+# The prefix of a `fingerprint` that contains an inode's generation. All others begin with a hexadecimal digit.
 _GENERATION = "g"
 
 
 def has_data(directory: Path) -> bool:
-    """Return whether a node has ever written here. Files that are not raft's (a lock, our marker) do not count."""
+    """Return whether a node has ever written here. Only raft's files count, not the lock file or `identity`."""
     return any(map(raftfiles.is_raft_file, raftfiles.names(directory)))
 
 
 def fingerprint(directory: Path) -> str:
-    """Return a text that identifies this directory. A copy of the directory has another text.
+    """Return a string that identifies this directory. A copy of the directory gets a different one.
 
-    `same_directory` compares two such texts.
+    Compare two fingerprints with `same_directory`. Raises OSError if the directory does not exist.
 
-    Raises OSError if the directory does not exist. The text consists of the file system's number and the inode. XFS,
-    f2fs and others report only the number of the device, which may change at each boot. There, the text has the inode's
-    generation instead, which is a random number on the disk. If there is no generation, the text has 0.
+    A fingerprint consists of the file system's id and the inode number. XFS, f2fs and others report the device number
+    as their id, and that may change at each boot. On those, the inode's generation (a random number on the disk)
+    replaces the id, or 0 if there is no generation.
     """
     inode = directory.stat().st_ino
     file_system = os.statvfs(directory).f_fsid & _WORD64
@@ -51,8 +51,8 @@ def fingerprint(directory: Path) -> str:
 def same_directory(before: str, now: str) -> bool:
     """Return whether a stored and a current fingerprint belong to the same directory, as far as can be told.
 
-    The inodes must be equal. If a file system's number was stored, it must be equal too. Generations are compared only
-    if both texts have one. Earlier versions stored the device's number, which can change. So it is not compared.
+    The inode numbers must be equal, and so must the file system's id if one was stored. Inode generations are compared
+    only if both fingerprints have one. A device number, which earlier versions stored, is ignored: it can change.
     """
     if before == now:
         return True
@@ -69,21 +69,21 @@ def same_directory(before: str, now: str) -> bool:
 
 
 def _names_a_file_system(number: int) -> bool:
-    """Return whether this is a file system's own number, and not 0 or the number of a device.
+    """Return whether this `f_fsid` is a real file system id, and not 0 or a device number.
 
-    A device's number fills only the lower 32 bits, or the upper 32 on big-endian machines. A file system's own number
-    is a hash, which may by chance look like a device's number. Then the inode's generation is used, which is as good.
+    A device number fills only the lower 32 bits, or the upper 32 on big-endian machines. A real id is a hash, and may
+    by chance look like a device number. That is harmless: `fingerprint` then uses the inode's generation instead.
     """
     return bool(number >> 32 and number & _WORD32)
 
 
 def _generation(directory: Path) -> int | None:
-    answer = bytearray(8)  # The request declares a long, but the kernel writes an int.
+    answer = bytearray(8)  # The ioctl declares a long, but the kernel writes an int.
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         fcntl.ioctl(descriptor, _FS_IOC_GETVERSION, answer)
     except OSError:
-        return None  # The fingerprint then has 0 instead, which `same_directory` accepts.
+        return None  # `fingerprint` then uses 0 as the generation, and `same_directory` compares only the inodes.
     finally:
         os.close(descriptor)
     return int.from_bytes(answer[:4], sys.byteorder)

@@ -19,8 +19,8 @@ _LOCK_FILE = "dqlite-lock"
 _PROBE_BYTES = 4096
 # A node needs eight descriptors to start, and some more for each member.
 _DESCRIPTORS = 32
-# The errors of `dqlite_node_create` in this process. Each one can corrupt the process's memory, so no further node is
-# created here: "A node that cannot be created" in docs/reference/libdqlite.md.
+# The messages of failed `dqlite_node_create` calls. Such a failure can corrupt memory, so this process creates no more
+# nodes afterwards. See "A node that cannot be created" in docs/reference/libdqlite.md.
 _failures: list[str] = []
 
 
@@ -54,7 +54,7 @@ def create(library: native.Library, dqlite_id: int, name: str, directory: Path) 
 
 
 def _ask_for_room(directory: Path) -> None:
-    """Raise NotReady if no file can be created in `directory`. The library would fail too, and damage this process."""
+    """Raise NotReady if no file can be created in `directory`. The library would fail too, and may corrupt memory."""
     try:
         with tempfile.TemporaryFile(dir=directory) as file:
             os.posix_fallocate(file.fileno(), 0, _PROBE_BYTES)
@@ -65,7 +65,7 @@ def _ask_for_room(directory: Path) -> None:
 def _ask_for_descriptors() -> None:
     """Raise NotReady if too few file descriptors are free.
 
-    If one is missing, libdqlite 1.18.7 crashes (SIGSEGV), or keeps its address in use until the process ends.
+    If libdqlite 1.18.7 runs out of them, it crashes (SIGSEGV), or keeps its address in use until the process ends.
     """
     with contextlib.ExitStack() as held:
         try:

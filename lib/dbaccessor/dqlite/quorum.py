@@ -1,4 +1,4 @@
-"""The quorum and the roles: how many voters can still fail, and whether each member has the right role. Pure.
+"""Computes how many voters can still fail, and whether each member has the right role. Does no I/O.
 
 Dqlite's leader manages the roles by itself. If enough members answer, there are three voters and three stand-bys. All
 others are spares.
@@ -49,9 +49,10 @@ def targets(answering_members: int) -> Targets:
 
 
 def off_target(members: Collection[Member], answering: Collection[int]) -> str | None:
-    """Return a sentence if the roles differ from their targets. Return None if they are right, or without a quorum.
+    """Return a sentence that says how the roles differ from `targets`. None if they match, or if there is no quorum.
 
-    Dqlite corrects the roles within a second or two. If not, its role management is stuck until the leader changes.
+    Dqlite normally corrects the roles within a second or two. If a difference lasts, Dqlite's role management is stuck
+    until the leader changes.
     """
     if not has_quorum(members, answering):
         return None

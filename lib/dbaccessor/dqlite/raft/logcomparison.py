@@ -1,9 +1,9 @@
-"""Compares the log of a stopped node with the leader's log. After a disk was set back, they can contradict each other.
+"""Compares the log of a stopped node with the leader's log. After a disk rollback, they can contradict each other.
 
 Raft relies on a rule: if two logs have an entry with the same index and term, they are equal up to this entry. After a
-disk was set back to an old state, this rule can be wrong (docs/reference/copied-state.md). libdqlite 1.18.7 then
-aborts, silently stops following, or has other rows than the leader. So we compare the last entry that has the same term
-in both logs.
+disk was rolled back to an old state, this rule may not hold (docs/reference/copied-state.md). libdqlite 1.18.7 then
+aborts, silently stops following, or has different rows from the leader. So we find the last entry that has the same
+index and term in both logs, and compare its checksums.
 """
 
 from __future__ import annotations
@@ -17,21 +17,21 @@ from pathlib import Path
 from dbaccessor.dqlite.raft import raftfiles, raftlog, raftmembers
 from dbaccessor.dqlite.raft.raftfiles import Batch, Listing
 
-# How often to try to read a log: a running node renames its open segments, and may be writing its last entry.
+# Try this many times to read a log. A read can fail while a running node renames a segment or writes its last entry.
 _ATTEMPTS = 5
-# At most this many entries at the end of a log count as uncommitted. A leader that is cut off adds only one for each
-# database with a waiting writer.
+# Up to this many entries at the end of a log may differ from the leader's, and are assumed to be uncommitted. That is
+# enough, because a leader that is cut off appends only one entry for each database with a waiting writer.
 _MOST_UNCOMMITTED = 64
-# The same limit if all nodes have stopped since this log was written. It is lower, because the leader's disk may have
-# been set back meanwhile. If it was, these entries were committed, and must be kept in aside/.
+# Replaces _MOST_UNCOMMITTED if the whole cluster has restarted since the log was written. It is lower, because the
+# leader's disk may have been rolled back: the entries that it lacks were then committed, and must be saved in aside/.
 _MOST_AFTER_A_STOP = 4
-# If a cluster starts without a leader, its first term is a new multiple of this number. Each election then adds one.
+# When a whole cluster restarts, its raft term jumps to a new multiple of this number. Each election then adds one.
 TERMS_OF_A_START = 1 << 16
 
 
 @dataclass(frozen=True)
 class Entry:
-    """An entry of a log. All entries from index `begin` to this one have the same term, perhaps earlier ones too."""
+    """A log entry. All entries from index `begin` to `index` are of this `term`; the term may have begun earlier."""
 
     index: int
     term: int
@@ -88,7 +88,7 @@ def _entries(directory: Path, listing: Listing, index: int) -> Iterator[tuple[in
 async def contradiction(directory: Path, name: str, ask: Callable[[int], Awaitable[Entry | None]]) -> str:
     """Return why the stopped node `name` must not follow the present leader, "" if it may.
 
-    `ask` calls `find` on the leader's log. It also returns None if the leader runs a version that cannot answer.
+    `ask` returns what `find` returns for the leader's log, or None if the leader's version cannot answer.
     """
     last = await asyncio.to_thread(raftlog.last_entry_on_disk, directory)
     if last is None or not last.index:
@@ -108,7 +108,7 @@ async def contradiction(directory: Path, name: str, ask: Callable[[int], Awaitab
             break
         own = await asyncio.to_thread(find, directory, theirs.index)
         if own is None and theirs.index > committed:
-            return ""  # This log cannot be read. When the node starts, the library reports why.
+            return ""  # The node's own log is unreadable. Let the node start: the library will report why.
         if own is None or own.term == theirs.term:
             if theirs.term == committed_term if own is None else own.checksum == theirs.checksum:
                 return ""

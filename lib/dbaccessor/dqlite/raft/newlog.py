@@ -12,13 +12,14 @@ from dbaccessor.dqlite.raft.raftfiles import WORD
 
 _TERM: Final = 1
 _INDEX: Final = 1
-_VOTER: Final = 1  # In raft's files. On the wire, a voter has another number (`wire.Role`).
+_VOTER: Final = 1  # The voter role in raft's files. The wire protocol uses a different number (`wire.Role`).
 
 
 def write(directory: Path, dqlite_id: int, name: str, databases: Mapping[str, Path] | None = None) -> None:
-    """Write the log of a cluster with this member into an empty directory, durably. Raises OSError.
+    """Write the log of a new cluster, with this node as its only member, into an empty directory. Raises OSError.
 
-    With `databases` (SQLite files by name), the log begins with a snapshot of them. Every joining member receives it.
+    The files are synced to disk. With `databases` (SQLite files by name), the log begins with a snapshot of them, which
+    every joining member receives.
     """
     members = raftfiles.MEMBERS_VERSION + WORD.pack(1) + WORD.pack(dqlite_id) + name.encode() + bytes([0, _VOTER])
     members = members.ljust(raftfiles.padded(len(members)), b"\0")

@@ -30,14 +30,14 @@ _LARGEST_FORMAT: Final = 255
 
 CHECKSUMS: Final = struct.Struct("<II")
 ENTRY: Final = struct.Struct("<QB3xI")  # Term, kind and size.
-# The kind of an entry that changes the members, and the first byte of its content.
+# An entry that changes the members is of the kind CHANGE, and its content begins with MEMBERS_VERSION.
 CHANGE: Final = 3
 MEMBERS_VERSION: Final = b"\1"
 # The beginning of a `.meta` file: format, checksum, index of the entry that set the members, length of their list.
 SNAPSHOT_HEAD: Final = struct.Struct("<4Q")
 METADATA: Final = struct.Struct("<4Q")  # Format, version, term, vote.
-# Real batches are far smaller, so a larger number means damage. The size of an entry or a segment has no such limit: a
-# segment can grow beyond the 8 MiB that the library allocates in advance.
+# A batch that claims more entries than this is damaged: real ones have far fewer. There is no such limit for the size
+# of an entry or a segment, because a segment can grow beyond the 8 MiB that the library allocates in advance.
 _MAX_ENTRIES: Final = 1 << 21
 
 _PART_BYTES = 1 << 20
@@ -48,7 +48,7 @@ class UnknownFormat(OSError):
 
 
 def is_raft_file(name: str) -> bool:
-    """Return whether raft writes files with this name. Our marker and the library's lock file are no raft files."""
+    """Return whether raft writes files with this name. False for our `identity` file and the library's lock file."""
     stem = name.removesuffix(META_SUFFIX)
     return name in METADATA_NAMES or any(p.fullmatch(stem) for p in (_CLOSED, _OPEN, _SNAPSHOT))
 
@@ -98,7 +98,7 @@ def is_known(path: Path, word: int) -> bool:
 def metadata(directory: Path) -> dict[str, tuple[int, int] | None]:
     """Return the version and the term of metadata1 and metadata2, by file name. A damaged file gets None.
 
-    Leave out a file that is too short, as the library does: the node ended while it wrote this file. Raises OSError.
+    A file that is too short comes from an interrupted write. Leave it out, as the library does. Raises OSError.
     """
     found: dict[str, tuple[int, int] | None] = {}
     for path in (directory / name for name in sorted(METADATA_NAMES)):
@@ -160,7 +160,7 @@ def is_cut_off(fd: int, offset: int) -> bool:
     if (batch := _read_batch(fd, offset)) is not None:
         return batch.end > size
     count = read_word(fd, head - WORD.size)
-    described = count if count <= _MAX_ENTRIES else 0  # A larger number is damage.
+    described = count if count <= _MAX_ENTRIES else 0  # A larger count means a damaged header, not a cut-off file.
     return offset < size < head + described * ENTRY.size
 
 
@@ -175,7 +175,7 @@ def read_word(fd: int, offset: int) -> int:
 
 
 def bytes_from(fd: int, offset: int) -> int:
-    """Return the number of bytes from `offset` on, without leading and trailing zeros."""
+    """Return the length of the data from `offset` to the end of the file, not counting leading and trailing zeros."""
     begin: int | None = None
     end = 0
     for part in parts(fd, offset, os.fstat(fd).st_size):
