@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Flow 1, hops 1 to 3: the charm. Every event leads to `Reconciler.reconcile`, which does all the work of a hook.
+"""Flow 1, hops 1 to 3: the charm. Most events lead to `Reconciler.reconcile`, which does all the work of a hook.
 
 The event handlers contain no logic.
 """
@@ -29,12 +29,12 @@ from reconcile import Reconciler
 from sharedmachine import SharedMachine
 from tls import tlsrelation
 
-# Each log record starts a process (juju-log). The DEBUG records of these two packages took longer than the hook's own
-# work, and operators do not need them.
+# Drop the DEBUG records of these two packages. Each record starts a process (juju-log), which in total took longer than
+# the hook's own work, and operators do not need them.
 for chatty in ("ops", "charmlibs.systemd"):
     logging.getLogger(chatty).setLevel(logging.INFO)
-# ops writes other DEBUG records with the root logger. This is a filter instead of a level, because ops later sets the
-# level of the root logger itself.
+# Also drop the DEBUG records that ops writes to the root logger. This needs a filter, because ops would later overwrite
+# the root logger's level.
 logging.getLogger().addFilter(lambda record: record.levelno > logging.DEBUG)
 
 _LAST_HOOKS = ("hooks/stop", "hooks/remove")
@@ -126,7 +126,7 @@ class ControllerCharm(ops.CharmBase):
         self._reconciler.reconcile(event)
 
     def _on_data_attached(self, event: ops.StorageAttachedEvent) -> None:
-        if paths.UNIT_FILE.exists():  # Juju attaches a new unit's storage before the install hook, which will use it.
+        if paths.UNIT_FILE.exists():  # On a new unit, this event precedes the install hook: leave the work to it.
             self._reconciler.reconcile(event)
 
     def _on_data_detaching(self, event: ops.StorageDetachingEvent) -> None:

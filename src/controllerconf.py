@@ -19,13 +19,13 @@ _TEMPLATES = Path(__file__).parent / "templates"
 
 
 class NotRendered(Exception):
-    """The file stays as it was. The message is one sentence with the reason."""
+    """controller.conf was not written, and stays as it was. The message is one sentence with the reason."""
 
 
 @functools.cache
 def environment() -> jinja2.Environment:
     """Return the environment for the charm's templates. A missing value is an error."""
-    templates = jinja2.Environment(  # The files are YAML, INI and shell, not HTML.
+    templates = jinja2.Environment(  # No autoescape: the files are YAML, INI and shell, not HTML.
         loader=jinja2.FileSystemLoader(_TEMPLATES),
         undefined=jinja2.StrictUndefined,
         keep_trailing_newline=True,

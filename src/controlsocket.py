@@ -31,10 +31,10 @@ SERVING_TIMEOUT_SECONDS = 5.0
 REVIVAL_TIMEOUT_SECONDS = 20.0
 USERS_TIMEOUT_SECONDS = 25.0
 _POLL_SECONDS = 0.2
-# A running controllerd answers within milliseconds. If controllerd is frozen, the unit's status must soon say so.
+# A short timeout: a healthy controllerd answers in milliseconds, and the unit's status must soon report a frozen one.
 _ANSWER_SECONDS = 1.5
 _MESSAGE_SECONDS = 0.2
-# An election takes less than this. If a node has waited for a leader for longer, a hook should not wait for the node.
+# A leader election takes less than this. If a node has had no leader for longer, the hook stops waiting for it.
 ELECTION_SECONDS = 1.0
 
 
@@ -74,9 +74,9 @@ def db_state(state_dir: Path) -> str | None:
 def wait_until_serving(state_dir: Path, timeout_seconds: float) -> Status | None:
     """Return the status as soon as the node serves with a leader. At the deadline, return the last status.
 
-    Return earlier if the node itself waits for longer than an election takes. Perhaps no other member answers, and the
-    unit's status must say so. Perhaps the node needs a controller.conf that only a later hook can write. Also return at
-    once if controllerd is frozen: it listens, but does not answer.
+    Give up early if the node has been waiting for longer than an election takes. The hook should then end, so that the
+    status can report unreachable members, or a later hook can write the controller.conf that the node needs. Also give
+    up at once if controllerd is frozen: it listens, but does not answer.
     """
     deadline = time.monotonic() + timeout_seconds
     waits_since: float | None = None
@@ -98,8 +98,8 @@ def wait_until_serving(state_dir: Path, timeout_seconds: float) -> Status | None
 def has_shown(state_dir: Path, seen: Status | None, *, of_cluster: bool, clients: str | None = None) -> None:
     """Tell controllerd what `juju status` shows after this hook. When that is outdated, controllerd requests a hook.
 
-    `seen` is None if controllerd did not answer. `clients` is the result of `clientrelation.follow`. A frozen
-    controllerd finds the message when it runs again. A failure is ignored.
+    `seen` is None if controllerd did not answer. The message is sent anyway, because a frozen controllerd reads it when
+    it resumes. `clients` is the result of `clientrelation.follow`. A failure is ignored.
     """
     headline = seen.headline if seen is not None else None
     shown: dict[str, Line | str] = {} if clients is None else {"clients": clients}

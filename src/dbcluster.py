@@ -71,7 +71,7 @@ class DbState(msgspec.Struct, frozen=True, rename="kebab"):
 
 @dataclass(frozen=True)
 class UnitBag:
-    """What one unit publishes about itself. An empty text stands for an absent key."""
+    """What one unit publishes about itself. An empty string stands for an absent key."""
 
     controller_id: str = ""
     address: str = ""
@@ -83,8 +83,8 @@ class UnitBag:
     db_state: str = ""
     request: str = ""
     certificate: str = ""
-    # The unit's subnets in the management space. None if the unit reports no list: its version may not know management
-    # spaces.
+    # The unit's subnets in the management space. None if it has not reported them, for example because its charm does
+    # not support management spaces.
     management: tuple[str, ...] | None = None
     # `code` is a digest of the code on the unit's machine. `serves_with` is a digest of the code with which its
     # controllerd served last.
@@ -155,9 +155,9 @@ class AppBag:
     def parse(cls, raw: Mapping[str, str]) -> AppBag:
         """Return the bag, with generation 0 if nothing was published yet. Raises BadBag if it cannot be read.
 
-        The address of a unit may be missing, because a hook of an older version could end when it had written only some
-        of the keys. Such a unit counts as unresolved until it has departed, and controller.conf still names its
-        controller. If controller.conf named no other controller, a node could continue as the only member.
+        A unit's address may be missing, because a hook of an older charm could be killed between writing two keys. Such
+        a unit counts as unresolved until it has departed, so that controller.conf still lists its controller. Otherwise
+        a node could find no other controller in the file, and wrongly continue as the only member.
         """
         if _number(raw.get("schema")) > SCHEMA:
             raise BadBag(f"the leader writes schema {raw['schema']}, this unit knows {SCHEMA}: refresh this unit")
@@ -190,8 +190,8 @@ class AppBag:
         return {
             "schema": str(SCHEMA),
             "generation": str(self.generation),
-            # This key must come before cluster-uuid. If only a new cluster-uuid were written, the old value "true"
-            # would say that the new cluster exists already. Then no controller would create it.
+            # As a precaution, this key comes before cluster-uuid. A partial write then cannot leave a new cluster-uuid
+            # with the old "true", which would say that the new cluster exists, so that no controller would create it.
             "bootstrapped": "true" if self.bootstrapped else "false",
             "cluster-uuid": self.cluster_uuid,
             "bootstrap-controller": self.bootstrap_controller,
@@ -267,8 +267,8 @@ def digest(configuration: conf.ControllerConf) -> str:
 def assigned_id(unit: str, app: AppBag | None = None) -> str:
     """Return the id for the controller of a unit: the unit's number, because Juju never uses a unit number twice.
 
-    A controller that came with the storage of an earlier application may have that id already. Then add 1000 until the
-    id is free.
+    The number may still be taken, by a controller whose data came from an earlier application's storage. In that case,
+    add 1000 until the id is free.
     """
     taken = {*app.departed, *(i for i, owner in app.units.items() if owner != unit)} if app is not None else set()
     number = int(unit.rpartition("/")[2])
@@ -278,7 +278,7 @@ def assigned_id(unit: str, app: AppBag | None = None) -> str:
 
 
 def write(bag: MutableMapping[str, str], wanted: Mapping[str, str]) -> None:
-    """Write these values into a databag. This is one hook command, so a killed hook never leaves half of them."""
+    """Write these values into a databag with a single relation-set, so that a killed hook writes all or none."""
     bag.update(wanted)
 
 

@@ -48,7 +48,7 @@ class Network:
 
 
 class Identity(msgspec.Struct, frozen=True, rename="kebab"):
-    """The cluster and the state of the node whose data is on the disk. Both are "" without a readable identity.json."""
+    """The cluster uuid and node state in the disk's identity.json. Both are "" if the file is missing or unreadable."""
 
     cluster_uuid: str = ""
     state: str = ""
@@ -62,8 +62,8 @@ class Identity(msgspec.Struct, frozen=True, rename="kebab"):
 class Facts:
     """What was true when this hook started.
 
-    `peers` is empty unless this unit is the leader. The other units read these bags later, to decide whose turn it is
-    to restart. `problem` says why the app bag cannot be used, "" if it can.
+    `peers` is filled only on the leader. Other units read their peers' bags later in the hook, when they need to know
+    whose turn it is to restart. `problem` says why the app bag cannot be used, "" if it can.
     """
 
     unit: str
@@ -163,8 +163,8 @@ def goal_state() -> Goal | None:
 def network(model: ops.Model, shared: str = "", others: Callable[[], Iterable[UnitBag]] = tuple) -> Network:
     """Return the choice among the binding's addresses. Raises no error, because the unit can wait for its network.
 
-    `shared` is the address that this unit has already published. `others` reads the bags of the other units. This
-    function calls it only if there are several addresses, because the hook starts a process for each bag.
+    `shared` is the address that this unit has already published. `others` reads the bags of the other units. It is
+    called only if there are several addresses, because reading each bag starts a process.
     """
     candidates, failure = _candidates(model, dbcluster.ENDPOINT)
     if failure:
@@ -177,7 +177,7 @@ def network(model: ops.Model, shared: str = "", others: Callable[[], Iterable[Un
 
 
 def checked_options(charm: ops.CharmBase, on_disk: conf.ControllerConf | None = None) -> Options:
-    """Return the charm's options. If a value is not valid, return the value in force instead."""
+    """Return the charm's options. An invalid value is replaced with the value that is currently in use."""
     latency_ms = on_disk.network_latency_ms if on_disk is not None else options.LATENCY_DEFAULT
     lease_seconds = on_disk.lease_seconds if on_disk is not None else options.LEASE_DEFAULT
     return options.read(
@@ -196,8 +196,8 @@ def management(charm: ops.CharmBase, name: str | None) -> managementspace.Wish:
 def _candidates(model: ops.Model, binding: str) -> tuple[list[bindaddress.Candidate], str]:
     """Return the binding's addresses, and an error message.
 
-    Each address has the reasons why it may not identify this machine. If Juju answered, the message is "". Otherwise it
-    is Juju's message, and there is no address.
+    Addresses that other machines have too, or that may move, are marked as such. If Juju answered, the message is "".
+    Otherwise it is Juju's error, and the list is empty.
     """
     try:
         interfaces = model.get_binding(binding).network.interfaces
@@ -217,7 +217,7 @@ def _candidates(model: ops.Model, binding: str) -> tuple[list[bindaddress.Candid
 
 
 def peers(relation: ops.Relation, own: ops.Unit, goal: Goal | None = None) -> dict[str, UnitBag]:
-    """Return the other units' bags. This hook cannot write to them, so it may read them at any time.
+    """Return the other units' bags. Safe to call late in a hook, because the hook's own writes cannot change them.
 
     A unit that goal-state does not name is removed for good. Juju 4 still shows its bag, so leave it out here.
     """

@@ -18,7 +18,7 @@ class HookStatus:
     """What one hook has found so far.
 
     `map_problem` says why the leader cannot change the map of controller ids to addresses now, "" if it can.
-    `space_note` is about the management space.
+    `space_note` is a note about the management space, for the application's status.
     """
 
     def __init__(self) -> None:

@@ -21,7 +21,7 @@ logger = logging.getLogger(__name__)
 
 
 def publish(charm: ops.CharmBase, now: Facts, own: dbcluster.UnitBag, status: HookStatus) -> dbcluster.AppBag | None:
-    """Publish the leader's decisions, and return them. Return None if only a later hook may act on them."""
+    """Publish the leader's decisions, and return them; None if only a later hook may write them to controller.conf."""
     assert now.relation is not None
     on_disk = Rendered(now.on_disk.generation, dbcluster.digest(now.on_disk)) if now.on_disk else Rendered()
     view = topology.View(now.app, {**now.peers, now.unit: own}, now.goal, on_disk, now.management.name)
@@ -42,7 +42,7 @@ def publish(charm: ops.CharmBase, now: Facts, own: dbcluster.UnitBag, status: Ho
 
 
 def _papers(model: ops.Model, view: topology.View, app: dbcluster.AppBag, status: HookStatus) -> certificates.Papers:
-    """Return what the leader publishes about certificates. The authority's key is read only if something is due."""
+    """Return what the leader publishes about certificates. Reads the authority's key only if it must sign."""
     dying = view.goal.dying if view.goal is not None else frozenset[str]()
     units = {
         i: certificates.Applicant(bag.request, bag.certificate) if (bag := view.units.get(unit)) else None

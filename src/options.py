@@ -1,7 +1,7 @@
 """The charm's options, typed and checked in one place. Pure.
 
-If a value is bad, the value in force stays. Only a bad `pause-after-unit-refresh` counts as `all`, which is the most
-careful. The unit's status names all bad values at once.
+An invalid value is ignored, and the previous value stays in use. The exception is `pause-after-unit-refresh`: an
+invalid value counts as `all`, the safest choice. The unit's status names all invalid values at once.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _TIME_OF_DAY = re.compile(r"([01]\d|2[0-3]):[0-5]\d")
 
 
 class Ports(msgspec.Struct, frozen=True):
-    """The ports of all controllers. They must be the same on all, so they never change after the founding."""
+    """The ports that every controller uses. All must agree on them, so they never change once the cluster exists."""
 
     dqlite: int = 17666
     api: int = 17070
@@ -56,7 +56,7 @@ class Backups:
 
 @dataclass(frozen=True)
 class Options:
-    """The values to use. `space`, `backups` or `metrics_port` is None if its option is bad: the value in force stays.
+    """The checked options. None in `space`, `backups` or `metrics_port` means "invalid: keep the previous value".
 
     controllerd reads `latency_ms`, `lease_seconds` and `log_level` only when it starts, so a change of them makes a
     restart due.
@@ -70,7 +70,7 @@ class Options:
     backups: Backups | None = Backups()
     metrics_port: int | None = METRICS_PORT_DEFAULT  # 0: serve no metrics.
     lease_seconds: int = LEASE_DEFAULT
-    pause: str = PAUSES[0]  # After which units a refresh pauses. An invalid value counts as `all`.
+    pause: str = PAUSES[0]  # A refresh pauses after no unit, the first or all. An invalid value counts as `all`.
 
     @property
     def for_start(self) -> str:
@@ -89,7 +89,7 @@ class Options:
 
 
 def read(given: Mapping[str, object], *, latency_ms: int, lease_seconds: int, log_level: str) -> Options:
-    """Return the checked options. `latency_ms`, `lease_seconds` and `log_level` are the values in force."""
+    """Return the checked options. The keyword arguments are the values now in use, which replace invalid ones."""
     problems: list[str] = []
 
     def number(name: str, default: int, allowed: range, in_force: int) -> int:

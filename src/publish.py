@@ -28,21 +28,21 @@ logger = logging.getLogger(__name__)
 
 @dataclass(frozen=True)
 class Published:
-    """Whether the node has new files to read, and whether this unit has a certificate."""
+    """`has_news`: the node has a new controller.conf or its first certificate. `certified`: it has a certificate."""
 
     has_news: bool = False
     certified: bool = False
 
 
 def publish(charm: ops.CharmBase, now: Facts, address: str, status: HookStatus) -> Published:
-    """Write this unit's bag, the leader's decisions and the files."""
+    """Write this unit's databag, its certificates and controller.conf. The leader also writes the app databag."""
     if now.relation is None:
         status.say(ops.WaitingStatus("waiting for the db-cluster peer relation"))
         return Published()
-    # While an operator keeps controllerd stopped, report no code. Then other units wait for this unit only until their
-    # deadline.
+    # While an operator keeps controllerd stopped, publish no code digest. After a refresh, the other units then wait
+    # for this unit's restart only until their deadline, instead of for ever.
     code = "" if hold.is_held(paths.STATE_DIR) else workload.installed_code()
-    # While a restart is due, it is not certain that this unit will serve with this code, even if it did so before.
+    # Clear `serves_with` while a restart is due: controllerd may fail to start, even with code that it has run before.
     is_kept = now.own.serves_with == code and workload.due_seconds() is None
     request = now.own.request
     with status.writing():
@@ -74,9 +74,9 @@ def publish(charm: ops.CharmBase, now: Facts, address: str, status: HookStatus) 
     if on_disk := controllerconf.read(paths.STATE_DIR):
         own = dataclasses.replace(own, rendered=on_disk.generation, digest=dbcluster.digest(on_disk))
     dbcluster.write(now.relation.data[charm.unit], own.dump())
-    # If `has_news` is true, the hook waits until the node serves. It waits after the first certificate, because the
-    # node needs one to start. It does not wait after a renewal: the cluster may have no quorum, and may get it back
-    # only with the controller.conf of a later hook.
+    # `has_news` makes the hook wait until the node serves. Set it for the first certificate, which lets the node start.
+    # Do not set it for a renewed certificate: the wait could be in vain, because the cluster may have no quorum until a
+    # later hook writes a new controller.conf.
     return Published(changed or (installed.changed and not now.own.certificate), certified)
 
 
@@ -98,7 +98,7 @@ def _certify(now: Facts, status: HookStatus) -> certificatefiles.Installed:
 
 
 def _decisions(charm: ops.CharmBase, now: Facts, own: dbcluster.UnitBag, status: HookStatus) -> dbcluster.AppBag | None:
-    """Return the app bag to render: the leader's new bag, or the published bag. None if there is no bag yet."""
+    """Return the app bag for controller.conf: the leader's new bag, or else the published one. None if unusable."""
     if now.problem:
         status.say(ops.BlockedStatus(now.problem))
         return None
@@ -150,11 +150,11 @@ def publish_state(charm: ops.CharmBase, now: Facts) -> None:
 
 
 def publish_node(charm: ops.CharmBase, now: Facts, node: controlsocket.Status | None) -> None:
-    """Publish with which code the node serves, and which members do not answer it.
+    """Publish the digest of the code that the node runs, and the list of members that do not answer the node.
 
-    When the other units see the code, it is the next unit's turn to restart. When the list of silent members changes,
-    Juju runs a hook on their units, which updates their statuses. Only one unit publishes this list: the unit whose
-    node is the first member that answers.
+    After a refresh, the new digest tells the next unit that it may restart. A change of the list makes Juju run a hook
+    on the silent members' units, which updates their statuses. Only one unit publishes this list: the unit whose node
+    comes first among the members that answer.
     """
     if now.relation is None:
         return

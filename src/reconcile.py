@@ -1,6 +1,6 @@
 """Flow 1, hops 1 to 3: the work of a hook, in its order: read all facts, publish, write files, run controllerd.
 
-The charm stores nothing between hooks. If a hook runs twice, the second run changes nothing.
+The charm uses no StoredState. If a hook runs twice, the second run changes nothing.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class Reconciler:
     def reconcile(self, event: ops.EventBase, *, resumes: bool = False) -> None:
         """Bring databags, controller.conf and the service in line with all facts.
 
-        `resumes` permits the restart of this unit's controllerd while a refresh pauses.
+        If `resumes` is true, this unit's controllerd may restart even though the refresh is paused.
         """
         workload.clear_predecessor(self._unit.name)
         now = facts.read(self._charm, event)
@@ -121,8 +121,8 @@ class Reconciler:
     def let_storage_go(self, event: ops.StorageDetachingEvent) -> None:
         """Close all files in the storage, because Juju detaches it after this hook.
 
-        If Juju removes the unit, this hook comes before all other hooks of the removal. Leave the cluster now, because
-        the data is gone later.
+        If the unit is being removed, also leave the cluster now. This is the first hook of the removal, and the later
+        hooks no longer have the data.
         """
         if not storage.is_used():
             return
@@ -162,9 +162,9 @@ class Reconciler:
             self.status.say(ops.WaitingStatus(now.management.waiting))
 
     def _run_controllerd(self, event: ops.EventBase, now: Facts, restart_due: bool, resumes: bool) -> bool:
-        """Start or restart controllerd if this is due now. Return whether the node now has to start."""
-        # If controller.conf has no address for this controller, its node can only wait. So most hooks do not start
-        # controllerd. These events start it anyway, so that the status shows why the node waits.
+        """Start or restart controllerd if that is due. Return whether its node is starting as a result."""
+        # While controller.conf has no address for this controller, its node can only wait, so most hooks do not start
+        # controllerd. The events below start it anyway, so that the status shows why the node waits.
         expected = isinstance(event, ops.StartEvent | ops.UpdateStatusEvent | ops.ActionEvent)
         if isinstance(event, ops.InstallEvent) or not (expected or _is_named() or restart_due):
             return False

@@ -2,7 +2,7 @@
 
 Juju refreshes all units at about the same time. If all controllers restarted at that time, there would be no quorum and
 no API until they are back, and a version that does not start would stop all of them. So the members restart one by one,
-in the order of their controller ids. Each unit bag says with which code the unit's controllerd serves.
+in the order of their controller ids. Each unit publishes in its databag which code its controllerd runs.
 
 - It is a unit's turn when every member before it serves with the new code. If an earlier member has the new code but
   does not serve with it yet, the unit waits without a limit: it loses nothing, because it serves with the old code. An
@@ -10,8 +10,8 @@ in the order of their controller ids. Each unit bag says with which code the uni
   controllerd stopped. For such a member, the unit waits only until the deadline.
 - The operator can ask for a pause after the first unit, or after each (the option `pause-after-unit-refresh`). Then the
   next unit does not restart until the operator runs the action `resume-refresh` on it.
-- When its turn has come, the unit still waits until the cluster can spare its node. For that, min(3, answering members)
-  voters must answer, and the voters on the other units must be a quorum. This wait, too, ends at the deadline.
+- When its turn has come, the unit still waits until the cluster can do without its node. Three voters must answer
+  (fewer if fewer members answer), and the voters on other units must be a quorum. This wait, too, ends at the deadline.
 - A unit that is in no cluster does not wait.
 - If controllerd has not answered or has had no leader for `UNWELL_SECONDS`, the unit restarts it without waiting for
   its turn, because a restart may help. If the operator has asked for pauses, only the first unit does that.
@@ -29,21 +29,24 @@ from dbaccessor import naturalorder
 from dbaccessor.status import Cluster
 from dbcluster import UnitBag
 
-# Counted from the refresh that made the restart due, or from the end of the last wait without a limit.
+# How long a unit postpones its restart. The time counts from the refresh. It stops during a `Pause` or an unlimited
+# `Wait`, and then starts again from zero.
 DEADLINE_SECONDS = 600.0
-# Longer than an election, and longer than the restart of another member.
+# A controllerd that has not answered or has had no leader for this long is restarted out of turn. An election, or the
+# restart of another member, takes less time.
 UNWELL_SECONDS = 10.0
-# How long one hook waits for something that may change within seconds. Each hook begins anew to measure how long
-# controllerd has been unwell, so a hook must wait for longer than UNWELL_SECONDS.
+# How long one hook polls for an obstacle to the restart to go away. This must exceed UNWELL_SECONDS, because each hook
+# counts those seconds from zero.
 PATIENCE_SECONDS = 15.0
 _VOTERS = 3
 
 
 @dataclass(frozen=True)
 class View:
-    """`peers` are the other units that stay. `unwell_seconds` is the time without an answer or without a leader.
+    """The input of `decide`. `unwell_seconds` is how long controllerd has not answered or has had no leader.
 
-    `pause` is the operator's option. `resumes` is true in the action that ends this unit's pause.
+    `peers` are the other units, except leaving ones. `pause` is the option `pause-after-unit-refresh`. `resumes` is
+    true during the action `resume-refresh`.
     """
 
     controller_id: str
@@ -68,9 +71,10 @@ class Restart:
 
 @dataclass(frozen=True)
 class Wait:
-    """`soon`: the reason may end within seconds, and no other unit's hook has to end first.
+    """This unit must not restart yet.
 
-    `unlimited`: this wait has no deadline.
+    - `soon`: this hook should poll, because the wait may end within seconds and depends on no other unit's hook
+    - `unlimited`: the wait has no deadline
     """
 
     reason: str
@@ -80,7 +84,7 @@ class Wait:
 
 @dataclass(frozen=True)
 class Pause:
-    """It is this unit's turn, but an operator must first check the unit `after`, and then permit the restart."""
+    """It is this unit's turn, but an operator must check the previous unit (`after`) and then permit the restart."""
 
     after: str
 
@@ -108,7 +112,7 @@ def decide(view: View) -> Restart | Wait | Pause:
 
 
 def _units_before_pause(view: View) -> list[str]:
-    """Return the units before this one, in the order of their restarts; [] if no pause is possible before this one."""
+    """Return the units that restart before this one, in order; [] if pauses are off or the operator has resumed."""
     if view.pause == "none" or view.resumes:
         return []
     own = naturalorder.key(view.controller_id)
@@ -117,7 +121,7 @@ def _units_before_pause(view: View) -> list[str]:
 
 
 def _before(view: View, cluster: Cluster) -> Wait | None:
-    """Return the wait for a unit that must restart before this one; None if none must."""
+    """Return a `Wait` if another unit must restart before this one, otherwise None."""
     members = {member.controller_id for member in cluster.members}
     ranked = sorted(
         (naturalorder.key(bag.controller_id), unit) for unit, bag in view.peers.items() if bag.controller_id in members
@@ -135,7 +139,7 @@ def _before(view: View, cluster: Cluster) -> Wait | None:
 
 def without_margin(cluster: Cluster) -> str:
     """Return why this member must not stop now; "" if it may. In a cluster of one or two members, it always may."""
-    if len(cluster.members) <= 2:  # Every stop costs the quorum, so waiting would not help.
+    if len(cluster.members) <= 2:  # Any restart loses the quorum in such a cluster, so waiting would not help.
         return ""
     voters = [member for member in cluster.members if member.role == "voter"]
     answering = sum(voter.answers for voter in voters)

@@ -1,6 +1,6 @@
-"""Handles all events of a unit if another unit already uses its machine. This unit changes nothing on that machine.
+"""Handles all events of a unit whose machine another unit already uses. This unit changes nothing on that machine.
 
-Even controllerd's sockets belong to the other unit. This unit only publishes that it runs no controller.
+It does not even use controllerd's sockets, which are the other unit's. It only publishes that it runs no controller.
 """
 
 from __future__ import annotations

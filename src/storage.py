@@ -37,7 +37,7 @@ _NOT_MOVED = (_ASIDE, "lost+found")
 
 
 def adopt(model: ops.Model) -> bool:
-    """If the unit has a storage but no state directory, create this directory there. Return whether this was done."""
+    """If the unit has a storage but no state directory, create the directory in the storage and return True."""
     if paths.STATE_DIR.exists() or is_used() or not (attached := _attached(model)):
         return False
     folder = attached[0].location / _FOLDER
@@ -90,14 +90,14 @@ def objection(now: Facts) -> str:
 
 
 def missing(now: Facts) -> str:
-    """Return what this unit waits for if its storage had only outdated data of the cluster; "" otherwise. Pure."""
+    """Return a waiting message if this unit has put outdated data aside and is not a member yet; else "". Pure."""
     if not now.own.cluster_uuid or now.own.db_state or now.disk.cluster_uuid:
         return ""
     return f"waiting for the cluster: attach the storage {NAME} of the unit that was removed last to a new unit"
 
 
 def put_aside(now: Facts, reason: str) -> Facts:
-    """Move everything in the state directory into a new folder below aside/. Return the facts after that."""
+    """Move everything in the state directory into a new folder below aside/. Return the updated `Facts`."""
     target = paths.STATE_DIR / _ASIDE / time.strftime("storage-%Y%m%dT%H%M%SZ", time.gmtime())
     target.mkdir(mode=0o700, parents=True, exist_ok=True)
     for entry in paths.STATE_DIR.iterdir():
@@ -112,5 +112,5 @@ def put_aside(now: Facts, reason: str) -> Facts:
 
 
 def _attached(model: ops.Model) -> list[ops.Storage]:
-    """Return the unit's storage, [] if it has none. Asks Juju only if Juju has ever mounted one."""
+    """Return the unit's storage, [] if it has none. Asks Juju only if the mount directory exists."""
     return model.storages[NAME] if paths.STORAGE_DIR.exists() else []

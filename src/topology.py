@@ -54,7 +54,7 @@ class Rendered:
 
 @dataclass(frozen=True)
 class View:
-    """Everything that the leader knows: the committed app bag, its own unit bag, and the bags of all visible units.
+    """Everything that the leader knows: the app bag as of the hook's start, and all unit bags that it can see.
 
     A unit that goal-state no longer names is not in `units`, even if it is still in the relation. `space` is the
     management space that the operator wants, "" for none. If the option is not valid, `space` is None, and the
@@ -83,11 +83,11 @@ class Proposal:
     map_problem: str = ""
 
     def acts_on(self, committed: AppBag) -> bool:
-        """Return whether the leader may write this to its own controller.conf now.
+        """Return whether the leader may write this proposal to its own controller.conf in this hook.
 
         The leader first publishes a new bootstrap controller or cluster-uuid, and writes it to the file only in a later
-        hook, which reads it back. If one hook published a new cluster, founded it and then failed, Juju would drop what
-        the hook had published, and the other units would not know of the cluster.
+        hook. Otherwise one hook could publish a new cluster, create it and then fail. Juju would then drop what the
+        hook had published, and the other units would not know of the cluster.
         """
         return (self.app.cluster_uuid, self.app.bootstrap_controller) == (
             committed.cluster_uuid,
@@ -96,7 +96,7 @@ class Proposal:
 
 
 def propose(view: View, new_uuid: Callable[[], str]) -> Proposal:
-    """Return what the leader publishes now. If nothing has to change, the proposal contains the committed app bag."""
+    """Return what the leader publishes now. If nothing has to change, the proposal contains `view.app` unchanged."""
     reasons: list[str] = []
     committed, view = view, _without_refused(view)
     app = view.app
@@ -131,7 +131,7 @@ def _without_refused(view: View) -> View:
 
 
 def incomplete(view: View) -> str | None:
-    """Return why the leader's view is not whole; None if the leader sees all units that should exist."""
+    """Return why the leader's view is incomplete; None if the leader sees all units that should exist."""
     if view.goal is None:
         return "goal-state is not known"
     if unseen := naturalorder.sort(view.goal.alive - view.units.keys()):
@@ -144,7 +144,7 @@ def incomplete(view: View) -> str | None:
 def newest_state(view: View, cluster_uuid: str) -> str:
     """Return the newest db-state of this cluster that any unit has published, verbatim.
 
-    The result is never older than the published state.
+    The result is never older than the db-state that is already in the app bag.
     """
     best, best_rank = "", (0, 0, -1)
     for text in (view.app.db_state, *(bag.db_state for _, bag in sorted(view.units.items()))):
@@ -272,9 +272,12 @@ def _with_cluster(view: View, app: AppBag, whole: bool, new_uuid: Callable[[], s
 def _is_lost(view: View, app: AppBag) -> bool:
     """Return whether the cluster existed, and none of the units that are left can have been a member.
 
-    This is certain only if no unit is leaving, if no unit is the founder or one of the newest voters, and if each unit
-    has reported its disk since the last removal. A unit has done so if its controller.conf has the current generation.
-    A unit that never wrote a controller.conf cannot have joined the cluster.
+    This is certain only if all of these hold:
+
+    - No unit is leaving.
+    - No unit is the bootstrap controller or one of the last known voters.
+    - Each unit has reported what is on its disk since the last removal: its controller.conf has the current generation.
+      A unit that never wrote a controller.conf is exempt, because it cannot have joined the cluster.
     """
     staying = view.staying
     newest = DbState.parse(app.db_state)

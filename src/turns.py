@@ -1,4 +1,4 @@
-"""Waits in a hook until this unit may do the restart that a refresh made due (`restarts` decides)."""
+"""Waits in a hook for this unit's turn to restart controllerd after a refresh. The rules are in `restarts`."""
 
 from __future__ import annotations
 
@@ -72,5 +72,5 @@ def is_its_turn(unit: ops.Unit, now: Facts, report: HookStatus, *, resumes: bool
                     report.say(pending)
                     return False
                 if reason != shown:
-                    unit.status, shown = pending, reason  # Juju shows it at once, and this hook may wait for long.
+                    unit.status, shown = pending, reason  # Set the status now, because this hook may run for long.
         time.sleep(POLL_SECONDS)

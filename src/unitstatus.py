@@ -31,7 +31,7 @@ def of_node(status: Status | None, *notes: str) -> ops.StatusBase:
 
 
 def one_line(status: ops.StatusBase) -> ops.StatusBase:
-    """Return the status with a message in one plain line. The message may contain errors of Juju or S3, for example."""
+    """Return the status with its message as one line of plain text, because it may quote errors from Juju or S3."""
     return type(status)(plain(status.message))
 
 
@@ -60,7 +60,8 @@ def held(unit: str) -> ops.StatusBase:
 def of_cluster(status: Status | None, notes: str = "") -> ops.StatusBase:
     """Return the application's status: the cluster in a few words, as the leader unit's node sees it.
 
-    `notes` are texts such as why the leader cannot publish a new map. An operator should act only on a note that stays.
+    `notes` is appended, and says for example why the leader cannot publish new addresses. An operator need act only if
+    a note persists.
     """
     if status is None:
         shown: ops.StatusBase = ops.WaitingStatus("the leader's controllerd does not answer yet")
@@ -70,7 +71,7 @@ def of_cluster(status: Status | None, notes: str = "") -> ops.StatusBase:
 
 
 def _shown(status: Status, line: Line | None) -> ops.StatusBase:
-    """Return a status with controllerd's own text. An old controllerd may still run after a refresh, and sends none."""
+    """Return a status with controllerd's `line`. An older controllerd sends no line: then build one from its state."""
     if line is None:
         line = Line("active" if status.serves else "waiting", f"controllerd is {status.state}")
     return _STATUSES[line.level](line.text)

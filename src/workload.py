@@ -34,20 +34,20 @@ SERVICE = "ha-controller.service"
 # A file in the state directory. While it exists, controllerd may still run with an older unit file or with older code.
 # The file contains the digest of the code that controllerd ran before the change.
 RESTART_DUE = "restart-due"
-# The file's modification time says since when the restart has been due. It has this value during an unlimited wait.
+# The mtime of RESTART_DUE records when the restart became due. `stop_count` sets it to this value to pause the count.
 _NOT_COUNTING = 0
 _LOG_LEVEL = re.compile(r" --log-level (\w+)")
 _CODE = re.compile(r'"HA_CONTROLLER_CODE=([^"]*)"')
-# Finds the Juju unit that owns the service and the data, and the folder of this unit's charm. Both are in systemd's
-# unit file, as parts of the command that `notify_command` returns.
+# Finds the Juju unit that owns the service and the data, and that unit's charm folder. Both are in systemd's unit file,
+# as parts of the command that `notify_command` returns.
 _OWNER = re.compile(r'"HA_CONTROLLER_NOTIFY=juju-exec -u (\S+) \S+ ([^"]+)/dispatch"')
 
-# charmlibs.systemd logs five lines for each command, in every hook. A failure raises an exception anyway.
+# Hide the five DEBUG lines that charmlibs.systemd logs for each command. A failed command raises an exception anyway.
 logging.getLogger("charmlibs.systemd").setLevel(logging.INFO)
 
 
 def install(charm_dir: Path, unit: str, options: Options) -> bool:
-    """Write the service unit and hactl, and create the state directory. Return whether the service must be restarted.
+    """Write systemd's unit file and hactl, and create the state directory. Return whether controllerd must restart.
 
     Before this function changes the unit file, it creates the file `restart-due`. `settle` deletes that file after
     controllerd has restarted. If a hook fails in between, only `restart-due` tells the next hook that a restart is due.
@@ -87,12 +87,12 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
     )
     _write(paths.HACTL, hactl, 0o755)
     marker = paths.STATE_DIR / RESTART_DUE
-    # If there is no unit file yet, no process can run with an older one.
+    # A changed unit file makes a restart due. The first unit file does not, because controllerd cannot be running yet.
     if paths.UNIT_FILE.exists() and not files.holds(paths.UNIT_FILE, service.encode(), mode=0o644):
         marker.touch() if marker.exists() else _write(marker, f"{installed_code()}\n", 0o600)
     changed = _write(paths.UNIT_FILE, service, 0o644)
     if not _boot_link().is_symlink():
-        # `systemctl enable` does the same, but its message does not say whether the disk is full.
+        # Enable the service by hand: on a full disk, the error of `systemctl enable` does not name the cause.
         _boot_link().parent.mkdir(exist_ok=True)
         _boot_link().symlink_to(paths.UNIT_FILE)
     due = marker.exists()
@@ -118,19 +118,19 @@ def due_seconds() -> float | None:
 
 
 def stop_count() -> None:
-    """Keep `due_seconds` at zero until `start_count` is called. The next hook may come hours later."""
+    """Keep `due_seconds` at zero until `start_count`, so that hours between two hooks do not use up the deadline."""
     os.utime(paths.STATE_DIR / RESTART_DUE, (_NOT_COUNTING, _NOT_COUNTING))
 
 
 def start_count() -> None:
-    """Let `due_seconds` count from now, unless it counts already."""
+    """Let `due_seconds` count from now, if `stop_count` has paused it."""
     marker = paths.STATE_DIR / RESTART_DUE
     if marker.stat().st_mtime == _NOT_COUNTING:
         marker.touch()
 
 
 def is_taken_back(running: str) -> bool:
-    """Return whether a second refresh has brought back the code that controllerd still runs (`running`)."""
+    """Return whether the refresh was rolled back: the code that controllerd runs (`running`) is installed again."""
     return (paths.STATE_DIR / RESTART_DUE).read_text().strip() == running == installed_code() != ""
 
 
@@ -179,10 +179,10 @@ def ensure_running(*, restart: bool) -> bool:
 
 
 def permit_start() -> bool:
-    """Let controllerd start its node, until the next reboot. Return whether a running controllerd may wait for that.
+    """Permit controllerd to start its node. Return True if the permit is new and controllerd is already running.
 
-    Write controller.conf before you call this function. The new file may say that the cluster has gone on without this
-    unit, and then the node must not start.
+    The permit lasts until the next reboot. Write controller.conf first: the new file may say that the cluster has gone
+    on without this unit, and then the node must not start.
     """
     if paths.START_PERMIT.exists():
         return False
@@ -192,7 +192,7 @@ def permit_start() -> bool:
 
 
 def stop() -> None:
-    """Stop controllerd if it runs. Before it ends, it hands over its leadership and its vote."""
+    """Stop controllerd if it runs. Before it exits, it hands its roles as leader and voter over to other members."""
     if paths.UNIT_FILE.exists() and systemd.service_running(SERVICE):
         systemd.service_stop(SERVICE)
 
@@ -280,7 +280,7 @@ def ask_for_hook(charm_dir: Path, unit: str) -> None:
 
 
 def code_digest(charm_dir: Path, settings: str = "") -> str:
-    """Return a digest of all that controllerd loads at its start: Python, libraries, modules, service, `settings`."""
+    """Return a digest of what controllerd starts with: Python, libraries, modules, service template and `settings`."""
     digest = hashlib.sha256(sys.version.encode() + settings.encode())
     for file in sorted(_modules(charm_dir)):
         digest.update(str(file.relative_to(charm_dir)).encode())
@@ -299,7 +299,7 @@ def _environment(charm_dir: Path) -> dict[str, str]:
 
 
 def _library_folders(charm_dir: Path) -> list[Path]:
-    """Return the folders of the shared libraries in the charm. A source tree has none."""
+    """Return the folders of the shared libraries that a packed charm bundles. A source checkout has none."""
     return sorted({library.parent for library in charm_dir.glob("usr/lib/*/libdqlite.so*")})
 
 
@@ -318,5 +318,5 @@ def _write(path: Path, text: str, mode: int) -> bool:
     try:
         return files.replace(path, text.encode(), mode=mode)
     except OSError as error:
-        error.filename = error.filename or str(path)  # An error in writing to an open file does not name the file.
+        error.filename = error.filename or str(path)  # The OSError of a failed write() has no file name.
         raise

@@ -50,7 +50,7 @@ class UserActions(ops.Object):
         _change(event, "remove")
 
     def _keep_registration(self, event: ops.ActionEvent, opened: dict[str, Any]) -> None:
-        # Juju keeps the results of an action, and everyone who may see the model can read them. So use a file.
+        # Write the secret registration string to a file, because anyone who can see the model can read action results.
         path = paths.STATE_DIR / REGISTRATION
         files.replace(path, f"{opened['registration']}\n".encode())
         event.set_results({"file": str(path), "next": f"juju ssh {self._unit} sudo cat {path}"})

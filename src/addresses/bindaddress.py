@@ -175,7 +175,7 @@ def _is_usable(candidate: Candidate) -> bool:
 
 
 def _is_without_network(candidate: Candidate) -> bool:
-    """Return whether the address is the only one in its subnet, as a virtual address often is."""
+    """Return whether the subnet is a /32 or a /128, which is typical of a virtual IP address."""
     return candidate.subnet.endswith("/128" if ":" in candidate.subnet else "/32")
 
 

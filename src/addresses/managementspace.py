@@ -3,8 +3,8 @@
 Pure. The option names the space. The subnets are those of this unit's addresses on the binding, as network-get returns
 them. Nothing is guessed: if Juju does not answer, the unit adds no subnet, and its status says so.
 
-A charm cannot ask Juju whether a space exists, or to which space a binding leads. But a binding that was never set
-leads to the subnets of `db-cluster`, and the application's status then names these subnets.
+A charm cannot ask Juju whether a space exists, or to which space an endpoint is bound. But if `management` was never
+bound, it has the same addresses as `db-cluster`. In that case, the application's status points this out.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _NOT_FROM_AFAR = (Scope.LOCAL_MACHINE, Scope.LINK_LOCAL, Scope.UNKNOWN)
 class Wish:
     """The management space that the operator wants, as this unit sees it.
 
-    - `name`: the space; "" if none is wanted; None if the option is wrong, which leaves the space in force unchanged
+    - `name`: the space; "" if none is wanted; None if the option is invalid, which leaves the current space unchanged
     - `subnets`: this unit's part of the space
     - `blocked`, `waiting`: texts for the unit's status, "" for none
     - `note`: a text for the application's status, "" for none
@@ -42,7 +42,7 @@ class Wish:
 def find(
     name: str, app: str, candidates: Sequence[Candidate], failure: str = "", others: Sequence[Candidate] = ()
 ) -> Wish:
-    """Return the wish for the space `name`, with the subnets of this unit's addresses on the binding `management`.
+    """Return a `Wish` for the space `name`, with the subnets of this unit's addresses on the binding `management`.
 
     `candidates` are these addresses, in any order, repeated or not. If network-get failed, `failure` is its error
     message. `others` are the addresses on the binding `db-cluster`.

@@ -1,8 +1,8 @@
 """Flow 1, hop 1: what the kernel knows about this machine's addresses -> which of them do not identify this machine.
 
-`mark` adds the reasons to an address that network-get reports. `parse` is pure, and takes the JSON of `ip`. If an
-interface has a name that container networks use, its addresses count as addresses of containers. An exception is a
-bridge that connects this machine with others.
+Such an address exists on other machines too, or may move or expire. `mark` records this on an address from network-get.
+`parse` is pure, and takes the JSON output of `ip`. An interface with a name such as docker0 counts as a container
+network, unless it is a bridge that connects this machine with others.
 """
 
 from __future__ import annotations
@@ -27,8 +27,8 @@ _ROUTES = Path("/proc/net/route")
 # The kinds of bridge ports that containers and virtual machines use. Any other port connects the bridge with another
 # machine.
 _GUEST_PORTS = ("veth", "tun", "dummy")
-# RFC 5798 reserves these hardware addresses for virtual routers. Programs such as keepalived give them to an interface
-# of their own.
+# RFC 5798 reserves these MAC prefixes for virtual routers. Programs such as keepalived create a separate interface with
+# such a MAC address for the IP address that several machines share.
 _VRRP_HARDWARE = ("00:00:5e:00:01:", "00:00:5e:00:02:")
 _CONTAINER_NETWORK = re.compile(
     r"(?:docker|podman|cni-podman|cni|cbr|lxdbr|incusbr|lxcbr|virbr|mpqemubr|fan-|flannel\.?|kube-ipvs)\d+"
@@ -50,7 +50,7 @@ class OwnAddresses:
     bridged: Container[str] = frozenset()
 
     def mark(self, candidate: Candidate) -> Candidate:
-        """Return the candidate with the reasons against it."""
+        """Return the candidate with `everywhere` and `passing` set: the reasons not to use its address."""
         address = candidate.address
         everywhere = self.everywhere.get(address, "")
         if address not in self.bridged and _CONTAINER_NETWORK.fullmatch(candidate.interface):
@@ -86,7 +86,7 @@ class _Link(msgspec.Struct):
 
 
 def read() -> OwnAddresses:
-    """Ask the kernel which addresses do not identify this machine. If it does not answer, return none."""
+    """Ask the kernel which addresses do not identify this machine. If that fails, the result is empty."""
     try:
         shown = subprocess.run(_COMMAND, capture_output=True, check=True, timeout=_TIMEOUT_SECONDS).stdout
         return parse(shown, _ROUTES.read_text())

@@ -5,9 +5,9 @@ adds the missing users, and removes those whose relation is gone, even if no uni
 password is in a Juju secret, which Juju gives only to the related application.
 
 A user's name is `APPLICATION-RELATION-RANDOM@relation`. The relation's id distinguishes applications that have the same
-name in different models. Every new password comes with a new random part. So if a hook fails and Juju drops the new
-password, the next hook adds another user. The random part also shows that a user in a restored backup of another
-cluster is not one of ours.
+name in different models. Every new password gets a new user name, with a new random part. So if a hook fails and Juju
+drops the new password, the next hook replaces that user. The random part also keeps our users apart from those in a
+restored backup of another cluster.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _SECRET = "user-secret"
 _DOMAIN = "@relation"
 _NAME = re.compile(r".+-(\d+)-[0-9a-f]{8}" + _DOMAIN)
 _MOST_CHARACTERS = 60
-# Without a quorum, no answer comes, and the hook must go on with its other work.
+# A short timeout: without a quorum, controllerd cannot answer a read, and the hook must go on with its other work.
 _READ_SECONDS = 2.0
 
 
@@ -47,7 +47,7 @@ def follow(charm: ops.CharmBase, node: controlsocket.Status | None, status: Hook
 
     - a digest of the data that the related applications have now;
     - None if another unit leads, or if no application is related;
-    - "" if some work is left for the next hook. controllerd requests this hook when it can read the data.
+    - "" if some work is left for another hook, which controllerd requests as soon as it can read the database.
     """
     if not charm.unit.is_leader():
         return None
@@ -68,7 +68,7 @@ def follow(charm: ops.CharmBase, node: controlsocket.Status | None, status: Hook
 
 
 def _settle(charm: ops.CharmBase, relations: Sequence[ops.Relation], users: set[str]) -> str | None:
-    """Do what `follow` says. `users` are the names of the applications' users in the database."""
+    """Do the updates for `follow`, and return the digest. `users` are the applications' users now in the database."""
     details = _read("/client-details") if relations else {}
     wanted = {_offer(charm, relation, details, users) for relation in relations}
     _remove(charm.model, users - wanted, {str(relation.id) for relation in relations})
@@ -121,7 +121,7 @@ def _credentials(charm: ops.CharmBase, relation: ops.Relation) -> tuple[str, dic
 
 
 def new_name(application: str, relation_id: int) -> str:
-    """Return the name of a new user. Of the application's name, it contains only the letters and digits."""
+    """Return the name of a new user. In `application`, everything except letters and digits becomes hyphens."""
     safe = re.sub(r"[^a-z0-9]+", "-", application.lower()).strip("-")[:_MOST_CHARACTERS]
     return f"{safe or 'application'}-{relation_id}-{secrets.token_hex(4)}{_DOMAIN}"
 

@@ -92,7 +92,7 @@ def _copy(place: s3.Bucket, file: Path) -> None:
 
 
 def listed() -> tuple[list[Found], str]:
-    """Return all backups, the newest first, and why those in S3 are missing ("" if they are not)."""
+    """Return all backups, the newest first, and why the S3 bucket could not be listed ("" if there was no error)."""
     here, there, problem = _sizes(), dict[str, int](), ""
     try:
         if (place := bucket()) is not None:
@@ -114,7 +114,7 @@ def as_json(found: Sequence[Found]) -> str:
 def fetched(file: str) -> str:
     """Return the path of the backup with this name. Fetch it from S3 if this unit does not have it. Raises NotDone.
 
-    If `file` is not the name of a backup, but a path for example, return it unchanged.
+    If `file` is not a backup's name (a path, for example), return it unchanged.
     """
     if names.parse(file) is None:
         return file

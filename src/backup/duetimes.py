@@ -13,7 +13,7 @@ _DAILY = "*-*-* %H:%M:%S UTC"
 
 
 def follow(calendar: str) -> None:
-    """Remember the schedule (`options.Backups`). If it is new, the next backup is due at its next time."""
+    """Store the schedule (`options.Backups.calendar`). If it has changed, recompute when the next backup is due."""
     times = backuptimes.read(paths.STATE_DIR)
     if calendar != times.calendar:
         due = next_time(calendar, datetime.datetime.now(datetime.UTC))
@@ -29,7 +29,7 @@ def made() -> None:
 
 
 def next_time(calendar: str, after: datetime.datetime) -> datetime.datetime | None:
-    """Return the first time of the schedule after this one; None without a schedule. Pure."""
+    """Return the first scheduled time that is later than `after`; None without a schedule. Pure."""
     if not calendar:
         return None
     if calendar == "hourly":

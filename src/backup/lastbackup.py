@@ -18,7 +18,7 @@ _FILE = "last.json"
 
 
 class LastBackup(msgspec.Struct, frozen=True):
-    """When this unit last tried to make a backup. `problem` says why it failed, "" if it succeeded."""
+    """The time and result of this unit's last backup attempt. `problem` says why it failed, "" if it succeeded."""
 
     at: datetime.datetime
     problem: str = ""

@@ -156,7 +156,7 @@ class Bucket:
 def sign(
     access: Access, region: str, method: str, host: str, path: str, query: str, digest: str, now: datetime.datetime
 ) -> dict[str, str]:
-    """Return the headers that sign this request. `path` and `query` are encoded, `digest` is the body's SHA-256."""
+    """Return the headers that sign this request. `path` and `query` are URL-encoded, `digest` is the body's SHA-256."""
     time = f"{now:%Y%m%dT%H%M%SZ}"
     scope = (time[:8], region, "s3", "aws4_request")
     headers = {"host": host, "x-amz-content-sha256": digest, "x-amz-date": time}
@@ -177,7 +177,7 @@ def _hmac(key: bytes, text: str) -> bytes:
 
 
 def _reason(response: http.client.HTTPResponse) -> str:
-    """Return S3's own words for an error. The rest of its answer can contain the access key."""
+    """Return only the code and message of an S3 error, because the rest of the response can contain the access key."""
     try:
         error = ElementTree.fromstring(response.read(_MOST_ERROR_BYTES))
         told = [error.findtext("{*}Code"), error.findtext("{*}Message")]

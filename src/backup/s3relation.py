@@ -75,7 +75,7 @@ def parse(given: Mapping[str, str]) -> s3.Access:
 
 
 def _certificates(text: str) -> str:
-    """Return the certificates as PEM. `text` has one, or a JSON list of them, each as PEM or as base64 of PEM."""
+    """Return the certificates as PEM. `text` is one certificate or a JSON list. Each is PEM, or base64-encoded PEM."""
     try:
         entries = json.loads(text)
     except ValueError:

@@ -15,8 +15,8 @@ from actions.datarepair import NotDone
 from backup import archives, lastbackup
 from dbaccessor.state import hold
 
-# The leadership can move while the units check which node leads. So each unit repeats its check for this long. Then two
-# units may make a backup, but at least one does.
+# How long each unit keeps checking whether its node leads. With a single check, every unit could miss a leadership that
+# is just moving. This way, two units may both make a backup, but at least one does.
 LOOK_SECONDS = 60.0
 _POLL_SECONDS = 1.0
 

@@ -13,7 +13,7 @@ _HERE = "127.0.0.1"
 def wanted(model: ops.Model, port: int | None, in_force: MetricsEndpoint | None) -> MetricsEndpoint | None:
     """Return where to serve the metrics, None for nowhere. `port` is 0 if the operator wants no metrics.
 
-    If the option is bad (None) or Juju does not tell the address, return the endpoint in force.
+    If the option is invalid (`port` is None) or network-get fails, keep the current endpoint, `in_force`.
     """
     if port is None:
         return in_force

@@ -60,7 +60,7 @@ def publish(charm: ops.CharmBase, served: MetricsEndpoint | None) -> None:
             "metrics_scrape_jobs": _jobs(f"{charm.app.name}_controllerd", "localhost", served),
             "metrics_alert_rules": rules,
             "dashboards": [_compressed(DASHBOARD)],
-            # The agent reads the journal by itself.
+            # No log slots are needed, because the agent reads the systemd journal anyway.
             "log_slots": [],
             "log_alert_rules": {},
             "subordinate": False,  # Older agents require this key.
@@ -74,7 +74,7 @@ def alert_rules(topology: Mapping[str, str]) -> dict[str, Any]:
     matchers = ",".join(f'{label}="{value}"' for label, value in labels.items())
     rules: dict[str, Any] = yaml.safe_load(RULES.read_text())
     for group in rules["groups"]:
-        # The charms that read these rules would change any name that does not have this form.
+        # Give the group the name that the receiving charms expect. They would rename it otherwise.
         name = f"{topology['model']}_{topology['model_uuid'][:8]}_{topology['application']}_{group['name']}_rules"
         group["name"] = re.sub(r"\W", "_", name)
         for rule in group["rules"]:
@@ -101,6 +101,6 @@ def _write(relation: ops.Relation, owner: ops.Unit | ops.Application, **values: 
     try:
         relation.data[owner].update(values)
     except ops.ModelError as error:
-        # This unit enters the relation only when the agent is on its machine. The first hook after that writes these
-        # values.
+        # The write fails until the COS agent is on this machine, because only then does this unit enter the relation.
+        # The first hook after that writes the values.
         logger.info("nothing is written for %s yet: %s", relation.name, error)

@@ -40,7 +40,7 @@ class Asked(msgspec.Struct, frozen=True):
 
 
 class Head(msgspec.Struct, frozen=True):
-    """The first line of api.pem: digests of its parts and of its request, when to renew it, and when it expires."""
+    """The first line of api.pem: digests of the certificates and of the request, and the renewal and expiry times."""
 
     source: str = ""
     request: str = ""
@@ -51,7 +51,7 @@ class Head(msgspec.Struct, frozen=True):
 def follow(charm: ops.CharmBase, papers: Papers, node: Status | None) -> str:
     """Update the request and the certificate. Return a note for the unit's status, "" if there is no problem.
 
-    `papers` must be committed, and `node` is what controllerd reports. Raises OSError.
+    `papers` must come from an earlier, successful hook. `node` is controllerd's status. Raises OSError.
     """
     now = datetime.datetime.now(datetime.UTC)
     folder = paths.STATE_DIR / DIRECTORY
@@ -89,7 +89,7 @@ def _names(charm: ops.CharmBase, addresses: Iterable[str]) -> tuple[str, ...]:
 def _asked(folder: Path, names: tuple[str, ...], served: Head, now: datetime.datetime) -> Asked | None:
     """Return the request for the certificate. Create a new one if the names have changed, or if a renewal is due.
 
-    If there are no names, the last request stays.
+    If `names` is empty, keep the previous request.
     """
     try:
         asked = msgspec.json.decode((folder / _REQUEST).read_bytes(), type=Asked)

@@ -1,8 +1,8 @@
-"""The leader's part of the API's certificates from an outside authority: the links to the cluster's authority.
+"""Lets the leader link an outside authority, which issues the API's certificates, to the cluster's own authority.
 
 Clients that dial an address know only the cluster's authority. A link is a certificate that the cluster's authority
 signs for the outside authority (`dbaccessor.tls.signing.link_to`). With the link, these clients also accept the outside
-authority's certificates. So a unit uses such a certificate only after the leader has published the link.
+authority's certificates. So a unit uses an outside certificate only after the leader has published its link.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ logger = logging.getLogger(__name__)
 
 
 def add(charm: ops.CharmBase, papers: Papers) -> Papers:
-    """Return the papers with a link for each certificate in the relation, signed by the authority in force."""
+    """Return `papers` with a `Link` for each certificate in the relation, signed by the cluster's current authority."""
     answers = tlsrelation.read(charm)
     wanted = {digest(s.certificate): s for s in (answers.signed if answers is not None else ()) if not s.revoked}
     links = {key: link for key, link in papers.links.items() if key in wanted}
@@ -34,12 +34,12 @@ def add(charm: ops.CharmBase, papers: Papers) -> Papers:
         except certificatesecret.Refused as error:
             logger.warning("leader: no links for the certificates of the API: %s", error)
             authority = None
-        # A new authority may be in the papers before the secret shows it. Then the next hook makes the links.
+        # Sign only with the authority that `papers` names. If the secret still has an older one, the next hook signs.
         if authority is not None and authority.id == papers.authority:
             for key in due:
                 try:
                     chain = outside.chain(wanted[key].certificate, wanted[key].authorities)
-                except outside.Unusable:  # The unit that asked for it reports the problem.
+                except outside.Unusable:  # The unit that requested this certificate reports the problem.
                     continue
                 links[key] = Link(signing.link_to(authority, chain.root, chain.certificate), authority.id)
     return msgspec.structs.replace(papers, links=dict(sorted(links.items())))

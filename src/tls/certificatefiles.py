@@ -18,7 +18,7 @@ from tls.certificates import Papers
 
 logger = logging.getLogger(__name__)
 
-# The same names as in `dbaccessor.tls.tlsfiles`. That module loads slowly, so import it only to check files.
+# These names are copied from `dbaccessor.tls.tlsfiles`, because that module is too slow to import in every hook.
 DIRECTORY = "tls"
 KEY = "key.pem"
 _REQUEST = "request.pem"
@@ -34,7 +34,7 @@ class Installed:
 
 
 def request(state_dir: Path) -> str:
-    """Return the request for this unit's certificate, which changes only with the key. Creates a missing key."""
+    """Return this unit's certificate request, which changes only with the key. Create the key if it is missing."""
     folder = state_dir / DIRECTORY
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     key, asked = _read(folder / KEY), _read(folder / _REQUEST)
@@ -57,10 +57,10 @@ def request(state_dir: Path) -> str:
 
 
 def install(state_dir: Path, papers: Papers, controller_id: str, now: datetime.datetime) -> Installed:
-    """Make the files match the papers, which must be committed.
+    """Write the certificate files from `papers`, which must come from an earlier, successful hook.
 
-    The old files stay if the new ones do not fit together, or if the new certificate is not valid now. If the unit
-    reported an invalid certificate as in use, the leader could retire the authority that all units can still use.
+    Keep the old files if the new ones do not fit together, or if the new certificate is not valid now. Otherwise the
+    unit would report an unusable certificate as in use, and the leader could retire the old authority that still works.
     """
     folder = state_dir / DIRECTORY
     here = certificates.digest(_first(_read(folder / "cert.pem"))) if (folder / "cert.pem").exists() else ""
@@ -68,7 +68,7 @@ def install(state_dir: Path, papers: Papers, controller_id: str, now: datetime.d
     asked = _read(folder / _REQUEST).partition("\n")[2]
     if issued is None or issued.request != certificates.digest(asked):
         return Installed(here, waiting="" if here else "waiting for the leader to sign this unit's certificate")
-    # The authorities come first: a certificate is accepted only if its authority is known here.
+    # Write the authorities first: controllerd accepts cert.pem only if it already knows the signing authority.
     wanted = {
         "ca.pem": "".join(papers.trusted),
         "retired.pem": "".join(papers.retired),

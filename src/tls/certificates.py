@@ -8,8 +8,8 @@ The rules are:
   the app bag has for this unit. The name in the request does not count.
 - A certificate stays the same until its request or its authority changes, or until only a third of its validity is
   left. So running a hook again changes no byte.
-- When a controller departs, its certificate must lose its value, so a new authority takes over. The leader knows that
-  this is due because the papers still contain the certificate of the departed controller.
+- When a controller departs, a new authority takes over, to invalidate that controller's certificate. The leader knows
+  that this is due because the papers still contain the certificate of the departed controller.
 - Both authorities are trusted until every unit has reported that it uses a certificate of the new one. Then the old
   authority is retired. With a certificate of a retired authority, a removed controller can still connect, but only to
   learn that it was removed (`lib/dbaccessor/tls/tlscontext.py`).
@@ -33,7 +33,7 @@ from dbaccessor import naturalorder
 if TYPE_CHECKING:
     from dbaccessor.tls.signing import Authority
 
-# The maximum length of each list of authorities in the papers. Each departed controller adds an authority.
+# The maximum length of each list of authorities in `Papers`. The lists grow: every departure brings a new authority.
 MOST_AUTHORITIES = 8
 
 
@@ -54,12 +54,13 @@ class Link(msgspec.Struct, frozen=True):
 
 
 class Papers(msgspec.Struct, frozen=True):
-    """All that the leader publishes about certificates, as PEM texts. `issued` has one entry for each controller id.
+    """All that the leader publishes about certificates. The certificates are PEM texts.
 
-    `trusted` begins with the authority in force. With the certificates in `chain`, a controller that knows only an
-    earlier authority can verify this one. `secret` tells operators the id of the Juju secret with the authority's key.
-    `links` has one entry for each certificate of the API from an outside authority, by its digest
-    (`src/tls/apilinks.py`).
+    - `trusted`: the trusted authorities, the current one first
+    - `chain`: certificates with which a controller that knows only an earlier authority can verify the current one
+    - `secret`: the id of the Juju secret with the authority's key, for operators
+    - `issued`: the controllers' certificates, by controller id
+    - `links`: one `Link` for each API certificate from an outside authority, by its digest (`src/tls/apilinks.py`)
     """
 
     authority: str = ""
@@ -93,14 +94,14 @@ class Applicant:
 
 
 def digest(text: str) -> str:
-    """Return a short digest that identifies a certificate or a request. Both are public."""
+    """Return a short digest that identifies a certificate or a request. Neither is secret, so it may be published."""
     return sha256(text.encode()).hexdigest()[:16]
 
 
 def settle(papers: Papers, units: Mapping[str, Applicant | None]) -> Papers:
-    """Retire the old authorities when all controllers report that they use a certificate of the authority in force.
+    """Retire the old authorities when all controllers report that they use a certificate of the current authority.
 
-    `units` contains every controller that stays, with None if the leader does not see its unit bag.
+    `units` contains every controller that is not leaving, with None if the leader does not see its unit bag.
     """
     if len(papers.trusted) < 2:
         return papers
@@ -115,7 +116,7 @@ def settle(papers: Papers, units: Mapping[str, Applicant | None]) -> Papers:
 
 
 def against_rotation(papers: Papers) -> str:
-    """Return why no new authority may take over now; "" if one may."""
+    """Return why the certificate authority cannot be rotated now; "" if it can."""
     if not papers.authority:
         return "there is no authority yet: wait for the first certificates"
     if len(papers.trusted) > 1:
@@ -124,7 +125,7 @@ def against_rotation(papers: Papers) -> str:
 
 
 def expired(papers: Papers) -> Papers:
-    """Return the papers as if their authority had to be renewed today."""
+    """Return a copy of `papers` in which the authority is due for renewal. Publishing it forces a rotation."""
     return msgspec.structs.replace(papers, renew="")
 
 
@@ -157,11 +158,11 @@ def issue(
     departed: Collection[str],
     now: datetime.datetime,
 ) -> tuple[Papers, Authority, list[str]]:
-    """Sign what is due.
+    """Sign the certificates that are missing or due for renewal.
 
-    Return the papers, the authority (perhaps a new one), and the reasons why requests were refused. `authority` is the
-    content of the secret, None if there is no secret. If the papers name another authority, the one in the secret takes
-    over. Raises signing.BadClock.
+    Return the new `Papers`, the signing authority (which may be new), and the reasons why requests were refused.
+    `authority` comes from the Juju secret, and is None if there is no secret. It takes precedence over a different
+    authority in `papers`. Raises signing.BadClock.
     """
     from dbaccessor.tls import signing
 
@@ -172,8 +173,8 @@ def issue(
         authority = signing.succeed(authority, now, MOST_AUTHORITIES)
     before = tuple(c for c in papers.trusted if c != authority.certificate)
     problems = []
-    # Keep the certificates of leaving controllers, which are not in `units`. When such a controller has departed, its
-    # certificate is the reason for a new authority.
+    # Keep the certificates of controllers that are still leaving, although they are not in `units`. Once such a
+    # controller has departed, its entry here tells a later hook to replace the authority.
     issued = {i: old for i, old in papers.issued.items() if i not in departed}
     for controller_id, applicant in units.items():
         old = issued.get(controller_id)

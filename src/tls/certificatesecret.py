@@ -1,4 +1,4 @@
-"""Flow 1, hop 2, for TLS: the key of the certificate authority, in a secret of the application, for its leader."""
+"""Flow 1, hop 2, for TLS: keeps the certificate authority's key in a Juju secret, for whichever unit is the leader."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ class Refused(Exception):
 
 
 class Vault:
-    """The secret, which any unit may have created. Other units see new content only after this hook has succeeded."""
+    """The Juju secret with the authority's key. Any unit may have created it while that unit was the leader.
+
+    Other units see new content only after this hook has succeeded.
+    """
 
     def __init__(self, model: ops.Model) -> None:
         self._model = model
@@ -43,9 +46,9 @@ class Vault:
         departed: Collection[str],
         now: datetime.datetime,
     ) -> tuple[Papers, list[str]]:
-        """Sign what is due with the authority in the secret. Return the papers, and what could not be done.
+        """Sign the certificates that are due, with the authority in the secret.
 
-        Raises Refused.
+        Return the new `Papers`, and the problems that prevented signing. Raises Refused.
         """
         try:
             return self._issue(papers, units, departed, now)
@@ -76,7 +79,7 @@ class Vault:
         """Return the authority in the secret, None if there is none. Raises ops.ModelError."""
         try:
             secret = self._model.get_secret(label=LABEL)
-            # Refresh: Juju can remove an earlier authority's revision only when no unit follows that revision.
+            # Track the newest revision: Juju cannot remove an old revision, with its old key, while a unit tracks it.
             return Authority.parse(secret.get_content(refresh=True))
         except ops.SecretNotFoundError:
             return None
@@ -104,7 +107,7 @@ def _refused(error: ops.ModelError) -> Refused:
 
 
 def follow_newest_revision(event: ops.SecretChangedEvent) -> None:
-    """Stop following the revision that this unit read while it led: Juju keeps every revision that a unit follows."""
+    """Track the secret's newest revision, so that Juju can remove the one that this unit read as the leader."""
     if event.secret.label == LABEL:
         try:
             event.secret.get_content(refresh=True)
@@ -113,7 +116,7 @@ def follow_newest_revision(event: ops.SecretChangedEvent) -> None:
 
 
 def forget_old_revision(event: ops.SecretRemoveEvent) -> None:
-    """Remove a revision that no unit follows any more. It contains the key of a replaced authority.
+    """Remove a revision of the secret that no unit tracks any more. It contains the key of a replaced authority.
 
     Only the leader may remove revisions. If this unit no longer leads, the revision stays.
     """

@@ -44,7 +44,7 @@ class Refusal(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True)
 class Answers:
-    """All that the application `app` has published. `problem` says why it cannot be read."""
+    """All that the authority's application `app` has published. If its databag cannot be read, `problem` says why."""
 
     app: str
     signed: tuple[Signed, ...] = ()
