@@ -54,7 +54,7 @@ def controller_manifolds(
     model_plugins: Plugins,
     on_model_start: Callable[[str], None],
 ) -> Manifolds:
-    """Return the table. `own`, `control_sockets` and `notifier` are workers that the caller has already created."""
+    """Return controllerd's manifolds. `own`, `control_sockets` and `notifier` are workers that the caller created."""
     return {
         SOCKETS: Manifold(lambda _: control_sockets, filter=node.as_fatal),
         "notifier": Manifold(lambda _: notifier),
@@ -91,7 +91,7 @@ def _database(get: Getter) -> Database:
 
 
 def _fenced(get: Getter) -> FencedDatabase:
-    """Return the controller database for a worker of the primary controller."""
+    """Return the controller database, wrapped so that it is usable only while this controller is the primary."""
     return leases.responsibility(get, PRIMARY).fenced(_database(get))
 
 

@@ -18,7 +18,7 @@ Report = Mapping[str, Any]
 
 
 def of_backups(times: BackupTimes) -> Iterator[Metric]:
-    """Yield when this machine last made a backup, and when the next one is due. Leave out what is not known."""
+    """Yield the times of this machine's last backup and of the next scheduled one, each only if it is known."""
     if times.last is not None:
         what = "When this machine last made a good backup."
         yield gauge("backup_last_timestamp_seconds", what, times.last.timestamp())
@@ -90,7 +90,7 @@ def _machines(models: Report) -> Iterator[Metric]:
         return
 
     def counted(words: Mapping[str, str]) -> Values:
-        """Return counters by model and result. `words` has the name of the counter for each result."""
+        """Return counters by model and result. `words` maps each result label to a counter in the model's report."""
         return {(model, result): r["counters"][word] for model, r in reports.items() for result, word in words.items()}
 
     states = {(model, state): count for model, r in reports.items() for state, count in r["machines"].items()}

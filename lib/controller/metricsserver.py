@@ -39,7 +39,7 @@ class MetricsServer:
         self._callers: set[asyncio.Task[None]] = set()
 
     async def run(self) -> None:
-        """Serve until cancelled. Raises OSError, and Bounce if controller.conf has another endpoint."""
+        """Serve until cancelled. Raises OSError, or Bounce to restart if the configured endpoint changes."""
         if self._served_endpoint is None:
             await self._until_moved()
         else:

@@ -28,11 +28,11 @@ _SERVING_SECONDS = 0.1
 
 
 class Fatal(Exception):
-    """An error after which only a new process helps. The engine stops all workers, and controllerd ends."""
+    """An error that requires a restart of the process. The engine stops all workers, and controllerd ends."""
 
 
 class Node:
-    """The worker that runs the node. When cancelled, it hands leadership and vote to other members, then stops."""
+    """The worker that runs the node. When cancelled, it hands its leader and voter roles to others, then stops."""
 
     def __init__(self, state_dir: Path, start_permit: Path | None = None) -> None:
         self.state_dir = state_dir
@@ -41,7 +41,7 @@ class Node:
         self._started = False
 
     async def run(self) -> None:
-        """Run the node until cancelled. Raises errors that need a new process."""
+        """Run the node until cancelled. After any error that this raises, the process must be restarted."""
         task = asyncio.create_task(self.worker.run(), name="dbaccessor")
         try:
             await asyncio.shield(task)
@@ -58,7 +58,7 @@ class Node:
         log.info("stopping the node")
         await self.worker.commands.stop()
         if self.worker.stuck:
-            # A thread waits inside the library for ever, so the process cannot end in the normal way.
+            # A thread is blocked in libdqlite for ever, so the process cannot exit normally.
             log.error("the node does not stop; controllerd exits without waiting for it")
             logging.shutdown()
             os._exit(1)
@@ -81,7 +81,7 @@ class Node:
 
 
 def as_fatal(error: Exception) -> Exception:
-    """Return a Fatal for each error except Missing. Use this as `filter` if only a new process can restart a worker."""
+    """Turn any error except Missing into Fatal. Use this as the `filter` of a worker that cannot be restarted."""
     if isinstance(error, Missing | Fatal):
         return error
     reason = errors.unwrap_group(error)
@@ -91,9 +91,9 @@ def as_fatal(error: Exception) -> Exception:
 
 
 class Databases:
-    """The cluster's databases, for all other workers, and this node's place in the cluster.
+    """What the node offers to other workers: the cluster's databases, and the node's identity and membership.
 
-    `database`, `permanent`, `names`, `create`, `delete` and `forget` are those of
+    `database`, `permanent`, `names`, `create`, `delete` and `forget` are the methods of
     `dbaccessor.schema.namespaces.Databases`.
     """
 

@@ -28,7 +28,7 @@ class Notifier:
             await self._due.wait()
             self._due.clear()
             await self._once()
-            # Changes in quick succession, such as several changes of roles, cause one hook.
+            # Pause, so that a burst of changes, for example of the members' roles, requests only one more hook.
             await asyncio.sleep(_NOTIFY_PAUSE_SECONDS)
 
     async def _once(self) -> None:

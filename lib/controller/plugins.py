@@ -44,7 +44,7 @@ class Plugins:
                 self._tell(plugin)
 
     def merge(self, table: Manifolds, *arguments: object) -> dict[str, Manifold]:
-        """Call each plugin with `arguments`. Return the table, extended by the manifolds of the plugins that fit.
+        """Call each plugin with `arguments`. Return `table` plus the manifolds of every usable plugin.
 
         A plugin may need the manifolds of another plugin. The order of the plugins does not matter.
         """
@@ -93,7 +93,7 @@ class Plugins:
 
     @staticmethod
     def _fits(plugin: _Plugin, offered: dict[str, Manifold], merged: dict[str, Manifold]) -> bool:
-        """Add all of the plugin's manifolds to `merged` if they fit. If not, record the reason in the plugin."""
+        """Add the plugin's manifolds to `merged` if their names are free and their inputs valid. Else set `why`."""
         taken = sorted(set(offered) & set(merged))
         try:
             if taken:

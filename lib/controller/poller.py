@@ -1,4 +1,4 @@
-"""The loop of workers that regularly compare rows in the database with newer data, and correct the rows."""
+"""The base class of workers that periodically check rows in the database, and bring them up to date."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ DEADLINE_SECONDS = 5.0
 
 
 class Poller:
-    problem = ""  # Why the last look failed.
-    without = ""  # What goes wrong while `look` fails. In the log, this text comes before the error.
+    problem = ""  # The error of the last call of `look`, or "" if it succeeded.
+    without = ""  # The consequence if `look` fails, such as "rows of deleted models stay". Logged before the error.
     look_seconds = 1.0
 
     async def look(self) -> bool:
         raise NotImplementedError
 
     async def run(self) -> None:
-        """Look until cancelled. Raises Lost or Fenced if another controller is responsible."""
+        """Call `look` periodically until cancelled. Raises Lost or Fenced if another controller is responsible."""
         while True:
             try:
                 await self.look()
                 self.problem = ""
             except (errors.DbAccessorError, OSError) as error:
-                # If the outcome of a write is unknown, the next look finds out.
+                # Only log the error, even if a write's outcome is unknown: the next `look` reads the rows again.
                 if str(error) != self.problem:
                     log.warning("%s: %s", self.without, error)
                 self.problem = str(error)

@@ -28,9 +28,9 @@ from dbaccessor.schema.namespaces import CONTROLLER
 log = logging.getLogger(__name__)
 
 _EVERY_SECONDS = 60.0
-# Each look deletes at most this many leases and as many fences, so that renewals of leases never wait for long.
+# Each pass deletes at most this many leases and as many fences, so that it never delays lease renewals for long.
 _BATCH: Final = 100
-# Each look takes over at most this many leases of dead holders. Each lease costs a claim and a release.
+# Each pass takes over at most this many leases of dead holders, because each costs two writes: claim and release.
 _TAKEN_OVER: Final = 8
 _DELETE_HEARTBEATS: Final = "DELETE FROM heartbeat WHERE incarnation NOT IN (SELECT incarnation FROM lease)"
 
@@ -48,7 +48,8 @@ class Pruner(Poller):
         self._pruned = {"leases": 0, "fences": 0}
 
     async def look(self) -> bool:
-        # Read the leases before the models. A new model has a row before it has a lease, so its lease is not deleted.
+        # Read the leases before the models. A model's row is written before its lease, so in this order a new model's
+        # lease is never mistaken for that of a deleted model.
         rows = await self._table.read(
             "SELECT model, holder FROM lease WHERE namespace = ? AND model = name", (SINGULAR_CONTROLLER,)
         )
@@ -70,7 +71,7 @@ class Pruner(Poller):
         try:
             await self._leases.claim(key, self._leases.timing.duration_seconds)
             await self._leases.revoke(key)
-        except Denied as error:  # The holder may not know yet that the model is gone. The next look tries again.
+        except Denied as error:  # The holder is alive, and may not know yet that the model is gone. Retry next pass.
             log.debug("%s", error)
 
     def report(self) -> dict[str, Any]:
@@ -79,9 +80,8 @@ class Pruner(Poller):
 
 async def _delete_leases(tx: Transaction, models: Collection[str], own: Key) -> int:
     """Delete the free leases on these models. `own` is the key of the cluster's own lease, which stays."""
-    # Controllers ask for the leases whose `changed` is higher than all that they have seen. So the highest `changed` in
-    # the table must never fall. The deletion may remove the row with the highest number. So first give a higher number
-    # to the cluster's own lease, which stays.
+    # Controllers poll for leases whose `changed` is above the highest value that they have seen, so the table's maximum
+    # must never fall. A deleted row may hold that maximum, so first give the cluster's own lease a higher value.
     await tx.execute(
         "UPDATE lease SET changed = (SELECT max(changed) + 1 FROM lease)"
         " WHERE namespace = ? AND model = ? AND name = ?",
@@ -98,7 +98,7 @@ async def _delete_leases(tx: Transaction, models: Collection[str], own: Key) -> 
 
 
 async def _delete_fences(tx: Transaction, own: str) -> int:
-    """Delete the fences of models without a row. `own` is the name of the cluster's own lease."""
+    """Delete the rows of deleted models from the table `fence`. Keep the row of `own`, the cluster's own lease."""
     there = {own, *(str(row[0]) for row in (await tx.query("SELECT uuid FROM model")).rows)}
     fences = [str(row[0]) for row in (await tx.query("SELECT name FROM fence")).rows]
     gone = [fence for fence in fences if (model := _model_of(fence)) and model not in there][:_BATCH]

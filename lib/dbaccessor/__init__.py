@@ -42,7 +42,7 @@ __all__ = [
     "Transaction",
 ]
 
-# The module of each name. Names that are missing here are in `dbaccessor.errors`.
+# The module that defines each exported name. Names that are missing here are in `dbaccessor.errors`.
 _HOMES = {
     "Database": "dbaccessor.database.database",
     "DbAccessor": "dbaccessor.accessor",

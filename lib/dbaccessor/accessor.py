@@ -34,9 +34,9 @@ _LOOK_SECONDS = 0.05
 class DbAccessor:
     """Owns the node of one state directory while the `async with` block runs.
 
-    `version` is your program's version. Give a higher number to every release that has a schema patch with `needs
-    version`. If the node ends with an error that only a new process can repair, the block is cancelled and raises this
-    error. Put `dbaccessor.process.ends_on_error` around the block: then the process ends as well.
+    `version` is your program's version. Increase it in every release that adds a schema patch with `needs version`.
+    If the node fails in a way that requires a new process, the block is cancelled and raises the node's error. Put
+    `dbaccessor.process.ends_on_error` around the block, so that the process then exits.
     """
 
     def __init__(self, state_dir: Path, *, version: int = 0, ready_seconds: float = 60) -> None:
@@ -48,7 +48,7 @@ class DbAccessor:
     async def __aenter__(self) -> DbAccessor:
         """Start the node, and return when it serves.
 
-        Raises NotReady after `ready_seconds`, with the reasons and what helps. Raises LibraryTooOld without waiting.
+        Raises NotReady after `ready_seconds`, with the reasons and their remedies. Raises LibraryTooOld at once.
         """
         native.load()
         self._owner = asyncio.current_task()
@@ -74,19 +74,19 @@ class DbAccessor:
         await self._stop()
 
     def _ended(self, task: asyncio.Task[None]) -> None:
-        """If the worker has failed, cancel the block, which must not go on without its node."""
+        """If the node's worker has failed, cancel the `async with` block, which must not go on without the node."""
         if task.cancelled() or (error := task.exception()) is None:
             return
         self._failure = errors.unwrap_group(error)
-        # If `_stop` is under way, it raises the error itself.
+        # There is no need to cancel once `_stop` has begun: it raises `_failure` anyway.
         if self._owner is not None and not self._stopping:
             self._cancelled_owner = True
             self._owner.cancel()
 
     async def _stop(self) -> None:
-        """Stop, and wait for the end. Raises the error that ended the worker, or else an error that the stop caused.
+        """Stop the node and wait for it. Raises the error that ended the worker, or else any error from stopping.
 
-        A cancellation does not interrupt the stop. It is raised afterwards.
+        If the caller is cancelled meanwhile, the stop still completes, and CancelledError is raised afterwards.
         """
         self._stopping = True
         stopping = asyncio.create_task(self._give_up())
@@ -105,7 +105,7 @@ class DbAccessor:
             raise cancelled
 
     async def _give_up(self) -> None:
-        """Stop the node, and release the directory when nothing uses it any more."""
+        """Stop the node, and unlock the state directory once the worker has ended."""
         with self._lock:
             try:
                 if not self._task.done():
@@ -145,11 +145,11 @@ class DbAccessor:
         """Write these databases (None for all) into `file`, as they are at one moment. Return the file's manifest.
 
         docs/how-to/backup.md describes the file. An earlier file is replaced only when the new one is complete and
-        checked. The deadline is for the list of databases; the rest takes as long as the data needs. Raises Refused for
-        an unknown database, NotReady without a leader, OSError and `dbaccessor.backup.archive.BadArchive`.
+        checked. The deadline applies only to listing the databases, not to copying them. Raises Refused for an unknown
+        database, NotReady without a leader, OSError and `dbaccessor.backup.archive.BadArchive`.
         """
         listed = await self.databases(deadline_seconds=deadline_seconds)
-        named = (databases,) if isinstance(databases, str) else databases  # A str would count as a sequence of names.
+        named = (databases,) if isinstance(databases, str) else databases  # Do not split a single name into letters.
         wanted = listed if named is None else tuple(dict.fromkeys(named))
         if missing := sorted(set(wanted) - set(listed)):
             raise errors.Refused(f"there is no database {missing[0]}")
@@ -158,7 +158,7 @@ class DbAccessor:
             return await backup.to_file(file, parts)
 
     def metrics(self) -> bytes:
-        """Return the metrics as text for Prometheus, of the type `dbaccessor.member.membermetrics.CONTENT_TYPE`."""
+        """Return the metrics for Prometheus. Their content type is `dbaccessor.member.membermetrics.CONTENT_TYPE`."""
         library = native.load()
         facts = {"version": str(self._version), "dqlite-version": library.version, "dqlite-proven": library.proven}
         return self._running.metrics.text({**facts, **self.status()})
@@ -166,17 +166,17 @@ class DbAccessor:
     async def leave(self) -> None:
         """Remove this node from the cluster for good, before you remove its machine. Idempotent. Raises NotReady.
 
-        Then name this controller as departed in the configuration files that you write for the others.
+        Afterwards, list this controller under `departed` in the controller.conf of the other controllers.
         """
         outcome = await self._running.commands.leave()
         if not outcome.done:
             raise errors.NotReady(f"this node does not leave: {outcome.reason}")
 
     async def rebuild(self, *, force: bool = False) -> str:
-        """Make this node the only member, because you know that the quorum is lost for good. Return what was done.
+        """Make this node the only member, and return what was done. Call this only if the quorum is lost for good.
 
-        With `force` you confirm that the silent nodes are off. Raises Refused, with the reason and the remedy. See
-        docs/how-to/rebuild-cluster.md.
+        With `force` you confirm that the nodes that do not answer are off. Raises Refused, with the reason and the
+        remedy. See docs/how-to/rebuild-cluster.md.
         """
         outcome = await self._running.commands.rebuild(force)
         if not outcome.done:
@@ -206,7 +206,7 @@ class DbAccessor:
 
 
 def _reasons(status: dict[str, Any]) -> str:
-    """Return why a node does not serve, with all that it waits for, because the state alone may hide the cause."""
+    """Return why a node does not serve. List everything it waits for, because the main reason may not be the cause."""
     waits = [f"{w['reason']} ({w['remedy']})" if w["remedy"] else w["reason"] for w in status["waits"]]
     told = any(w["reason"] == status["reason"] for w in status["waits"])
     return "; ".join(waits if told else [status["reason"], *waits])

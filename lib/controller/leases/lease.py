@@ -1,4 +1,4 @@
-"""Flow 2: the names of leases (Key), the numbers of their holdings (Token), and the errors.
+"""Flow 2: Key names a lease, Token numbers each claim of a lease, and LeaseError is the base of the errors.
 
 `controller.leases.sightings` says when a lease is free.
 """
@@ -18,10 +18,10 @@ _PART: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:+@-]{0,127}")
 
 @dataclass(frozen=True, order=True)
 class Token:
-    """The number of one holding of a lease. It rises with every claim.
+    """A number that rises with every claim of a lease, and so tells the current holder from earlier ones.
 
-    `epoch` is the number of the cluster's epoch. A forced reconfiguration or a restored backup may lose the latest
-    counts, but it raises the epoch. So every claim gets a new token.
+    A forced reconfiguration or a restored backup may set `count` back, but it also raises the cluster's epoch. Tokens
+    are compared by `epoch` first, so the next claim still gets a higher token.
     """
 
     epoch: int
@@ -58,15 +58,15 @@ class Denied(LeaseError):
 
 
 class Lost(LeaseError):
-    """The responsibility is over. The worker under it must stop, and must neither write nor act any more."""
+    """This controller no longer holds the lease. The worker that needs the lease must stop writing and acting."""
 
 
 class Fenced(LeaseError):
-    """A later holder has raised this database's fence, or the fence is gone. Nothing was written. Stop the worker."""
+    """The database's table `fence` has a later holder's token, or no token. Nothing was written. Stop the worker."""
 
 
 def check_names(key: Key, holder: str) -> None:
-    """Raise InvalidLease if the holder or a part of the key is not valid. Letters, digits and `._:+@-` are valid."""
+    """Raise InvalidLease for a bad holder or key part. Each is a letter or digit, then letters, digits or `._:+@-`."""
     parts = {"namespace": key.namespace, "model": key.model, "name": key.name, "holder": holder}
     for what, part in parts.items():
         if not _PART.fullmatch(part):

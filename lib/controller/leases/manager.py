@@ -40,8 +40,8 @@ log = logging.getLogger(__name__)
 _ENDS = "the lease manager ends"
 _RETRY_SECONDS = 0.05
 _TOGETHER_SECONDS = 0.05
-# At most this many leases are given up at the same time. This leaves room for claims, because at most 4096 requests can
-# wait in `dbaccessor.database.groupcommit`.
+# At most this many leases are freed at the same time. The queue in `dbaccessor.database.groupcommit` holds only 4096
+# requests, and must have room left for claims.
 _MOST_TOGETHER = 1024
 
 
@@ -52,9 +52,9 @@ async def _nothing() -> None:
 class Manager:
     """Manages leases for the controller `holder`. `epoch` returns the cluster's current epoch, None if it is unknown.
 
-    `run` first calls `prepare` until it succeeds: this creates the tables. A claim is refused if its namespace is not
-    in `namespaces`. Otherwise a worker with a misspelled namespace would get another lease, and run beside the worker
-    that it must exclude.
+    `prepare` creates the tables; `run` first calls it until it succeeds. A claim is refused if its namespace is not in
+    `namespaces`. Without this check, a worker with a misspelled namespace would get a different lease, and run at the
+    same time as the holder of the right one.
     """
 
     def __init__(
@@ -80,7 +80,7 @@ class Manager:
         )
         self._observer = Observer(store, self.incarnation, epoch, self.timing, self._clock, self._keeper)
         self._takeovers: list[float] = []
-        # Each key's lock lets one caller at a time claim or revoke the lease. It exists as long as a caller uses it.
+        # One lock for each lease, so that only one caller at a time claims or revokes it. Unused locks are dropped.
         self._turns: WeakValueDictionary[Key, asyncio.Lock] = WeakValueDictionary()
         self._claiming: set[Key] = set()
         # For each lease with an unanswered claim: the highest token count that such a claim contains.
@@ -89,7 +89,7 @@ class Manager:
         self._ended = False
 
     async def run(self) -> None:
-        """Observe, renew and watch leases until cancelled. Then give up all leases of this controller."""
+        """Poll all leases and renew those that this controller holds, until cancelled. Then give up the held ones."""
         try:
             await until_done(self._prepare)
             async with asyncio.TaskGroup() as group:
@@ -141,7 +141,7 @@ class Manager:
             raise
 
     async def revoke(self, key: Key) -> None:
-        """Give up the lease if this controller holds it. The lease becomes free when its workers here have ended."""
+        """Give up the lease if this controller holds it. It becomes free when the workers that use it have ended."""
         self._check_key(key)
         deadline = asyncio.get_running_loop().time() + self.timing.claim_seconds
         async with self._turn(key, deadline):
@@ -150,7 +150,7 @@ class Manager:
                 await self._keeper.leave(held, "it was given up", self.timing.claim_seconds)
 
     def give_up(self, responsibility: Responsibility) -> None:
-        """End this responsibility now. The lease's row is freed soon, when no worker runs under it any more."""
+        """End this responsibility now. The lease is freed in the background, once its workers have ended."""
         held = self._keeper.held.get(responsibility.key)
         if held is not None and held.responsibility is responsibility:
             self._keeper.end(held, "it was given up")
@@ -206,9 +206,9 @@ class Manager:
             if row is None or row.incarnation != self.incarnation:
                 unchanged_since = sightings.unchanged_since(key)
             elif row.token in attempts:
-                # The row has the token of one of these attempts. So this attempt has committed, even if its answer was
-                # lost. Do not send another one. If all answers are lost, each attempt would change the row again, and
-                # other controllers can take over a lease only if its row stays unchanged.
+                # The attempt with this token has committed, even if its answer was lost, so do not send another one.
+                # If answers kept getting lost, new attempts would keep changing the row. That would block the other
+                # controllers, which can take over a lease only after its row has stayed unchanged.
                 done, doubt = attempts[row.token], None
                 attempts.clear()
                 self._doubtful.pop(key, None)
@@ -231,16 +231,16 @@ class Manager:
                 await self._look(deadline, doubt)
                 fresh = True
                 continue
-            # From now on, an earlier attempt that arrives late fails, because the row no longer has the state that it
-            # expects. In the next round, the row's token shows which attempt has committed, if any.
+            # Now that this attempt was answered, a delayed earlier attempt can only fail: the state that it expects is
+            # gone. The next pass of the loop sees from the row's token which attempt has committed, if any.
             del self._doubtful[key]
             doubt, fresh = None, True
             self._note(key, now)
 
     def _attempt(self, key: Key, seen: Row | None, duration_ms: int) -> Attempt:
-        """Return a new claim. Its token differs from the token of every unanswered claim.
+        """Return a new claim, with a token that no unanswered claim of this lease has used.
 
-        So the token in the lease's row shows which of these claims has committed.
+        If answers are lost, the token in the lease's row then shows which claim has committed.
         """
         epoch = self._epoch()
         before = Token(0, 0) if seen is None else seen.token
@@ -259,11 +259,10 @@ class Manager:
             raise errors.NotReady("the lease manager has ended")
 
     async def _granted(self, attempt: Attempt, unchanged_since: float | None) -> Responsibility | None:
-        """Hold the lease that `attempt` has claimed.
+        """Start renewing the lease that `attempt` has claimed, and return its responsibility.
 
-        Return None if the lease's time or this manager has ended meanwhile.
-
-        `unchanged_since` is when the former holder's last renewal was seen, or None if the lease was free.
+        Return None if the lease has already expired, or if this manager has ended. `unchanged_since` is the time at
+        which the former holder's last renewal was seen, or None if the lease was free.
         """
         row = attempt.row
         responsibility = Responsibility(row.key, row.token, row.holder, row.incarnation, self._clock.boottime)
@@ -272,7 +271,7 @@ class Manager:
         if unchanged_since is not None:
             self._takeovers.append(self._clock.monotonic() - unchanged_since)
         if self._ended:
-            # `run` gave up all leases before this one was granted. So give up this one here.
+            # `run` gave up all leases when it ended, but this one was granted later. Give it up too.
             await self._keeper.leave(held, _ENDS, self.timing.stop_seconds)
             return None
         return responsibility if responsibility.seconds_left > 0 else None
@@ -311,7 +310,7 @@ class Manager:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(self.timing.renew_seconds(self.timing.duration_seconds)):
                     await self._given_up.wait()
-            # When an engine ends, its flags give up their leases one after the other. Free these leases together.
+            # At shutdown, many `Singular` workers give up their leases in a row. Pause, to free them in one batch.
             await asyncio.sleep(_TOGETHER_SECONDS)
             self._given_up.clear()
             deadline = asyncio.get_running_loop().time() + self.timing.attempt_seconds

@@ -31,7 +31,7 @@ MAX_WAITING: Final = 16384
 
 # The pause between two queries while no worker waits for a lease.
 _IDLE_SECONDS = 2.0
-# The pause between two reads of all rows. During this time, reports may still show a lease that the pruner has deleted.
+# The pause between two reads of the whole lease table. Reports may show a deleted lease until the next such read.
 ALL_SECONDS: Final = 600.0
 _ENDED = "the lease manager has ended"
 
@@ -39,7 +39,7 @@ _ENDED = "the lease manager has ended"
 class Observer:
     """Reads the leases, and lets `keeper` compare each answer with the leases that this controller holds.
 
-    The lease manager runs `run`. `epoch` returns the cluster's current epoch.
+    The lease manager calls `run`. `epoch` returns the cluster's current epoch.
     """
 
     def __init__(
@@ -61,7 +61,7 @@ class Observer:
         self._clock = clock
         self._keeper = keeper
         self._waiting: dict[asyncio.Future[None], Key] = {}
-        # The earliest expiry of a lease that a caller waits for. After a change, -inf: `_tell` then checks all callers.
+        # The earliest time at which an awaited lease expires. Set to -inf to make `_tell` check every waiter again.
         self._next_expiry = -math.inf
         self._asked: set[asyncio.Future[None]] = set()
         self._ended = False
@@ -80,7 +80,7 @@ class Observer:
                     await self._wake.wait()
 
     async def wait_until_free(self, key: Key) -> None:
-        """Return when the lease may be claimed, according to the latest answer.
+        """Wait until a read of the lease table shows that the lease may be claimed.
 
         Raises Refused if too many callers wait, and NotReady if the observer has ended.
         """
@@ -97,7 +97,7 @@ class Observer:
             del self._waiting[waiter]
 
     async def look_now(self, deadline: float) -> None:
-        """Send a query now, and return when its answer is in `sightings`.
+        """Read the leases now, and wait until the result is in `sightings`.
 
         Raises NotReady at the deadline, and if the observer has ended.
         """
@@ -125,7 +125,7 @@ class Observer:
             raise errors.NotReady(_ENDED)
 
     def is_current(self) -> bool:
-        """Forget the answers from an earlier epoch. Return whether all leases were read in the current epoch."""
+        """Return whether all leases have been read in the current epoch. Discard what was read in an earlier one."""
         self.sightings.set_epoch(self._epoch())
         return self.sightings.complete
 
@@ -162,10 +162,10 @@ class Observer:
             self._asked.discard(answered)
 
     async def _ask(self, mark: int, seconds: float) -> Changes:
-        """Return the changes since this mark. If no answer comes within `failover_seconds`, send the query again.
+        """Return the lease changes after `mark`. If no answer comes within `failover_seconds`, send the query again.
 
-        If the leader's machine has vanished, the first query never gets an answer. A wait until the deadline would
-        delay take-overs, because this controller counts a lease's duration from when it sees the last renewal.
+        The first timeout is short because a query to a leader whose machine has vanished is never answered. Waiting
+        longer would delay take-overs: this controller counts a lease's duration from when it sees the last renewal.
         """
         try:
             return await self._store.changes(mark, deadline_seconds=self._timing.failover_seconds)
@@ -173,7 +173,7 @@ class Observer:
             return await self._store.changes(mark, deadline_seconds=seconds)
 
     def _tell(self) -> None:
-        """Wake the callers whose lease was free when the latest answer came."""
+        """Wake the callers of `wait_until_free` whose lease was free or expired at the time of the latest read."""
         if self.problem or self.looked_at is None or self.looked_at < self._next_expiry:
             return
         self._next_expiry = math.inf
@@ -185,7 +185,7 @@ class Observer:
                 waiter.set_result(None)
 
     def _pause(self) -> float:
-        """Return the pause until the next query. The pause ends early if a lease expires that a caller waits for."""
+        """Return the seconds until the next query: the next regular poll, or the expiry of an awaited lease."""
         if not self._waiting and not self._asked:
             return _IDLE_SECONDS
         now = asyncio.get_running_loop().time()

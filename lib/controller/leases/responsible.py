@@ -1,4 +1,4 @@
-"""Flow 2, hop 5: the right of a single-instance worker to act."""
+"""Flow 2, hop 5: `Responsibility` tells a single-instance worker whether this controller still holds its lease."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ LATE: Final = "it was not renewed in time"
 
 
 class Responsibility:
-    """One holding of one lease. Its worker writes to databases only through `fenced`, and calls `check` before it acts.
+    """This controller's hold on one lease. Workers write only through `fenced`, and call `check` before they act.
 
     The responsibility ends for good when its deadline passes on the holder's clock, when another controller takes over,
     or when it is given up. `holder` is the id of this controller, and `incarnation` is the random name of this process.
@@ -59,16 +59,16 @@ class Responsibility:
         await self._over.wait()
 
     def fenced(self, database: Database) -> FencedDatabase:
-        """Return this database with the fence of this responsibility. Every call returns the same object."""
+        """Return a wrapper of `database` that refuses transactions once the lease is lost. The wrapper is cached."""
         if database.name not in self._fenced:
             self._fenced[database.name] = FencedDatabase(database, self)
         return self._fenced[database.name]
 
     @contextlib.contextmanager
     def in_use(self) -> Iterator[None]:
-        """Run the block under this responsibility. If the lease is given up, it becomes free only after the block.
+        """Mark the lease as in use during the block. If it is given up meanwhile, freeing it waits for the block.
 
-        Raises Lost.
+        Raises Lost if the responsibility is already over.
         """
         self.check()
         self._users += 1
@@ -80,7 +80,7 @@ class Responsibility:
             if not self._users:
                 self._unused.set()
 
-    # Only for `controller.leases.keeper` and `controller.leases.fence`.
+    # The methods below are only for `controller.leases.keeper` and `controller.leases.fence`.
 
     def hold_until(self, ends_at: Callable[[], float], on_end: Callable[[], object] = lambda: None) -> None:
         """Let the responsibility end at the time that `ends_at` returns. Each renewal makes this time later.
@@ -100,7 +100,7 @@ class Responsibility:
 
     @property
     def is_unused(self) -> bool:
-        """Whether no worker runs under the responsibility. Once the responsibility is over, no new worker can begin."""
+        """True if no worker is inside `in_use`. Once the responsibility is over, no worker can enter it again."""
         return self._unused.is_set()
 
     async def until_unused(self) -> None:

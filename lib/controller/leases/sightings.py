@@ -28,8 +28,8 @@ class _Seen(NamedTuple):
 class Sightings:
     """The latest known state of each lease and heartbeat. `incarnation` names this process.
 
-    A forced reconfiguration of the cluster may lose the latest changes. The table may then show an old row, although
-    the holder has renewed the lease since. So answers from an earlier epoch do not count.
+    A forced reconfiguration of the cluster may lose the latest changes. A row may then look unchanged, although the
+    holder has renewed the lease. So everything that was read in an earlier epoch is discarded.
     """
 
     def __init__(self, incarnation: str) -> None:
@@ -53,11 +53,11 @@ class Sightings:
             self.mark, self.complete = 0, False
 
     def take(self, changes: Changes, now: float) -> None:
-        """Record an answer that was received at `now`.
+        """Record the leases and heartbeats that a query returned at the time `now`.
 
-        An unchanged row keeps the time at which it was first seen. If the answer contains all rows, forget the known
-        rows that are not in the answer. One of them may have been created just after the query. Then its lease seems
-        free until the next answer. A claim fails anyway, because the database compares the claim with the row.
+        An unchanged row keeps the time at which it was first seen. If the answer covers the whole table, forget the
+        rows that it lacks. This may drop a row that was created just after the query, so that its lease seems free
+        until the next answer. That is safe: the database rejects a claim that does not match the row.
         """
         if changes.complete:
             rows = {row.key for row in changes.rows}
@@ -73,7 +73,7 @@ class Sightings:
         self.mark = changes.mark
 
     def note(self, key: Key, row: Row | None, now: float) -> None:
-        """Record the answer to a claim, which was received at `now`. None means that there is no row."""
+        """Record the row that a request to claim or free the lease returned at `now`. None means there is no row."""
         if row is None:
             self._known.pop(key, None)
         else:
@@ -91,7 +91,7 @@ class Sightings:
             self._beats[incarnation] = beats, now
 
     def row(self, key: Key) -> Row | None:
-        """Return the row and its holder's heartbeat as last seen, None if there is no row. Valid only if `complete`."""
+        """Return the row and its holder's heartbeat as last seen, or None. Valid only once all leases were read."""
         if key not in self._known:
             return None
         row = self._known[key].row
@@ -103,7 +103,8 @@ class Sightings:
     def own_rows(self, but: Collection[Key]) -> list[Row]:
         """Return the rows that name this process, except the rows of the leases in `but`."""
         if len(self._own) == len(but):
-            return []  # Usually both have the same leases. Comparing thousands of keys each second would cost time.
+            # Assume that sets of equal size are equal, as usual. This saves comparing thousands of keys each second.
+            return []
         return [self._known[key].row for key in self._own.difference(but) if key in self._known]
 
     def late(self, row: Row) -> int:
@@ -114,7 +115,7 @@ class Sightings:
         return row.late + self._late.get(row.incarnation, 0)
 
     def unchanged_since(self, key: Key) -> float | None:
-        """Return when the last change of the row or of the holder's heartbeat was seen.
+        """Return the time at which this controller last saw the row or the holder's heartbeat change.
 
         None if there is no row, the lease is free, or the row names this process.
         """
@@ -124,9 +125,9 @@ class Sightings:
         return max(known.since, self._beats.get(known.row.incarnation, (0, 0.0))[1])
 
     def free_at(self, key: Key) -> float:
-        """Return when this lease may be claimed, on the observer's clock; 0 means now.
+        """Return the time from which this lease may be claimed, on the observer's clock; 0 means now.
 
-        The result is also 0 if the row names this process, because of an earlier claim or holding.
+        The result is also 0 if the row still names this process as the holder, from an earlier claim.
         """
         since = self.unchanged_since(key)
         return 0.0 if since is None else since + self._known[key].row.duration_seconds

@@ -1,4 +1,4 @@
-"""Flow 2, hops 4 and 5: turns a lease into a flag, and runs a worker only while this flag says yes."""
+"""Flow 2, hops 4 and 5: runs a worker only while this controller holds a lease, as reported by the flag `Singular`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _REFUSED_PAUSE_SECONDS = 1.0
 
 
 class Singular:
-    """The flag of one lease. If this controller holds the lease, the flag says yes and has the `responsibility`.
+    """A flag: a worker that says whether this controller holds one lease. If it does, `responsibility` is set.
 
     A flag never changes its answer. It ends when the answer is no longer true. The engine then stops all workers that
     depend on the flag, and creates a new flag.
@@ -42,7 +42,7 @@ class Singular:
         return self.responsibility is not None
 
     async def run(self) -> None:
-        """Claim the lease. If this controller holds it already, wait until it is lost. If cancelled, give it up."""
+        """If the lease is not held here, claim it. Otherwise wait until it is lost, and give it up if cancelled."""
         if self.responsibility is None:
             await self._claim()
             raise Bounce("claimed")
@@ -63,7 +63,7 @@ class Singular:
                 self._problem = str(error)
             except errors.DbAccessorError as error:
                 # Keep waiting. If this worker ended here, the engine would start it again only after a growing delay.
-                if str(error) != self._problem:  # Without a leader, thousands of leases would fill the log each second.
+                if str(error) != self._problem:  # Log it once: without a leader, thousands of claims fail each second.
                     log.info("lease %s cannot be claimed yet: %s", self._key, error)
                 self._problem = str(error)
                 await asyncio.sleep(_REFUSED_PAUSE_SECONDS if isinstance(error, errors.Refused) else _PAUSE_SECONDS)
@@ -84,7 +84,7 @@ def singular(manager_name: str, key: Key, duration_seconds: float) -> Manifold:
 
 
 def responsibility(get: Getter, flag: str = "is-responsible") -> Responsibility:
-    """Return the responsibility of a flag, for the `start` of a manifold. Raises Missing if the flag says no."""
+    """Return the Responsibility of the worker `flag`, in a manifold's `start`. Raises Missing without the lease."""
     found = get(flag, Singular).responsibility
     if found is None:
         raise Missing(f"{flag} says no")
@@ -92,7 +92,7 @@ def responsibility(get: Getter, flag: str = "is-responsible") -> Responsibility:
 
 
 def is_responsible(flag: str = "is-responsible") -> Callable[[Manifold], Manifold]:
-    """Return a decorator that makes a manifold run only while the flag of a lease says yes.
+    """Return a decorator that makes a manifold run only while the `Singular` worker named `flag` holds its lease.
 
     The manifold's `start` gets the responsibility with `get(flag, Singular).responsibility`, and databases with
     `get(name, FencedDatabase)`. These databases refuse writes when the responsibility is over. Asking for a plain
@@ -115,7 +115,7 @@ def is_responsible(flag: str = "is-responsible") -> Callable[[Manifold], Manifol
 
 
 def _fencing(get: Getter, responsibility: Responsibility) -> Getter:
-    """Return a getter that returns a database only with the fence of this responsibility."""
+    """Wrap `get` so that it hands out databases only as FencedDatabase, tied to this responsibility."""
 
     def fencing(name: str, kind: type[_T]) -> _T:
         if kind is FencedDatabase:

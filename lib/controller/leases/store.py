@@ -38,8 +38,8 @@ DATABASE: Final = "leases"
 
 _COLUMNS = "holder, incarnation, token_epoch, token_count, renewals, duration_ms, since, late"
 
-# The values of a request: 0-2 the key, 3-5 the state that was seen (epoch, count, renewals), 6-13 the new columns, 14
-# the heartbeat that was seen, or null if it does not matter.
+# Claims or frees leases. Each request is an array: 0-2 the key; 3-5 the expected epoch, count and renewals; 6-13 the
+# new columns; 14 the expected number of the holder's heartbeat, or null for any number.
 MOVES: Final = Batch(
     write=f"INSERT INTO lease (namespace, model, name, {_COLUMNS}, changed)"
     " SELECT j.value->>0, j.value->>1, j.value->>2, j.value->>6, j.value->>7, j.value->>8, j.value->>9,"
@@ -61,7 +61,7 @@ MOVES: Final = Batch(
     rising=True,
 )
 
-# The values of a request: the incarnation, the number that was seen, the new number, how many heartbeats were late.
+# Writes heartbeats. Each request is an array: incarnation, expected `beats`, new `beats`, count of late heartbeats.
 BEATS: Final = Batch(
     write="INSERT OR REPLACE INTO heartbeat (incarnation, beats, late)"
     " SELECT j.value->>0, j.value->>2, j.value->>3"
@@ -71,9 +71,9 @@ BEATS: Final = Batch(
     rising=True,
 )
 
-# The answer is one row of JSON, not one row for each lease. Dqlite sends many rows in several parts, and cannot
-# checkpoint the database before the last part is sent. On busy cores, a few such readers would prevent every
-# checkpoint: the write-ahead log would grow until Dqlite aborts.
+# The answer is one row of JSON, not one row for each lease. Dqlite sends a result with many rows in several parts, and
+# cannot checkpoint the database until it has sent the last part. On a busy machine, a few such readers would prevent
+# every checkpoint, and the write-ahead log would grow until Dqlite aborts.
 CHANGES: Final = (
     "SELECT (SELECT coalesce(max(changed), 0) FROM lease) AS mark,"
     " (SELECT json_group_array(json_array(incarnation, beats, late)) FROM heartbeat) AS heartbeats,"
@@ -82,7 +82,7 @@ CHANGES: Final = (
     " FROM (SELECT * FROM lease WHERE changed > ? ORDER BY changed)"
 )
 
-# Frees the leases of a process, except those in a list. The values: the time, the incarnation, the list.
+# Frees the leases of a process, except those in a list. Parameters: the current time, its incarnation, the list.
 FREE_ALL: Final = (
     "UPDATE lease SET holder = '', incarnation = '', renewals = renewals + 1, since = ?, late = 0,"
     " changed = (SELECT max(changed) + 1 FROM lease) WHERE incarnation = ?"
@@ -104,10 +104,9 @@ class Heartbeat(NamedTuple):
 class Row:
     """One row of `lease`. `holder` is "" if the lease is free.
 
-    `since` is the Unix time at which the lease was claimed or freed, by the holder's wall clock. `late` counts late
-    renewals. Only controllers of the first release use it: later versions count them in the heartbeat. `since` and
-    `late` are only for reports. `beats` is the number of the holder's heartbeat when the row was read, 0 if the holder
-    has none.
+    `since` is the Unix time at which the lease was claimed or freed, by the holder's wall clock. `late` counts the late
+    renewals of a holder that runs the first release; later releases count them in `Heartbeat.late`. `since` and `late`
+    are only for reports. `beats` is the number of the holder's heartbeat when the row was read, 0 if it has none.
     """
 
     key: Key
@@ -129,19 +128,20 @@ class Row:
         return self.duration_ms / 1000
 
     def is_of(self, other: Row) -> bool:
-        """Return whether both rows belong to the same holding of the lease."""
+        """Return whether both rows stem from the same claim: the same process and the same token."""
         return (self.incarnation, self.token) == (other.incarnation, other.token)
 
     def is_state_of(self, other: Row) -> bool:
-        """Return whether both show the same state of the row."""
+        """Return whether the row is unchanged from `other`: the same claim and the same number of renewals."""
         return self.is_of(other) and self.renewals == other.renewals
 
 
 @dataclass(frozen=True)
 class Changes:
-    """The changed leases in the order of their changes, all heartbeats, and the mark for the next query.
+    """The result of one poll: the changed leases, in the order of their changes, and all heartbeats.
 
-    If `complete`, `rows` are all rows of the table.
+    `mark` is the highest value of the column `changed`; pass it to the next poll. If `complete`, `rows` is the whole
+    table.
     """
 
     rows: tuple[Row, ...]
@@ -171,7 +171,7 @@ class LeaseStore:
     async def beat(self, seen: int, new: Heartbeat, *, deadline_seconds: float) -> int:
         """Change the heartbeat to `new` if its number is still `seen`. Return its number as it is afterwards.
 
-        0 means that there is no row. Raises the errors of `move`.
+        The number is 0 if there is no heartbeat row. Raises the same errors as `move`.
         """
         row = await self._beats.submit(new.incarnation, seen, new.beats, new.late, deadline_seconds=deadline_seconds)
         return 0 if row is None else int(str(row[0]))
@@ -186,10 +186,10 @@ class LeaseStore:
         return await run_idempotent(self._database, free, deadline_seconds)
 
     async def changes(self, mark: int, *, deadline_seconds: float) -> Changes:
-        """Return the leases that changed since the answer with this mark; 0 returns all leases. Raises NotReady."""
+        """Return the leases that changed after `mark`, an earlier `Changes.mark`, or all for 0. Raises NotReady."""
         answer = await self._database.read(CHANGES, (mark,), deadline_seconds=deadline_seconds)
         now, heartbeats, leases = answer.rows[0]
-        if int(str(now)) < mark:  # Older data was restored: read all of it.
+        if int(str(now)) < mark:  # The mark has fallen, so a backup was restored. Read all leases again.
             return await self.changes(0, deadline_seconds=deadline_seconds)
         rows = tuple(_row(Key(*row[:3]), row[3:]) for row in decoding.from_json(str(leases), list[_LeaseValues]))
         beats = tuple(decoding.from_json(str(heartbeats), list[Heartbeat]))
@@ -202,7 +202,7 @@ def request(seen: Row | None, new: Row) -> tuple[int | str | None, ...]:
     if new.renewals <= before[2] or new.token < Token(*before[:2]):
         raise errors.Refused(f"{new.key}: token {new.token} with {new.renewals} renewals is not later than {before}")
     after = (new.token.epoch, new.token.count, new.renewals, new.duration_ms, new.since, new.late)
-    # Only a claim of another process's lease depends on that process's heartbeat.
+    # A take-over must fail if the holder has sent a new heartbeat. Other requests skip this check (None).
     beats = None if seen is None or new.free or new.incarnation == seen.incarnation else seen.beats
     return (new.key.namespace, new.key.model, new.key.name, *before, new.holder, new.incarnation, *after, beats)
 

@@ -11,7 +11,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
-# In seconds. The steps are small around the default duration of 5 s, because most take-overs should take that long.
+# The histogram's bucket limits, in seconds. Most take-overs last about one lease duration, 5 s by default, so the
+# buckets are narrow there.
 BOUNDS: Final = (1.0, 2.0, 3.0, 4.0, 5.0, 5.25, 5.5, 6.0, 7.0, 8.0, 10.0, 15.0, 20.0, 30.0, 60.0, 600.0, 3600.0)
 
 

@@ -1,6 +1,6 @@
-"""Flow 2: all durations that leases depend on, in one table, which checks that they fit together.
+"""Flow 2: `Timing` has all durations that leases depend on, and checks that they fit together.
 
-The table makes a promise: after a holder's process has ended, another controller holds the lease within the lease's
+The durations guarantee that after a holder's process has ended, another controller holds the lease within the lease's
 duration plus one second. The extra second is needed because an observer counts the duration from when it first *saw*
 the last renewal. It sees a renewal up to one poll late. If the holder's process also led the database, the time of a
 failover is added.
@@ -30,13 +30,13 @@ _LONGEST_SECONDS: Final = 3600.0
 class Timing:
     """Durations in seconds, from `for_latency`. Raises ValueError if they do not fit together."""
 
-    duration_seconds: float  # The duration of a claim, unless its caller needs another one.
+    duration_seconds: float  # How long a lease lasts without a renewal, unless its claim asks for another duration.
     poll_seconds: float  # The pause between two queries while a worker waits for a lease.
     failover_seconds: float  # How long the database may have no leader after the leader's process ended.
-    silence_seconds: float  # The same after the leader's machine has vanished: two election timeouts.
-    attempt_seconds: float  # How long a renewal waits for its answer. Then the next renewal is sent.
-    claim_seconds: float  # How long a claim is repeated if it fails.
-    stop_seconds: float  # How long a manager that ends may take to give up its leases.
+    silence_seconds: float  # How long there may be no leader after its machine vanished: two election timeouts.
+    attempt_seconds: float  # How long to wait for the answer to a renewal before sending the next one.
+    claim_seconds: float  # How long to keep retrying a claim that fails.
+    stop_seconds: float  # How long the lease manager may take to give up its leases when it stops.
 
     def __post_init__(self) -> None:
         duration = self.duration_seconds
@@ -63,7 +63,7 @@ class Timing:
 
     @staticmethod
     def margin_seconds(duration_seconds: float) -> float:
-        """Return how long before the lease's end the holder stops. This allows for a slow stop, and drifting clocks."""
+        """Return how long before expiry the holder stops its workers, to allow for slow stops and clock drift."""
         return _LEAST_MARGIN_SECONDS + _MARGIN_PART * duration_seconds
 
     @staticmethod
@@ -75,7 +75,7 @@ class Timing:
 
 
 def for_latency(latency_ms: int = database.LATENCY_DEFAULT_MS, lease_seconds: float = DURATION_SECONDS) -> Timing:
-    """Return the table for a network in which a message takes up to `latency_ms` one way.
+    """Return the durations for a network in which a message takes up to `latency_ms` one way.
 
     A lease lasts `lease_seconds`, or longer if it needs that to survive two elections on such a network. While an
     operator changes these settings, controllers may use different durations: each lease's row says which one applies.

@@ -38,10 +38,10 @@ async def set_secret(tx: Transaction, tag: str, secret_hash: str) -> None:
 class AgentSecrets:
     def __init__(self, models: Models) -> None:
         self._models = models
-        # For each model: the counter of changes, and the hashes by tag.
+        # A cache for each model: the table's change counter at the last read, and the secret hashes by agent tag.
         self._known: dict[str, tuple[int, dict[str, str]]] = {}
-        # For each model: the agents that are logging in, and the query that they share. A query is forgotten when no
-        # login waits for it.
+        # For each model: the tags of the agents that are logging in, and the one query that reads all their hashes. A
+        # query is dropped when no login waits for it.
         self._asked: dict[str, set[str]] = {}
         self._queries: WeakValueDictionary[str, SharedQuery[dict[str, str]]] = WeakValueDictionary()
 
@@ -80,7 +80,7 @@ class AgentSecrets:
     async def set_secret_hash(self, model_uuid: str, tag: str, hash: str, address: str, *, instead_of: str) -> bool:
         """Replace the stored hash `instead_of` by `hash`, and return whether `hash` is stored now. May be repeated.
 
-        Any other stored hash stays, because the agent may have got another secret since the caller read `instead_of`.
+        If a different hash is stored, keep it: the agent has got a newer secret since the caller read `instead_of`.
         `address` is the address of the agent's machine.
         """
         database = await self._database(model_uuid)

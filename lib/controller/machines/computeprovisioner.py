@@ -34,8 +34,8 @@ ANOTHER_PROVIDER = "{0} may have an instance of this machine: run hactl controll
 LOST = "the provider no longer lists instance {}: remove the machine and add another"
 
 _COUNTED = ("started", "adopted", "failed-starts", "stopped", "failed-stops", "unknown-stopped", "lost")
-# Unused models ask the provider in this many groups. The models of a group wake up together, and share one read of the
-# settings.
+# Models that never had a machine poll the provider in this many time slots. The models in one slot wake up together,
+# so they can share one read of the controller's settings.
 _GROUPS = 40
 
 
@@ -43,29 +43,29 @@ _GROUPS = 40
 class Pace:
     """The provisioner's intervals, in seconds, and its limits."""
 
-    again: float = 1.0  # Changes are announced before they are written. So look again after this time.
+    again: float = 1.0  # The pause before rereading the machines after a wake-up, which may precede the change itself.
     sweep: float = 15.0  # The pause between two sweeps. A sweep compares the provider's instances with the rows.
     idle: float = 600.0  # The longest pause between two sweeps of a model without machines.
     trouble: float = 0.5  # The pause after an error.
     spare: float = 600.0  # How long instances without a row keep running after a restore or a forced reconfiguration.
-    calls: int = 8  # The most requests to the provider at a time.
+    calls: int = 8  # The maximum number of concurrent requests to the provider.
     keep: int = 100  # The number of stopped machines whose rows are kept.
 
 
 class ComputeProvisioner:
     """The provisioner of one model. `check` raises an error if this controller is no longer responsible.
 
-    `is_unused` is true if the database has never had a machine of this model. But the provider may have instances of
-    the model, if an operator has restored a backup that is older than the model's first machine.
+    `is_unused` is true if, according to the database, the model has never had a machine. The provisioner then only
+    polls the provider, which may still have instances if a backup from before the first machine was restored.
     """
 
     def __init__(
         self,
         database: Transactor,
         check: Callable[[], None],
-        find_provider: Callable[[], Awaitable[Provider | None]],  # None if no provider is set.
+        find_provider: Callable[[], Awaitable[Provider | None]],  # Returns None if no provider is set.
         spec: Callable[[Machine], Spec],
-        draft: Callable[[], Awaitable[Draft | None]],  # None if new machines get no agent.conf.
+        draft: Callable[[], Awaitable[Draft | None]],  # Returns the template for agent.conf, or None if TLS is off.
         wake: asyncio.Event,  # Set when machines or settings are about to change.
         epoch: Callable[[], int],  # The cluster's epoch. Each forced reconfiguration or restore raises it.
         is_unused: bool = False,
@@ -90,18 +90,19 @@ class ComputeProvisioner:
         self._trouble = ""
         self._machines: dict[State, int] = dict.fromkeys(State, 0)
         self._waiting = 0
-        # The uuids of the instances that the provider has listed or started. If a machine with one of these uuids is
-        # started, its instance exists already, and counts as adopted.
+        # The uuids of the instances that the provider has listed or started. A start request for one of them creates
+        # nothing new, so it is counted as "adopted" instead of "started".
         self._listed: set[str] = set()
         self._unknown = UnknownInstances(database, epoch, self._pace.spare)
         self._counters = Counter(dict.fromkeys(_COUNTED, 0))
 
     async def run(self) -> None:
-        """Work until cancelled. Raises the error that ended the responsibility."""
+        """Start and stop instances until cancelled. Raises Lost or Fenced if the model's lease is lost."""
         if self._is_unused:
             await self._until_needed()
         self._next_sweep = asyncio.get_running_loop().time()
-        # Many provisioners may start at once. To spread their queries, delay the second look until the second sweep.
+        # Backdate the last wake-up, so that `_pause` starts at a full sweep interval. Many provisioners may start at
+        # once, and must not all query again a second later.
         self._woken_at = self._next_sweep - self._pace.sweep
         try:
             while True:
@@ -122,7 +123,7 @@ class ComputeProvisioner:
             await self._cancel_all()
 
     async def _until_needed(self) -> None:
-        """Return when the model gets a machine, or already has instances. Leave the model's database closed."""
+        """Wait until the model gets a machine or the provider lists an instance. Do not open the model's database."""
         # A controller may become responsible for hundreds of models at once. Spread their requests to the provider.
         seconds, spacing = random.uniform(0, self._pace.idle), self._pace.idle / _GROUPS
         while not self._wake.is_set():
@@ -157,7 +158,7 @@ class ComputeProvisioner:
             try:
                 await self._sweep(provider)
             except ProviderError as error:
-                unheard = error  # Start and stop machines anyway, so that their rows get the error.
+                unheard = error  # Raised below. First try the starts and stops, so that their rows show the error.
         todo = await self._to_do()
         await self._let_wait([m for m in todo if provider is None or not m.is_for(provider.name)])
         if provider is None:
@@ -174,7 +175,7 @@ class ComputeProvisioner:
             elif machine.wants is Want.STOP:
                 self._begin(machine.uuid, lambda m=machine: self._stop(provider, m))  # type: ignore[misc]
         self._due = {m.uuid: self._due[m.uuid] for m in todo if m.uuid in self._due}
-        # Begin the stops first. They do not need the draft, and `_draft` fails while no controller has an address.
+        # `_draft` fails while no controller has an address. Only starts need it, so the stops were begun above.
         draft = await self._draft() if to_start else None
         for machine in to_start:
             self._begin(machine.uuid, lambda m=machine: self._start(provider, m, draft))  # type: ignore[misc]
@@ -193,7 +194,7 @@ class ComputeProvisioner:
             self._due[machine.uuid] = attempt, due
         return due
 
-    # Each machine has at most one request at a time. Requests for different machines run side by side
+    # Each machine has at most one request at a time. Requests for different machines run concurrently.
 
     def _begin(self, uuid: str, step: Callable[[], Coroutine[Any, Any, None]]) -> bool:
         """Start a task for `step`. Return False if one runs for this uuid already, or if too many run."""
@@ -206,10 +207,10 @@ class ComputeProvisioner:
         try:
             await step()
         except (errors.DbAccessorError, ProviderError) as error:
-            # The next look repeats the step. Pause before that, because the step may fail again.
+            # `run` retries the step as soon as this task ends. Pause, so that a lasting error causes no busy loop.
             self._say_trouble(error)
             await asyncio.sleep(self._pace.trouble)
-        except Exception as error:  # noqa: BLE001 - The responsibility has ended, or this is a bug: run() raises it.
+        except Exception as error:  # noqa: BLE001 - A lost lease or a bug. Keep the error for run() to raise.
             self._end = self._end or error
         finally:
             self._busy.pop(uuid, None)
@@ -296,7 +297,7 @@ class ComputeProvisioner:
         unknown = {uuid: listed[uuid] for uuid in listed.keys() - rows.keys()}
         for uuid in unknown if await self._unknown.may_be_stopped(provider.name, unknown) else ():
             if not self._begin(uuid, lambda i=listed[uuid]: self._stop_unknown(provider, i)):  # type: ignore[misc]
-                self._unswept = True  # When any request ends, `run` wakes and sweeps again.
+                self._unswept = True  # This stop cannot begin yet. Sweep again when a running request ends.
         for uuid, machine in rows.items():
             # The provider may have created an instance after it made the list. So an instance counts as missing only if
             # its machine was already started at the previous sweep.
@@ -322,7 +323,7 @@ class ComputeProvisioner:
         return todo
 
     async def _let_wait(self, waiting: Iterable[Machine]) -> None:
-        """Write into each machine's row what the machine waits for. Skip machines whose request is still running."""
+        """Record in each machine's row that its provider is not set. Skip machines with a request in progress."""
         after = {
             m: machines.waits(m, ANOTHER_PROVIDER.format(m.provider) if m.provider else NO_PROVIDER)
             for m in waiting
@@ -358,11 +359,14 @@ class ComputeProvisioner:
         return min(max(self._pace.sweep, self._pause()), self._pace.idle)
 
     def _pause(self) -> float:
-        """Return the pause until the next look. It doubles each time: an announced change may still come much later."""
+        """Return the pause before the machines are read again. It doubles with each read since the last wake-up.
+
+        The reads go on because a wake-up only announces a change, which may be written much later.
+        """
         return max(self._pace.again, asyncio.get_running_loop().time() - self._woken_at)
 
     async def _cancel_all(self) -> None:
-        """Cancel all requests, because the responsibility has ended. The provider may still carry them out."""
+        """Cancel all requests to the provider when the provisioner ends. The provider may still carry them out."""
         tasks = list(self._busy.values())
         for task in tasks:
             task.cancel()

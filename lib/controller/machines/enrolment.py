@@ -47,7 +47,7 @@ async def secret_of(tx: Transaction, machine: Machine) -> str:
 
 
 async def forget_secret(tx: Transaction, machine: Machine) -> None:
-    """Delete the secret's clear text, because no request needs it now. The agent can still log in with the secret."""
+    """Delete the clear text of the agent's first secret. Its hash stays, so the agent can still log in."""
     await tx.execute("DELETE FROM machine_enrolment WHERE uuid = ?", (machine.uuid,))
 
 
@@ -94,7 +94,7 @@ class Draft:
 
 
 class Enrolment:
-    """Creates drafts from this controller's current data. `conf` returns the content of controller.conf."""
+    """Creates the `Draft`, a template for the agent.conf of new agents. `conf` returns the parsed controller.conf."""
 
     def __init__(self, databases: Databases, state_dir: Path, conf: Callable[[], ControllerConf | None]) -> None:
         self._databases = databases
@@ -102,7 +102,7 @@ class Enrolment:
         self._conf = conf
 
     async def draft(self, model_uuid: str) -> Draft | None:
-        """Return the draft for new agents of this model. None if TLS is off: then there is no API. Raises NotReady."""
+        """Return this model's template for agent.conf, or None if TLS and thus the API are off. Raises NotReady."""
         conf = self._conf()
         if conf is None:
             raise errors.NotReady("there is no controller.conf yet")

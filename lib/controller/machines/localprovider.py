@@ -22,7 +22,7 @@ from dbaccessor.plaintext import MOST_IN_REASON, plain
 # Python in the image of new instances. It has the packages that agentd needs (docs/reference/localjuju-cloud.md).
 PYTHON = "/var/lib/cloud/python3"
 
-START_SECONDS = 20.0  # A repeated request joins a start that is still under way.
+START_SECONDS = 20.0  # A start may take longer: the retry then waits for the same start.
 STOP_SECONDS = 20.0
 LIST_SECONDS = 5.0
 
@@ -62,7 +62,7 @@ def parse_url(url: str) -> Endpoint:
 
 
 def parse_ca(text: str) -> ssl.SSLContext:
-    """Return a TLS context that trusts these authorities, or for "" those of this machine. Raises ValueError."""
+    """Return a TLS context that trusts the CA certificates in `text`, or the system's if empty. Raises ValueError."""
     if "PRIVATE KEY" in text:
         raise ValueError("this text has a private key, which every user could read: give only the certificates")
     try:
@@ -108,7 +108,7 @@ class LocalProvider:
         return Instance(made.uuid, plain(made.id, MOST_IN_REASON), plain(made.address, MOST_IN_REASON))
 
     async def stop(self, uuid: str) -> None:
-        # The service does not check the tags, so it would also stop an instance of another cluster.
+        # The service stops any instance with this uuid, whatever its tags. So never pass a uuid of another cluster.
         await self._ask("DELETE", f"/{uuid}", STOP_SECONDS)
 
     async def list(self) -> tuple[Instance, ...]:
@@ -164,7 +164,7 @@ class LocalProvider:
         except (IndexError, KeyError) as error:
             raise ValueError(f"not HTTP: {error}") from None
         finally:
-            # close() would first send the buffered data. If the service does not read, that never ends.
+            # Abort, because close() first sends the buffered data, and would hang if the service does not read.
             transports.abort(writer.transport)
 
 

@@ -1,4 +1,4 @@
-"""Flow 2, hop 7: reads and writes machines as rows of a model's database, in steps of the caller's transaction."""
+"""Flow 2, hop 7: reads and writes machines as rows of a model's database, inside the caller's transaction."""
 
 from __future__ import annotations
 
@@ -56,16 +56,16 @@ async def forget_stopped(tx: Transaction, keep: int) -> None:
 
 
 async def swept_epoch(tx: Transaction, provider: str) -> int:
-    """Return the last epoch in which unknown instances of this provider may be stopped, or 1 if none is recorded.
+    """Return the latest epoch whose grace period for this provider's unknown instances is over, or 1 if there is none.
 
-    An unknown instance has no row in the table `machine`. In a new epoch, `UnknownInstances` first lets it run on.
+    An unknown instance has no row in the table `machine`. `UnknownInstances` does not stop it during the grace period.
     """
     rows = (await tx.query("SELECT epoch FROM machine_sweep WHERE provider = ?", (provider,))).rows
     return int(str(rows[0][0])) if rows else 1
 
 
 async def note_swept(tx: Transaction, provider: str, epoch: int) -> None:
-    """Record that unknown instances of this provider may be stopped in this epoch, without a further delay."""
+    """Record that this epoch's grace period is over, so this provider's instances without a row may be stopped."""
     await tx.execute(
         "INSERT INTO machine_sweep (provider, epoch) VALUES (?, ?)"
         " ON CONFLICT (provider) DO UPDATE SET epoch = excluded.epoch",
@@ -90,12 +90,12 @@ async def add(tx: Transaction, uuids: Sequence[str], *, manual: bool = False) ->
 
 
 async def remove(tx: Transaction, numbers: Sequence[int]) -> tuple[Machine, ...]:
-    """Remove the machines with these numbers, and return them. Raises Refused, which names the unknown numbers."""
+    """Mark these machines as stopping or stopped, and return them. Raises Refused, which names any unknown numbers."""
     return await _change(tx, await _numbered(tx, numbers), machines.removed)
 
 
 async def retry(tx: Transaction, numbers: Sequence[int]) -> tuple[Machine, ...]:
-    """Mark these machines for a retry now, and return them. Raises Refused, which names those that are not in error."""
+    """Mark these machines for an immediate retry, and return them. Raises Refused if one cannot be retried."""
     found = await _numbered(tx, numbers)
     try:
         return await _change(tx, found, machines.retried)

@@ -3,9 +3,8 @@
 docs/explanation/machines.md says what each state means. Each function returns the machine after one change, and raises
 NotNow if the machine's state does not allow that change.
 
-A provider does not know the machines of other providers, and would report that they are gone. So the provisioner writes
-the provider's name into a machine's row before it asks this provider to start the machine. From then on, it asks only
-this provider about the machine.
+Before the provisioner asks a provider to start a machine, it writes the provider's name into the machine's row. From
+then on, it asks only this provider about the machine, because any other provider would report the machine as gone.
 
 An operator can also add a manual machine, which needs no provider. It counts as started when its agent has logged in.
 """
@@ -34,10 +33,10 @@ class State(enum.StrEnum):
 
 
 class Machine(msgspec.Struct, frozen=True, rename="kebab"):
-    """One row, and its form in answers to hactl.
+    """One row of the table `machine`. hactl receives machines in this form too.
 
-    `provider` is the only provider that may have an instance of the machine. If it is "", no provider has one. But
-    earlier versions always wrote "": their machines belong to the provider that is set now.
+    `provider` is the only provider that may have an instance of the machine. It is "" if no provider has one. It is
+    also "" in rows from earlier releases, whose machines belong to the currently configured provider.
     """
 
     uuid: str
@@ -80,7 +79,7 @@ class Want(enum.Enum):
 
 
 class NotNow(Exception):
-    """The machine's state does not allow this change. Another change came first."""
+    """The machine's state does not allow this change, for example because another change came first."""
 
 
 def new(uuid: str, number: int, *, manual: bool = False) -> Machine:
@@ -88,7 +87,7 @@ def new(uuid: str, number: int, *, manual: bool = False) -> Machine:
 
 
 def about_to_start(machine: Machine, provider: str = "") -> Machine:
-    """Return the machine as starting. Commit this before you ask the provider to start it."""
+    """Return the machine in the state `starting`. Commit this before you ask the provider to start the machine."""
     _require(machine, machine.wants is Want.START and machine.is_for(provider), "start")
     return replace(machine, state=State.STARTING, attempts=machine.attempts + 1, retry_seconds=None, provider=provider)
 
@@ -99,7 +98,7 @@ def started(machine: Machine, instance: str, address: str) -> Machine:
 
 
 def agent_logged_in(machine: Machine, address: str) -> Machine:
-    """Return a manual machine as started. It may be started already, because an operator can enrol it again."""
+    """Return a manual machine in the state `started`. It may have that state already, if it was enrolled again."""
     _require(machine, machine.manual and machine.state in (State.PENDING, State.STARTED), "start at a login")
     return replace(machine, state=State.STARTED, reason="", instance=f"manual:{address}", address=address)
 
@@ -118,7 +117,7 @@ def why_no_new_file(machine: Machine) -> str:
 
 
 def failed(machine: Machine, reason: str, *, again: bool) -> Machine:
-    """Return a machine after a provider has refused a request, or not answered it.
+    """Return the machine with the failure recorded, after a provider has refused a request or not answered it.
 
     If `again` is true, the request is repeated, after a delay that grows with each attempt. A stop is always repeated,
     because the instance may still run.
@@ -131,10 +130,9 @@ def failed(machine: Machine, reason: str, *, again: bool) -> Machine:
 
 
 def retried(machine: Machine) -> Machine:
-    """Return a machine in error as pending. A machine that will be started anyway does not change.
+    """Return the machine moved from `error` to `pending`. A machine that is pending or starting does not change.
 
-    `attempts` stays. It shows that a provider was asked to start the machine. So if the machine is removed, the
-    provider must be asked to stop it.
+    `attempts` is not reset: it tells `removed` that a provider may have an instance, which must be stopped.
     """
     if machine.wants is Want.START and machine.state is not State.ERROR:
         return machine
@@ -143,13 +141,13 @@ def retried(machine: Machine) -> Machine:
 
 
 def lost(machine: Machine, reason: str) -> Machine:
-    """Return a machine as lost: its instance is gone. No provider starts a uuid again, so an operator must act."""
+    """Return the machine marked `lost`: its instance is gone. Providers never restart one, so an operator must act."""
     _require(machine, machine.state is State.STARTED and not machine.manual, "be lost")
     return replace(machine, state=State.LOST, reason=reason)
 
 
 def found(machine: Machine) -> Machine:
-    """Return a lost machine as started. Its provider lists the instance again, perhaps after a corrected setting."""
+    """Return a lost machine marked `started`: the provider lists it again, for example after a setting was fixed."""
     _require(machine, machine.state is State.LOST, "be found")
     return replace(machine, state=State.STARTED, reason="")
 
@@ -160,7 +158,7 @@ def waits(machine: Machine, reason: str) -> Machine:
 
 
 def removed(machine: Machine) -> Machine:
-    """Return the machine as stopping, or as stopped if no provider can have an instance of it. Idempotent."""
+    """Return the machine marked `stopping`, or `stopped` if no provider can have an instance of it. Idempotent."""
     if machine.state in (State.STOPPING, State.STOPPED):
         return machine
     if machine.manual or (machine.state is State.PENDING and machine.attempts == 0):
@@ -169,7 +167,7 @@ def removed(machine: Machine) -> Machine:
 
 
 def stopped(machine: Machine) -> Machine:
-    """Return the machine as stopped, because its provider has confirmed that no instance is left."""
+    """Return the machine marked `stopped`. Call this once its provider has confirmed that no instance is left."""
     _require(machine, machine.state is State.STOPPING, "have stopped")
     return replace(machine, state=State.STOPPED, reason="", retry_seconds=None)
 

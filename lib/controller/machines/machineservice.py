@@ -18,7 +18,7 @@ from dbaccessor.database import retry
 from dbaccessor.database.database import Transaction
 from dbaccessor.schema.namespaces import CONTROLLER
 
-# The most machines in one request. A typing mistake must not create a thousand of them.
+# The maximum number of machines that one request may add, so that a typing mistake cannot create a thousand.
 MOST = 100
 _DEADLINE_SECONDS = 10.0
 
@@ -31,7 +31,7 @@ class Machines:
         self._enrolment = enrolment
 
     async def all(self, model: str) -> tuple[Machine, ...]:
-        """Return the model's machines by number, stopped ones too. `model` is a name or a uuid. Raises Refused."""
+        """Return the model's machines, even stopped ones, in order. `model` is a name or a uuid. Raises Refused."""
         return await self._run(model, machinerows.listed, read_only=True)
 
     async def add(self, model: str, uuids: Sequence[str], *, manual: bool = False) -> tuple[Machine, ...]:
@@ -48,7 +48,7 @@ class Machines:
         return await self._run(model, add)
 
     async def remove(self, model: str, numbers: Sequence[int]) -> tuple[Machine, ...]:
-        """Remove the machines with these numbers, and return them. Raises Refused, without any change."""
+        """Remove the machines with these numbers, and return them. If this raises Refused, no machine has changed."""
 
         async def remove(tx: Transaction) -> tuple[Machine, ...]:
             removed = await machinerows.remove(tx, numbers)
@@ -59,7 +59,7 @@ class Machines:
         return await self._run(model, remove)
 
     async def retry(self, model: str, numbers: Sequence[int]) -> tuple[Machine, ...]:
-        """Retry the start of these machines now, and return them. Raises Refused, without any change."""
+        """Retry the start of these machines now, and return them. If this raises Refused, no machine has changed."""
 
         async def retry(tx: Transaction) -> tuple[Machine, ...]:
             await store.require_alive(tx)

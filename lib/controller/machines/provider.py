@@ -28,7 +28,7 @@ class NotDone(TryAgain):
 
 
 class Gone(ProviderError):
-    """This uuid was stopped, or its instance died. It never starts again, so another machine is needed."""
+    """The machine's instance was stopped or has died. Its uuid can never be started again: add a new machine."""
 
 
 class Refused(ProviderError):
@@ -60,7 +60,7 @@ class Spec(msgspec.Struct, frozen=True):
 
 
 class Instance(msgspec.Struct, frozen=True):
-    """The instance of a uuid. `id` is the provider's own name for it."""
+    """The instance that runs the machine with this `uuid`. `id` is the provider's own name for the instance."""
 
     uuid: str
     id: str = msgspec.field(name="instance")
@@ -70,7 +70,7 @@ class Instance(msgspec.Struct, frozen=True):
 class Provider(Protocol):
     """The part of a cloud that belongs to one model. Every call has a deadline, which the provider sets.
 
-    `name` identifies the cloud. Only the provider that was asked to start a machine is asked about it again.
+    `name` identifies the cloud. It is stored in a machine's row, so that later requests go to the same cloud.
     """
 
     @property
@@ -81,7 +81,7 @@ class Provider(Protocol):
         ...
 
     async def stop(self, uuid: str) -> None:
-        """Return when this uuid has no instance, and will never have one again. Raises TryAgain or Refused."""
+        """Stop this uuid's instance, if any, and wait. The uuid can never start again. Raises TryAgain or Refused."""
         ...
 
     async def list(self) -> tuple[Instance, ...]:

@@ -1,6 +1,7 @@
-"""Flow 2, hop 7: decides when the provisioner may stop instances without a row.
+"""Flow 2, hop 7: decides when the provisioner may stop instances that have no row in the table `machine`.
 
-`controller.machines.computeprovisioner` finds these instances, and stops them. After a restore, it must first wait.
+`controller.machines.computeprovisioner` finds these instances, and stops them. After a restore, it first waits for a
+grace period, because the restore may have lost their rows.
 """
 
 from __future__ import annotations
@@ -22,23 +23,26 @@ _SPARED = (
 
 
 class UnknownInstances:
-    """The instances without a row. In a new epoch, they keep running for `spare_seconds`, and are in `spared`."""
+    """Lets instances without a machine row run on for `spare_seconds` in a new epoch. `spared` has these instances."""
 
     def __init__(self, database: Transactor, epoch: Callable[[], int], spare_seconds: float) -> None:
         self.spared: dict[str, Instance] = {}
         self._database = database
         self._epoch = epoch
         self._spare_seconds = spare_seconds
-        # A provider, an epoch and a time. In this epoch, the provider's instances without a row keep running until
-        # that time, because their rows may be lost.
+        # ((provider, epoch), end of the grace period). Until that time, the provider's instances without a row keep
+        # running, because their rows may have been lost when the epoch began.
         self._not_trusted_until: tuple[tuple[str, int], float] | None = None
 
     def begin_anew(self) -> None:
-        """Forget the delay, because no provider is set. It starts again when a provider is set."""
+        """Reset the grace period. Called while no provider is set, so that the period starts again once one is set."""
         self._not_trusted_until, self.spared = None, {}
 
     async def may_be_stopped(self, provider: str, unknown: dict[str, Instance]) -> bool:
-        """Return whether these instances may be stopped. In a new epoch, first log them and wait: rows may be lost."""
+        """Return whether these instances, which have no machine row, may be stopped.
+
+        A new epoch may have lost their rows. So during its grace period, log the instances and return False.
+        """
         epoch = self._epoch()
         if epoch <= 1:
             return True

@@ -27,7 +27,7 @@ _ABANDON_SECONDS = 8.0
 
 
 class ModelWatch:
-    """One model's row, perhaps a second old. If `machines_changed` is set, the provisioner looks at the machines."""
+    """A copy of one model's row, refreshed every second. The event `machines_changed` wakes the model's provisioner."""
 
     def __init__(self, model: Model, machine_changes: int = 0) -> None:
         self.model = model
@@ -103,7 +103,7 @@ class ModelWorkerManager:
         """Read the models again if any has changed, and return whether they were read."""
         now = asyncio.get_running_loop().time()
         try:
-            # Read the counter first: a change between the two reads then causes another read at the next look.
+            # Read the change counter before the models, so that the next call notices a change between the two reads.
             read = functools.partial(self._models.databases.database(CONTROLLER).read, consistency="leader")
             count = await changes.count(read, store.SUBJECT)
             if count == self._count and now < self._list_due:

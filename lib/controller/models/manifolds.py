@@ -42,7 +42,7 @@ def model_manifolds(
     enrolment: Enrolment,
     turns: asyncio.Semaphore,
 ) -> Manifolds:
-    """Return the table of one model. `turns` limits how many models create their databases at the same time."""
+    """Return one model's manifolds. `turns` limits how many models create their databases at the same time."""
     return {
         "model": lend(watch),
         "models": lend(models),

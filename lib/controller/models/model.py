@@ -13,8 +13,8 @@ from dbaccessor import errors
 CONTROLLER: Final = "controller"
 
 ALIVE: Final = "alive"
-DYING: Final = "dying"  # It is being destroyed: nothing new may begin in it.
-DEAD: Final = "dead"  # It is empty. Its database is deleted next, then its row.
+DYING: Final = "dying"  # The model is being destroyed: nothing may be added to it.
+DEAD: Final = "dead"  # The model has no machines left. Its database is deleted next, then its row.
 
 # Juju's rule for names, with a maximum length.
 _NAME: Final = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
@@ -22,7 +22,7 @@ _NAME: Final = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
 
 @dataclass(frozen=True)
 class Model:
-    """One row. `created` is in UTC. `owner` is the user who asked for it, "" for an operator on a controller."""
+    """A model's row. `created` is in UTC. `owner` is the user who added it, or "" if it was added on a controller."""
 
     uuid: str
     name: str

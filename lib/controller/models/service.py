@@ -32,7 +32,7 @@ class Models:
         return found[0] if found else None
 
     async def watched(self) -> dict[Model, int]:
-        """Return all models, each with the number of announced changes of its machines."""
+        """Return all models, each with its counter `machine_changes`, which rises before its machines change."""
         found = await self._database.read(store.ALL)
         return {model: int(str(row[5])) for model, row in zip(store.models(found), found.rows, strict=True)}
 
@@ -57,7 +57,7 @@ class Models:
             if doubt and await store.find(tx, doubt[0].uuid) is None:
                 return Model(doubt[0].uuid, doubt[0].name, doubt[0].owner, DEAD, doubt[0].created)
             dying = await store.begin_to_destroy(tx, doubt[0].uuid if doubt else model)
-            doubt[:] = [dying]  # If the answer is lost, the next attempt uses this uuid, because a name can be reused.
+            doubt[:] = [dying]  # A retry must use this uuid: by then, the name may belong to a new model.
             return dying
 
         return await run_idempotent(self._database, begin)
@@ -65,7 +65,7 @@ class Models:
     async def make_database(self, model: Model, *, deadline_seconds: float = 30) -> tuple[Patch, ...]:
         """Create the model's database and tables. Return the patches that cannot be applied yet. Idempotent.
 
-        Raises Refused if something must be created, but the model no longer exists.
+        Raises Refused if the database or a table is missing, and the model is dead or deleted.
         """
         return await self.databases.create(
             model.database,
@@ -75,7 +75,7 @@ class Models:
         )
 
     def database(self, model: Model) -> Database:
-        """Return the handle to the model's own database. Its use raises Refused once the database is deleted."""
+        """Return the handle to the model's own database. Its methods raise Refused once the database is deleted."""
         return self.databases.database(model.database)
 
     @property

@@ -23,7 +23,7 @@ ALL: Final = f"SELECT {_COLUMNS}, machine_changes FROM model ORDER BY name"
 
 
 def models(found: Rows) -> tuple[Model, ...]:
-    """Return the models in the answer to ONE or ALL."""
+    """Convert the result of the query ONE or ALL to models."""
     return tuple(Model(*map(str, row[:5])) for row in found.rows)
 
 
@@ -47,7 +47,7 @@ async def add(tx: Transaction, uuid: str, name: str, owner: str) -> Model:
 
 
 async def announce_machine_changes(tx: Transaction, uuid: str = "") -> None:
-    """Tell the provisioner of this model that its machines are about to change; "" means all models with machines."""
+    """Tell this model's provisioner that machines are about to change. Without a uuid, tell all that had machines."""
     await tx.execute(
         "UPDATE model SET machine_changes = machine_changes + 1 WHERE uuid = ? OR (? = '' AND machine_changes > 0)",
         (uuid, uuid),
@@ -101,12 +101,12 @@ async def require_database(tx: Transaction, uuid: str) -> None:
 
 
 async def require_alive(tx: Transaction) -> None:
-    """Raise Refused if this database's model is being destroyed. Call this before you begin something in the model."""
+    """Raise Refused if this database's model is being destroyed. Call this before you add anything to the model."""
     rows = (await tx.query("SELECT life FROM model_life")).rows
     if not rows or rows[0][0] != ALIVE:
         raise errors.Refused("the model is being destroyed")
 
 
 async def close(tx: Transaction) -> None:
-    """Let nothing new begin in the model of this database. Idempotent."""
+    """Mark the model as dying in its own database, so that `require_alive` refuses additions. Idempotent."""
     await tx.execute("UPDATE model_life SET life = ? WHERE life = ?", (DYING, ALIVE))

@@ -9,8 +9,8 @@ responsible controller:
 | dead | it deletes the model's database | the row is deleted |
 
 The deletion of the database needs no fence. A dead model's database is never created again
-(`controller.models.store.require_database`), so a late deletion by an earlier undertaker does no harm. For a creation
-during a deletion, see docs/decisions/14-a-namespace-has-an-incarnation.md.
+(`controller.models.store.require_database`), so a late deletion by an earlier undertaker does no harm.
+docs/decisions/14-a-namespace-has-an-incarnation.md explains what happens if a creation overlaps the deletion.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _LOOK_SECONDS = 0.5
 
 
 class Undertaker:
-    """Waits until its model is destroyed, and returns when nothing of the model is left. Raises Lost and Fenced."""
+    """Waits until its model is dying, then removes the model's machines, database and row. Raises Lost and Fenced."""
 
     def __init__(self, watch: ModelWatch, models: Models, responsibility: Responsibility) -> None:
         self._watch = watch

@@ -1,7 +1,7 @@
 """The patches that create this package's tables, in the `controller` database and in the database of each model.
 
-The ledger `application` numbers them separately from dbaccessor's own patches. `dbaccessor.schema` describes what a
-patch may do.
+They are numbered separately from dbaccessor's own patches, and recorded in the table `application_patch`.
+`dbaccessor.schema` describes what a patch may do.
 """
 
 from __future__ import annotations
