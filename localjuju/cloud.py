@@ -70,6 +70,9 @@ class Instance:
     up: asyncio.Event = field(default_factory=asyncio.Event)
     stop_wanted: asyncio.Event = field(default_factory=asyncio.Event)
 
+    def has(self, tags: Mapping[str, str]) -> bool:
+        return tags.items() <= dict(self.spec.get("tags", {})).items()
+
     def shown(self) -> dict[str, Any]:
         return {
             "uuid": self.uuid,
@@ -117,11 +120,13 @@ class Cloud:
             raise Gone(f"{uuid} is going down")
         return instance.shown()
 
-    async def stop(self, uuid: str, asker: str) -> None:
-        """Return when nothing of the uuid's instance is left. There may have been none."""
+    async def stop(self, uuid: str, asker: str, tags: Mapping[str, str]) -> None:
+        """Return when nothing of the uuid's instance is left, if there was one. Spare one that lacks any of `tags`."""
         self._log.add("asked-stop", uuid, by=asker)
-        self._stopped.add(uuid)
         instance = self._instances.get(uuid)
+        if instance is not None and not instance.has(tags):
+            return
+        self._stopped.add(uuid)
         if instance is None or instance.life is None:
             return
         if not instance.stop_wanted.is_set():
@@ -131,8 +136,7 @@ class Cloud:
 
     def list(self, tags: Mapping[str, str]) -> list[dict[str, Any]]:
         """Return the instances that have all of these tags, including those that are starting."""
-        wanted = tags.items()
-        return [i.shown() for i in self._instances.values() if wanted <= dict(i.spec.get("tags", {})).items()]
+        return [instance.shown() for instance in self._instances.values() if instance.has(tags)]
 
     async def _live(self, instance: Instance) -> None:
         """Run an instance from its start to its end. Never raises: `start` and the log report the errors."""

@@ -4,7 +4,7 @@
 |---|---|
 | `GET /v1/instances[?KEY=VALUE…]` | `{"instances": […]}`, those with all of these tags |
 | `PUT /v1/instances/UUID`, body: the spec | the instance, when it runs |
-| `DELETE /v1/instances/UUID` | `{}`, when nothing of it is left |
+| `DELETE /v1/instances/UUID[?KEY=VALUE…]` | `{}`, when nothing of it is left. An instance without these tags stays |
 
 An error is `{"error": "Gone" | "Full" | "BadSpec" | "LaunchFailed", "reason": …}` with status 410, 507, 400 or 503.
 """
@@ -77,18 +77,18 @@ async def _answer(
 ) -> tuple[int, dict[str, Any]]:
     parts = urllib.parse.urlsplit(target)
     uuid = parts.path.removeprefix(_PREFIX).removeprefix("/")
-    asker = headers.get("x-asked-by", "")
+    asker, tags = headers.get("x-asked-by", ""), dict(urllib.parse.parse_qsl(parts.query))
     try:
         match method, parts.path.startswith(_PREFIX), uuid:
             case "GET", True, "":
-                return 200, {"instances": cloud.list(dict(urllib.parse.parse_qsl(parts.query)))}
+                return 200, {"instances": cloud.list(tags)}
             case "PUT", True, uuid if uuid:
                 spec = json.loads(body)
                 if not isinstance(spec, dict):
                     raise BadSpec("the spec is no object")
                 return 200, await cloud.start(uuid, spec, asker)
             case "DELETE", True, uuid if uuid:
-                await cloud.stop(uuid, asker)
+                await cloud.stop(uuid, asker, tags)
                 return 200, {}
             case _:
                 return 404, {"error": "BadSpec", "reason": f"there is no {method} {parts.path}"}

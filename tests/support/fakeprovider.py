@@ -76,6 +76,8 @@ class FakeProvider:
         await self._step("before stop")
         if self._cloud.stop_troubles:
             raise self._cloud.stop_troubles.pop(0)
+        if self._cloud.tags.get(uuid, self._tag) != self._tag:
+            return
         self._cloud.stopped.add(uuid)
         if self._cloud.instances.pop(uuid, None) is not None:
             self._cloud.ended.append(uuid)

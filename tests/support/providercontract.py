@@ -46,6 +46,16 @@ async def a_list_shows_the_own_model_only(make: Maker) -> None:
     assert [i.uuid for i in await make("c").list()] == [mine]
 
 
+async def a_stop_leaves_an_instance_with_other_tags_alone(make):
+    owner, one = make("l"), fresh()
+    started = await owner.start(one, SPEC)
+
+    await make("m").stop(one)
+
+    assert await owner.list() == (started,)
+    assert await owner.start(one, SPEC) == started
+
+
 async def what_was_stopped_never_starts_again(make: Maker) -> None:
     provider, one = make("e"), fresh()
     await provider.start(one, SPEC)
@@ -106,6 +116,7 @@ CHECKS = (
     a_start_is_listed_and_a_second_one_finds_it,
     started_at_once_by_many_it_is_one_instance,
     a_list_shows_the_own_model_only,
+    a_stop_leaves_an_instance_with_other_tags_alone,
     what_was_stopped_never_starts_again,
     a_stop_that_comes_before_the_start_is_remembered,
     a_stop_beside_a_start_ends_with_nothing,

@@ -108,8 +108,8 @@ class LocalProvider:
         return Instance(made.uuid, plain(made.id, MOST_IN_REASON), plain(made.address, MOST_IN_REASON))
 
     async def stop(self, uuid: str) -> None:
-        # The service stops any instance with this uuid, whatever its tags. So never pass a uuid of another cluster.
-        await self._ask("DELETE", f"/{uuid}", STOP_SECONDS)
+        # The tags protect another cluster's instances. A restored backup of that cluster contains their uuids.
+        await self._ask("DELETE", f"/{uuid}?{urllib.parse.urlencode(self._tags)}", STOP_SECONDS)
 
     async def list(self) -> tuple[Instance, ...]:
         answer = await self._ask("GET", f"?{urllib.parse.urlencode(self._tags)}", LIST_SECONDS)

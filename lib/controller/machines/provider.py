@@ -81,7 +81,10 @@ class Provider(Protocol):
         ...
 
     async def stop(self, uuid: str) -> None:
-        """Stop this uuid's instance, if any, and wait. The uuid can never start again. Raises TryAgain or Refused."""
+        """Stop this uuid's instance, if any, and wait. The uuid can never start again. Raises TryAgain or Refused.
+
+        If the instance belongs to another cluster or model, do nothing.
+        """
         ...
 
     async def list(self) -> tuple[Instance, ...]:
