@@ -92,7 +92,7 @@ class Facts:
     @property
     def ports(self) -> Ports:
         """The ports of all controllers: once published, they stay the same."""
-        return self.app.ports if self.app.generation else self.options.ports
+        return self.app.ports if self.app.generation else self.options.ports or Ports()
 
 
 def read(charm: ops.CharmBase, event: ops.EventBase) -> Facts:

@@ -56,7 +56,7 @@ class Backups:
 
 @dataclass(frozen=True)
 class Options:
-    """The checked options. None in `space`, `backups` or `metrics_port` means "invalid: keep the previous value".
+    """The checked options. A value of None means "invalid: keep the previous value".
 
     controllerd reads `latency_ms`, `lease_seconds` and `log_level` only when it starts, so a change of them makes a
     restart due.
@@ -65,7 +65,7 @@ class Options:
     latency_ms: int = LATENCY_DEFAULT
     log_level: str = LOG_LEVEL_DEFAULT
     space: str | None = ""
-    ports: Ports = field(default_factory=Ports)
+    ports: Ports | None = field(default_factory=Ports)
     problems: tuple[str, ...] = ()
     backups: Backups | None = Backups()
     metrics_port: int | None = METRICS_PORT_DEFAULT  # 0: serve no metrics.
@@ -79,6 +79,8 @@ class Options:
 
     def against(self, used: Ports) -> tuple[str, ...]:
         """Return all problems. `used` are the ports with which the cluster was founded."""
+        if self.ports is None:
+            return self.problems
         pairs = ((DQLITE_PORT, self.ports.dqlite, used.dqlite), (API_PORT, self.ports.api, used.api))
         changed = (
             f"option {name} is {wanted}, and the cluster was founded with {port}: set it back"
@@ -109,17 +111,14 @@ def read(given: Mapping[str, object], *, latency_ms: int, lease_seconds: int, lo
     if space and (problem := conf.own_space_problem(space)):
         problems.append(f"option {SPACE}: {problem}")
         space = None
-    ports = Ports(
-        number(DQLITE_PORT, Ports().dqlite, PORT_RANGE, Ports().dqlite),
-        number(API_PORT, Ports().api, PORT_RANGE, Ports().api),
-    )
-    if ports.dqlite == ports.api:
-        problems.append(f"options {DQLITE_PORT} and {API_PORT} are both {ports.api}: choose two ports")
-        ports = Ports()
+    dqlite, api = number(DQLITE_PORT, Ports().dqlite, PORT_RANGE, -1), number(API_PORT, Ports().api, PORT_RANGE, -1)
+    if dqlite == api != -1:
+        problems.append(f"options {DQLITE_PORT} and {API_PORT} are both {api}: choose two ports")
+    ports = None if dqlite == api or -1 in (dqlite, api) else Ports(dqlite, api)
     metrics_port: int | None = number(METRICS_PORT, METRICS_PORT_DEFAULT, METRICS_PORT_RANGE, -1)
-    if metrics_port in (ports.dqlite, ports.api):
+    if metrics_port != -1 and metrics_port in (dqlite, api):
         problems.append(f"option {METRICS_PORT} is {metrics_port}, which another option has: choose another port")
-    if metrics_port in (-1, ports.dqlite, ports.api):
+    if metrics_port in (-1, dqlite, api):
         metrics_port = None
     keep, schedule = number(KEEP, Backups().keep, KEEP_RANGE, 0), str(given.get(SCHEDULE, ""))
     calendar = f"*-*-* {schedule}:00 UTC" if _TIME_OF_DAY.fullmatch(schedule) else schedule

@@ -102,6 +102,8 @@ def _decisions(charm: ops.CharmBase, now: Facts, own: dbcluster.UnitBag, status:
     if now.problem:
         status.say(ops.BlockedStatus(now.problem))
         return None
+    if not now.app.generation and now.options.ports is None:
+        return None  # The ports of a cluster can never change, so wait for valid ones. The status names the option.
     app = leader.publish(charm, now, own, status) if charm.unit.is_leader() else now.app
     if app is None:
         status.say(ops.WaitingStatus("waiting for the next hook: it confirms which controller founds the cluster"))

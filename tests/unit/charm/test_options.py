@@ -94,6 +94,22 @@ def test_ports_are_those_with_which_the_cluster_was_founded(machine: Machine):
     assert app_bag(later).ports == Ports(7001, 7002)
 
 
+@pytest.mark.parametrize("typo", [{"dqlite-port": 70001, "api-port": 7002}, {"dqlite-port": 7002, "api-port": 7002}])
+def test_no_cluster_is_founded_until_a_wrong_port_is_corrected(machine, typo):
+    on = machine.context.on
+    blocked = machine.run(on.start(), state(relation(), "10.0.0.4/24", config=typo))
+    assert isinstance(blocked.unit_status, ops.BlockedStatus)
+    assert "dqlite-port" in blocked.unit_status.message
+    assert not app_bag(blocked).generation
+
+    out = machine.run(on.config_changed(), dataclasses.replace(blocked, config=typo | {"dqlite-port": 7001}))
+    assert app_bag(out).ports == Ports(7001, 7002)
+
+    later = machine.run(on.config_changed(), dataclasses.replace(out, config=typo))
+    assert "17666" not in later.unit_status.message
+    assert app_bag(later).ports == Ports(7001, 7002)
+
+
 def test_a_cluster_of_an_earlier_version_has_the_default_ports():
     assert AppBag.parse({"generation": "4"}).ports == Ports(17666, 17070)
 
