@@ -34,6 +34,7 @@ Groups = tuple[tuple[HostPort, ...], ...]
 # do not answer yet.
 _AGAIN_SECONDS = 5.0
 _AUTHORITIES_SECONDS = 3600.0
+_FAILURES = (RequestFailed, DialError, BadAgentConf)
 
 
 class Updater:
@@ -82,15 +83,20 @@ class Updater:
         clock, authorities_due = asyncio.get_running_loop().time, 0.0
         try:
             while True:
+                problem, failed = "", False
                 try:
                     problem = await self._take_addresses(connection)
+                except _FAILURES as error:
+                    problem, failed = str(error), True
+                # Ask for the authorities even after that failure: unreachable addresses must not hide a rotation.
+                try:
                     if clock() >= authorities_due:
                         await self._take_authorities(connection)
                         authorities_due = clock() + _AUTHORITIES_SECONDS
-                    seconds = authorities_due - clock()
-                except (RequestFailed, DialError, BadAgentConf) as error:
-                    problem, seconds = str(error), _AGAIN_SECONDS
+                except _FAILURES as error:
+                    problem, failed = problem or str(error), True
                 self._say(problem)
+                seconds = _AGAIN_SECONDS if failed else authorities_due - clock()
                 await asyncio.wait([change], timeout=seconds)
                 if change.done():
                     await change

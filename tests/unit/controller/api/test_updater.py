@@ -205,6 +205,9 @@ def test_an_attempt_that_failed_slowly_is_followed_by_a_pause_too(tmp_path: Path
         async def watch(self, *_: object) -> Callable[[], Awaitable[object]]:
             return asyncio.Event().wait
 
+        async def call(self, *_):
+            return messages.BytesResult(b"")
+
     async def follow() -> None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(5):
@@ -278,6 +281,21 @@ def test_a_file_that_cannot_be_written_now_is_written_later(tmp_path: Path):
         story.path.with_suffix(".away").rename(story.path)
         await story.until(lambda: host(3) in story.listed, "the new list")
         await story.until(lambda: story.updater.report()["problem"] == "", "nothing is left to say")
+
+    play(tmp_path, script)
+
+
+def test_new_authorities_are_trusted_also_while_no_new_address_answers(tmp_path):
+    async def script(story):
+        await story.settled()
+        story.world.publish([host(7)])
+        await story.until(lambda: story.updater.report()["problem"], "the new address does not answer")
+
+        story.world.authorities = "the next authority"
+        story.world.certified_by = {"the authority", "the next authority"}
+
+        await story.until(lambda: story.conf.cacert == "the next authority", "they are trusted")
+        assert story.updater.report()["problem"]
 
     play(tmp_path, script)
 
