@@ -64,7 +64,8 @@ class Leases(msgspec.Struct, frozen=True, rename="kebab"):
 def lines(found: Leases, models: Mapping[str, str], cluster_uuid: str) -> Iterator[str]:
     """Yield what `hactl leases` prints. A free lease of a deleted model is left out: the pruner deletes it soon."""
     names = {**models, cluster_uuid: _SET}
-    shown = [lease for lease in found.leases if lease.holder or lease.name in names]
+    # `models` is empty only if the models cannot be read. Then no model counts as deleted.
+    shown = [lease for lease in found.leases if lease.holder or lease.model in names or not models]
     rows = (
         (
             names.get(lease.name, lease.name),

@@ -39,4 +39,11 @@ def test_leases_go_by_the_names_of_what_they_are_for():
 def test_a_free_lease_of_a_model_that_is_gone_is_left_out_and_a_held_one_is_shown():
     found = parsed(lease("gone", holder=""), lease("going", holder="2"), problem="no leader")
 
-    assert [line.split()[:1] for line in leases.lines(found, {}, "set")] == [["FOR"], ["going"], [], ["as"]]
+    assert [line.split()[:1] for line in leases.lines(found, {"u": "one"}, "set")] == [["FOR"], ["going"], [], ["as"]]
+
+
+def test_a_free_lease_is_shown_if_its_model_exists_or_the_models_cannot_be_read():
+    found = parsed(lease("sweeper", holder="", namespace="plugin", model="u"))
+
+    for models in ({"u": "one"}, {}):
+        assert list(leases.lines(found, models, "set"))[1].split()[:3] == ["sweeper", "plugin", "free"]
