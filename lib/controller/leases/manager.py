@@ -79,7 +79,7 @@ class Manager:
             store, self.incarnation, lambda: self._observer.is_current(), self._note, self.timing, self._clock
         )
         self._observer = Observer(store, self.incarnation, epoch, self.timing, self._clock, self._keeper)
-        self._takeovers: list[float] = []
+        self._takeovers = takeovers.Takeovers()
         # One lock for each lease, so that only one caller at a time claims or revokes it. Unused locks are dropped.
         self._turns: WeakValueDictionary[Key, asyncio.Lock] = WeakValueDictionary()
         self._claiming: set[Key] = set()
@@ -181,7 +181,7 @@ class Manager:
             "counters": dict(self._keeper.counters),
             "losses": dict(self._keeper.losses),
             "lookups": dict(self._observer.lookups),
-            "take-overs": takeovers.histogram(self._takeovers),
+            "take-overs": self._takeovers.report(),
             **({} if self._keeper.least_left is None else {"least-seconds-left": round(self._keeper.least_left, 3)}),
             "leases": [
                 self._report_of(row) for row in sorted(self._observer.sightings.rows(), key=lambda row: row.key)
@@ -269,7 +269,7 @@ class Manager:
         held = self._keeper.grant(attempt, responsibility)
         log.info("this controller holds lease %s, token %s, for %g s", row.key, row.token, row.duration_seconds)
         if unchanged_since is not None:
-            self._takeovers.append(self._clock.monotonic() - unchanged_since)
+            self._takeovers.add(self._clock.monotonic() - unchanged_since)
         if self._ended:
             # `run` gave up all leases when it ended, but this one was granted later. Give it up too.
             await self._keeper.leave(held, _ENDS, self.timing.stop_seconds)

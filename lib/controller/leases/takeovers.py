@@ -8,7 +8,6 @@ holder's last renewal. The holder may have died up to one renewal interval after
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Any, Final
 
 # The histogram's bucket limits, in seconds. Most take-overs last about one lease duration, 5 s by default, so the
@@ -16,10 +15,21 @@ from typing import Any, Final
 BOUNDS: Final = (1.0, 2.0, 3.0, 4.0, 5.0, 5.25, 5.5, 6.0, 7.0, 8.0, 10.0, 15.0, 20.0, 30.0, 60.0, 600.0, 3600.0)
 
 
-def histogram(seconds: Sequence[float]) -> dict[str, Any]:
-    """Return the count, the sum, and for each of BOUNDS how many take-overs took at most that long."""
-    return {
-        "count": len(seconds),
-        "total-seconds": round(sum(seconds), 3),
-        "within": {str(bound): sum(each <= bound for each in seconds) for bound in BOUNDS},
-    }
+class Takeovers:
+    """A histogram of the take-overs' durations. Its size does not depend on their number."""
+
+    def __init__(self) -> None:
+        self._count = 0
+        self._total_seconds = 0.0
+        self._within = dict.fromkeys(BOUNDS, 0)
+
+    def add(self, seconds: float) -> None:
+        self._count += 1
+        self._total_seconds += seconds
+        for bound in BOUNDS:
+            self._within[bound] += seconds <= bound
+
+    def report(self) -> dict[str, Any]:
+        """Return the count, the sum, and for each of BOUNDS how many take-overs took at most that long."""
+        within = {str(bound): count for bound, count in self._within.items()}
+        return {"count": self._count, "total-seconds": round(self._total_seconds, 3), "within": within}

@@ -16,7 +16,7 @@ import jumpingloop
 from controller.leases import Denied, Key, Manager
 from controller.leases import timing as timings
 from controller.leases.clock import Clock
-from controller.leases.takeovers import BOUNDS, histogram
+from controller.leases.takeovers import BOUNDS, Takeovers
 from controller.leases.timing import Timing
 from dbaccessor import errors
 from dbaccessor.state.identity import Epoch
@@ -200,7 +200,11 @@ def test_when_only_answers_are_lost_one_more_renewal_counts_and_no_second_one(la
 
 
 def test_what_is_taken_over_is_counted_by_how_long_it_took():
-    told = histogram([5.1, 7.5])
+    takeovers = Takeovers()
+    takeovers.add(5.1)
+    takeovers.add(7.5)
+
+    told = takeovers.report()
 
     assert (told["count"], told["total-seconds"]) == (2, 12.6)
     assert [told["within"][bound] for bound in ("5.0", "5.25", "7.0", "8.0", "3600.0")] == [0, 1, 1, 2, 2]
