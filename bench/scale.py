@@ -44,8 +44,9 @@ def measure(note: Note, folder: Path, models: int, agent_count: int) -> None:
             _ask_status(note, cluster.state_dir(0))
         for _ in range(_KILLS):
             _kill_leader(note, cluster, leases)
-        for _ in range(_RESTARTS):
-            _restart(note, cluster, models)
+        for number in range(_RESTARTS):
+            # A restarted controller holds no leases. So restart the two followers in turn.
+            _restart(note, cluster, (cluster.leader() + 1 + number % 2) % 3, models)
         if agent_count:
             agents.measure(note, cluster, folder / "agents", agent_count)
         note("a fixed piece of work beside the reads, ms", pace.work_ms())
@@ -87,9 +88,9 @@ def _kill_leader(note: Note, cluster: Controllers, leases: int) -> None:
             note("shortest time that a renewal had left, s", left)
 
 
-def _restart(note: Note, cluster: Controllers, models: int) -> None:
-    """Stop and start a controller that does not lead."""
-    other = (cluster.leader() + 1) % 3
+def _restart(note: Note, cluster: Controllers, other: int, models: int) -> None:
+    """Stop and start the controller `other`, which does not lead."""
+    note("leases of a controller before its stop", _held(cluster, other))
     began = time.monotonic()
     cluster.stop(other)
     note("stop of a controller, s", round(time.monotonic() - began, 2))
