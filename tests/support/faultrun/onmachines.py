@@ -74,7 +74,7 @@ class MachineStage(JujuStage):
 
     @contextlib.contextmanager
     def _lasting(self, fault: MakeFault, dice: random.Random, victim: str) -> Iterator[None]:
-        """Every other fault outlasts a lease, so that somebody else is responsible before it is over."""
+        """About half of the faults outlast a lease, so that another controller takes over meanwhile."""
         with fault(dice, victim):
             yield
             time.sleep(dice.choice((0.0, _LEASE_SECONDS)))
