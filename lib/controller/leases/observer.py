@@ -20,7 +20,7 @@ from typing import Final
 from controller.leases.clock import Clock
 from controller.leases.keeper import Keeper
 from controller.leases.lease import Key
-from controller.leases.sightings import Sightings
+from controller.leases.sightings import Holder, Sightings
 from controller.leases.store import Changes, LeaseStore
 from controller.leases.timing import Timing
 from dbaccessor import errors, ticks
@@ -63,6 +63,8 @@ class Observer:
         self._waiting: dict[asyncio.Future[None], Key] = {}
         # The earliest time at which an awaited lease expires. Set to -inf to make `_tell` check every waiter again.
         self._next_expiry = -math.inf
+        # The holders of the awaited leases, when `_tell` last checked every waiter.
+        self._holders: set[Holder] = set()
         self._asked: set[asyncio.Future[None]] = set()
         self._ended = False
         self._all_due = 0.0
@@ -174,13 +176,20 @@ class Observer:
 
     def _tell(self) -> None:
         """Wake the callers of `wait_until_free` whose lease was free or expired at the time of the latest read."""
-        if self.problem or self.looked_at is None or self.looked_at < self._next_expiry:
+        if self.problem or self.looked_at is None:
             return
-        self._next_expiry = math.inf
+        if self._next_expiry > -math.inf:
+            # No row has changed. Check only the few holders' heartbeats, instead of thousands of waiters.
+            renewed_until = min(map(self.sightings.renewed_until, self._holders), default=math.inf)
+            self._next_expiry = max(self._next_expiry, renewed_until)
+        if self.looked_at < self._next_expiry:
+            return
+        self._next_expiry, self._holders = math.inf, set()
         for waiter, key in self._waiting.items():
             free_at = self.sightings.free_at(key)
             if free_at > self.looked_at:
                 self._next_expiry = min(self._next_expiry, free_at)
+                self._holders.add(self.sightings.holder(key))
             elif not waiter.done():
                 waiter.set_result(None)
 

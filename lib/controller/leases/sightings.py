@@ -25,6 +25,13 @@ class _Seen(NamedTuple):
     since: float
 
 
+class Holder(NamedTuple):
+    """A process that holds leases of this duration."""
+
+    incarnation: str
+    duration_seconds: float
+
+
 class Sightings:
     """The latest known state of each lease and heartbeat. `incarnation` names this process.
 
@@ -131,3 +138,12 @@ class Sightings:
         """
         since = self.unchanged_since(key)
         return 0.0 if since is None else since + self._known[key].row.duration_seconds
+
+    def holder(self, key: Key) -> Holder:
+        """Return the holder that the lease's row names. The row must be known."""
+        row = self._known[key].row
+        return Holder(row.incarnation, row.duration_seconds)
+
+    def renewed_until(self, holder: Holder) -> float:
+        """Return the time until which the holder's latest heartbeat keeps all of its leases from expiring."""
+        return self._beats.get(holder.incarnation, (0, 0.0))[1] + holder.duration_seconds

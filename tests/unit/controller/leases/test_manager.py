@@ -13,6 +13,7 @@ from controller.leases import Denied, InvalidLease, Key, Lost, Manager, Token
 from controller.leases import timing as timings
 from controller.leases.clock import Clock
 from controller.leases.observer import ALL_SECONDS
+from controller.leases.sightings import Sightings
 from controller.leases.store import Heartbeat, Row
 from dbaccessor import errors
 from dbaccessor.state.identity import Epoch
@@ -551,6 +552,24 @@ def test_hundreds_of_leases_need_no_task_each():
         await a.stop()
         await asyncio.gather(*(b.manager.wait_until_free(key) for key in keys))
         assert now() - began < 0.5
+
+    play(2, story)
+
+
+def test_awaited_leases_are_not_checked_one_by_one_while_their_holder_renews_them(monkeypatch):
+    async def story(a, b):
+        keys = [Key("singular-controller", str(n), str(n)) for n in range(50)]
+        await asyncio.gather(*(a.manager.claim(key, DURATION) for key in keys))
+        waiting = asyncio.gather(*(b.manager.wait_until_free(key) for key in keys))
+        await asyncio.sleep(1)
+        checked, free_at = [], Sightings.free_at
+        monkeypatch.setattr(Sightings, "free_at", lambda self, key: checked.append(key) or free_at(self, key))
+
+        await asyncio.sleep(5 * DURATION)
+        assert (checked, waiting.done()) == ([], False)
+
+        await a.stop()
+        await waiting
 
     play(2, story)
 
