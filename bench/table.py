@@ -89,6 +89,7 @@ HEADINGS: Final[Mapping[str, Mapping[str, str]]] = {
         "leases lost by healthy controllers, for each kill of the leader": "leases lost, kill of the leader",
         "shortest time that a renewal had left, s": "  time left at a renewal, s",
         "stop of a controller, s": "stop, s",
+        "leases of a controller before its stop": "  leases that it held",
         "start of a controller until it serves, s": "start until it serves, s",
         "of this, the work of the node and its databases, s": "  node and databases, s",
         "start of a controller until the workers of all models run, s": "  until all workers run, s",

@@ -39,8 +39,8 @@ def publish(charm: ops.CharmBase, now: Facts, address: str, status: HookStatus) 
     if now.relation is None:
         status.say(ops.WaitingStatus("waiting for the db-cluster peer relation"))
         return Published()
-    # While an operator keeps controllerd stopped, publish no code digest. After a refresh, the other units then wait
-    # for this unit's restart only until their deadline, instead of for ever.
+    # During a refresh, the other units wait without a limit for a unit that has published the new code's digest.
+    # So publish no digest while an operator keeps controllerd stopped. Then they wait at most ten minutes.
     code = "" if hold.is_held(paths.STATE_DIR) else workload.installed_code()
     # Clear `serves_with` while a restart is due: controllerd may fail to start, even with code that it has run before.
     is_kept = now.own.serves_with == code and workload.due_seconds() is None

@@ -94,8 +94,8 @@ def from_failure(code: int, text: str, *, changes: bool) -> DbAccessorError:
     if code == NOT_LEADER:
         return NotLeader(message, code=code)
     if code & 0xFF == BUSY or code in (NOT_FOUND, INTERRUPT):
-        # NOT_FOUND: a change of leader closed the connection's database. INTERRUPT: Dqlite interrupts the running
-        # statement of a connection that it closes, and may hit the next statement instead (seen once, on BEGIN).
+        # NOT_FOUND: a change of leader closed the connection's database.
+        # INTERRUPT: Dqlite cancelled the statement while it closed a connection. Even a BEGIN can get this error.
         return NotReady(message, code=code)
     if code == ERROR and text in _LOST_MEANWHILE and not changes:
         return NotReady(message, code=code)

@@ -1,8 +1,9 @@
 """Aligns periodic work to common moments, so that an idle process wakes up as rarely as possible.
 
 A controller checks a dozen things once or a few times a second. Each separate check wakes a processor with cold caches,
-and a request that arrives meanwhile must wait. Many checks at one moment cost little more than one. The clock counts
-from the machine's boot, so controllers on several machines do not work at the same moments.
+and a request that arrives meanwhile must wait. Many checks at one moment cost little more than one. These moments
+differ from machine to machine, because each counts them from its own boot. So the controllers do not all query the
+leader at once.
 """
 
 from __future__ import annotations

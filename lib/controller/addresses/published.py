@@ -1,4 +1,4 @@
-"""Flow 3, hop 3: reads the published lists for the API server, and notifies the watchers of the agents' list.
+"""Flow 3, hop 3: reads the published lists of API addresses, and notifies agents when their list changes.
 
 `controller.addresses.selection` computes these lists. Each controller reads the list's revision every half second, once
 for all watchers. Callers that ask for a list at the same time share one read. Before the first list is published, the

@@ -1,4 +1,4 @@
-"""Serves requests of hactl, the charm and Prometheus about the node and the engine, on the threads of the two sockets.
+"""Answers questions about this controller's Dqlite node and its workers, for hactl, the charm and Prometheus.
 
 These requests work in every state of the node: without a controller.conf, without a quorum, and while the node stops.
 """

@@ -64,7 +64,7 @@ class Database:
         """Number and name of the schema patches that could not run yet when this program called `create_database`."""
 
     def measure(self, namespace: Namespace) -> Database:
-        """Record this database's metrics in `namespace`, and return the database. Otherwise they are not exported."""
+        """Export this database's metrics through the counters in `namespace`. Return the database."""
         self._measured = self._writers.measured = self._readers.measured = namespace
         return self
 

@@ -69,7 +69,10 @@ def _is_older(peer: Peer, view: View) -> bool:
 
 
 def _is_gone(peer: Peer, view: View) -> bool:
-    """Return whether `peer` was removed for good and is silent. A merely silent peer may run as its own cluster."""
+    """Return whether `peer` was removed for good and is silent.
+
+    Silence alone is not enough: the peer might still be running, as a cluster of its own.
+    """
     departed = view.conf is not None and peer.controller_id in view.conf.departed
     return departed and not peer.answers and (peer.silent_seconds or 0.0) >= view.hold_seconds
 

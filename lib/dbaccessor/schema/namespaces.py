@@ -256,7 +256,7 @@ class Databases:
             raise errors.NoDatabase(f"there is no database {name!r}: create it first")
 
     async def _look_up(self, name: str, deadline: float) -> str | None:
-        """Return the database's `complete` value in `namespace_list` (possibly ""), or None if it has no row there.
+        """Return the hash of the patches that have run in the database: "" if unknown, None if there is no database.
 
         After a change of leader, hundreds of databases need new connections at once. So they share one query.
         """
@@ -265,7 +265,7 @@ class Databases:
             return (await self._listed.answer()).get(name)
 
     async def _find_wanted(self) -> dict[str, str]:
-        """Look up all names in `_wanted` with one query. Return the `complete` value of each database that exists."""
+        """Look up all names in `_wanted` with one query. Return the hash of each existing database's patches."""
         wanted, self._wanted = self._wanted, {}
         asked, left = (self._version, json.dumps(list(wanted))), retry.left(max(wanted.values()))
         found = await self.unlisted(CONTROLLER).read(_LISTED, asked, deadline_seconds=left)
