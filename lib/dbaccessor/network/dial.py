@@ -174,10 +174,11 @@ class Dialer:
         return answer
 
     def note(self, answer: Answer, peer: tlscontext.Peer | None = None) -> None:
-        # Ignore a newer epoch that comes from a controller whose certificate authority was replaced.
-        ahead = newer_epoch(self.caller.epoch, answer.superseded or answer.epoch)
-        if not (peer is not None and peer.retired and ahead):
-            self.on_answer(answer)
+        """Pass the answer to `on_answer`. Raises DialError if the answer must not be believed."""
+        # A newer epoch would make this node give up its data. A removed controller must not be able to cause that.
+        if peer is not None and peer.retired and newer_epoch(self.caller.epoch, answer.superseded or answer.epoch):
+            raise DialError(f"{peer} announces a newer epoch, but the authority of its certificate was replaced")
+        self.on_answer(answer)
 
 
 async def _open_tls(ip: str, port: int, context: ssl.SSLContext) -> Streams:

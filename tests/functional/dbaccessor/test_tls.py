@@ -233,6 +233,24 @@ def test_one_left_behind_with_a_retired_certificate_still_learns_that_it_is(clus
     assert json.loads((cluster.state_dir(0) / "identity.json").read_text())["epoch"]["number"] == 2
 
 
+@pytest.mark.long
+def test_a_controller_with_a_retired_certificate_cannot_stop_the_others_with_a_newer_epoch(cluster):
+    cluster.form(3)
+    cluster.kill(1, 2)
+    cluster.configure([0], departed=["1", "2"])
+    cluster.wait(lambda: cluster.epoch(0) == 2 and cluster.serving(0), "0 goes on alone")
+    cluster.authority.rotate(retire=True)
+    cluster.certify(1)
+    cluster.certify(2)
+
+    cluster.start(1, 2)
+
+    for n in (1, 2):
+        cluster.wait(lambda n=n: cluster.serving(n), "the majority serves")
+        assert cluster.epoch(n) == 1
+        assert not (cluster.state_dir(n) / "aside").exists()
+
+
 async def as_member(cluster: Cluster, n: int, leader: str) -> Connection:
     """Return a connection to the leader that is, by all it shows, the controller's own."""
     own = json.loads((cluster.state_dir(n) / "identity.json").read_text())

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from dbaccessor.network import revocation
-from dbaccessor.network.dial import Caller, RefusedByPeer
+from dbaccessor.network.dial import Caller, DialError, RefusedByPeer
 from dbaccessor.state.identity import Epoch
 from proxypair import EPOCH, Controller, ask, connect, joining, members, told
 
@@ -113,7 +113,8 @@ class TestGoneForGood:
         zero.proxy.facts = msgspec.structs.replace(zero.proxy.facts, epoch=newer)
         zero.dialer.caller = Caller("u", newer, "0", zero.dqlite_id)
 
-        ask(one)
+        with pytest.raises(DialError, match="announces a newer epoch, but the authority"):
+            ask(one)
         ask(zero)
 
         assert one.answers == []
