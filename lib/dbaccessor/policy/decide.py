@@ -91,7 +91,7 @@ def _whose_data(view: View, conf: ControllerConf, identity: Identity) -> Action 
                 "configuration",
                 f"the configuration names cluster {conf.cluster_uuid}, but this node is a member of"
                 f" {identity.cluster_uuid}",
-                f"if the other cluster is meant, stop {remedies.of(conf).process} and use {RECOVER}",
+                f"if the configuration is right, restart {remedies.of(conf).process}: it then moves its data to aside/",
             )
         return None
     if identity.controller_id != conf.controller_id:
