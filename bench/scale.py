@@ -46,7 +46,7 @@ def measure(note: Note, folder: Path, models: int, agent_count: int) -> None:
             _kill_leader(note, cluster, leases)
         for number in range(_RESTARTS):
             # A restarted controller holds no leases. So restart the two followers in turn.
-            _restart(note, cluster, (cluster.leader() + 1 + number % 2) % 3, models)
+            _restart(note, cluster, (cluster.leader() + 1 + number % 2) % 3, models, leases)
         if agent_count:
             agents.measure(note, cluster, folder / "agents", agent_count)
         note("a fixed piece of work beside the reads, ms", pace.work_ms())
@@ -88,12 +88,15 @@ def _kill_leader(note: Note, cluster: Controllers, leases: int) -> None:
             note("shortest time that a renewal had left, s", left)
 
 
-def _restart(note: Note, cluster: Controllers, other: int, models: int) -> None:
+def _restart(note: Note, cluster: Controllers, other: int, models: int, leases: int) -> None:
     """Stop and start the controller `other`, which does not lead."""
     note("leases of a controller before its stop", _held(cluster, other))
     began = time.monotonic()
     cluster.stop(other)
     note("stop of a controller, s", round(time.monotonic() - began, 2))
+    # All controllers share this machine's cores, so a take-over would slow down the start.
+    running = [n for n in range(3) if n != other]
+    cluster.until("all leases are taken over", lambda: _held(cluster, *running) == leases)
     began = time.monotonic()
     cluster.start(other)
     note("start of a controller until it serves, s", round(time.monotonic() - began, 2))
