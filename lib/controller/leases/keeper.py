@@ -26,7 +26,7 @@ from dbaccessor.database import retry
 
 log = logging.getLogger(__name__)
 
-_TICK_SECONDS = 0.2
+_TICK_SECONDS = 0.25
 _RETRY_SECONDS = 0.05
 # The ways to lose a lease: it was not renewed in time ("late"), another controller took it ("taken-over"), its row was
 # freed ("freed"), or a FencedDatabase found a later holder's token ("fenced").

@@ -21,6 +21,8 @@ DURATION_SECONDS: Final = 5.0
 FAILOVER_SECONDS: Final = 0.6
 
 _LEAST_MARGIN_SECONDS: Final = 0.25
+# Even the shortest lease leaves this much time for a renewal, in addition to a failover and the margin.
+_LEAST_RENEWAL_SECONDS: Final = 0.6
 _MARGIN_PART: Final = 0.001
 _RENEW_PART: Final = 0.2
 _LONGEST_SECONDS: Final = 3600.0
@@ -55,7 +57,7 @@ class Timing:
     @property
     def shortest_seconds(self) -> float:
         """The shortest duration that a lease may have. A shorter lease could end during a failover of the database."""
-        return self.failover_seconds + 3 * self.poll_seconds + _LEAST_MARGIN_SECONDS
+        return self.failover_seconds + _LEAST_RENEWAL_SECONDS + _LEAST_MARGIN_SECONDS
 
     @property
     def longest_seconds(self) -> float:
@@ -83,7 +85,7 @@ def for_latency(latency_ms: int = database.LATENCY_DEFAULT_MS, lease_seconds: fl
     times = database.stretch(latency_ms)
     return Timing(
         duration_seconds=max(lease_seconds, DURATION_SECONDS * times),
-        poll_seconds=0.2,
+        poll_seconds=0.25,
         failover_seconds=FAILOVER_SECONDS * times,
         silence_seconds=2 * database.for_latency(latency_ms).election_seconds,
         attempt_seconds=times,

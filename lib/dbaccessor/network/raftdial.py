@@ -41,7 +41,7 @@ _STARTING_PAUSE_SECONDS: Final = 0.1
 # Drop a leader's repeats of a large message for this fraction of the longest election timeout. That equals half of the
 # shortest election timeout, so the follower still hears from its leader in time.
 _REPEAT_PAUSE: Final = 1 / 4
-_LOOK_SECONDS: Final = 0.2
+_LOOK_SECONDS: Final = 0.25
 # End a connection after this many unanswered TCP retransmissions in a row. The kernel first retransmits after 0.2 s
 # (later on a slow network), and then doubles the pause each time.
 _ATTEMPTS: Final = 2
@@ -160,7 +160,7 @@ class DeadLinks:
         self._connections[connection] = end
 
     async def watch(self) -> None:
-        """Check the connections five times a second. Runs until cancelled."""
+        """Check the connections four times a second. Runs until cancelled."""
         while True:
             await ticks.following_tick(_LOOK_SECONDS)
             self.look()

@@ -33,7 +33,7 @@ STUCK_SECONDS = 10.0
 IDLE_CLIENT_SECONDS = 15.0
 # A client loses its write lock if it is silent for FROZEN_SECONDS while another client has waited for _WAIT_SECONDS.
 # These checks run every WRITERS_LOOK_SECONDS. So a frozen client delays others by less than a second.
-WRITERS_LOOK_SECONDS = 0.2
+WRITERS_LOOK_SECONDS = 0.25
 FROZEN_SECONDS = 0.6
 _WAIT_SECONDS = 0.2
 
