@@ -57,7 +57,7 @@ class Reconciler:
             controlsocket.unit_leaves(paths.STATE_DIR)
             return
         if storage.is_away(self._charm.model):
-            self.status.say(ops.WaitingStatus(f"the storage {storage.NAME} with this unit's data is not attached"))
+            self.status.say(ops.WaitingStatus(f"this unit's storage (name: {storage.NAME}) is not attached"))
             return
         with self.status.writing():
             if storage.adopt(self._charm.model):
@@ -131,7 +131,7 @@ class Reconciler:
             self.remove()
         else:
             workload.stop()
-            self.status.say(ops.WaitingStatus(f"the storage {storage.NAME} with this unit's data is not attached"))
+            self.status.say(ops.WaitingStatus(f"this unit's storage (name: {storage.NAME}) is not attached"))
 
     def application_status(self) -> ops.StatusBase | None:
         """Return the application's status; None if this event sets none."""

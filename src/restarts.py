@@ -35,7 +35,7 @@ DEADLINE_SECONDS = 600.0
 # A controllerd that has not answered or has had no leader for this long is restarted out of turn. An election, or the
 # restart of another member, takes less time.
 UNWELL_SECONDS = 10.0
-# How long one hook polls for an obstacle to the restart to go away. This must exceed UNWELL_SECONDS, because each hook
+# How long one hook waits for the restart to become possible. This must exceed UNWELL_SECONDS, because each hook
 # counts those seconds from zero.
 PATIENCE_SECONDS = 15.0
 _VOTERS = 3

@@ -2,7 +2,8 @@
 
 A controller checks a dozen things once or a few times a second. Each separate check wakes a processor with cold caches,
 and a request that arrives meanwhile must wait. Many checks at one moment cost little more than one. These moments
-differ from machine to machine, because each counts them from its own boot. So the controllers do not all query the leader at once.
+differ from machine to machine, because each counts them from its own boot. So the controllers do not all query the
+leader at once.
 
 Choose a multiple of 0.25 s as the period. Any other period adds moments at which the process wakes up.
 """

@@ -210,7 +210,7 @@ def bounded(sql: str, rows: int, params: tuple[Any, ...]) -> tuple[str, tuple[An
 
 
 def column_names(found: Sequence[str]) -> list[str]:
-    """Return the original names of the columns that a `bounded` statement has returned."""
+    """Undo SQLite's renaming of duplicate columns (`id:1`), which the outer SELECT of `bounded` causes."""
     split = (re.fullmatch(r"(.*):\d+", name, re.DOTALL) for name in found)
     return [again[1] if again and again[1] in found else name for name, again in zip(found, split, strict=True)]
 

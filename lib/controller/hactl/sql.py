@@ -178,7 +178,7 @@ def _write(shell: Shell, statement: str, yes: bool) -> None:
 def _effect(tried: Outcome) -> str:
     if not tried.schema:
         return _rows(tried)
-    # For a schema change, `rows_affected` counts only the rows of dropped tables, so these rows are deleted.
+    # Say "deletes", because for a schema change `rows_affected` counts only the rows of dropped tables.
     return f"the schema and deletes {_rows(tried)}" if tried.rows_affected else "the schema"
 
 

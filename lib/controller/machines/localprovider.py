@@ -22,7 +22,8 @@ from dbaccessor.plaintext import MOST_IN_REASON, plain
 # Python in the image of new instances. It has the packages that agentd needs (docs/reference/localjuju-cloud.md).
 PYTHON = "/var/lib/cloud/python3"
 
-START_SECONDS = 20.0  # A start may take longer: the retry then waits for the same start.
+# The timeouts of requests. After a timeout, an instance keeps starting, and a repeated request waits for it.
+START_SECONDS = 20.0
 STOP_SECONDS = 20.0
 LIST_SECONDS = 5.0
 

@@ -30,7 +30,7 @@ from dbaccessor.state.identity import Epoch, Identity
 
 log = logging.getLogger(__name__)
 
-# If only a new process can complete a change, this process still runs for this long, and its status shows the reason.
+# Some changes can be completed only by a new process. Wait this long before exiting, so that the status can say why.
 _NEW_PROCESS_SECONDS = 10.0
 _INTERRUPTED = "an interrupted change on disk could not be completed"
 

@@ -207,7 +207,7 @@ class Conversation:
         self._open: tuple[Streams, tlscontext.Peer | None] | None = None
 
     async def ask(self, entry: int = 0) -> Answer:
-        """Return the Answer, which describes log entry `entry` unless 0. Raises DialError within `ask_seconds`."""
+        """Return the Answer. Pass an index as `entry` to ask about that log entry. Raises DialError."""
         dialer = self._dialer
         try:
             async with asyncio.timeout(dialer.timing.ask_seconds):

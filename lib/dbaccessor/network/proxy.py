@@ -64,7 +64,7 @@ class Proxy:
     - `facts`: what this node answers about itself
     - `departed`: the ids of controllers that left for good
     - `keyring`: the certificates; None switches TLS off
-    - `terms`: returns the raft terms of the node that runs, or None
+    - `terms`: returns the local node's raft terms, or None while the node is stopped
     - `data_dir`: the data directory of the local node
     """
 

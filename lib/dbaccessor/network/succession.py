@@ -226,10 +226,10 @@ class Succession:
 
 
 async def _probe_connections(own_id: int, others: Sequence[MemberFact]) -> None:
-    """Make the local node send a message to each of the other voters. After two calls, a dead connection is reopened.
+    """Make the local node send a message to each of the other voters.
 
-    The node notices a dead connection only when it sends on it. Without these messages, the node could lose its next
-    vote request or vote on that connection: see "A vote that is lost" in docs/reference/libdqlite-elections.md.
+    Call this twice: the first message is lost if the connection is dead, and the second one opens a new connection.
+    Otherwise the lost message would be a vote: see "A vote that is lost" in docs/reference/libdqlite-elections.md.
     """
     try:
         for other in others:

@@ -160,7 +160,7 @@ def test_a_unit_whose_storage_is_taken_away_waits_for_it(new: Machine):
 
     new.run(new.context.on.storage_detaching(DATA), given)
     out = new.run(new.context.on.update_status(), state(relation(FOUNDED, OWN), "10.0.0.4/24"))
-    assert out.unit_status == ops.WaitingStatus("the storage data with this unit's data is not attached")
+    assert out.unit_status == ops.WaitingStatus("this unit's storage (name: data) is not attached")
     assert not new.systemd.running
 
     new.run(new.context.on.storage_attached(DATA), given)
