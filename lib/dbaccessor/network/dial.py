@@ -207,7 +207,7 @@ class Conversation:
         self._open: tuple[Streams, tlscontext.Peer | None] | None = None
 
     async def ask(self, entry: int = 0) -> Answer:
-        """Return the Answer. Pass an index as `entry` to ask about that log entry. Raises DialError."""
+        """Return the Answer, or raise DialError within `ask_seconds`. With `entry`, also ask about that log entry."""
         dialer = self._dialer
         try:
             async with asyncio.timeout(dialer.timing.ask_seconds):

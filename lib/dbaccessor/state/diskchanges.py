@@ -87,7 +87,7 @@ def replace_data(
     """Give this controller a new identity and new data, which `build` writes into the folder it gets. Blocking.
 
     `identity` has a new id and a new epoch. `build` returns the members that are left behind (`_leave_behind`). The old
-    data is put aside. Raises DbAccessorError, OSError, or whatever `build` raises.
+    data is put aside. Raises DbAccessorError, OSError, or any error of `build`.
     """
     before, epoch = store.identity(), identity.epoch
     journal = Journal(operation=operation, dqlite_id=identity.dqlite_id, epoch=epoch, replaced=before)

@@ -38,7 +38,7 @@ RETIRED = "retired.pem"
 FILES = (CA, CERTIFICATE, KEY, RETIRED)
 API = "api.pem"
 
-# The host name in every controller's certificate. Juju's clients expect it, whatever address they dial.
+# The host name in every controller's certificate. Juju's clients expect this name at every address.
 API_SERVER = "juju-apiserver"
 
 _Extension = TypeVar("_Extension", bound=x509.ExtensionType)
