@@ -158,6 +158,10 @@ class Connector:
         return self._dialer.caller
 
     @property
+    def known_controllers(self) -> int:
+        return len(self._dialer.book.addresses)
+
+    @property
     def own_name(self) -> str:
         return self._dialer.caller.name
 

@@ -21,6 +21,7 @@ from dbaccessor import errors
 from dbaccessor.database import pool, retry
 from dbaccessor.database.confirm import Confirmer
 from dbaccessor.database.connectors import Connector
+from dbaccessor.database.crowd import Crowd
 from dbaccessor.database.dbmetrics import Namespace, Request
 from dbaccessor.database.groupcommit import Batch, GroupCommit
 from dbaccessor.database.transaction import Transaction, before_commit
@@ -45,19 +46,26 @@ class Database:
     """One Dqlite database (a namespace). Its writing transactions run one after another, and its reads in parallel.
 
     The databases of a process share a `confirmer`. Without a `confirmer`, this database creates its own. `gate` is
-    called before a connection is opened, see `dbaccessor.database.pool`.
+    called before a connection is opened, see `dbaccessor.database.pool`. Databases that share a `crowd` limit their
+    connections together.
     """
 
     def __init__(
-        self, connector: Connector, name: str, confirmer: Confirmer | None = None, gate: pool.Gate | None = None
+        self,
+        connector: Connector,
+        name: str,
+        confirmer: Confirmer | None = None,
+        gate: pool.Gate | None = None,
+        crowd: Crowd | None = None,
     ) -> None:
         self.name = name
         self._confirmer = Confirmer(connector) if confirmer is None else confirmer
         self._owns_confirmer = confirmer is None
-        self._writers = pool.Pool(connector, name, _WRITERS, "transactions", gate)
-        self._readers = pool.Pool(connector, name, _READERS, "reads", gate)
+        self._writers = pool.Pool(connector, name, _WRITERS, "transactions", gate, crowd)
+        self._readers = pool.Pool(connector, name, _READERS, "reads", gate, crowd)
         self._connector = connector
         self._gate = gate
+        self._crowd = crowd
         self._committers: list[GroupCommit] = []
         self._measured = self._writers.measured
         self.waiting_patches: dict[int, str] = {}
@@ -213,7 +221,7 @@ class Database:
 
     def group_commit(self, batch: Batch) -> GroupCommit:
         """Return a committer that combines many small writes in one transaction (`dbaccessor.database.groupcommit`)."""
-        connections = pool.Pool(self._connector, self.name, 1, "batches", self._gate)
+        connections = pool.Pool(self._connector, self.name, 1, "batches", self._gate, self._crowd)
         connections.measured = self._measured
         self._committers.append(GroupCommit(connections, self._confirmer, batch))
         return self._committers[-1]

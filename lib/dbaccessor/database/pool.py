@@ -13,6 +13,7 @@ from typing import TypeVar
 from dbaccessor import errors
 from dbaccessor.database import dbmetrics, retry
 from dbaccessor.database.connectors import Connector
+from dbaccessor.database.crowd import Crowd
 from dbaccessor.dqlite.connection import Connection
 
 MAX_WAITING = 256
@@ -34,10 +35,22 @@ Gate = Callable[[float], Awaitable[None]]
 
 
 class Pool:
-    """Keeps at most `size` connections to the database `name`. `what` is a noun for error messages, such as "reads"."""
+    """Keeps at most `size` connections to the database `name`. `what` is a noun for error messages, such as "reads".
 
-    def __init__(self, connector: Connector, name: str, size: int, what: str, gate: Gate | None = None) -> None:
+    The pools that share a `crowd` also have common limits.
+    """
+
+    def __init__(
+        self,
+        connector: Connector,
+        name: str,
+        size: int,
+        what: str,
+        gate: Gate | None = None,
+        crowd: Crowd | None = None,
+    ) -> None:
         self._connector = connector
+        self._crowd = crowd or Crowd()
         self._gate = gate
         self._name = name
         self._what = what
@@ -88,6 +101,7 @@ class Pool:
         """Return an idle connection, or a new one with the database open. Raises NotReady or NotLeader."""
         while self._idle:
             connection, since = self._idle.pop()
+            self._crowd.remove_idle(connection)
             fresh = asyncio.get_running_loop().time() - since <= IDLE_SECONDS
             ours = connection.dialled_as == self._connector.identity
             if fresh and connection.usable and ours and connection.name not in self._connector.silent_nodes:
@@ -102,7 +116,7 @@ class Pool:
             )
         if self._gate is not None:
             await self._gate(deadline)
-        connection = await self._connector.to_leader(deadline=deadline)
+        connection = await self._crowd.dial(self._connector, deadline)
         connection.on_slow = lambda: self._suspect(connection)
         try:
             await connection.open_database(self._name, deadline_seconds=retry.left(deadline))
@@ -118,6 +132,7 @@ class Pool:
         if connection.usable and not self.closed:
             loop = asyncio.get_running_loop()
             self._idle.append((connection, loop.time()))
+            self._crowd.add_idle(connection, self._close_oldest)
             if self._ageing is None:
                 self._ageing = loop.call_later(IDLE_SECONDS, self._close_old)
         else:
@@ -150,15 +165,20 @@ class Pool:
         if self._ageing is not None:
             self._ageing.cancel()
         while self._idle:
-            self._idle.pop()[0].close()
+            self._close_oldest()
         for task in self._suspicions.values():
             task.cancel()
+
+    def _close_oldest(self) -> None:
+        connection, _ = self._idle.pop(0)
+        self._crowd.remove_idle(connection)
+        connection.close()
 
     def _close_old(self) -> None:
         loop = asyncio.get_running_loop()
         self._ageing = None
         while self._idle and (due := self._idle[0][1] + IDLE_SECONDS) <= loop.time():
-            self._idle.pop(0)[0].close()
+            self._close_oldest()
         if self._idle:
             self._ageing = loop.call_at(due, self._close_old)
 

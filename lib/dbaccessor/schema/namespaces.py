@@ -22,6 +22,7 @@ from weakref import WeakValueDictionary
 from dbaccessor import errors, schema
 from dbaccessor.database import retry
 from dbaccessor.database.confirm import Confirmer
+from dbaccessor.database.crowd import Crowd
 from dbaccessor.database.database import Connector, Database, Transaction
 from dbaccessor.database.dbmetrics import Namespace
 from dbaccessor.database.pool import Gate
@@ -66,6 +67,7 @@ class Databases:
         self._connector = connector
         self._confirmer = confirmer
         self._counts = counts
+        self._crowd = Crowd(lambda: connector.known_controllers)
         self._handles: dict[str, Database] = {}
         self._unlisted: dict[str, Database] = {}
         # A lock for each database that is being created or deleted, as long as a caller holds or awaits the lock.
@@ -99,7 +101,8 @@ class Databases:
         return self._unlisted[name]
 
     def _open(self, name: str, gate: Gate | None = None) -> Database:
-        return Database(self._connector, name, self._confirmer, gate).measure(self._counts[name])
+        crowd = None if gate is None else self._crowd
+        return Database(self._connector, name, self._confirmer, gate, crowd).measure(self._counts[name])
 
     async def names(self, *, deadline_seconds: float = 10) -> tuple[str, ...]:
         """Return the names of all databases, the controller's own first."""
