@@ -45,7 +45,7 @@ class Pace:
 
     again: float = 1.0  # The pause before rereading the machines after a wake-up, which may precede the change itself.
     sweep: float = 15.0  # The pause between two sweeps. A sweep compares the provider's instances with the rows.
-    idle: float = 600.0  # The longest pause between two sweeps of a model without machines.
+    idle: float = 600.0  # The longest pause between two reads of the rows, or two sweeps of a model without machines.
     trouble: float = 0.5  # The pause after an error.
     spare: float = 600.0  # How long instances without a row keep running after a restore or a forced reconfiguration.
     calls: int = 8  # The maximum number of concurrent requests to the provider.
@@ -85,6 +85,8 @@ class ComputeProvisioner:
         self._due: dict[str, tuple[int, float]] = {}
         self._next_sweep = 0.0
         self._unswept = False
+        # The provider, if there is nothing to do, and the last sweep found exactly the started machines' instances.
+        self._settled: Provider | None = None
         self._seen_started: frozenset[str] = frozenset()
         self._end: Exception | None = None
         self._trouble = ""
@@ -118,7 +120,7 @@ class ComputeProvisioner:
                     self._say_trouble(error)
                 if self._end is not None:
                     raise self._end
-                await self._rest(seconds)
+                await (self._rest(seconds) if self._settled is None else self._watch(self._settled))
         finally:
             await self._cancel_all()
 
@@ -137,6 +139,25 @@ class ComputeProvisioner:
             except (errors.DbAccessorError, ProviderError) as error:
                 log.debug("cannot find out whether the provider has instances: %s", error)
 
+    async def _watch(self, provider: Provider) -> None:
+        """Wait for a wake-up, a change in the provider's list, or the end of `_pause`. Do not use the database.
+
+        Each read of an idle model's database needs a new connection. That costs more than asking the provider.
+        """
+        clock = asyncio.get_running_loop().time
+        end = clock() + self._pause()
+        while True:
+            self._next_sweep = min(self._next_sweep, end)
+            await self._rest(self._next_sweep - clock())
+            if self._wake.is_set() or self._next_sweep >= end:
+                return
+            try:
+                if {instance.uuid for instance in await provider.list()} != self._listed:
+                    return
+            except ProviderError:
+                return  # The sweep that follows reports the error.
+            self._next_sweep = clock() + self._sweep_seconds()
+
     def report(self) -> dict[str, object]:
         return {
             "calls": len(self._busy),
@@ -148,21 +169,25 @@ class ComputeProvisioner:
         }
 
     async def _look(self) -> float:
+        self._settled = None
         provider = await self._find_provider()
         now = asyncio.get_running_loop().time()
-        unheard = None
+        unheard, agrees = None, False
         if provider is None:
             self._unknown.begin_anew()
         elif now >= self._next_sweep or self._unswept:
             self._next_sweep, self._unswept = now + self._sweep_seconds(), False
             try:
                 await self._sweep(provider)
+                agrees = self._listed == self._seen_started
             except ProviderError as error:
                 unheard = error  # Raised below. First try the starts and stops, so that their rows show the error.
         todo = await self._to_do()
         await self._let_wait([m for m in todo if provider is None or not m.is_for(provider.name)])
         if provider is None:
-            return min(self._sweep_seconds(), self._pause())
+            return min(self._pace.sweep, self._pause()) if todo else self._pause()
+        if agrees and not todo:
+            self._settled = provider
         todo = tuple(m for m in todo if m.is_for(provider.name))
         next_due = min(self._next_sweep, now + self._pause())
         to_start: list[Machine] = []
@@ -356,14 +381,14 @@ class ComputeProvisioner:
         """Return the pause until the next sweep. It doubles each time while the model has no machines."""
         if any(count for state, count in self._machines.items() if state is not State.STOPPED) or self._unknown.spared:
             return self._pace.sweep
-        return min(max(self._pace.sweep, self._pause()), self._pace.idle)
+        return max(self._pace.sweep, self._pause())
 
     def _pause(self) -> float:
         """Return the pause before the machines are read again. It doubles with each read since the last wake-up.
 
         The reads go on because a wake-up only announces a change, which may be written much later.
         """
-        return max(self._pace.again, asyncio.get_running_loop().time() - self._woken_at)
+        return min(max(self._pace.again, asyncio.get_running_loop().time() - self._woken_at), self._pace.idle)
 
     async def _cancel_all(self) -> None:
         """Cancel all requests to the provider when the provisioner ends. The provider may still carry them out."""

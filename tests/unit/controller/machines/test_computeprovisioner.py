@@ -74,6 +74,39 @@ def test_the_longer_a_model_is_idle_the_rarer_are_the_looks_at_it():
     jumpingloop.run(story())
 
 
+@pytest.mark.parametrize("manual", [False, True], ids=["provided", "manual"])
+def test_the_database_of_an_idle_model_with_machines_is_rarely_read(manual):
+    async def story() -> None:
+        world, steps = World(provider=not manual), []
+
+        async def step(what: str) -> None:
+            steps.append(what)
+
+        await world.add(2, manual=manual)
+        async with working(world.holder(step=step)):
+            await asyncio.sleep(3600)
+            steps.clear()
+            await asyncio.sleep(3600)
+            assert len([what for what in steps if "list" not in what]) < 50
+            if not manual:
+                del world.cloud.instances[UUIDS[0]]
+                await world.until(lambda: world.states() == {0: "lost", 1: "started"}, "the loss", Pace().sweep + 1)
+
+    jumpingloop.run(story())
+
+
+def test_an_instance_whose_row_vanished_unannounced_is_stopped_although_the_list_stays_the_same():
+    async def story() -> None:
+        world = World()
+        await world.add(2)
+        async with working(world.holder()):
+            await asyncio.sleep(3600)
+            await FencedStore(world.store, world.store.fence).run(lambda tx: tx.execute("DELETE FROM machine"))
+            await world.until(lambda: not world.cloud.instances, "the stop", Pace().idle + 1)
+
+    jumpingloop.run(story())
+
+
 def test_a_model_that_never_had_machines_is_left_alone_until_its_first_one_or_the_next_sweep():
     async def is_looked_at(within_seconds: float) -> bool:
         steps: list[str] = []
