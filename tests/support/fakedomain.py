@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import time
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace
 
@@ -13,6 +14,7 @@ from controller.api.messages import Servers
 from controller.apiserver.domain import Domain
 from controller.apiserver.users import User
 from controller.models.model import Model
+from controller.models.modellist import Entry, Watched
 from dbaccessor import errors
 from dbaccessor.epoch import Epoch
 
@@ -95,6 +97,10 @@ class FakeModels:
 
     def __init__(self) -> None:
         self.known = [model(MODEL_UUID, "controller")]
+        self.machine_changes: Counter[str] = Counter()
+
+    async def watched(self) -> Watched:
+        return {m.uuid: Entry(m, self.machine_changes[m.uuid]) for m in self.known}
 
     async def all(self) -> tuple[Model, ...]:
         return tuple(self.known)

@@ -1,9 +1,12 @@
 """Ends the connections whose login has been revoked, on the controller that serves them.
 
-Every second, each controller compares its open connections with the users, agents and models in the databases. A
-connection ends if its login would fail now, or would give other rights. If this controller was removed from the
+A connection ends if its login would fail now, or would give other rights. If this controller was removed from the
 cluster, all its connections end, so agents go to another controller. Without a quorum the databases cannot change, so
 connections stay open.
+
+Users are checked every second. Agents are in their models' own databases, and there are too many of these to read each
+every second. So a model's agents are checked after the model's row has changed: code that revokes a login raises a
+counter in this row. That step may fail, so each second one more model is checked, in turn.
 """
 
 from __future__ import annotations
@@ -11,19 +14,23 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Collection
 
 from controller.apiserver import login
 from controller.apiserver.domain import Domain
 from controller.apiserver.facade import Identity
 from controller.apiserver.session import Session
-from controller.models.model import DEAD
+from controller.models.model import CONTROLLER, DEAD
+from controller.models.modellist import Watched
 from dbaccessor import errors, ticks
 
 log = logging.getLogger(__name__)
 
 _LOOK_SECONDS = 1.0
 _ANSWER_SECONDS = 3.0
+# If more models change in a second, the latest changes come first. So a mass change does not delay a later, single one.
+_CHANGED_AT_ONCE = 8
 
 # Returns the identity that the login of a session would give now, or None if it would fail.
 _Now = Callable[[Session], Identity | None]
@@ -38,37 +45,95 @@ async def follow_membership(domain: Domain, sessions: set[Session]) -> None:
                 session.revoke()
 
 
-async def follow_rows(domain: Domain, sessions: set[Session]) -> None:
-    """End each of `sessions` when its login is revoked. Runs until cancelled."""
+async def follow_users(domain: Domain, sessions: set[Session]) -> None:
+    """End each user's session when its login is revoked. Runs until cancelled."""
     while True:
         await ticks.following_tick(_LOOK_SECONDS)
-        # Each model's agents are in the model's own database. Read all these databases at the same time. Otherwise, a
-        # database that does not answer would delay the others.
-        models = {session.model_uuid if session.identity.is_agent else None for session in sessions}
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_ANSWER_SECONDS):
-                await asyncio.gather(*(_look(domain, sessions, model) for model in models))
+        if users := [session for session in sessions if not session.identity.is_agent]:
+            await _check(users, _users(domain, {session.model_uuid for session in users} - {""}))
 
 
-async def _look(domain: Domain, sessions: set[Session], model: str | None) -> None:
+async def follow_agents(domain: Domain, sessions: set[Session]) -> None:
+    """End each agent's session when its login is revoked. Runs until cancelled."""
+    changes = _Changes()
+    # For each model with agents: when their last check began, even if it failed.
+    tried: dict[str, float] = {}
+    while True:
+        await ticks.following_tick(_LOOK_SECONDS)
+        by_model: defaultdict[str, list[Session]] = defaultdict(list)
+        for session in sessions:
+            if session.identity.is_agent:
+                by_model[session.model_uuid].append(session)
+        if not by_model:
+            continue
+        with contextlib.suppress(errors.DbAccessorError):  # `_check` logs the problem.
+            changes.take(await domain.models.watched())
+        due = [model for model, agents in by_model.items() if changes.at(model) > min(a.checked_at for a in agents)]
+        tried = {model: tried.get(model, 0.0) for model in by_model}
+        models = {*sorted(due, key=changes.at)[-_CHANGED_AT_ONCE:], min(tried, key=tried.__getitem__)}
+        tried.update(dict.fromkeys(models, _now()))
+        # Read these databases at the same time. Otherwise, one that does not answer would delay the others.
+        await asyncio.gather(*(_check(by_model[model], _agents(domain, model)) for model in models))
+
+
+class _Changes:
+    """Remembers when this controller noticed the latest change of each model's row."""
+
+    def __init__(self) -> None:
+        self._watched: Watched = {}
+        self._at: dict[str, float] = {}
+        self._taken_at = 0.0
+
+    def take(self, watched: Watched) -> None:
+        if watched is self._watched:
+            return
+        self._taken_at = now = _now()
+        self._at = {uuid: self._at[uuid] if e == self._watched.get(uuid) else now for uuid, e in watched.items()}
+        # An agent that names no model belongs to the controllers' own.
+        self._at[""] = next((self._at[uuid] for uuid, e in watched.items() if e.model.name == CONTROLLER), now)
+        self._watched = watched
+
+    def at(self, model: str) -> float:
+        """Return the time of the model's last change. A model without a row may have been deleted just now."""
+        return self._at.get(model, self._taken_at)
+
+
+async def _check(sessions: Collection[Session], reading: Awaitable[_Now]) -> None:
+    """End those of `sessions` whose login is not valid according to `reading`, which must not have begun yet."""
+    began, before = _now(), {session: session.identity for session in sessions}
     try:
-        now = await (_users(domain) if model is None else _agents(domain, model))
-    except errors.DbAccessorError as error:
+        async with asyncio.timeout(_ANSWER_SECONDS):
+            now = await reading
+    except (errors.DbAccessorError, TimeoutError) as error:
         log.debug("cannot check whether logins were revoked: %s", error)
         return
-    for session in tuple(sessions):
-        concerned = session.model_uuid == model if session.identity.is_agent else model is None
-        if concerned and not session.is_valid(now(session)):
+    for session, identity in before.items():
+        session.checked_at = began
+        if not session.is_valid(now(session), identity):
             session.revoke()
 
 
 async def _agents(domain: Domain, model: str) -> _Now:
     hashes = await domain.agents.secret_hashes(model)
-    agents = {tag: Identity(tag, secret_hash=kept) for tag, kept in hashes.items()}
-    return lambda session: agents.get(session.identity.tag)
+
+    def now(session: Session) -> Identity | None:
+        tag = session.identity.tag
+        return Identity(tag, secret_hash=hashes[tag]) if tag in hashes else None
+
+    return now
 
 
-async def _users(domain: Domain) -> _Now:
-    models = {"", *(model.uuid for model in await domain.models.all() if model.life != DEAD)}
+async def _users(domain: Domain, models: Collection[str]) -> _Now:
+    gone, watched = set(), await domain.models.watched() if models else {}
+    for uuid in models:
+        # `watched` may lack a model that was added a moment ago. So only a fresh read decides that a model is gone.
+        if uuid not in watched or watched[uuid].model.life == DEAD:
+            found = await domain.models.of(uuid)
+            if found is None or found.life == DEAD:
+                gone.add(uuid)
     users = {f"user-{user.name}": login.identity_of(user) for user in await domain.users.users()}
-    return lambda session: users.get(session.identity.tag) if session.model_uuid in models else None
+    return lambda session: None if session.model_uuid in gone else users.get(session.identity.tag)
+
+
+def _now() -> float:
+    return asyncio.get_running_loop().time()

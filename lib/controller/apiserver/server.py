@@ -66,7 +66,7 @@ class Server:
         """Serve until cancelled. Then tell all clients that this controller stops, and close their connections."""
         _keep_buffers_small()
         async with asyncio.TaskGroup() as group:
-            for follow in (revocation.follow_rows, revocation.follow_membership):
+            for follow in (revocation.follow_users, revocation.follow_agents, revocation.follow_membership):
                 group.create_task(follow(self._domain, self._sessions))
             await self._accept(listener, group)
 

@@ -52,6 +52,8 @@ class Session:
         self._valid = asyncio.timeout(None)
         self._identity: Identity | None = None
         self._new_hash: str | None = None
+        # The loop time at which the latest check of the login began. The login itself is the first check.
+        self.checked_at = 0.0
         self._watchers: dict[str, Watcher] = {}
         self._made = self._failures = 0
         self._requests: set[asyncio.Task[None]] = set()
@@ -61,14 +63,18 @@ class Session:
         assert self._identity is not None, "not logged in yet"
         return self._identity
 
-    def is_valid(self, now: Identity | None) -> bool:
-        """Return whether the login is still valid. `now` is the identity that the same login would give now."""
-        # When this connection changes the password, the database has the new hash a moment before `identity` has it. So
-        # accept both hashes.
-        hashes = self.identity.secret_hash, self._new_hash
+    def is_valid(self, now: Identity | None, before: Identity) -> bool:
+        """Return whether the login is still valid.
+
+        `now` is the identity that the same login would give, as read from the database. `before` is this session's
+        identity when that read began.
+        """
+        # This connection may change the password during the read, which then finds either hash.
+        hashes = before.secret_hash, self.identity.secret_hash, self._new_hash
         return now is not None and now.access == self.identity.access and now.secret_hash in hashes
 
     async def log_in(self, asked: messages.LoginParams) -> messages.LoginResult:
+        self.checked_at = asyncio.get_running_loop().time()
         self._identity, result = await self.logins.login(asked, self.address, self.model_uuid)
         return result
 

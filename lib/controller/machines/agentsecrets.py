@@ -65,6 +65,7 @@ class AgentSecrets:
         """Return the hashes of all agents' secrets in this model, by tag. Read them again only after a change."""
         database = await self._database(model_uuid)
         if database is None:
+            self._known.pop(model_uuid, None)
             return {}
         known = self._known.get(model_uuid)
 
@@ -83,8 +84,8 @@ class AgentSecrets:
         If a different hash is stored, keep it: the agent has got a newer secret since the caller read `instead_of`.
         `address` is the address of the agent's machine.
         """
-        database = await self._database(model_uuid)
-        if database is None:
+        model = await self._models.of(model_uuid)
+        if model is None or model.life != ALIVE:
             return False
 
         async def change(tx: Transaction) -> bool:
@@ -95,7 +96,9 @@ class AgentSecrets:
             await machinerows.agent_logged_in(tx, tag, str(scopes.parse(address) or ""))
             return True
 
-        return await run_idempotent(database, change)
+        if changed := await run_idempotent(self._models.database(model), change):
+            await self._models.announce_revoked_login(model)
+        return changed
 
     async def _database(self, model_uuid: str) -> Database | None:
         model = await self._models.of(model_uuid)

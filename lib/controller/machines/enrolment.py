@@ -53,7 +53,7 @@ async def forget_secret(tx: Transaction, machine: Machine) -> None:
 
 async def replace_secret(tx: Transaction, number: int, secret_hash: str) -> Machine:
     """Let this machine's agent log in only with the new secret from now on. Return the machine. Raises Refused."""
-    found = next((m for m in await machinerows.listed(tx) if m.number == number), None)
+    found = (await machinerows.of_numbers(tx, [number])).get(number)
     if found is None:
         raise errors.Refused(f"there is no machine {number} in this model: `hactl machines` lists them")
     if reason := machines.why_no_new_file(found):
@@ -100,6 +100,7 @@ class Enrolment:
         self._databases = databases
         self._state_dir = state_dir
         self._conf = conf
+        self._certificate: ServerCertificate | None = None
 
     async def draft(self, model_uuid: str) -> Draft | None:
         """Return this model's template for agent.conf, or None if TLS and thus the API are off. Raises NotReady."""
@@ -108,9 +109,10 @@ class Enrolment:
             raise errors.NotReady("there is no controller.conf yet")
         if conf.tls == "off":
             return None
-        certificate = ServerCertificate(Keyring(self._state_dir / tlsfiles.DIRECTORY, conf.controller_id))
+        if self._certificate is None:
+            self._certificate = ServerCertificate(Keyring(self._state_dir / tlsfiles.DIRECTORY, conf.controller_id))
         try:
-            cacert = certificate.authorities()
+            cacert = self._certificate.authorities()
         except BadCredentials as error:
             raise errors.NotReady(f"{error}; {error.remedy}") from error
         database = self._databases.database(CONTROLLER)

@@ -35,6 +35,12 @@ async def of_uuid(tx: Transaction, uuid: str) -> Machine | None:
     return next(iter(await _select(tx, "WHERE uuid = ?", uuid)), None)
 
 
+async def of_numbers(tx: Transaction, numbers: Sequence[int]) -> dict[int, Machine]:
+    """Return the machines with these numbers, by number. Unknown numbers are left out."""
+    found = await _select(tx, "WHERE number IN (SELECT value FROM json_each(?))", msgspec.json.encode(numbers).decode())
+    return {machine.number: machine for machine in found}
+
+
 async def provided(tx: Transaction) -> dict[str, Machine]:
     """Return the machines that may have an instance at a provider, by uuid."""
     return {machine.uuid: machine for machine in await _select(tx, "WHERE state != 'stopped' AND manual = 0")}
@@ -106,7 +112,7 @@ async def retry(tx: Transaction, numbers: Sequence[int]) -> tuple[Machine, ...]:
 
 
 async def _numbered(tx: Transaction, numbers: Sequence[int]) -> list[Machine]:
-    by_number = {machine.number: machine for machine in await listed(tx)}
+    by_number = await of_numbers(tx, numbers)
     unknown = [number for number in numbers if number not in by_number]
     if unknown:
         raise errors.Refused(f"there is no machine {', '.join(map(str, unknown))}")

@@ -32,11 +32,13 @@ class Machines:
 
     async def all(self, model: str) -> tuple[Machine, ...]:
         """Return the model's machines, even stopped ones, in order. `model` is a name or a uuid. Raises Refused."""
-        return await self._run(model, machinerows.listed, read_only=True)
+        return await self._run(model, machinerows.listed)
 
     async def add(self, model: str, uuids: Sequence[str], *, manual: bool = False) -> tuple[Machine, ...]:
         """Return the machines with these uuids, and add those that do not exist. Raises Refused."""
-        if not 0 < len(set(uuids)) == len(uuids) <= MOST:
+        if len(set(uuids)) < len(uuids):
+            raise errors.Refused("a uuid is given twice: each new machine needs a uuid of its own")
+        if not 0 < len(uuids) <= MOST:
             raise errors.Refused(f"between one and {MOST} machines can be added at once, not {len(uuids)}")
         for uuid in uuids:
             check_uuid(uuid)
@@ -45,7 +47,7 @@ class Machines:
             await store.require_alive(tx)
             return await machinerows.add(tx, uuids, manual=manual)
 
-        return await self._run(model, add)
+        return await self._run(model, add, provisions=True)
 
     async def remove(self, model: str, numbers: Sequence[int]) -> tuple[Machine, ...]:
         """Remove the machines with these numbers, and return them. If this raises Refused, no machine has changed."""
@@ -56,7 +58,7 @@ class Machines:
                 await enrolment.revoke_login(tx, machine)
             return removed
 
-        return await self._run(model, remove)
+        return await self._run(model, remove, provisions=True, revokes=True)
 
     async def retry(self, model: str, numbers: Sequence[int]) -> tuple[Machine, ...]:
         """Retry the start of these machines now, and return them. If this raises Refused, no machine has changed."""
@@ -65,7 +67,7 @@ class Machines:
             await store.require_alive(tx)
             return await machinerows.retry(tx, numbers)
 
-        return await self._run(model, retry)
+        return await self._run(model, retry, provisions=True)
 
     async def enrol(self, model: str, number: int) -> str:
         """Return a new agent.conf for a machine. All earlier secrets of its agent become invalid. Raises Refused."""
@@ -78,24 +80,35 @@ class Machines:
         async def enrol(tx: Transaction) -> Machine:
             return await enrolment.replace_secret(tx, number, passwords.hashed_secret(secret))
 
-        return draft.text(await self._run(found.uuid, enrol), secret)
+        return draft.text(await self._run(found.uuid, enrol, revokes=True), secret)
 
-    async def _run(self, model: str, fn: Callable[[Transaction], Awaitable[_T]], *, read_only: bool = False) -> _T:
-        deadline = asyncio.get_running_loop().time() + _DEADLINE_SECONDS
+    async def _run(
+        self,
+        model: str,
+        fn: Callable[[Transaction], Awaitable[_T]],
+        *,
+        provisions: bool = False,
+        revokes: bool = False,
+    ) -> _T:
+        """Run `fn` on the model's database. It may write only if it `provisions` machines or `revokes` logins."""
+        deadline, read_only = asyncio.get_running_loop().time() + _DEADLINE_SECONDS, not (provisions or revokes)
 
         async def attempt() -> _T:
-            found = await self._find(model, deadline, read_only=read_only)
+            found = await self._find(model, deadline, announce=provisions)
             database = self._models.database(found)
             try:
-                return await database.run(fn, read_only=read_only, deadline_seconds=retry.left(deadline))
+                result = await database.run(fn, read_only=read_only, deadline_seconds=retry.left(deadline))
             except errors.NoDatabase:  # The model is new, and its workers have not created the database yet.
                 await self._models.make_database(found, deadline_seconds=retry.left(deadline))
-                return await database.run(fn, read_only=read_only, deadline_seconds=retry.left(deadline))
+                result = await database.run(fn, read_only=read_only, deadline_seconds=retry.left(deadline))
+            if revokes:
+                await self._models.announce_revoked_login(found)
+            return result
 
         return await retry.run_idempotent(attempt, deadline)
 
-    async def _find(self, model: str, deadline: float, *, read_only: bool = True) -> Model:
-        """Return the model. Unless `read_only`, also announce to its provisioner that machines are about to change.
+    async def _find(self, model: str, deadline: float, *, announce: bool = False) -> Model:
+        """Return the model. With `announce`, also tell its provisioner that machines are about to change.
 
         The announcement is in the database `controller`, and the machines are in the model's own database. One
         transaction cannot write to both. So the announcement is written first: if this process wrote the machines first
@@ -104,12 +117,12 @@ class Machines:
 
         async def find(tx: Transaction) -> Model | None:
             found = await store.find(tx, model)
-            if found is not None and not read_only:
+            if found is not None and announce:
                 await store.announce_machine_changes(tx, found.uuid)
             return found
 
         database = self._models.databases.database(CONTROLLER)
-        found = await database.run(find, read_only=read_only, deadline_seconds=retry.left(deadline))
+        found = await database.run(find, read_only=not announce, deadline_seconds=retry.left(deadline))
         if found is None:
             raise errors.Refused(f"there is no model {model}")
         return found

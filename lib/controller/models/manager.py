@@ -3,26 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-import functools
 import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any
 
-from controller import changes
 from controller.engine import Engine, Manifolds
-from controller.models import store
 from controller.models.model import ALIVE, Model
+from controller.models.modellist import Watched
 from controller.models.service import Models
 from dbaccessor import errors, ticks
-from dbaccessor.schema.namespaces import CONTROLLER
 
 log = logging.getLogger(__name__)
 
 _LOOK_SECONDS = 1.0
-# The counter of changes may be outdated, because it is read from a node that may no longer be the leader. So read the
-# rows this often, even if the counter has not changed.
-_LIST_SECONDS = 300.0
 _ABANDON_SECONDS = 8.0
 
 
@@ -85,48 +79,36 @@ class ModelWorkerManager:
         self._on_start = on_start
         self._plugins = plugins
         self._running: dict[str, _Running] = {}
-        self._listed: dict[Model, int] = {}
-        self._uuids: set[str] = set()
-        self._count = -1
-        self._list_due = 0.0
+        self._listed: Watched = {}
         self._problem = ""
 
     async def run(self) -> None:
         """Run the engines until cancelled. All of them have ended when this returns."""
         async with asyncio.TaskGroup() as group:
             while True:
-                if await self._look() or self._running.keys() != self._uuids:
-                    self._start_and_stop(group)
+                before = self._listed
+                await self._look()
+                if self._listed is not before or self._running.keys() != self._listed.keys():
+                    self._start_and_stop(group, before)
                 await ticks.following_tick(_LOOK_SECONDS)
 
-    async def _look(self) -> bool:
-        """Read the models again if any has changed, and return whether they were read."""
-        now = asyncio.get_running_loop().time()
+    async def _look(self) -> None:
         try:
-            # Read the change counter before the models, so that the next call notices a change between the two reads.
-            read = functools.partial(self._models.databases.database(CONTROLLER).read, consistency="leader")
-            count = await changes.count(read, store.SUBJECT)
-            if count == self._count and now < self._list_due:
-                return False
-            self._listed = await self._models.watched()
-            self._uuids = {model.uuid for model in self._listed}
-            self._count, self._list_due, self._problem = count, now + _LIST_SECONDS, ""
+            self._listed, self._problem = await self._models.watched(), ""
         except errors.DbAccessorError as error:
             self._problem = str(error)
             log.debug("the models cannot be read: %s", error)
-            return False
-        return True
 
-    def _start_and_stop(self, group: asyncio.TaskGroup) -> None:
-        for model, machine_changes in self._listed.items():
-            if model.uuid in self._running:
-                self._running[model.uuid].watch.update(model, machine_changes)
-            else:
-                running = self._running[model.uuid] = _Running(ModelWatch(model, machine_changes))
-                group.create_task(self._run_one(running), name=f"model {model.name}")
-        for uuid, running in self._running.items():
-            if uuid not in self._uuids and running.engine is not None:
-                running.engine.end()
+    def _start_and_stop(self, group: asyncio.TaskGroup, before: Watched) -> None:
+        for uuid, entry in self._listed.items():
+            if uuid not in self._running:
+                running = self._running[uuid] = _Running(ModelWatch(*entry))
+                group.create_task(self._run_one(running), name=f"model {entry.model.name}")
+            elif entry is not before.get(uuid):
+                self._running[uuid].watch.update(*entry)
+        for uuid in self._running.keys() - self._listed.keys():
+            if (engine := self._running[uuid].engine) is not None:
+                engine.end()
 
     async def _run_one(self, running: _Running) -> None:
         """Run one model's engine. Its errors do not affect the engines of other models."""

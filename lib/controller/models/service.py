@@ -6,22 +6,28 @@ All operations are idempotent: if an outcome is in doubt, call again.
 from __future__ import annotations
 
 import asyncio
+import logging
 
 from controller import schema
 from controller.models import store
 from controller.models.model import CONTROLLER as OWN_MODEL
 from controller.models.model import DEAD, Model, check_name, check_uuid, new_uuid
+from controller.models.modellist import ModelList, Watched
 from controller.node import Databases
 from controller.transactor import run_idempotent
+from dbaccessor import errors
 from dbaccessor.database import retry
 from dbaccessor.database.database import Database, Transaction
 from dbaccessor.schema import Patch
 from dbaccessor.schema.namespaces import CONTROLLER
 
+log = logging.getLogger(__name__)
+
 
 class Models:
     def __init__(self, databases: Databases) -> None:
         self.databases = databases
+        self._list = ModelList(lambda: self._database)
 
     async def all(self, *, deadline_seconds: float = 10) -> tuple[Model, ...]:
         return store.models(await self._database.read(store.ALL, deadline_seconds=deadline_seconds))
@@ -31,10 +37,19 @@ class Models:
         found = store.models(await self._database.read(store.ONE, ("" if uuid else OWN_MODEL, uuid)))
         return found[0] if found else None
 
-    async def watched(self) -> dict[Model, int]:
-        """Return all models, each with its counter `machine_changes`, which rises before its machines change."""
-        found = await self._database.read(store.ALL)
-        return {model: int(str(row[5])) for model, row in zip(store.models(found), found.rows, strict=True)}
+    async def watched(self) -> Watched:
+        """Return all models, perhaps as they were a moment ago. While none changes, return the same object."""
+        return await self._list.current()
+
+    async def announce_revoked_login(self, model: Model) -> None:
+        """Tell all controllers that an agent's secret was replaced or deleted. Call this after the change.
+
+        An error is only logged, because the controllers also check all models in turn (`apiserver.revocation`).
+        """
+        try:
+            await run_idempotent(self._database, lambda tx: store.announce_machine_changes(tx, model.uuid), 3)
+        except errors.DbAccessorError as error:
+            log.warning("model %s: connections with a revoked login may stay open for a while: %s", model.name, error)
 
     async def add(self, name: str, uuid: str = "", owner: str = "", *, deadline_seconds: float = 15) -> Model:
         """Create a model with an empty database of its own. Raises Refused if the name is taken or not allowed.

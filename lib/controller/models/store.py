@@ -19,12 +19,14 @@ SUBJECT: Final = "model"
 
 _COLUMNS = "uuid, name, owner, life, created"
 ONE: Final = f"SELECT {_COLUMNS} FROM model WHERE name = ? OR uuid = ?"
-ALL: Final = f"SELECT {_COLUMNS}, machine_changes FROM model ORDER BY name"
+ALL: Final = f"SELECT {_COLUMNS} FROM model ORDER BY name"
+# All models with their counters, as one row of JSON: a thousand separate rows take several times as long to read.
+WATCHED: Final = f"SELECT json_group_array(json_array({_COLUMNS}, machine_changes)) FROM model"
 
 
 def models(found: Rows) -> tuple[Model, ...]:
     """Convert the result of the query ONE or ALL to models."""
-    return tuple(Model(*map(str, row[:5])) for row in found.rows)
+    return tuple(Model(*map(str, row)) for row in found.rows)
 
 
 async def find(tx: Transaction, name_or_uuid: str) -> Model | None:
@@ -47,7 +49,7 @@ async def add(tx: Transaction, uuid: str, name: str, owner: str) -> Model:
 
 
 async def announce_machine_changes(tx: Transaction, uuid: str = "") -> None:
-    """Tell this model's provisioner that machines are about to change. Without a uuid, tell all that had machines."""
+    """Tell the workers that this model's machines or their logins change. Without a uuid: all that had machines."""
     await tx.execute(
         "UPDATE model SET machine_changes = machine_changes + 1 WHERE uuid = ? OR (? = '' AND machine_changes > 0)",
         (uuid, uuid),

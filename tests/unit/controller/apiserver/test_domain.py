@@ -38,6 +38,10 @@ class Models:
 
     def __init__(self) -> None:
         self.databases = {uuid: SqliteDatabase(*MODEL) for uuid in (MODEL_UUID, "web", "gone")}
+        self.announced: list[str] = []
+
+    async def announce_revoked_login(self, model: Model) -> None:
+        self.announced.append(model.name)
 
     async def of(self, uuid: str) -> Model | None:
         known = {MODEL_UUID: ("controller", "alive"), "web": ("web", "alive"), "gone": ("gone", "dead")}
@@ -290,6 +294,20 @@ def test_only_the_agent_with_the_stored_secret_replaces_it(
         assert not await agents.set_secret_hash("", "machine-0", "late", "10.0.0.9", instead_of="kept")
         assert await agents.secret_hash("", "machine-0") == "fresh"
         assert await agents.set_secret_hash("", "machine-0", "next", "10.0.0.9", instead_of="fresh")
+
+    asyncio.run(play())
+
+
+def test_a_replaced_secret_is_announced_so_that_other_connections_with_the_old_one_end():
+    models = Models()
+    agents = AgentSecrets(models)
+
+    async def play() -> None:
+        await models.databases["web"].run(lambda tx: agentsecrets.set_secret(tx, "machine-0", "first"))
+        await agents.set_secret_hash("web", "machine-0", "own", "10.0.0.9", instead_of="wrong")
+        assert models.announced == []
+        await agents.set_secret_hash("web", "machine-0", "own", "10.0.0.9", instead_of="first")
+        assert models.announced == ["web"]
 
     asyncio.run(play())
 

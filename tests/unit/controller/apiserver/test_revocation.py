@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import functools
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
+import jumpingloop
 from apiserver import SECRET, Served, login, refused, serve, until
 from controller.api import messages, passwords
 from controller.api.connection import Connection
 from controller.api.messages import EntityPassword, EntityPasswords, ErrorResults
 from controller.apiserver import revocation
+from controller.apiserver.facade import Identity
+from controller.apiserver.session import Session
 from controller.apiserver.users import User
 from dbaccessor import errors
 from fakedomain import MODEL_UUID, Fakes, model
@@ -177,3 +183,110 @@ def test_a_removed_controller_ends_its_connections_while_its_database_does_not_a
             await ends(user)
 
     serve(tmp_path, play)
+
+
+@pytest.mark.parametrize("tag", ["user-admin", "machine-0"])
+def test_a_slow_check_ends_no_connection_that_got_its_password_meanwhile(tmp_path: Path, tag: str):
+    async def play(served: Served) -> None:
+        fakes, is_user = served.fakes, tag == "user-admin"
+        fakes.users.give("admin", SECRET)
+        fakes.agents.give("machine-0", SECRET)
+        mine = await served.enter(tag, SECRET)
+        users, hashes = await fakes.users.users(), dict(fakes.agents.kept)
+        owner, name, old = (fakes.users, "users", users) if is_user else (fakes.agents, "secret_hashes", hashes)
+        read, asked, answer = getattr(owner, name), asyncio.Event(), asyncio.Event()
+
+        async def slow(*_: str):
+            setattr(owner, name, read)
+            asked.set()
+            await answer.wait()
+            return old
+
+        setattr(owner, name, slow)
+        await asked.wait()
+        new = passwords.new_secret()
+        method = ("UserManager", 3, "SetPassword") if is_user else ("Agent", 3, "SetPasswords")
+        await mine.call(*method, EntityPasswords((EntityPassword(tag, new),)), ErrorResults)
+        later = await served.enter(tag, new)
+        answer.set()
+        for connection in (mine, later):
+            await stays(connection)
+            await connection.close()
+
+    serve(tmp_path, play)
+
+
+class ManyModels:
+    """A hundred models with one logged-in agent each. `reads` names the model of each read of secrets."""
+
+    def __init__(self):
+        self.fakes, self.sessions, self.reads = Fakes(), set(), []
+        self.fakes.models.known += [model(str(n), f"model-{n}") for n in range(100)]
+        self.secrets = {str(n): {"machine-0": "hash"} for n in range(100)}
+        self.fakes.agents.secret_hashes = self._read
+
+    async def _read(self, uuid):
+        self.reads.append(uuid)
+        return self.secrets[uuid]
+
+    @contextlib.asynccontextmanager
+    async def followed(self):
+        for uuid in self.secrets:
+            session = Session(SimpleNamespace(address="10.0.0.9"), uuid, None, None, None, self.sessions, None)
+            session._identity = Identity("machine-0", secret_hash="hash")
+            session.revoke = functools.partial(self.sessions.discard, session)
+            self.sessions.add(session)
+        task = asyncio.create_task(revocation.follow_agents(self.fakes.domain, self.sessions))
+        await asyncio.sleep(20.5)
+        self.reads.clear()
+        yield
+        assert not task.done()
+        task.cancel()
+
+    def ended(self):
+        return self.secrets.keys() - {session.model_uuid for session in self.sessions}
+
+
+@pytest.fixture
+def many(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(revocation, "_LOOK_SECONDS", 1.0)
+    return ManyModels()
+
+
+def test_of_many_idle_models_one_is_read_each_second_so_an_unannounced_change_is_found_too(many):
+    async def play() -> None:
+        async with many.followed():
+            many.secrets["42"] = {}
+            await asyncio.sleep(100)
+            assert sorted(many.reads) == sorted(many.secrets)
+            assert many.ended() == {"42"}
+
+    jumpingloop.run(play())
+
+
+def test_an_announced_change_is_found_within_a_second_even_just_after_all_models_have_changed(many):
+    async def play() -> None:
+        async with many.followed():
+            many.fakes.models.machine_changes.update(many.secrets.keys())
+            await asyncio.sleep(1)
+            assert len(many.reads) < 10
+            uuid = "50"
+            many.secrets[uuid] = {}
+            many.fakes.models.machine_changes[uuid] += 1
+            await asyncio.sleep(1)
+            assert many.ended() == {uuid}
+            await asyncio.sleep(13)
+            assert set(many.reads) == set(many.secrets), "the others are not forgotten"
+
+    jumpingloop.run(play())
+
+
+def test_the_agents_of_a_deleted_model_are_logged_out_within_a_second(many):
+    async def play() -> None:
+        async with many.followed():
+            many.secrets["99"] = {}
+            many.fakes.models.known.pop()
+            await asyncio.sleep(1)
+            assert many.ended() == {"99"}
+
+    jumpingloop.run(play())

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
+import json
 from collections import Counter
 from collections.abc import AsyncIterator
 from typing import Any
 
 import jumpingloop
 from controller.engine import Getter, Manifold, Manifolds, Worker, offer
+from controller.models import store
 from controller.models.manager import ModelWatch, ModelWorkerManager
 from controller.models.model import Model
+from controller.models.modellist import ModelList
 from dbaccessor import errors
 from dbaccessor.dqlite.results import Rows
 
@@ -25,19 +29,16 @@ class FakeModels:
         self.count = 0
         self.lists = 0
         self.trouble: errors.DbAccessorError | None = None
-        self.databases = self
+        self.watched = ModelList(lambda: self).current
 
-    def database(self, name: str) -> FakeModels:
-        return self
-
-    async def read(self, sql: str, params: tuple[str, ...], **_: Any) -> Rows:
+    async def read(self, sql: str, params: tuple[str, ...] = (), **_: Any) -> Rows:
         if self.trouble is not None:
             raise self.trouble
-        return Rows(("count",), ((self.count,),))
-
-    async def watched(self) -> dict[Model, int]:
+        if sql != store.WATCHED:
+            return Rows(("count",), ((self.count,),))
         self.lists += 1
-        return {model: self.machine_changes[model] for model in self.rows.values()}
+        rows = [(*dataclasses.astuple(model), self.machine_changes[model]) for model in self.rows.values()]
+        return Rows(("models",), ((json.dumps(rows),),))
 
     def put(self, name: str, life: str = "alive") -> None:
         self.rows[name] = Model(f"u-{name}", name, "", life, "")
