@@ -1,10 +1,13 @@
-"""Ends connections: at once, or when the other machine is silent."""
+"""Adjusts asyncio's connections: how they end, and how much memory they take."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import socket
+from asyncio import sslproto
+
+_TLS_BUFFER_BYTES = 16 * 1024
 
 
 def abort(transport: asyncio.WriteTransport) -> None:
@@ -23,3 +26,13 @@ def end_if_silent(stream: socket.socket, seconds: int) -> None:
     stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, seconds - 1)
     # The kernel sends no probes while sent data is not acknowledged. This option sets the same limit for that case.
     stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 1000 * seconds)
+
+
+def keep_tls_buffers_small() -> None:
+    """Reduce asyncio's read buffer for every TLS connection of this process.
+
+    asyncio allocates 256 KiB for each connection and fills them with zeros, which is half a gigabyte for two thousand
+    agents. Agents send short messages, and longer ones are read in several steps.
+    """
+    if getattr(sslproto.SSLProtocol, "max_size", 0) > _TLS_BUFFER_BYTES:
+        sslproto.SSLProtocol.max_size = _TLS_BUFFER_BYTES

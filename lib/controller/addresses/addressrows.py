@@ -24,12 +24,13 @@ from controller.api import scopes
 from dbaccessor import decoding
 from dbaccessor.conf import own_space_problem
 from dbaccessor.database.database import Transaction
+from dbaccessor.dqlite.results import Rows
 
 AGENTS: Final = "agents"
 CLIENTS: Final = "clients"
 MANAGEMENT_SPACE: Final = "juju-mgmt-space"  # This setting names the space whose addresses agents dial.
 
-
+PUBLISHED: Final = "SELECT servers, revision, notes FROM api_servers WHERE audience = ?"
 # A query that returns all addresses, spaces, settings and published lists as one row. Compare two results to detect a
 # change in any of them.
 ALL: Final = (
@@ -112,7 +113,11 @@ async def forget_departed(tx: Transaction) -> None:
 
 
 async def published(tx: Transaction, audience: str) -> Published | None:
-    found = await tx.query("SELECT servers, revision, notes FROM api_servers WHERE audience = ?", (audience,))
+    return as_published(await tx.query(PUBLISHED, (audience,)))
+
+
+def as_published(found: Rows) -> Published | None:
+    """Convert the result of the query PUBLISHED."""
     if not found.rows:
         return None
     text, revision, notes_column = found.rows[0]

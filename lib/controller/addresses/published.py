@@ -8,6 +8,7 @@ API server returns the addresses at which the controllers' nodes listen.
 from __future__ import annotations
 
 import asyncio
+import functools
 import logging
 from typing import Final
 
@@ -17,7 +18,7 @@ from controller.api import messages
 from controller.api.messages import RPCError, Servers
 from controller.api.scopes import HostPort
 from dbaccessor import errors, ticks
-from dbaccessor.database.database import Database, Transaction
+from dbaccessor.database.database import Database
 from dbaccessor.database.sharedquery import SharedQuery
 
 log = logging.getLogger(__name__)
@@ -96,11 +97,8 @@ class PublishedAddresses:
         self._revision = revision
 
     async def _servers(self, audience: str) -> Servers:
-        async def read(tx: Transaction) -> Servers:
-            published = await addressrows.published(tx, audience)
-            if published is not None:
-                return tuple(published.servers.values())
-            found = await tx.query("SELECT dqlite_bind_address FROM controller_node ORDER BY controller_id")
-            return tuple((HostPort(str(row[0]), self._port),) for row in found.rows if row[0])
-
-        return await self._database.run(read, read_only=True, deadline_seconds=_DEADLINE_SECONDS)
+        read = functools.partial(self._database.read, deadline_seconds=_DEADLINE_SECONDS)
+        if (published := addressrows.as_published(await read(addressrows.PUBLISHED, (audience,)))) is not None:
+            return tuple(published.servers.values())
+        found = await read("SELECT dqlite_bind_address FROM controller_node ORDER BY controller_id")
+        return tuple((HostPort(str(row[0]), self._port),) for row in found.rows if row[0])

@@ -66,7 +66,8 @@ class Kind(enum.IntEnum):
     CERTIFICATE = 0
     ANSWER = 1  # The other side answered, but not as a controller does.
     SILENCE = 2
-    NETWORK = 3
+    CLOSED = 3  # The other side accepted the connection, and closed it. A controller does so if it is too busy.
+    NETWORK = 4
 
 
 @dataclass(frozen=True)
@@ -177,11 +178,11 @@ def failure_of(address: HostPort, error: Exception, attempt_seconds: float) -> F
             return Failure(address, Kind.CERTIFICATE, tlscontext.explain(error))
         case ssl.SSLError() | EOFError():
             return Failure(address, Kind.ANSWER, tlscontext.explain(error))
+        case ConnectionResetError() | BrokenPipeError():
+            return Failure(address, Kind.CLOSED, tlscontext.explain(error))
         case OSError() if error.errno is not None and error.errno > 0:
             # Use the system's text. asyncio's own ("Connect call failed …") does not give the reason.
             return Failure(address, Kind.NETWORK, os.strerror(error.errno).lower())
-        case ConnectionResetError() | BrokenPipeError():
-            return Failure(address, Kind.NETWORK, tlscontext.explain(error))
         case OSError() if error.strerror:  # The host name cannot be resolved. The errno is a code of the resolver.
             return Failure(address, Kind.NETWORK, error.strerror.lower())
         case _:

@@ -8,6 +8,7 @@ count documentation networks and shared ones (100.64/10) as public, but Juju doe
 from __future__ import annotations
 
 import enum
+import functools
 import ipaddress
 from collections.abc import Iterable
 
@@ -78,6 +79,7 @@ class HostPort(msgspec.Struct, frozen=True, rename="kebab"):
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
+@functools.lru_cache(maxsize=1024)  # Every list of addresses that is sent or received has the same few hosts.
 def parse(value: str) -> IPAddress | None:
     """Parse an IP address, or return None for a host name. Drop a zone (%eth0), and unwrap ::ffff:10.0.0.1 to IPv4."""
     try:
@@ -95,6 +97,7 @@ def type_of(value: str) -> str:
     return "hostname" if ip is None else f"ipv{ip.version}"
 
 
+@functools.lru_cache(maxsize=1024)
 def scope_of(value: str) -> Scope:
     """Return the scope that Juju derives from the address alone. The scope of a host name is unknown."""
     ip = parse(value)

@@ -199,7 +199,7 @@ def refusal(error: errors.DbAccessorError) -> RPCError:
     match error:
         case quorum.NoQuorum():
             return RPCError(str(error), messages.TRY_AGAIN, {messages.NO_QUORUM: error.remedy})
-        case errors.NotReady() | errors.NotLeader():
+        case errors.NotReady() | errors.NotLeader() | errors.Overloaded():
             return RPCError(f"the controllers cannot answer now: {error}", messages.TRY_AGAIN)
         case errors.Indefinite():
             return RPCError(f"outcome unknown, check before you retry: {error}")

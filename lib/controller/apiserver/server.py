@@ -14,7 +14,6 @@ import re
 import select
 import socket
 import ssl
-from asyncio import sslproto
 from collections import Counter
 from collections.abc import Callable
 from typing import Any
@@ -26,7 +25,8 @@ from controller.apiserver.login import Logins
 from controller.apiserver.pages import Pages, Sources
 from controller.apiserver.session import Session
 from controller.apiserver.stream import Closed, Stream
-from dbaccessor.network.tlsstream import accept
+from dbaccessor import transports
+from dbaccessor.network.tlsstream import accept, until_ready
 from dbaccessor.tls.tlsfiles import BadCredentials
 
 log = logging.getLogger(__name__)
@@ -34,7 +34,6 @@ log = logging.getLogger(__name__)
 _MODEL_PATH = re.compile(r"/model/([0-9a-f-]{1,64})/api")
 _BACKLOG = 512
 _FULL_SECONDS = 0.1
-_TLS_BUFFER_BYTES = 16 * 1024
 # These errors of accept() mean that this process or host has run out of resources, not that the connection failed.
 _EXHAUSTED = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
 
@@ -56,7 +55,9 @@ class Server:
         self._domain = domain
         # The source and the socket of each connection that has not logged in, the oldest first.
         self._unauthenticated: dict[asyncio.Task[None], tuple[str, socket.socket]] = {}
+        self._open_from: Counter[str] = Counter()  # How many of these connections each source has.
         self._counts: Counter[str] = Counter()
+        self._handshaking = asyncio.Lock()
         self._unusable = ""
         self._facades = facades.build(domain, sources.cluster)
         self.logins = Logins(domain, self._facades, sources.cluster)
@@ -64,7 +65,7 @@ class Server:
 
     async def run(self, listener: socket.socket) -> None:
         """Serve until cancelled. Then tell all clients that this controller stops, and close their connections."""
-        _keep_buffers_small()
+        transports.keep_tls_buffers_small()
         async with asyncio.TaskGroup() as group:
             for follow in (revocation.follow_users, revocation.follow_agents, revocation.follow_membership):
                 group.create_task(follow(self._domain, self._sessions))
@@ -106,6 +107,7 @@ class Server:
             task = group.create_task(self._serve(accepted, address, context))
             self._connections.add(task)
             self._unauthenticated[task] = source, accepted
+            self._open_from[source] += 1
             task.add_done_callback(self._forget)
 
     def _has_room(self, source: str) -> bool:
@@ -118,8 +120,8 @@ class Server:
         if len(self._connections) >= limits.connections:
             self._counts["too-many"] += 1
             return False
-        open_from = Counter(place for place, _ in self._unauthenticated.values())
-        if open_from[source] < limits.unauthenticated_per_source and open_from.total() < limits.unauthenticated:
+        open_from, total = self._open_from, len(self._unauthenticated)
+        if open_from[source] < limits.unauthenticated_per_source and total < limits.unauthenticated:
             return True
         self._counts["too-many-not-logged-in"] += 1
         ((most, count),) = open_from.most_common(1)
@@ -128,12 +130,20 @@ class Server:
         task, oldest = next((task, end) for task, (place, end) in self._unauthenticated.items() if place == most)
         with contextlib.suppress(OSError):  # The client may have closed the connection.
             oldest.shutdown(socket.SHUT_RDWR)
-        del self._unauthenticated[task]
+        self._count_out(task)
         return True
 
     def _forget(self, task: asyncio.Task[None]) -> None:
         self._connections.discard(task)
-        self._unauthenticated.pop(task, None)
+        self._count_out(task)
+
+    def _count_out(self, task: asyncio.Task[Any] | None) -> None:
+        """Stop counting this task's connection among those that have not logged in. Idempotent."""
+        if task in self._unauthenticated:
+            source, _ = self._unauthenticated.pop(task)
+            self._open_from[source] -= 1
+            if not self._open_from[source]:
+                del self._open_from[source]
 
     def _context(self) -> ssl.SSLContext | None:
         try:
@@ -171,11 +181,38 @@ class Server:
         if model_uuid is None:
             await stream.close()
             return
-        on_login = functools.partial(self._unauthenticated.pop, task, None)
+        on_login = functools.partial(self._count_out, task)
         session = Session(stream, model_uuid, self.logins, self._facades, self._limits, self._sessions, on_login)
         log.debug("%s: %s", address, await session.run(deadline - loop.time()) or "over")
 
+    async def _until_turn(self, accepted: socket.socket) -> float:
+        """Wait for the client's first bytes, and then for its turn. Return the seconds left for the handshake.
+
+        A handshake blocks the event loop for milliseconds. If hundreds ran in one turn of the loop, every step of a
+        lease renewal would wait for all of them, and this controller would lose its leases. So each turn has only one.
+        Raises Closed.
+        """
+        deadline = asyncio.get_running_loop().time() + self._limits.handshake_seconds
+        try:
+            async with asyncio.timeout_at(deadline):
+                await until_ready(accepted.fileno())
+        except TimeoutError:
+            self._counts["no-tls"] += 1
+            raise Closed("no TLS: it sent nothing in time") from None
+        left = deadline - asyncio.get_running_loop().time()
+        async with self._handshaking:
+            if _has_left(accepted):
+                self._counts["left"] += 1
+                raise Closed("it left before the handshake")
+            await asyncio.sleep(0)
+        return max(left, 0.001)
+
     async def _handshake(self, accepted: socket.socket, context: ssl.SSLContext) -> Stream:
+        try:
+            seconds = await self._until_turn(accepted)
+        except BaseException:
+            accepted.close()
+            raise
         loop = asyncio.get_running_loop()
         reader = asyncio.StreamReader(limit=16 * 1024)
         protocol = asyncio.StreamReaderProtocol(reader)
@@ -184,7 +221,7 @@ class Server:
                 lambda: protocol,
                 accepted,
                 ssl=context,
-                ssl_handshake_timeout=self._limits.handshake_seconds,
+                ssl_handshake_timeout=seconds,
                 ssl_shutdown_timeout=2,
             )
         except (OSError, EOFError) as error:
@@ -237,13 +274,3 @@ def _has_left(accepted: socket.socket) -> bool:
     poll = select.poll()
     poll.register(accepted, select.POLLRDHUP)
     return bool(poll.poll(0))
-
-
-def _keep_buffers_small() -> None:
-    """Reduce asyncio's read buffer for every TLS connection of this process.
-
-    asyncio allocates 256 KiB for each connection and fills them with zeros, which is half a gigabyte for two thousand
-    agents. Agents send short messages, and longer ones are read in several steps.
-    """
-    if getattr(sslproto.SSLProtocol, "max_size", 0) > _TLS_BUFFER_BYTES:
-        sslproto.SSLProtocol.max_size = _TLS_BUFFER_BYTES

@@ -63,7 +63,9 @@ class Singular:
                 self._problem = str(error)
             except errors.DbAccessorError as error:
                 # Keep waiting. If this worker ended here, the engine would start it again only after a growing delay.
-                if str(error) != self._problem:  # Log it once: without a leader, thousands of claims fail each second.
+                # Log it once: without a leader, thousands of claims fail each second. A full queue is no news at all:
+                # it is normal when thousands of leases become free at once.
+                if str(error) != self._problem and not isinstance(error, errors.Overloaded):
                     log.info("lease %s cannot be claimed yet: %s", self._key, error)
                 self._problem = str(error)
                 await asyncio.sleep(_REFUSED_PAUSE_SECONDS if isinstance(error, errors.Refused) else _PAUSE_SECONDS)

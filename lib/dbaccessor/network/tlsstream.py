@@ -44,7 +44,7 @@ async def accept(listener: socket.socket) -> tuple[socket.socket, tuple[Any, ...
         try:
             connection, address = listener.accept()
         except (BlockingIOError, InterruptedError):
-            await _until_ready(listener.fileno())
+            await until_ready(listener.fileno())
         else:
             connection.setblocking(False)
             return connection, address
@@ -115,17 +115,17 @@ class Stream:
             try:
                 return operation(*arguments)
             except ssl.SSLWantReadError:
-                await _until_ready(self.socket.fileno())
+                await until_ready(self.socket.fileno())
             except ssl.SSLWantWriteError:
-                await _until_ready(self.socket.fileno(), writable=True)
+                await until_ready(self.socket.fileno(), writable=True)
             except (BlockingIOError, InterruptedError):
-                await _until_ready(self.socket.fileno(), writable=writes)
+                await until_ready(self.socket.fileno(), writable=writes)
             except OSError:
                 forget_failure()
                 raise
 
 
-async def _until_ready(fd: int, *, writable: bool = False) -> None:
+async def until_ready(fd: int, *, writable: bool = False) -> None:
     loop = asyncio.get_running_loop()
     add, remove = (loop.add_writer, loop.remove_writer) if writable else (loop.add_reader, loop.remove_reader)
     ready: asyncio.Future[None] = loop.create_future()

@@ -60,8 +60,10 @@ class AgentConfFile:
 
     def last_good(self) -> AgentConf | None:
         """Return the backup of the last agent.conf that worked (see `keep`), or None if it cannot be read."""
+        copy = AgentConfFile(self._copy)
+        copy._last = self._last  # Usually both files have the same text, and then the copy is not parsed.
         try:
-            return AgentConfFile(self._copy).read()
+            return copy.read()
         except BadAgentConf:
             return None
 

@@ -31,7 +31,7 @@ from controller.api.connection import Connection
 from controller.api.dial import DialError, Kind, Pace
 from controller.api.messages import LoginParams, LoginResult, RequestFailed, RPCError
 from controller.api.scopes import HostPort
-from dbaccessor import files
+from dbaccessor import files, ticks
 
 log = logging.getLogger(__name__)
 
@@ -44,7 +44,7 @@ _OWN_PASSWORD = re.compile(r"[A-Za-z0-9_-]{24}")
 _LOOK_SECONDS = 0.5
 # The pause grows by `Patience.refused_pause` with each consecutive `Refusal` that is `lasting`, up to this many times.
 _MOST_REFUSALS = 6
-# Each time that dialling times out, the agent doubles its dial interval and timeout, at most this many times.
+# Each time that controllers seem too busy, the agent doubles its dial interval and timeout, at most this many times.
 _MOST_DOUBLINGS = 2
 
 
@@ -65,9 +65,10 @@ Connect = Callable[[HostPort, AgentConf], Awaitable[Connection]]
 class Patience:
     """The agent's pauses and timeouts, in seconds.
 
-    After each failure the pause doubles, from `first_pause` to `longest_pause`. After a refusal that a quick retry
-    cannot cure, such as a wrong password, the pause is `refused_pause` or longer. Each pause is shortened at random, by
-    up to half, so that agents do not retry at the same moment. `login` is the timeout of a login.
+    After each failure the pause doubles, from `first_pause` to `longest_pause`. If a controller seems too busy, the
+    pause is `longest_pause` at once. After a refusal that a quick retry cannot cure, such as a wrong password, it is
+    `refused_pause` or longer. Each pause is shortened at random, by up to half, so that agents do not retry at the same
+    moment. `login` is the timeout of a login.
     """
 
     first_pause: float = 0.1
@@ -101,8 +102,8 @@ class Caller:
         self._patience = patience or Patience()
         self._dice = dice or random.Random()
         self._failures = order.Failures()
-        # How many calls of `dial` have failed in a row, each with at least one address that did not answer in time.
-        self._silences = 0
+        # How many calls of `dial` have failed in a row, each with at least one controller that seemed too busy.
+        self._too_busy = 0
         self._connected: asyncio.Future[Connected] | None = None
         self._problem = "not connected yet"
         self._tag = ""
@@ -169,9 +170,9 @@ class Caller:
         """Dial and log in with `conf`. After the login, write `conf` to agent.conf if that still holds `instead_of`."""
         loop = asyncio.get_running_loop()
         ordered = order.for_agent(conf.controllers, self._dice, self._failures.recent(loop.time()))
-        # If thousands of agents dial at once, no controller can answer all of them in time. So after a dial without an
-        # answer, the agent waits longer for each address, and dials fewer addresses at a time.
-        pace = self._pace.slower(2 ** min(self._silences, _MOST_DOUBLINGS))
+        # If thousands of agents dial at once, no controller can answer all of them in time. So after such a failure,
+        # the agent waits longer for each address, and dials fewer addresses at a time.
+        pace = self._pace.slower(2 ** min(self._too_busy, _MOST_DOUBLINGS))
         try:
             address, connection = await dial.dial(
                 ordered,
@@ -181,10 +182,10 @@ class Caller:
                 on_failure=lambda failure: self._failures.note(failure.address, loop.time()),
             )
         except DialError as error:
-            silent = any(failure.kind is Kind.SILENCE for failure in error.failures)
-            self._silences = self._silences + 1 if silent else 0
+            busy = any(failure.kind in (Kind.SILENCE, Kind.CLOSED) for failure in error.failures)
+            self._too_busy = self._too_busy + 1 if busy else 0
             raise
-        self._silences = 0
+        self._too_busy = 0
         try:
             login = await self._log_in(connection, conf, instead_of)
         except BaseException as error:
@@ -273,7 +274,7 @@ class Caller:
     async def _until_unlisted(self, address: HostPort) -> str:
         seen: tuple[int, ...] = ()
         while True:
-            await asyncio.sleep(_LOOK_SECONDS)
+            await ticks.following_tick(_LOOK_SECONDS)
             if files.stamp(self._file.path) == seen:
                 continue
             seen = files.stamp(self._file.path)
@@ -294,6 +295,8 @@ class Caller:
         patience, loop = self._patience, asyncio.get_running_loop()
         if refusals:
             seconds = patience.refused_pause * min(refusals, _MOST_REFUSALS)
+        elif self._too_busy:
+            seconds = patience.longest_pause
         else:
             seconds = min(patience.longest_pause, patience.first_pause * 2 ** min(tries - 1, 16))
         end = loop.time() + seconds * self._dice.uniform(0.5, 1)

@@ -152,6 +152,22 @@ def test_an_agent_waits_longer_for_controllers_that_are_too_busy_to_answer_in_ti
     play(tmp_path, script)
 
 
+def test_an_agent_that_full_controllers_turn_away_takes_the_longest_pause_at_once(tmp_path: Path):
+    async def script(story: Story) -> None:
+        dialled: list[float] = []
+
+        async def turn_away(*_: object):
+            dialled.append(asyncio.get_running_loop().time())
+            raise ConnectionResetError
+
+        story.caller = Caller(story.file, turn_away, pace=PACE, patience=Patience(first_pause=0.001, longest_pause=0.2))
+        async with story.running():
+            await story.until(lambda: len(dialled) > 3, "a second round")
+        assert dialled[3] - dialled[2] >= 0.1
+
+    play(tmp_path, script)
+
+
 def test_somebody_else_s_certificate_is_said_and_never_logged_in_to(tmp_path: Path):
     async def script(story: Story) -> None:
         for controller in story.world.controllers:

@@ -295,14 +295,15 @@ def test_watchers_of_a_connection_that_went_away_are_stopped(tmp_path: Path):
     serve(tmp_path, play)
 
 
-def test_a_database_that_cannot_answer_now_says_try_again_and_does_not_count_as_a_failure(tmp_path: Path):
+@pytest.mark.parametrize("trouble", [errors.NotReady, errors.Overloaded])
+def test_a_database_that_cannot_answer_now_says_try_again_and_does_not_count_as_a_failure(tmp_path: Path, trouble):
     async def play(served: Served) -> None:
         served.fakes.users.give("admin", "pw")
-        served.fakes.users.trouble = errors.NotReady("no leader")
+        served.fakes.users.trouble = trouble("not now")
         async with await served.connect() as connection:
             for _ in range(20):
                 said = await refused(connection.login(login("user-admin")), messages.TRY_AGAIN)
-                assert "no leader" in said
+                assert "not now" in said
             served.fakes.users.trouble = None
             await connection.login(login("user-admin"))
 

@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import itertools
 import json
 import os
 import resource
+import select
 import socket
 import ssl
 import struct
@@ -339,6 +341,30 @@ def test_a_flood_is_taken_one_a_turn_and_others_have_their_turns_too(tmp_path: P
         await until(lambda: served.server.report()["not-logged-in"] == 0, "they are gone")
 
     serve(tmp_path, play, limits)
+
+
+def test_handshakes_that_begin_at_once_are_answered_one_a_turn(tmp_path: Path):
+    """Otherwise they would block the event loop, which also renews the leases."""
+
+    async def play(served: Served) -> None:
+        hello = ssl.MemoryBIO()
+        with contextlib.suppress(ssl.SSLWantReadError):
+            served.context.wrap_bio(ssl.MemoryBIO(), hello).do_handshake()
+        first_bytes = hello.read()
+        with contextlib.ExitStack() as stack:
+            address = ("127.0.0.1", served.port)
+            clients = [stack.enter_context(socket.create_connection(address, timeout=5)) for _ in range(30)]
+            await until(lambda: served.server.report()["not-logged-in"] == len(clients), "all are accepted")
+            for client in clients:
+                client.sendall(first_bytes)
+            answered = [0]
+            async with asyncio.timeout(10):
+                while answered[-1] < len(clients):
+                    await asyncio.sleep(0)
+                    answered.append(len(select.select(clients, [], [], 0)[0]))
+            assert max(after - before for before, after in itertools.pairwise(answered)) <= 2
+
+    serve(tmp_path, play)
 
 
 def test_half_a_frame_from_each_of_many_strangers_costs_a_little_memory_once(tmp_path: Path):
