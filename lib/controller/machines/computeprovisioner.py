@@ -171,6 +171,9 @@ class ComputeProvisioner:
     async def _look(self) -> float:
         self._settled = None
         provider = await self._find_provider()
+        # Read before asking the provider. Hundreds of provisioners may wake at once, but they get their connections to
+        # the database one after the other. This spreads their requests to the provider, also at all later sweeps.
+        todo = await self._to_do()
         now = asyncio.get_running_loop().time()
         unheard, agrees = None, False
         if provider is None:
@@ -182,7 +185,7 @@ class ComputeProvisioner:
                 agrees = self._listed == self._seen_started
             except ProviderError as error:
                 unheard = error  # Raised below. First try the starts and stops, so that their rows show the error.
-        todo = await self._to_do()
+            todo = await self._to_do()
         await self._let_wait([m for m in todo if provider is None or not m.is_for(provider.name)])
         if provider is None:
             return min(self._pace.sweep, self._pause()) if todo else self._pause()

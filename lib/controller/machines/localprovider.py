@@ -6,7 +6,9 @@ Each connection carries one request. The answer's size is limited, and one deadl
 from __future__ import annotations
 
 import asyncio
+import functools
 import ssl
+import time
 import urllib.parse
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -29,6 +31,8 @@ LIST_SECONDS = 5.0
 
 _T = TypeVar("_T")
 
+# A change of the system's authorities takes effect within this time.
+_CONTEXT_SECONDS = 60.0
 _HEAD_BYTES = 64 << 10
 _ANSWER_BYTES = 8 << 20
 _MOST_IN_URL = 500
@@ -70,6 +74,12 @@ def parse_ca(text: str) -> ssl.SSLContext:
         return ssl.create_default_context(cadata=text or None)
     except (ssl.SSLError, ValueError) as error:
         raise ValueError("this is not the certificate of an authority in PEM format") from error
+
+
+@functools.lru_cache(maxsize=2)
+def _context(ca: str, _period: float) -> ssl.SSLContext:
+    """Return the same context for all requests of one period: loading the system's authorities takes very long."""
+    return parse_ca(ca)
 
 
 def warning_for(url: str) -> str:
@@ -141,7 +151,7 @@ class LocalProvider:
         end = self._endpoint
         if end.path:
             return await asyncio.open_unix_connection(end.path, limit=_HEAD_BYTES)
-        context = parse_ca(self._ca) if end.tls else None
+        context = _context(self._ca, time.monotonic() // _CONTEXT_SECONDS) if end.tls else None
         return await asyncio.open_connection(end.host, end.port, limit=_HEAD_BYTES, ssl=context)
 
     async def _converse(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
+from collections import Counter
 
 import pytest
 
@@ -149,6 +150,35 @@ def test_many_unused_models_ask_the_provider_at_a_few_common_moments():
         assert 20 < len(set(moments)) <= 41
 
     random.seed(1)
+    jumpingloop.run(story())
+
+
+def test_provisioners_that_start_at_once_ask_the_provider_at_different_moments():
+    async def story():
+        moments, dialling = [], asyncio.Lock()
+
+        def steps():
+            connected = False
+
+            async def step(what):
+                nonlocal connected
+                if what == "before list":
+                    moments.append(round(asyncio.get_running_loop().time(), 3))
+                elif not connected and "list" not in what:
+                    async with dialling:
+                        connected = await asyncio.sleep(0.013, True)
+
+            return step
+
+        async with contextlib.AsyncExitStack() as stack:
+            for _ in range(20):
+                world = World()
+                await world.add(1)
+                await stack.enter_async_context(working(world.holder(step=steps())))
+            await asyncio.sleep(100)
+        assert len(moments) > 100
+        assert max(Counter(moments).values()) <= 2
+
     jumpingloop.run(story())
 
 

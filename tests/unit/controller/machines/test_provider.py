@@ -13,6 +13,7 @@ import ssl
 import warnings
 from collections.abc import Callable, Coroutine
 from pathlib import Path
+from unittest.mock import Mock
 from typing import Any
 
 import pytest
@@ -148,7 +149,8 @@ def test_an_address_warns_if_secrets_cross_the_network_in_clear(url: str, warns:
     assert ("unencrypted" in warning_for(url)) is warns
 
 
-def test_over_tls_only_the_provider_that_the_authority_has_signed_is_asked(tmp_path: Path):
+def test_over_tls_only_the_provider_that_the_authority_has_signed_is_asked(tmp_path: Path, monkeypatch):
+    monkeypatch.setattr(ssl, "create_default_context", loading := Mock(wraps=ssl.create_default_context))
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "provider")])
     now = datetime.datetime.now(datetime.UTC)
@@ -168,7 +170,9 @@ def test_over_tls_only_the_provider_that_the_authority_has_signed_is_asked(tmp_p
 
         async with await asyncio.start_server(converse, "127.0.0.1", 0, ssl=context) as server:
             url = f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-            assert await LocalProvider(url, {}, "", ca.decode()).list() == ()
+            for _ in range(5):
+                assert await LocalProvider(url, {}, "", ca.decode()).list() == ()
+            assert loading.call_count <= 2, "not for each request, but a new period may have begun"
             with pytest.raises(NotDone, match="certificate"):
                 await LocalProvider(url, {}, "").list()
 
