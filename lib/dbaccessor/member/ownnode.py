@@ -207,7 +207,7 @@ class OwnNode:
         call = self._call(node, node.stop)
         await asyncio.wait({call}, timeout=limit_seconds)
         if not call.done():
-            log.error("the node did not stop within %g s: a query that does not end runs on it", limit_seconds)
+            log.error("the node did not stop within %g s: it waits for a request that does not end", limit_seconds)
             return
         self._came_back()
         call.result()

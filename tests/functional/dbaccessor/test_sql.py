@@ -149,7 +149,7 @@ def test_control_c_gives_a_statement_up_and_a_query_without_an_end_holds_up_no_s
         assert shell.process.wait(20) == 0
     # Nothing can interrupt the query in the node. Its process ends all the same, and says why it did so in this way.
     assert cluster.terminate(0) == 1
-    assert "a query that does not end runs on it" in (cluster.root / "0.log").read_text()
+    assert "it waits for a request that does not end" in (cluster.root / "0.log").read_text()
     cluster.start(0)
     cluster.wait(lambda: cluster.serving(0), "the controller to serve again")
     assert rows(cluster, [0]) == [1]

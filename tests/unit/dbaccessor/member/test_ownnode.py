@@ -50,7 +50,7 @@ def test_a_node_that_never_stops_is_left_behind_at_the_limit(tmp_path, caplog):
 
     asyncio.run(story())
 
-    assert "a query that does not end runs on it" in caplog.text
+    assert "it waits for a request that does not end" in caplog.text
     assert "it ends with this process" in caplog.text
     let_go.set()
 
