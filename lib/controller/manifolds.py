@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 
 from controller import domainschema, leases, metricsserver, node
@@ -135,7 +134,7 @@ def _space_keeper(get: Getter, own: Node) -> SpaceKeeper:
 
 
 def _model_worker_manager(get: Getter, plugins: Plugins, on_start: Callable[[str], None]) -> ModelWorkerManager:
-    models, manager, turns = get("models", Models), get(LEASES, Manager), asyncio.Semaphore(modelmanifolds.AT_ONCE)
+    models, manager, turns = get("models", Models), get(LEASES, Manager), modelmanifolds.Turns()
     config, enrolment = get("controller-config", ControllerConfig), get("enrolment", Enrolment)
 
     def table(watch: ModelWatch) -> Manifolds:

@@ -8,9 +8,10 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
 
 from controller.machines import machinerows
-from controller.machines.computeprovisioner import ComputeProvisioner, Pace
+from controller.machines.computeprovisioner import ComputeProvisioner
 from controller.machines.machines import Machine
 from controller.machines.provider import Spec
+from controller.machines.schedule import Pace
 from fakeprovider import FakeCloud, FakeProvider
 from fencedsqlite import FencedStore, Store
 
@@ -36,6 +37,7 @@ class World:
     pace: Pace = field(default_factory=Pace)
     epoch: int = 1
     is_unused: bool = False
+    turns: asyncio.Semaphore | None = None
     wake: asyncio.Event = field(default_factory=asyncio.Event)
 
     def holder(self, token: int = 1, step=None, check: Callable[[], None] = lambda: None) -> ComputeProvisioner:
@@ -53,6 +55,7 @@ class World:
             lambda: self.epoch,
             self.is_unused,
             self.pace,
+            self.turns,
         )
 
     async def add(self, count: int, first: int = 0, **options) -> tuple[Machine, ...]:

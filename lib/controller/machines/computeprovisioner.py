@@ -8,12 +8,9 @@ responsible controller may repeat them.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
-import random
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
-from dataclasses import dataclass
 from typing import Any
 
 from msgspec.structs import replace
@@ -22,6 +19,7 @@ from controller.machines import enrolment, machinerows, machines
 from controller.machines.enrolment import Draft
 from controller.machines.machines import Machine, State, Want
 from controller.machines.provider import Instance, NotDone, Provider, ProviderError, Refused, Spec, TryAgain
+from controller.machines.schedule import Pace, Schedule
 from controller.machines.unknowninstances import UnknownInstances
 from controller.transactor import Transactor
 from dbaccessor import errors
@@ -34,22 +32,6 @@ ANOTHER_PROVIDER = "{0} may have an instance of this machine: run hactl controll
 LOST = "the provider no longer lists instance {}: remove the machine and add another"
 
 _COUNTED = ("started", "adopted", "failed-starts", "stopped", "failed-stops", "unknown-stopped", "lost")
-# Models that never had a machine poll the provider in this many time slots. The models in one slot wake up together,
-# so they can share one read of the controller's settings.
-_GROUPS = 40
-
-
-@dataclass(frozen=True)
-class Pace:
-    """The provisioner's intervals, in seconds, and its limits."""
-
-    again: float = 1.0  # The pause before rereading the machines after a wake-up, which may precede the change itself.
-    sweep: float = 15.0  # The pause between two sweeps. A sweep compares the provider's instances with the rows.
-    idle: float = 600.0  # The longest pause between two reads of the rows, or two sweeps of a model without machines.
-    trouble: float = 0.5  # The pause after an error.
-    spare: float = 600.0  # How long instances without a row keep running after a restore or a forced reconfiguration.
-    calls: int = 8  # The maximum number of concurrent requests to the provider.
-    keep: int = 100  # The number of stopped machines whose rows are kept.
 
 
 class ComputeProvisioner:
@@ -70,6 +52,7 @@ class ComputeProvisioner:
         epoch: Callable[[], int],  # The cluster's epoch. Each forced reconfiguration or restore raises it.
         is_unused: bool = False,
         pace: Pace | None = None,
+        turns: asyncio.Semaphore | None = None,  # Limits how many provisioners open their databases at a time.
     ) -> None:
         self._database = database
         self._check = check
@@ -78,12 +61,12 @@ class ComputeProvisioner:
         self._pace = pace or Pace()
         self._draft = draft
         self._wake = wake
+        self._turns = turns or asyncio.Semaphore()
         self._is_unused = is_unused
-        self._woken_at = 0.0
+        self._schedule = Schedule(self._pace, wake)
         self._busy: dict[str, asyncio.Task[None]] = {}
         # For each machine that waits for a retry: the number of the last attempt, and the time of the next attempt.
         self._due: dict[str, tuple[int, float]] = {}
-        self._next_sweep = 0.0
         self._unswept = False
         # The provider, if there is nothing to do, and the last sweep found exactly the started machines' instances.
         self._settled: Provider | None = None
@@ -100,18 +83,13 @@ class ComputeProvisioner:
 
     async def run(self) -> None:
         """Start and stop instances until cancelled. Raises Lost or Fenced if the model's lease is lost."""
+        schedule = self._schedule
         if self._is_unused:
-            await self._until_needed()
-        self._next_sweep = asyncio.get_running_loop().time()
-        # Backdate the last wake-up, so that `_pause` starts at a full sweep interval. Many provisioners may start at
-        # once, and must not all query again a second later.
-        self._woken_at = self._next_sweep - self._pace.sweep
+            await schedule.until_needed(self._find_provider)
+        schedule.begin()
         try:
             while True:
-                if self._wake.is_set():
-                    self._wake.clear()
-                    self._woken_at = asyncio.get_running_loop().time()
-                    self._next_sweep = min(self._next_sweep, self._woken_at + self._pace.sweep)
+                schedule.take_wake_up()
                 seconds = 0.0
                 try:
                     seconds = await self._look()
@@ -120,43 +98,14 @@ class ComputeProvisioner:
                     self._say_trouble(error)
                 if self._end is not None:
                     raise self._end
-                await (self._rest(seconds) if self._settled is None else self._watch(self._settled))
+                if self._trouble:
+                    await asyncio.sleep(self._pace.trouble)
+                elif self._settled is not None:
+                    await schedule.until_changed(self._settled, self._listed)
+                else:
+                    await schedule.rest(seconds)
         finally:
             await self._cancel_all()
-
-    async def _until_needed(self) -> None:
-        """Wait until the model gets a machine or the provider lists an instance. Do not open the model's database."""
-        # A controller may become responsible for hundreds of models at once. Spread their requests to the provider.
-        seconds, spacing = random.uniform(0, self._pace.idle), self._pace.idle / _GROUPS
-        while not self._wake.is_set():
-            now = asyncio.get_running_loop().time()
-            await self._rest((now + seconds) // spacing * spacing - now)
-            seconds = self._pace.idle
-            try:
-                provider = await self._find_provider()
-                if provider is not None and await provider.list():
-                    return
-            except (errors.DbAccessorError, ProviderError) as error:
-                log.debug("cannot find out whether the provider has instances: %s", error)
-
-    async def _watch(self, provider: Provider) -> None:
-        """Wait for a wake-up, a change in the provider's list, or the end of `_pause`. Do not use the database.
-
-        Each read of an idle model's database needs a new connection. That costs more than asking the provider.
-        """
-        clock = asyncio.get_running_loop().time
-        end = clock() + self._pause()
-        while True:
-            self._next_sweep = min(self._next_sweep, end)
-            await self._rest(self._next_sweep - clock())
-            if self._wake.is_set() or self._next_sweep >= end:
-                return
-            try:
-                if {instance.uuid for instance in await provider.list()} != self._listed:
-                    return
-            except ProviderError:
-                return  # The sweep that follows reports the error.
-            self._next_sweep = clock() + self._sweep_seconds()
 
     def report(self) -> dict[str, object]:
         return {
@@ -170,16 +119,18 @@ class ComputeProvisioner:
 
     async def _look(self) -> float:
         self._settled = None
+        # Hundreds of provisioners may wake at once, for example after a takeover. They take turns, so that agents'
+        # logins do not wait behind them. This also spreads their requests to the provider, now and at later sweeps.
+        async with self._turns:
+            todo = await self._to_do()
         provider = await self._find_provider()
-        # Read before asking the provider. Hundreds of provisioners may wake at once, but they get their connections to
-        # the database one after the other. This spreads their requests to the provider, also at all later sweeps.
-        todo = await self._to_do()
         now = asyncio.get_running_loop().time()
         unheard, agrees = None, False
         if provider is None:
             self._unknown.begin_anew()
-        elif now >= self._next_sweep or self._unswept:
-            self._next_sweep, self._unswept = now + self._sweep_seconds(), False
+        elif now >= self._schedule.next_sweep or self._unswept:
+            self._unswept = False
+            self._schedule.plan_sweep()
             try:
                 await self._sweep(provider)
                 agrees = self._listed == self._seen_started
@@ -188,11 +139,11 @@ class ComputeProvisioner:
             todo = await self._to_do()
         await self._let_wait([m for m in todo if provider is None or not m.is_for(provider.name)])
         if provider is None:
-            return min(self._pace.sweep, self._pause()) if todo else self._pause()
+            return min(self._pace.sweep, self._schedule.pause()) if todo else self._schedule.pause()
         if agrees and not todo:
             self._settled = provider
         todo = tuple(m for m in todo if m.is_for(provider.name))
-        next_due = min(self._next_sweep, now + self._pause())
+        next_due = min(self._schedule.next_sweep, now + self._schedule.pause())
         to_start: list[Machine] = []
         for machine in todo:
             due = self._due_at(machine)
@@ -322,6 +273,7 @@ class ComputeProvisioner:
         listed = {instance.uuid: instance for instance in await provider.list()}
         self._listed = set(listed)
         rows = await self._database.run(machinerows.provided, read_only=True)
+        self._schedule.has_instances = bool(rows or listed)
         unknown = {uuid: listed[uuid] for uuid in listed.keys() - rows.keys()}
         for uuid in unknown if await self._unknown.may_be_stopped(provider.name, unknown) else ():
             if not self._begin(uuid, lambda i=listed[uuid]: self._stop_unknown(provider, i)):  # type: ignore[misc]
@@ -370,28 +322,6 @@ class ComputeProvisioner:
         if reason != self._trouble:
             self._trouble = reason
             log.warning("%s", reason)
-
-    async def _rest(self, seconds: float) -> None:
-        """Return after `seconds`, or earlier if `_wake` is set. After an error, return after a short pause instead."""
-        if self._trouble:
-            await asyncio.sleep(self._pace.trouble)
-            return
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                await self._wake.wait()
-
-    def _sweep_seconds(self) -> float:
-        """Return the pause until the next sweep. It doubles each time while the model has no machines."""
-        if any(count for state, count in self._machines.items() if state is not State.STOPPED) or self._unknown.spared:
-            return self._pace.sweep
-        return max(self._pace.sweep, self._pause())
-
-    def _pause(self) -> float:
-        """Return the pause before the machines are read again. It doubles with each read since the last wake-up.
-
-        The reads go on because a wake-up only announces a change, which may be written much later.
-        """
-        return min(max(self._pace.again, asyncio.get_running_loop().time() - self._woken_at), self._pace.idle)
 
     async def _cancel_all(self) -> None:
         """Cancel all requests to the provider when the provisioner ends. The provider may still carry them out."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import functools
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
 
 from controller.addresses.controllerconfig import LOCAL_PROVIDER, LOCAL_PROVIDER_CA, ControllerConfig
 from controller.domainschema import Patched
@@ -25,8 +26,13 @@ from controller.models.service import Models
 from controller.models.undertaker import Undertaker
 from controller.transactor import until_done
 
-# How many models of one controller may create their databases at the same time.
-AT_ONCE = 4
+
+@dataclass(frozen=True)
+class Turns:
+    """Limits how many models of one controller create their databases, or look at their machines, at the same time."""
+
+    creating: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(4))
+    looking: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(2))
 
 
 def key_of(model: Model) -> Key:
@@ -40,20 +46,23 @@ def model_manifolds(
     leases: Manager,
     config: ControllerConfig,
     enrolment: Enrolment,
-    turns: asyncio.Semaphore,
+    turns: Turns,
 ) -> Manifolds:
-    """Return one model's manifolds. `turns` limits how many models create their databases at the same time."""
+    """Return one model's manifolds. All models of a controller share `turns`."""
     return {
         "model": lend(watch),
         "models": lend(models),
         "lease-manager": lend(leases),
         "controller-config": lend(config),
         "enrolment": lend(enrolment),
-        "model-database": gate(lambda get: _database(get, turns), ("model", "models")),
+        "model-database": gate(lambda get: _database(get, turns.creating), ("model", "models")),
         "is-responsible": singular("lease-manager", key_of(watch.model), leases.timing.duration_seconds),
         "undertaker": is_responsible()(Manifold(_undertaker, ("model", "models"))),
         "compute-provisioner": is_responsible()(
-            Manifold(_provisioner, ("model", "models", "model-database", "controller-config", "enrolment"))
+            Manifold(
+                lambda get: _provisioner(get, turns.looking),
+                ("model", "models", "model-database", "controller-config", "enrolment"),
+            )
         ),
     }
 
@@ -62,7 +71,7 @@ def _undertaker(get: Getter) -> Undertaker:
     return Undertaker(get("model", ModelWatch), get("models", Models), responsibility(get))
 
 
-def _provisioner(get: Getter) -> ComputeProvisioner:
+def _provisioner(get: Getter, turns: asyncio.Semaphore) -> ComputeProvisioner:
     watch, models = get("model", ModelWatch), get("models", Models)
     model = watch.model
     database, config = get("model-database", FencedDatabase), get("controller-config", ControllerConfig)
@@ -87,6 +96,7 @@ def _provisioner(get: Getter) -> ComputeProvisioner:
         watch.machines_changed,
         epoch,
         is_unused=not watch.had_machines,
+        turns=turns,
     )
 
 

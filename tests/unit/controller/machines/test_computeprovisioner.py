@@ -11,9 +11,10 @@ import pytest
 
 import jumpingloop
 from controller.machines import machinerows
-from controller.machines.computeprovisioner import ANOTHER_PROVIDER, NO_PROVIDER, Pace
+from controller.machines.computeprovisioner import ANOTHER_PROVIDER, NO_PROVIDER
 from controller.machines.machines import State
 from controller.machines.provider import NotDone, Refused, TryAgain
+from controller.machines.schedule import Pace
 from dbaccessor import errors
 from fakeprovider import FakeCloud
 from fencedsqlite import Fenced, FencedStore
@@ -75,10 +76,10 @@ def test_the_longer_a_model_is_idle_the_rarer_are_the_looks_at_it():
     jumpingloop.run(story())
 
 
-@pytest.mark.parametrize("manual", [False, True], ids=["provided", "manual"])
-def test_the_database_of_an_idle_model_with_machines_is_rarely_read(manual):
+@pytest.mark.parametrize(("provider", "manual"), [(True, False), (True, True), (False, True)])
+def test_the_database_of_an_idle_model_with_machines_is_rarely_read(provider, manual):
     async def story() -> None:
-        world, steps = World(provider=not manual), []
+        world, steps = World(provider=provider), []
 
         async def step(what: str) -> None:
             steps.append(what)
@@ -88,7 +89,7 @@ def test_the_database_of_an_idle_model_with_machines_is_rarely_read(manual):
             await asyncio.sleep(3600)
             steps.clear()
             await asyncio.sleep(3600)
-            assert len([what for what in steps if "list" not in what]) < 50
+            assert len([what for what in steps if manual or "list" not in what]) < 70
             if not manual:
                 del world.cloud.instances[UUIDS[0]]
                 await world.until(lambda: world.states() == {0: "lost", 1: "started"}, "the loss", Pace().sweep + 1)
@@ -153,31 +154,24 @@ def test_many_unused_models_ask_the_provider_at_a_few_common_moments():
     jumpingloop.run(story())
 
 
-def test_provisioners_that_start_at_once_ask_the_provider_at_different_moments():
+def test_provisioners_that_start_at_once_take_turns_and_ask_the_provider_at_different_moments():
     async def story():
-        moments, dialling = [], asyncio.Lock()
+        moments, turns = [], asyncio.Semaphore(2)
 
-        def steps():
-            connected = False
-
-            async def step(what):
-                nonlocal connected
-                if what == "before list":
-                    moments.append(round(asyncio.get_running_loop().time(), 3))
-                elif not connected and "list" not in what:
-                    async with dialling:
-                        connected = await asyncio.sleep(0.013, True)
-
-            return step
+        async def step(what):
+            if what == "before list":
+                moments.append(round(asyncio.get_running_loop().time(), 3))
+            elif "list" not in what:
+                await asyncio.sleep(0.013)
 
         async with contextlib.AsyncExitStack() as stack:
             for _ in range(20):
-                world = World()
+                world = World(turns=turns)
                 await world.add(1)
-                await stack.enter_async_context(working(world.holder(step=steps())))
+                await stack.enter_async_context(working(world.holder(step=step)))
             await asyncio.sleep(100)
         assert len(moments) > 100
-        assert max(Counter(moments).values()) <= 2
+        assert max(Counter(moments).values()) <= 4
 
     jumpingloop.run(story())
 

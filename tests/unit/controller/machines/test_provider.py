@@ -13,8 +13,8 @@ import ssl
 import warnings
 from collections.abc import Callable, Coroutine
 from pathlib import Path
-from unittest.mock import Mock
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from cryptography import x509

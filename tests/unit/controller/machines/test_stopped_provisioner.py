@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 import jumpingloop
-from controller.machines.computeprovisioner import Pace
+from controller.machines.schedule import Pace
 from fencedsqlite import Fenced
 from provisionerworld import STRANGER, UUIDS, World, working
 
