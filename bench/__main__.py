@@ -235,6 +235,7 @@ def main(
     only_scale: Annotated[bool, typer.Option("--scale", help="Only three controllers with many idle models.")] = False,
     models: Annotated[int, typer.Option(help="How many models --scale adds.", min=1)] = 50,
     agents: Annotated[int, typer.Option(help="How many agents --scale runs.", min=0)] = 100,
+    agents_per_model: Annotated[int, typer.Option(help="How many of these agents share a model.", min=1)] = 10,
     check: Annotated[bool, typer.Option("--check", help="Exit 1 unless every promise was met.")] = False,
 ) -> None:
     """Measure three real nodes on loopback, and etcd beside them where the machine has it."""
@@ -247,7 +248,7 @@ def main(
         if only_growth:
             _measure_growth(bench)
         elif only_scale:
-            _measure_scale(bench, models, agents)
+            _measure_scale(bench, models, agents, agents_per_model)
         else:
             _measure(bench, quick=quick)
         problem = ""
@@ -298,9 +299,9 @@ def _measure_growth(bench: Bench) -> None:
         growth.measure(bench.note, Path(name))
 
 
-def _measure_scale(bench: Bench, models: int, agents: int) -> None:
+def _measure_scale(bench: Bench, models: int, agents: int, agents_per_model: int) -> None:
     with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name:
-        scale.measure(bench.note, Path(name), models, agents)
+        scale.measure(bench.note, Path(name), models, agents, agents_per_model)
 
 
 if __name__ == "__main__":

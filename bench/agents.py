@@ -2,7 +2,8 @@
 
 The agents are the product's own, and run in a few processes. `python -m bench.agents FOLDER` is one of these processes:
 it runs an agent for each folder with an agent.conf. It answers each line of its input. For an empty line, it returns
-how many agents are connected to each controller. For an address, it returns how many agents know this address.
+how many agents are connected to each controller. For "writes", it returns how often they have written a list to their
+files. For an address, it returns how many agents know this address.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ import sys
 import time
 import uuid
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Self
@@ -25,6 +26,7 @@ from bench.cluster import ROOT, BenchError
 from bench.controllers import Controllers
 from controller.api.agent.agent import Agent
 from controller.api.agent.agentconf import FILE_NAME
+from dbaccessor import transports
 
 _PROCESSES = 4
 _AT_ONCE = 100  # The most machines that one request may add.
@@ -33,49 +35,74 @@ _OTHER_PORT = 17071
 _MOVES = 5
 _READY_SECONDS = 300.0
 _LOOK_SECONDS = 0.25
-# After this time, all agents have also written the new list to their files.
-_REST_SECONDS = 3.0
+_KILLS = 3
+_SAMPLES = 3
+_IDLE_SECONDS = 20.0
+# The pause after many logins or a start, in which the controllers finish the work that follows from them.
+_SETTLE_SECONDS = 20.0
 _STARTS_AT_ONCE = 5  # In each process.
 
 Note = Callable[[str, float], None]
 
 
-def measure(note: Note, cluster: Controllers, folder: Path, count: int) -> None:
+def measure(note: Note, cluster: Controllers, folder: Path, count: int, models: Sequence[str]) -> None:
+    """Measure `count` agents. They are spread evenly over these models."""
     began = time.monotonic()
-    _enrol(cluster, folder, count)
+    _enrol(cluster, folder, count, models)
     note("time to add and enrol all machines, s", round(time.monotonic() - began, 1))
     with _Fleet(folder, count) as fleet:
         note("first login of all agents, s", fleet.until_connected(0, 1, 2))
-        killed = cluster.leader()
-        healthy = [n for n in range(3) if n != killed]
-        cluster.kill(killed)
-        note("all agents connected again after kill -9 of a controller, s", fleet.until_connected(*healthy))
-        cluster.start(killed)
-        cluster.settle(killed)
+        time.sleep(_SETTLE_SECONDS)
+        for _ in range(_SAMPLES):
+            note("processor time of controllers with idle agents, % of a core", cluster.load(_IDLE_SECONDS))
+        killed = _kill_leader(note, cluster, fleet)
         for port in range(_OTHER_PORT, _OTHER_PORT + _MOVES):
             # No agent is connected to the controller that was killed. So this only changes the list.
+            writes = fleet.writes()
             moved = cluster.move_api(killed, port)
-            note("all agents have a changed list of addresses, s", fleet.until_known(moved))
-            time.sleep(_REST_SECONDS)
+            known = fleet.until_known(moved)
+            note("all agents have a changed list of addresses, s", known)
+            note("all agents have written the changed list, s", round(known + fleet.until_written(writes), 2))
+    for _ in range(_KILLS - 1):
+        with _Fleet(folder, count) as fleet:  # New processes spread evenly over all three controllers again.
+            fleet.until_connected(0, 1, 2)
+            _kill_leader(note, cluster, fleet)
 
 
-def _enrol(cluster: Controllers, folder: Path, count: int) -> None:
+def _kill_leader(note: Note, cluster: Controllers, fleet: _Fleet) -> int:
+    """Kill the leader, and start it again when its agents and leases have moved. Return its number."""
+    killed, leases = cluster.leader(), cluster.held(0, 1, 2)
+    healthy = [n for n in range(3) if n != killed]
+    lost = cluster.lost(*healthy)
+    cluster.kill(killed)
+    note("all agents connected again after kill -9 of a controller, s", fleet.until_connected(*healthy))
+    cluster.until("all leases are taken over", lambda: cluster.held(*healthy) >= leases)
+    note("leases lost by healthy controllers while the agents connect again", cluster.lost(*healthy) - lost)
+    cluster.start(killed)
+    cluster.settle(killed)
+    time.sleep(_SETTLE_SECONDS)
+    return killed
+
+
+def _enrol(cluster: Controllers, folder: Path, count: int, models: Sequence[str]) -> None:
     """Add machines, and write the agent.conf of each to a folder of its own."""
-    numbers: list[int] = []
-    while len(numbers) < count:
-        uuids = [str(uuid.uuid4()) for _ in range(min(_AT_ONCE, count - len(numbers)))]
-        added = cluster.request(0, "POST", "/machines/add", {"uuids": uuids, "manual": True})
-        numbers += [machine["number"] for machine in added["machines"]]
+    machines: list[dict[str, object]] = []
+    for position, model in enumerate(models):
+        uuids = [str(uuid.uuid4()) for _ in range(position, count, len(models))]
+        for start in range(0, len(uuids), _AT_ONCE):
+            asked = {"uuids": uuids[start : start + _AT_ONCE], "manual": True, "model": model}
+            added = cluster.request(0, "POST", "/machines/add", asked)
+            machines += [{"model": model, "number": machine["number"]} for machine in added["machines"]]
 
-    def enrol(number: int) -> None:
-        own = folder / str(number % _PROCESSES) / str(number)
+    def enrol(index: int) -> None:
+        own = folder / str(index % _PROCESSES) / str(index)
         own.mkdir(parents=True)
         (own / FILE_NAME).touch(mode=0o600)
-        answer = cluster.request(number % 3, "POST", "/machines/enrol", {"number": number})
+        answer = cluster.request(index % 3, "POST", "/machines/enrol", machines[index])
         (own / FILE_NAME).write_text(answer["agent-conf"])
 
     with ThreadPoolExecutor(3) as pool:
-        list(pool.map(enrol, numbers))
+        list(pool.map(enrol, range(count)))
 
 
 class _Fleet:
@@ -108,9 +135,16 @@ class _Fleet:
         """Return after how many seconds each agent has a list with this address."""
         return self._until(f"all agents know {address}", address, int)
 
-    def _until(self, what: str, question: str, counted: Callable[[Any], int]) -> float:
+    def writes(self) -> int:
+        return sum(self._ask("writes"))
+
+    def until_written(self, before: int) -> float:
+        """Return after how many seconds each agent has written one more list. `before` is an earlier `writes()`."""
+        return self._until("all agents have written the list", "writes", int, before)
+
+    def _until(self, what: str, question: str, counted: Callable[[Any], int], before: int = 0) -> float:
         began = time.monotonic()
-        while (there := sum(counted(answer) for answer in self._ask(question))) < self._count:
+        while (there := sum(counted(answer) for answer in self._ask(question)) - before) < self._count:
             if time.monotonic() - began > _READY_SECONDS:
                 raise BenchError(f"only {there} of {self._count} within {_READY_SECONDS:g} s: {what}")
             time.sleep(_LOOK_SECONDS)
@@ -130,8 +164,12 @@ async def _run(folder: Path) -> None:
         for agent in agents:
             group.create_task(_start(agent, turns, group))
         unaware: dict[str, list[Agent]] = {}
-        while line := await asyncio.to_thread(sys.stdin.readline):
-            if address := line.strip():
+        questions = asyncio.StreamReader()
+        await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(questions), sys.stdin)
+        while line := await questions.readline():
+            if line == b"writes\n":
+                print(sum(agent.updater.report()["writes"] for agent in agents), flush=True)
+            elif address := line.decode().strip():
                 # Do not look again at agents that know the address: the agents need the processor themselves.
                 unaware[address] = [agent for agent in unaware.get(address, agents) if not _knows(agent, address)]
                 print(len(agents) - len(unaware[address]), flush=True)
@@ -155,5 +193,7 @@ async def _start(agent: Agent, turns: asyncio.Semaphore, group: asyncio.TaskGrou
 
 if __name__ == "__main__":
     logging.disable(logging.WARNING)  # After a kill, each agent would say that its connection broke.
-    gc.set_threshold(100_000)  # Hundreds of agents share this process, so each full collection would delay all of them.
+    # Hundreds of agents share this process. Each full collection would delay all of them, and each has a TLS buffer.
+    gc.set_threshold(100_000)
+    transports.keep_tls_buffers_small()
     asyncio.run(_run(Path(sys.argv[1])))

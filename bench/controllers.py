@@ -82,7 +82,21 @@ class Controllers(Cluster):
         except subprocess.TimeoutExpired as error:
             raise BenchError(f"controller {n} did not stop within {_STOP_SECONDS:g} s") from error
 
-    def processor_seconds(self) -> float:
+    def held(self, *asked: int) -> int:
+        """Return how many leases these controllers hold."""
+        return sum(self.request(n, "GET", "/leases")["held"] for n in asked)
+
+    def lost(self, *asked: int) -> int:
+        """Return how many leases these controllers have lost since their start."""
+        return sum(sum(self.request(n, "GET", "/leases")["losses"].values()) for n in asked)
+
+    def load(self, seconds: float) -> float:
+        """Return the processor time that all controllers use in the next `seconds`, in percent of one core."""
+        began, used = time.monotonic(), self._processor_seconds()
+        time.sleep(seconds)
+        return round(100 * (self._processor_seconds() - used) / (time.monotonic() - began), 1)
+
+    def _processor_seconds(self) -> float:
         """Return the processor time that all controllers have used since their start."""
         ticks = 0
         for process in self._processes.values():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import subprocess
 import sys
@@ -23,7 +24,7 @@ _IDLE_SECONDS = 20.0
 Note = Callable[[str, float], None]
 
 
-def measure(note: Note, folder: Path, models: int, agent_count: int) -> None:
+def measure(note: Note, folder: Path, models: int, agent_count: int, agents_per_model: int) -> None:
     controllers = Controllers(folder)
     controllers.install_plugin()
     # Each model has several leases, also the controllers' own model. The cluster has one more.
@@ -36,7 +37,7 @@ def measure(note: Note, folder: Path, models: int, agent_count: int) -> None:
             if number < _SAMPLES or number >= models - _SAMPLES:
                 which = "first" if number < _SAMPLES else "last"
                 note(f"time to add one of the {which} models, ms", _ms_since(began))
-        cluster.until("all leases have a holder", lambda: _held(cluster, 0, 1, 2) == leases)
+        cluster.until("all leases have a holder", lambda: cluster.held(0, 1, 2) == leases)
         time.sleep(_REST_SECONDS)
         for _ in range(_SAMPLES):
             _idle(note, cluster)
@@ -48,15 +49,13 @@ def measure(note: Note, folder: Path, models: int, agent_count: int) -> None:
             # A restarted controller holds no leases. So restart the two followers in turn.
             _restart(note, cluster, (cluster.leader() + 1 + number % 2) % 3, models, leases)
         if agent_count:
-            agents.measure(note, cluster, folder / "agents", agent_count)
+            used = [f"bench-{number}" for number in range(min(models, math.ceil(agent_count / agents_per_model)))]
+            agents.measure(note, cluster, folder / "agents", agent_count, used or ["controller"])
         note("a fixed piece of work beside the reads, ms", pace.work_ms())
 
 
 def _idle(note: Note, cluster: Controllers) -> None:
-    began, used = time.monotonic(), cluster.processor_seconds()
-    time.sleep(_IDLE_SECONDS)
-    percent = 100 * (cluster.processor_seconds() - used) / (time.monotonic() - began)
-    note("processor time of idle controllers, % of a core", round(percent, 1))
+    note("processor time of idle controllers, % of a core", cluster.load(_IDLE_SECONDS))
     note("most memory of a controller, MB", max(cluster.peak_mb(n) for n in range(3)))
 
 
@@ -75,13 +74,13 @@ def _kill_leader(note: Note, cluster: Controllers, leases: int) -> None:
     """Kill the leader of the database, and start it again when the others have taken over its leases."""
     leader = cluster.leader()
     healthy = [n for n in range(3) if n != leader]
-    before = _lost(cluster, *healthy)
+    before = cluster.lost(*healthy)
     cluster.kill(leader)
-    cluster.until("all leases are taken over", lambda: _held(cluster, *healthy) == leases)
-    note("leases lost by healthy controllers, for each kill of the leader", _lost(cluster, *healthy) - before)
+    cluster.until("all leases are taken over", lambda: cluster.held(*healthy) == leases)
+    note("leases lost by healthy controllers, for each kill of the leader", cluster.lost(*healthy) - before)
     cluster.start(leader)
     cluster.settle(leader)
-    cluster.until("the lease manager runs again", lambda: _held(cluster, leader) >= 0)
+    cluster.until("the lease manager runs again", lambda: cluster.held(leader) >= 0)
     for n in healthy:
         left = cluster.request(n, "GET", "/leases").get("least-seconds-left")
         if left is not None:  # A controller that holds no lease renews none.
@@ -90,13 +89,13 @@ def _kill_leader(note: Note, cluster: Controllers, leases: int) -> None:
 
 def _restart(note: Note, cluster: Controllers, other: int, models: int, leases: int) -> None:
     """Stop and start the controller `other`, which does not lead."""
-    note("leases of a controller before its stop", _held(cluster, other))
+    note("leases of a controller before its stop", cluster.held(other))
     began = time.monotonic()
     cluster.stop(other)
     note("stop of a controller, s", round(time.monotonic() - began, 2))
     # All controllers share this machine's cores, so a take-over would slow down the start.
     running = [n for n in range(3) if n != other]
-    cluster.until("all leases are taken over", lambda: _held(cluster, *running) == leases)
+    cluster.until("all leases are taken over", lambda: cluster.held(*running) == leases)
     began = time.monotonic()
     cluster.start(other)
     note("start of a controller until it serves, s", round(time.monotonic() - began, 2))
@@ -104,14 +103,6 @@ def _restart(note: Note, cluster: Controllers, other: int, models: int, leases: 
     note("of this, the work of the node and its databases, s", node["ready-seconds"])
     cluster.until("the workers of all models run", lambda: _ready_models(cluster, other) == models + 1)
     note("start of a controller until the workers of all models run, s", round(time.monotonic() - began, 2))
-
-
-def _held(cluster: Controllers, *asked: int) -> int:
-    return sum(cluster.request(n, "GET", "/leases")["held"] for n in asked)
-
-
-def _lost(cluster: Controllers, *asked: int) -> int:
-    return sum(sum(cluster.request(n, "GET", "/leases")["losses"].values()) for n in asked)
 
 
 def _ready_models(cluster: Controllers, n: int) -> int:

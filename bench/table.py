@@ -97,8 +97,11 @@ HEADINGS: Final[Mapping[str, Mapping[str, str]]] = {
     "Three controllers with many agents": {
         "time to add and enrol all machines, s": "add and enrol machines, s",
         "first login of all agents, s": "first login of all agents, s",
+        "processor time of controllers with idle agents, % of a core": "idle, % of a core",
         "all agents connected again after kill -9 of a controller, s": "connected again after a kill, s",
+        "leases lost by healthy controllers while the agents connect again": "  leases lost meanwhile",
         "all agents have a changed list of addresses, s": "changed addresses reach all, s",
+        "all agents have written the changed list, s": "  written to all files, s",
     },
     **{
         f"{name.capitalize()} with more and more data": {

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from bench import scale, table
+from bench import agents, scale, table
 
 
 @pytest.mark.long
@@ -14,9 +14,12 @@ def test_everything_that_may_grow_with_the_models_is_measured(tmp_path: Path, mo
     monkeypatch.setattr(scale, "_REST_SECONDS", 1)
     monkeypatch.setattr(scale, "_IDLE_SECONDS", 1)
     monkeypatch.setattr(scale, "_KILLS", 1)
+    monkeypatch.setattr(agents, "_SETTLE_SECONDS", 1)
+    monkeypatch.setattr(agents, "_IDLE_SECONDS", 1)
+    monkeypatch.setattr(agents, "_KILLS", 2)
     found: dict[str, float] = {}
 
-    scale.measure(found.__setitem__, tmp_path, 6, 6)
+    scale.measure(found.__setitem__, tmp_path, 6, 6, 2)
 
     for heading in ("Three controllers with many models", "Three controllers with many agents"):
         assert table.HEADINGS[heading].keys() <= found.keys()
