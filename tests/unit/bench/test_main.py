@@ -239,7 +239,7 @@ def test_every_measure_has_a_short_name_and_the_table_fits_into_80_columns(said:
 
 def test_a_run_with_many_models_measures_nothing_else(said: Said, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     names = table.HEADINGS["Three controllers with many models"]
-    monkeypatch.setattr(command.scale, "measure", lambda note, _, models, __: [note(name, models) for name in names])
+    monkeypatch.setattr(command.scale, "measure", lambda note, _, models, *__: [note(name, models) for name in names])
 
     code, document, printed = run(tmp_path, "--scale", "--models", "7", "--check", columns=80)
 
