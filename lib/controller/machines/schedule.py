@@ -61,14 +61,16 @@ class Schedule:
             self.next_sweep = min(self.next_sweep, self._woken_at + self._pace.sweep)
 
     def pause(self) -> float:
-        """Return the pause before the machines are read again. It doubles with each read since the last wake-up.
+        """Return the pause before the machines are read again. It grows with the time since the last wake-up.
 
-        The reads go on because a wake-up only announces a change, which may be written much later.
+        The reads go on because a wake-up only announces a change, which may be written later. After two sweep intervals
+        that is very unlikely, so the pause then grows faster.
         """
-        return min(max(self._pace.again, _now() - self._woken_at), self._pace.idle)
+        waited = _now() - self._woken_at
+        return min(max(self._pace.again, waited if waited < 2 * self._pace.sweep else 4 * waited), self._pace.idle)
 
     def plan_sweep(self) -> None:
-        """Set `next_sweep`. Without instances, the interval doubles each time."""
+        """Set `next_sweep`. Without instances, the interval grows as `pause` does."""
         self.next_sweep = _now() + (self._pace.sweep if self.has_instances else max(self._pace.sweep, self.pause()))
 
     async def rest(self, seconds: float) -> None:
