@@ -195,7 +195,7 @@ class Stream:
             if data:  # Skip empty data: it asks for a half-close of the connection, which TLS cannot do.
                 self._writer.write(data)
         try:
-            if not self._writer.transport.get_write_buffer_size():
+            if not self._writer.is_closing() and not self._writer.transport.get_write_buffer_size():
                 await self._writer.drain()  # This cannot wait. A timeout would cost as much as the write.
                 return
             async with asyncio.timeout(self._write_seconds):

@@ -427,6 +427,19 @@ def changed(ca_cert):
         "tests/unit/controller/apiserver/test_revocation.py::test_the_connections_of_one_whose_login_is_revoked_end_and_those_of_others_stay",
     ),
     Change(
+        "other controllers are not told that an agent's login was revoked",
+        "controller.models.service:Models.announce_revoked_login",
+        "lambda self, model: __import__('asyncio').sleep(0)",
+        "tests/unit/controller/machines/test_machineservice.py::test_a_revoked_login_is_announced_after_the_change",
+    ),
+    Change(
+        "a crowd of handshakes blocks the event loop that renews the leases",
+        "controller.apiserver.server:Server._until_turn",
+        "lambda self, accepted: __import__('asyncio').sleep(0, 5.0)",
+        "tests/unit/controller/apiserver/test_server_hostile.py"
+        "::test_handshakes_that_begin_at_once_are_answered_one_a_turn",
+    ),
+    Change(
         "passwords can be guessed without any limit",
         "controller.apiserver.attempts:Attempts.wait_seconds",
         "lambda self, identity, source, now: 0.0",
