@@ -13,6 +13,7 @@ import asyncio
 import contextlib
 import logging
 import math
+import random
 from collections import Counter
 from collections.abc import Callable
 from typing import Final
@@ -33,6 +34,9 @@ MAX_WAITING: Final = 16384
 _IDLE_SECONDS = 2.0
 # The pause between two reads of the whole lease table. Reports may show a deleted lease until the next such read.
 ALL_SECONDS: Final = 600.0
+# After each query, at most this many waiters are told that their lease is free: thousands of claims would block the
+# event loop for most of a second. The choice is random, so that the controllers begin with different leases.
+TOLD_AT_ONCE: Final = 512
 _ENDED = "the lease manager has ended"
 
 
@@ -65,6 +69,7 @@ class Observer:
         self._next_expiry = -math.inf
         # The holders of the awaited leases, when `_tell` last checked every waiter.
         self._holders: set[Holder] = set()
+        self._has_more_to_tell = False
         self._asked: set[asyncio.Future[None]] = set()
         self._ended = False
         self._all_due = 0.0
@@ -178,20 +183,25 @@ class Observer:
         """Wake the callers of `wait_until_free` whose lease was free or expired at the time of the latest read."""
         if self.problem or self.looked_at is None:
             return
+        if self._has_more_to_tell:
+            self._next_expiry = -math.inf
         if self._next_expiry > -math.inf:
             # No row has changed. Check only the few holders' heartbeats, instead of thousands of waiters.
             renewed_until = min(map(self.sightings.renewed_until, self._holders), default=math.inf)
             self._next_expiry = max(self._next_expiry, renewed_until)
         if self.looked_at < self._next_expiry:
             return
-        self._next_expiry, self._holders = math.inf, set()
+        self._next_expiry, self._holders, free = math.inf, set(), []
         for waiter, key in self._waiting.items():
             free_at = self.sightings.free_at(key)
             if free_at > self.looked_at:
                 self._next_expiry = min(self._next_expiry, free_at)
                 self._holders.add(self.sightings.holder(key))
             elif not waiter.done():
-                waiter.set_result(None)
+                free.append(waiter)
+        self._has_more_to_tell = len(free) > TOLD_AT_ONCE
+        for waiter in random.sample(free, TOLD_AT_ONCE) if self._has_more_to_tell else free:
+            waiter.set_result(None)
 
     def _pause(self) -> float:
         """Return the seconds until the next query: the next regular poll, or the expiry of an awaited lease."""

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import random
 from collections.abc import AsyncIterator, Awaitable, Callable
 
 import pytest
 
 import jumpingloop
-from controller.leases import Denied, InvalidLease, Key, Lost, Manager, Token
+from controller.leases import Denied, InvalidLease, Key, Lost, Manager, Token, observer
 from controller.leases import timing as timings
 from controller.leases.clock import Clock
 from controller.leases.observer import ALL_SECONDS
@@ -554,6 +555,31 @@ def test_hundreds_of_leases_need_no_task_each():
         assert now() - began < 0.5
 
     play(2, story)
+
+
+def test_many_free_leases_are_offered_in_parts_and_each_controller_begins_with_others(monkeypatch):
+    monkeypatch.setattr(observer, "TOLD_AT_ONCE", 20)
+    random.seed(1)
+    told = []
+
+    async def wait(one, key):
+        await one.manager.wait_until_free(key)
+        told.append((now(), one, key))
+
+    async def story(a, b, c):
+        keys = [Key("singular-controller", str(n), str(n)) for n in range(100)]
+        await asyncio.gather(*(a.manager.claim(key, DURATION) for key in keys))
+        waiting = asyncio.gather(*(wait(one, key) for one in (b, c) for key in keys))
+        await asyncio.sleep(1)
+        await a.stop()
+        began = now()
+        await waiting
+        assert now() - began < 6 * TIMING.poll_seconds, "even if no row changes any more"
+        first_b, first_c = ([key for _, who, key in told if who is one][:20] for one in (b, c))
+        assert len(set(first_b) & set(first_c)) < 10
+        assert len({moment for moment, who, _ in told if who is b}) == 5
+
+    play(3, story)
 
 
 def test_awaited_leases_are_not_checked_one_by_one_while_their_holder_renews_them(monkeypatch):
