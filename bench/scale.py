@@ -14,8 +14,10 @@ from bench import agents, moreleases, pace
 from bench.cluster import ROOT, BenchError
 from bench.controllers import Controllers
 
-# How many of the first models are measured, and how many of the last ones.
 _SAMPLES = 5
+# The times to add a model rise and fall in waves, as the write-ahead logs grow. The last models cover a whole wave.
+_FIRST_MODELS = 10
+_LAST_MODELS = 50
 _KILLS = 5
 _RESTARTS = 5
 _REST_SECONDS = 30.0
@@ -34,9 +36,11 @@ def measure(note: Note, folder: Path, models: int, agent_count: int, agents_per_
         for number in range(models):
             began = time.monotonic()
             cluster.request(0, "POST", "/models/add", {"name": f"bench-{number}"})
-            if number < _SAMPLES or number >= models - _SAMPLES:
-                which = "first" if number < _SAMPLES else "last"
-                note(f"time to add one of the {which} models, ms", _ms_since(began))
+            took_ms = _ms_since(began)
+            if number < _FIRST_MODELS:
+                note("time to add one of the first models, ms", took_ms)
+            if number >= models - _LAST_MODELS:
+                note("time to add one of the last models, ms", took_ms)
         cluster.until("all leases have a holder", lambda: cluster.held(0, 1, 2) == leases)
         time.sleep(_REST_SECONDS)
         for _ in range(_SAMPLES):

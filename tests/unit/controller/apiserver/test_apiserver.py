@@ -20,6 +20,7 @@ class NoDatabase:
     """What the API server needs of a controller whose database does not answer, and of hooks without a relation."""
 
     clients = None
+    is_member = True
 
     def database(self, _: str) -> NoDatabase:
         return self
