@@ -41,8 +41,8 @@ class Schedule:
 
     def __init__(self, pace: Pace, wake: asyncio.Event) -> None:
         self.next_sweep = 0.0
-        # Whether the last sweep found an instance, or a machine that should have one.
-        self.has_instances = False
+        # Whether the last sweep found an instance, or a machine that should have one. Assumed before the first sweep.
+        self.has_instances = True
         self._pace = pace
         self._wake = wake
         self._woken_at = 0.0

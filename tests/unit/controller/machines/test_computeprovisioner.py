@@ -176,6 +176,24 @@ def test_provisioners_that_start_at_once_take_turns_and_ask_the_provider_at_diff
     jumpingloop.run(story())
 
 
+def test_a_provisioner_that_waited_long_for_its_first_turn_sweeps_as_often_as_any():
+    async def story() -> None:
+        world = World()
+        await world.add(1)
+        async with working(world.holder()):
+            await world.until_states("started")
+        world.turns = asyncio.Semaphore(0)
+        world.wake.clear()
+        async with working(world.holder(2)):
+            await asyncio.sleep(100)
+            world.turns.release()
+            await asyncio.sleep(1)
+            world.cloud.instances.clear()
+            await world.until(lambda: world.states() == {0: "lost"}, "the loss", Pace().sweep)
+
+    jumpingloop.run(story())
+
+
 def test_calls_run_side_by_side_and_not_more_than_so_many():
     async def story() -> None:
         world = World()
