@@ -167,7 +167,7 @@ def test_the_charm_s_option_sets_the_space_and_nobody_else_may(run: Run):
     run.says(falls_back, "the fallback stands in every status")
     run.client.wait_settled(180)
     assert workload(run, 1)[0] == "waiting"
-    assert 'juju-mgmt-space is backend: network-get failed: ERROR machine "1" has no devices' in workload(run, 1)[1]
+    assert "juju-mgmt-space is backend: network-get failed: ERROR no network config found" in workload(run, 1)[1]
     action = run.client.call("run", unit=UNITS[1], action="get-cluster")[UNITS[1]]
     assert OUTSIDE in action["results"]["address-notes"]
     assert run.ask("spaces")["charm-space"] == "backend"

@@ -120,7 +120,7 @@ class Controllers:
         self.authority = TestAuthority()
         self.addresses: dict[int, str] = {}
         self._processes: dict[int, preloaded.Process] = {}
-        self._hosts = 9
+        self._hosts = 8
 
     def __enter__(self) -> Controllers:
         return self
@@ -136,7 +136,7 @@ class Controllers:
     def start(self, n: int, *, at: str = "") -> None:
         """Start controller `n` at a new address, and wait until it takes connections."""
         self._hosts += 1
-        address = at or f"127.{self.block}.{os.getpid() % 250}.{self._hosts}:17070"
+        address = at or f"127.{self.block}.{(os.getpid() + self._hosts // 250) % 250}.{self._hosts % 250 + 1}:17070"
         if not (self.folder / f"tls-{n}").exists():
             self.authority.write(self.folder / f"tls-{n}", str(n))
         self.addresses[n] = address
