@@ -13,6 +13,14 @@ from dbaccessor.dqlite.results import Result, Rows
 
 _T = TypeVar("_T")
 
+_LIB = Path(__file__).parents[2] / "lib"
+# The schema patches of the controller database, and of a model's database.
+CONTROLLER = [
+    _LIB / "dbaccessor/schema/0001-controller.sql",
+    *sorted((_LIB / "controller/schema/controller").glob("*.sql")),
+]
+MODEL = sorted((_LIB / "controller/schema/model").glob("*.sql"))
+
 
 class SqliteDatabase:
     """`writes` counts the transactions that changed something. `trouble` is raised once, by the next transaction."""

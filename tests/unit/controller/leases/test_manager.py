@@ -3,76 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import random
-from collections.abc import AsyncIterator, Awaitable, Callable
 
 import pytest
 
-import jumpingloop
-from controller.leases import Denied, InvalidLease, Key, Lost, Manager, Token, observer
-from controller.leases import timing as timings
-from controller.leases.clock import Clock
-from controller.leases.observer import ALL_SECONDS
-from controller.leases.sightings import Sightings
+from controller.leases import Denied, InvalidLease, Key, Lost, Token
 from controller.leases.store import Heartbeat, Row
 from dbaccessor import errors
 from dbaccessor.state.identity import Epoch
-from leasetable import MemoryStore, Table
+from leasemanagers import DURATION, KEY, TIMING, One, now, play
 
-KEY = Key("singular-controller", "m", "m")
-TIMING = timings.for_latency()
-DURATION = TIMING.duration_seconds
 LOST = errors.Indefinite("leadership lost", code=10506)
 BUSY = errors.NotReady("busy", code=5)
-
-
-class One:
-    """A manager, its store, and its clocks, which can be set off against each other."""
-
-    def __init__(self, table: Table, holder: str, *, epoch: Epoch | None = None) -> None:
-        self.store = MemoryStore(table, 0.001)
-        self.epoch = epoch or Epoch(0, "")
-        self.suspended = 0.0
-        loop = asyncio.get_running_loop()
-        clock = Clock(lambda: 1000 + loop.time() + self.suspended, lambda: 50 + loop.time(), lambda: 1.7e9)
-        self.manager = Manager(self.store, holder, lambda: self.epoch, timing=TIMING, clock=clock)
-
-    def __enter__(self) -> One:
-        self.task = asyncio.get_running_loop().create_task(self.manager.run())
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.task.cancel()
-
-    def kill(self) -> None:
-        """What kill -9 leaves behind: nothing is given up."""
-        self.store.cut = True
-        self.task.cancel()
-
-    async def stop(self) -> None:
-        self.task.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await self.task
-
-
-@contextlib.asynccontextmanager
-async def several(count: int) -> AsyncIterator[list[One]]:
-    table = Table()
-    with contextlib.ExitStack() as stack:
-        yield [stack.enter_context(One(table, str(n))) for n in range(count)]
-
-
-def play(count: int, story: Callable[..., Awaitable[None]]) -> None:
-    async def run() -> None:
-        async with several(count) as ones:
-            await story(*ones)
-
-    jumpingloop.run(run())
-
-
-def now() -> float:
-    return asyncio.get_running_loop().time()
 
 
 def test_one_of_two_is_granted_and_the_other_is_told_who_holds_it():
@@ -525,23 +466,6 @@ def test_a_wrong_claim_is_refused_with_the_reason(key: Key, seconds: float, word
     play(1, story)
 
 
-def test_waiting_is_bounded(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("controller.leases.observer.MAX_WAITING", 3)
-
-    async def story(a: One, b: One) -> None:
-        await a.manager.claim(KEY, DURATION)
-        waiting = [asyncio.create_task(b.manager.wait_until_free(KEY)) for _ in range(3)]
-        await asyncio.sleep(1)
-        with pytest.raises(errors.Refused, match="3 callers wait"):
-            await b.manager.wait_until_free(KEY)
-        for task in waiting:
-            task.cancel()
-        await asyncio.sleep(0)
-        assert b.manager.report()["waiting"] == 0
-
-    play(2, story)
-
-
 def test_hundreds_of_leases_need_no_task_each():
     async def story(a: One, b: One) -> None:
         keys = [Key("singular-controller", str(n), str(n)) for n in range(300)]
@@ -553,49 +477,6 @@ def test_hundreds_of_leases_need_no_task_each():
         await a.stop()
         await asyncio.gather(*(b.manager.wait_until_free(key) for key in keys))
         assert now() - began < 0.5
-
-    play(2, story)
-
-
-def test_many_free_leases_are_offered_in_parts_and_each_controller_begins_with_others(monkeypatch):
-    monkeypatch.setattr(observer, "TOLD_AT_ONCE", 20)
-    random.seed(1)
-    told = []
-
-    async def wait(one, key):
-        await one.manager.wait_until_free(key)
-        told.append((now(), one, key))
-
-    async def story(a, b, c):
-        keys = [Key("singular-controller", str(n), str(n)) for n in range(100)]
-        await asyncio.gather(*(a.manager.claim(key, DURATION) for key in keys))
-        waiting = asyncio.gather(*(wait(one, key) for one in (b, c) for key in keys))
-        await asyncio.sleep(1)
-        await a.stop()
-        began = now()
-        await waiting
-        assert now() - began < 6 * TIMING.poll_seconds, "even if no row changes any more"
-        first_b, first_c = ([key for _, who, key in told if who is one][:20] for one in (b, c))
-        assert len(set(first_b) & set(first_c)) < 10
-        assert len({moment for moment, who, _ in told if who is b}) == 5
-
-    play(3, story)
-
-
-def test_awaited_leases_are_not_checked_one_by_one_while_their_holder_renews_them(monkeypatch):
-    async def story(a, b):
-        keys = [Key("singular-controller", str(n), str(n)) for n in range(50)]
-        await asyncio.gather(*(a.manager.claim(key, DURATION) for key in keys))
-        waiting = asyncio.gather(*(b.manager.wait_until_free(key) for key in keys))
-        await asyncio.sleep(1)
-        checked, free_at = [], Sightings.free_at
-        monkeypatch.setattr(Sightings, "free_at", lambda self, key: checked.append(key) or free_at(self, key))
-
-        await asyncio.sleep(5 * DURATION)
-        assert (checked, waiting.done()) == ([], False)
-
-        await a.stop()
-        await waiting
 
     play(2, story)
 
@@ -619,53 +500,6 @@ def test_the_report_tells_who_holds_what_since_when():
             }
         ]
         assert a.manager.report()["leases"][0]["held-here-seconds"] > 3
-
-    play(2, story)
-
-
-def test_a_row_that_was_deleted_leaves_every_report_in_time_and_can_come_anew():
-    async def story(a: One, b: One) -> None:
-        kept = Key("singular-controller", "kept", "kept")
-        await a.manager.claim(KEY, DURATION)
-        await a.manager.revoke(KEY)
-        await b.manager.claim(kept, DURATION)
-        await asyncio.sleep(3)
-        assert [len(one.manager.report()["leases"]) for one in (a, b)] == [2, 2]
-        del a.store.table.rows[KEY]  # As the pruner does: freed, and not the row that changed last.
-        await asyncio.sleep(ALL_SECONDS + 3)
-        for one in (a, b):
-            assert [told["model"] for told in one.manager.report()["leases"]] == ["kept"]
-        assert b.manager.held(kept) is not None
-        (await a.manager.claim(KEY, DURATION)).check()
-        with pytest.raises(Denied):
-            await b.manager.claim(KEY, DURATION)
-
-    play(2, story)
-
-
-def test_a_look_at_all_leases_delays_no_take_over(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("controller.leases.observer.ALL_SECONDS", 0.5)
-
-    async def story(a: One, b: One) -> None:
-        await a.manager.claim(KEY, DURATION)
-        a.kill()
-        began = now()
-        await b.manager.wait_until_free(KEY)
-        assert now() - began < DURATION + 0.25
-        assert (await b.manager.claim(KEY, DURATION)).token == Token(0, 2)
-
-    play(2, story)
-
-
-def test_who_waits_on_a_manager_that_ends_is_told_so():
-    async def story(a: One, b: One) -> None:
-        await a.manager.claim(KEY, DURATION)
-        waiting = asyncio.create_task(b.manager.wait_until_free(KEY))
-        await asyncio.sleep(1)
-        await b.stop()
-        for call in (waiting, b.manager.wait_until_free(KEY), b.manager.claim(KEY, DURATION)):
-            with pytest.raises(errors.NotReady, match="has ended"):
-                await call
 
     play(2, story)
 

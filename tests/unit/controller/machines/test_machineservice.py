@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 from unittest.mock import AsyncMock
@@ -14,9 +13,8 @@ from controller.machines.machineservice import Machines
 from controller.models import store
 from controller.models.service import Models
 from dbaccessor import errors
-from sqlitedatabase import SqliteDatabase
+from sqlitedatabase import CONTROLLER, MODEL, SqliteDatabase
 
-SCHEMA = Path(__file__).parents[4] / "lib/controller/schema"
 UUID = "00000000-0000-4000-8000-000000000000"
 
 
@@ -37,8 +35,8 @@ class World:
     """The service on real rows, with the models `web` and `other`. Only `web` has a database."""
 
     def __init__(self):
-        self.controller = SqliteDatabase(*sorted((SCHEMA / "controller").glob("*.sql")))
-        self.own = SqliteDatabase(*sorted((SCHEMA / "model").glob("*.sql")))
+        self.controller = SqliteDatabase(*CONTROLLER)
+        self.own = SqliteDatabase(*MODEL)
         self.models = Models(SimpleNamespace(database=lambda n: self.controller if n == "controller" else self.own))
         draft = SimpleNamespace(text=lambda machine, secret: secret)
         self.machines = Machines(self.models, SimpleNamespace(draft=AsyncMock(return_value=draft)))
