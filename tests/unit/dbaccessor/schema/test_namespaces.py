@@ -10,7 +10,9 @@ from typing import Any
 
 import pytest
 
+import jumpingloop
 from dbaccessor import errors
+from dbaccessor.database import crowd
 from dbaccessor.database.dbmetrics import Namespace
 from dbaccessor.schema.namespaces import Databases
 
@@ -84,3 +86,28 @@ def test_a_database_without_a_leader_is_not_ready_at_its_own_deadline(monkeypatc
         patient.cancel()
 
     asyncio.run(play())
+
+
+def test_databases_take_turns_to_dial_but_leases_and_the_controller_database_never_wait(monkeypatch):
+    class Silent(Leader):
+        dials = 0
+
+        async def to_leader(self, *, deadline):
+            self.dials += 1
+            await asyncio.Event().wait()
+
+    async def listed(name, deadline):
+        return ""
+
+    async def play():
+        leader = Silent()
+        databases = Databases(leader, None, defaultdict(Namespace))
+        monkeypatch.setattr(databases, "_look_up", listed)
+        handles = [databases.database(f"m{number}") for number in range(30)]
+        handles += [databases.permanent("leases"), databases.database("controller")]
+        _, reads = await asyncio.wait([asyncio.create_task(h.read("SELECT 1")) for h in handles], timeout=1)
+        assert leader.dials == crowd.DIALS_AT_ONCE + 2
+        for read in reads:
+            read.cancel()
+
+    jumpingloop.run(play())
