@@ -10,6 +10,8 @@ It is for development and trials, and is not part of the charm. These modules le
 - `localjuju.hooktools` answers the hook's commands, which it gets from toolclient.
 - `localjuju.hookcontext` collects the hook's writes, and applies them if the hook exits with 0.
 
+`localjuju.versions` has the differences between Juju 3.6 and Juju 4.0.
+
 `localjuju.models` starts further models, each as a run of its own.
 
 `localjuju.asjuju` runs the tools of charm authors, unmodified: `localjuju.modelapi` serves Juju's API to them.

@@ -8,9 +8,9 @@ import os
 import sys
 from pathlib import Path
 
-from localjuju import daemon, verbs
+from localjuju import daemon, verbs, versions
 from localjuju import home as homes
-from localjuju.model import ModelSettings
+from localjuju.model import Model, ModelSettings
 
 
 def main() -> int:
@@ -21,9 +21,11 @@ def main() -> int:
     parser.add_argument("--lease-seconds", type=float, default=3.0)
     parser.add_argument("--preload", default="")
     parser.add_argument("--lxd-image", type=Path)
+    parser.add_argument("--juju-version", choices=versions.BY_NAME, default=versions.DEFAULT.name)
     args = parser.parse_args()
     settings = ModelSettings(args.update_status_interval, args.lease_seconds)
-    asyncio.run(_run(daemon.Daemon(homes.Home(args.home), args.model, settings, args.lxd_image), args.preload))
+    model = Model(args.model, settings, juju=versions.BY_NAME[args.juju_version])
+    asyncio.run(_run(daemon.Daemon(homes.Home(args.home), model, args.lxd_image), args.preload))
     return 0
 
 

@@ -167,7 +167,7 @@ class Agent:
         if hook.kind in ("install", "upgrade-charm") and unit.charm is not model.apps[unit.app].charm:
             self._install_charm()
         if hook.kind == "storage-attached":
-            self.host.attach(hook.storage_id)
+            self.host.attach(model.storages.get(hook.storage_id))
         # From here on it counts as begun: whatever interrupts it, the same hook is next again.
         unit.seen.failed = hook
         unit.agent = model.status("executing", f"running {hook.name} hook")
@@ -341,7 +341,7 @@ class Agent:
         return toolwire.Answer(code, out, err)
 
     def _give_back(self, storage_id: str) -> None:
-        self.host.detach(storage_id, keep=not self._model.storages.get(storage_id).ends_with_unit)
+        self.host.detach(self._model.storages.get(storage_id))
         self._model.storages.release(storage_id)
 
     async def bury(self) -> None:

@@ -16,7 +16,8 @@ import uuid
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from localjuju.client import Client
+from localjuju import versions
+from localjuju.client import Client, ClientError
 from localjuju.modelapi import clientfiles
 from localjuju.modelapi.runs import Controller
 from localjuju.modelapi.server import Server
@@ -28,24 +29,37 @@ _HOST = "127.0.0.1"
 _ROOT = Path(__file__).parents[1]
 
 
-def run(command: Sequence[str], client: Client, preload: Sequence[str] = (), cloud: str = "") -> int:
+def run(
+    command: Sequence[str], client: Client, preload: Sequence[str] = (), cloud: str = "", juju_version: str = ""
+) -> int:
     """Run the command, and return its exit status.
 
     If the client's controller runs, it is used, and models that the command leaves stay. Otherwise there is a new
-    controller while the command runs. `preload` and `cloud` are for the new one.
+    controller while the command runs. `preload` and `cloud` are for the new one. Raises ClientError if the
+    running controller imitates another Juju than `juju_version`.
     """
-    with _controller(client, preload, cloud) as running, tempfile.TemporaryDirectory(prefix="localjuju-") as folder:
+    with (
+        _controller(client, preload, cloud, juju_version) as running,
+        tempfile.TemporaryDirectory(prefix="localjuju-") as folder,
+    ):
         return asyncio.run(_serve(command, running, Path(folder)))
 
 
 @contextlib.contextmanager
-def _controller(client: Client, preload: Sequence[str], cloud: str) -> Iterator[Client]:
+def _controller(client: Client, preload: Sequence[str], cloud: str, juju_version: str) -> Iterator[Client]:
     if client.home.is_locked():
+        if juju_version not in ("", running := client.juju().name):
+            raise ClientError(
+                f"the controller in {client.home.path} imitates Juju {running}, not {juju_version}; "
+                "`localjuju destroy` ends it"
+            )
         yield client
         return
     with tempfile.TemporaryDirectory(prefix="localjuju-") as folder:
         client = Client(Path(folder) / "run")
-        client.bootstrap(die_with=os.getpid(), preload=preload, cloud=cloud)
+        client.bootstrap(
+            die_with=os.getpid(), preload=preload, cloud=cloud, juju_version=juju_version or versions.DEFAULT.name
+        )
         try:
             yield client
         finally:
@@ -54,7 +68,7 @@ def _controller(client: Client, preload: Sequence[str], cloud: str) -> Iterator[
 
 async def _serve(command: Sequence[str], client: Client, folder: Path) -> int:
     made, password = clientfiles.identity(_HOST), secrets.token_urlsafe()
-    controller = Controller(Models(client.home.path), str(uuid.uuid4()), "", made.certificate)
+    controller = Controller(Models(client.home.path), str(uuid.uuid4()), "", made.certificate, client.juju().number)
     async with Server(controller, password).serving(_HOST, 0, made.context) as port:
         controller.endpoint = f"{_HOST}:{port}"
         clientfiles.write(

@@ -13,7 +13,7 @@ import typer
 import yaml
 
 from localjuju import client as clients
-from localjuju import view
+from localjuju import versions, view
 
 app = typer.Typer(
     help="Run N units of a charm on this machine, each a host of its own. A stand-in for Juju, not Juju.",
@@ -35,6 +35,8 @@ _End = Annotated[str, typer.Argument(help="APP or APP:ENDPOINT", metavar="APP[:E
 Preload = Annotated[str, typer.Option(help="Packages, by commas, that hooks and services begin with.")]
 
 Cloud = Annotated[str, typer.Option(help="`lxd`: each unit's host is an LXD container with systemd.")]
+
+_VERSION_HELP = f"The Juju to imitate: {' or '.join(versions.BY_NAME)}."
 
 
 def _client() -> clients.Client:
@@ -88,6 +90,7 @@ def bootstrap(
     keep_logs: Annotated[Path | None, typer.Option(help="Copy the logs here when the run ends.")] = None,
     preload: Preload = "",
     cloud: Cloud = "",
+    juju_version: Annotated[str, typer.Option(help=_VERSION_HELP)] = versions.DEFAULT.name,
 ) -> None:
     """Start an empty model: a namespace without a route out, and a daemon in it."""
     _client().bootstrap(
@@ -97,6 +100,7 @@ def bootstrap(
         keep_logs=keep_logs,
         preload=_names(preload),
         cloud=cloud,
+        juju_version=juju_version,
     )
 
 
@@ -324,11 +328,16 @@ def shell(command: Annotated[list[str] | None, typer.Argument()] = None) -> None
 
 
 @app.command(context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
-def as_juju(command: list[str], preload: Preload = "", cloud: Cloud = "") -> None:
+def as_juju(
+    command: list[str],
+    preload: Preload = "",
+    cloud: Cloud = "",
+    juju_version: Annotated[str, typer.Option(help=f"{_VERSION_HELP} Default: {versions.DEFAULT.name}.")] = "",
+) -> None:
     """Run a command that finds localjuju wherever it looks for Juju: `as-juju -- pytest tests/integration`."""
     from localjuju import asjuju  # It needs packages that no other command needs, and half a second for them.
 
-    sys.exit(asjuju.run(command, _client(), _names(preload), cloud))
+    sys.exit(asjuju.run(command, _client(), _names(preload), cloud, juju_version))
 
 
 @app.command()

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from localjuju import home as homes
-from localjuju import namespaces
+from localjuju import namespaces, versions
 
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
@@ -67,13 +67,17 @@ class Client:
         keep_logs: Path | None = None,
         preload: Sequence[str] = (),
         cloud: str = "",
+        juju_version: str = versions.DEFAULT.name,
         timeout_seconds: float = 20.0,
     ) -> None:
         """Start a run in this home and return when it answers. Raises ClientError with the reason if it does not.
 
         `preload`: packages that hooks and services share. They then begin as forks of a process that has them imported.
         `cloud`: "lxd" makes each unit's host an LXD container. Its image is made first, which takes a minute once.
+        `juju_version`: the Juju to imitate, "3.6" or "4.0".
         """
+        if juju_version not in versions.BY_NAME:
+            raise ClientError(f'localjuju cannot imitate Juju "{juju_version}": choose {" or ".join(versions.BY_NAME)}')
         if os.geteuid() != 0:
             raise ClientError("localjuju makes namespaces and needs root: run it with sudo")
         if self.home.is_locked():
@@ -93,7 +97,7 @@ class Client:
             argv += ["--die-with", str(die_with)]
         if keep_logs:
             argv += ["--keep-logs", str(Path(keep_logs).absolute())]
-        argv += ["--", "--model", model]
+        argv += ["--", "--model", model, "--juju-version", juju_version]
         argv += ["--update-status-interval", str(update_status_interval), "--lease-seconds", str(lease_seconds)]
         argv += ["--preload", ",".join(preload)] if preload else []
         argv += ["--lxd-image", str(_lxd_image())] if cloud == "lxd" else []
@@ -152,6 +156,10 @@ class Client:
                 f"no run in {self.home.path} ({error.strerror}); `localjuju bootstrap` starts one"
             ) from None
         return result(verb, answer)
+
+    def juju(self) -> versions.Version:
+        """Return the version of Juju that this run imitates."""
+        return versions.BY_NAME[self.call("ping")["juju-version"]]
 
     def status(self) -> dict[str, Any]:
         """As `juju status --format json`."""

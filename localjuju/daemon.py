@@ -28,7 +28,7 @@ from localjuju.debuglog import DebugLog
 from localjuju.host import Host, HostFailed
 from localjuju.lxd.container import Container
 from localjuju.lxd.server import Server
-from localjuju.model import Model, ModelSettings, Refused, Unit
+from localjuju.model import Model, Refused, Unit
 
 _TICK_SECONDS = 0.2
 
@@ -42,10 +42,10 @@ class Handler(Protocol):
 class Daemon:
     """Owns the agents' tasks. stopping is set by `destroy` and by signals."""
 
-    def __init__(self, home: homes.Home, model: str, settings: ModelSettings, lxd_image: Path | None = None) -> None:
+    def __init__(self, home: homes.Home, model: Model, lxd_image: Path | None = None) -> None:
         self.home = home
         self.log = DebugLog(home.debug_log)
-        self.model = Model(model, settings)
+        self.model = model
         self.network = network.Network(self.model.topology)
         self.agents: dict[str, Agent] = {}
         self.instance_hosts = HostLauncher(home, self.model.topology, self.network)

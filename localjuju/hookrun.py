@@ -11,8 +11,6 @@ from localjuju import forks
 from localjuju.hookcontext import HookContext
 from localjuju.host import Host
 
-JUJU_VERSION = "3.6.11"
-
 
 def environment(context: HookContext, host: Host, dispatch_path: str) -> dict[str, str]:
     """Nothing of the daemon's own environment is in it: OPERATOR_DISPATCH, say, would make ops exit 0 at once."""
@@ -28,7 +26,7 @@ def environment(context: HookContext, host: Host, dispatch_path: str) -> dict[st
         "JUJU_UNIT_NAME": unit.name,
         "JUJU_MODEL_NAME": model.name,
         "JUJU_MODEL_UUID": model.uuid,
-        "JUJU_VERSION": JUJU_VERSION,
+        "JUJU_VERSION": model.juju.number,
         "JUJU_CHARM_DIR": host.charm_inside,
         "CHARM_DIR": host.charm_inside,
         "JUJU_MACHINE_ID": str(unit.machine),

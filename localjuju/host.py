@@ -126,24 +126,24 @@ class Host:
             raise HostFailed(f"host of {self.unit} is down")
         return [*namespaces.enter_command(self.pid), "env", "-C", folder, *argv]
 
-    def attach(self, storage_id: str) -> None:
+    def attach(self, storage: storages.Storage) -> None:
         """Show a storage on this host. Its folder moves there and back, because a unit sees its disk and no other."""
-        place, kept = self._storage_place(storage_id), self._home.storages / storage_id
+        place, kept = self._storage_place(storage), self._home.storages / storage.id
         if place.exists():
             return  # The hook runs again.
         place.parent.mkdir(parents=True, exist_ok=True)
         kept.rename(place) if kept.exists() else place.mkdir()
 
-    def detach(self, storage_id: str, *, keep: bool) -> None:
+    def detach(self, storage: storages.Storage) -> None:
         """Hide a storage from this host. Keep it for another one, or let it end with this host's disk."""
-        place = self._storage_place(storage_id)
+        place = self._storage_place(storage)
         if place.exists():
-            target = (self._home.storages if keep else self.disk / "storages") / storage_id
+            target = (self.disk / "storages" if storage.ends_with_unit else self._home.storages) / storage.id
             target.parent.mkdir(parents=True, exist_ok=True)
             place.rename(target)
 
-    def _storage_place(self, storage_id: str) -> Path:
-        return self.disk / storages.PARENT.lstrip("/") / storage_id
+    def _storage_place(self, storage: storages.Storage) -> Path:
+        return self.disk / storage.location.lstrip("/")
 
     async def discard(self) -> None:
         """Remove the host and its disk."""

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from localjuju import config as configs
-from localjuju import events, leadership, relations, secretstore, spaces, storages
+from localjuju import events, leadership, relations, secretstore, spaces, storages, versions
 from localjuju.charmfiles import Charm
 from localjuju.relations import BadRelation, Relation
 
@@ -91,8 +91,15 @@ class ModelSettings:
 class Model:
     """One model. `on_change` is called after every change."""
 
-    def __init__(self, name: str, settings: ModelSettings, clock: Callable[[], float] = time.time) -> None:
+    def __init__(
+        self,
+        name: str,
+        settings: ModelSettings,
+        clock: Callable[[], float] = time.time,
+        juju: versions.Version = versions.DEFAULT,
+    ) -> None:
         self.name = name
+        self.juju = juju
         self.uuid = str(uuid.uuid4())
         self.controller_uuid = str(uuid.uuid4())
         self.settings = settings
@@ -102,7 +109,7 @@ class Model:
         self.topology = spaces.Topology()
         self.topology.add_subnet("10.77.0.0/24", spaces.ALPHA)
         self.secrets = secretstore.SecretStore()
-        self.storages = storages.Storages()
+        self.storages = storages.Storages(juju)
         self.next_machine = 0
         self.revision = 0
         # Whether agents reach Juju's API. Without it they run nothing.
@@ -239,7 +246,7 @@ class Model:
         """Attach detached storages to a unit that exists."""
         self.storages.check(ids, self.apps[unit.app].charm.storages, unit.name)
         for storage in ids:
-            self.storages.get(storage).unit = unit.name
+            self.storages.attach(storage, unit.name)
         self.touch()
 
     def enter_scope(self, unit: Unit) -> None:

@@ -39,7 +39,7 @@ class Models:
         return self._client(name)
 
     def add(self, name: str) -> Client:
-        """Start an empty model. It has the same cloud and preloaded packages as the controller's own model.
+        """Start an empty model. It has the Juju version, cloud and preloaded packages of the controller's own model.
 
         Raises ClientError.
         """
@@ -54,7 +54,13 @@ class Models:
             raise ClientError(f'model "{name}" already exists')
         client = self._client(name)
         like = self.controller.call("ping")
-        client.bootstrap(die_with=run.init, model=name, preload=like["preload"], cloud=like["cloud"])
+        client.bootstrap(
+            die_with=run.init,
+            model=name,
+            preload=like["preload"],
+            cloud=like["cloud"],
+            juju_version=like["juju-version"],
+        )
         return client
 
     def remove(self, name: str) -> None:

@@ -7,13 +7,14 @@ the pool `lxd` outlives its unit, and can be attached to another one.
 from __future__ import annotations
 
 import re
+import uuid
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
+from localjuju import versions
+
 ROOTFS = "rootfs"
 POOLS = (ROOTFS, "lxd")
-# Where Juju mounts a storage whose charm names no location.
-PARENT = "/var/lib/juju/storage"
 _MEBIBYTES = {"": 1, "M": 1, "G": 1024, "T": 1024 * 1024}
 
 
@@ -40,12 +41,13 @@ class Wish:
 
 @dataclass
 class Storage:
-    """One file system. `unit` has it, or "" if it is detached. `is_doomed`: --destroy-storage was given."""
+    """One file system. `unit` has it at `location`, or "" if it is detached. `is_doomed`: --destroy-storage."""
 
     id: str
     pool: str
     mebibytes: int
     unit: str = ""
+    location: str = ""
     is_detaching: bool = False
     is_doomed: bool = False
 
@@ -56,10 +58,6 @@ class Storage:
     @property
     def ends_with_unit(self) -> bool:
         return self.pool == ROOTFS or self.is_doomed
-
-    @property
-    def location(self) -> str:
-        return f"{PARENT}/{self.id}"
 
 
 def parse_range(text: object) -> Range:
@@ -87,6 +85,7 @@ def parse_wish(text: str) -> Wish:
 class Storages:
     """All storages of a model, by their ids."""
 
+    juju: versions.Version = versions.DEFAULT
     known: dict[str, Storage] = field(default_factory=dict)
     next_number: int = 0
 
@@ -104,9 +103,16 @@ class Storages:
             wish = wishes.get(name, Wish())
             has = sum(storage.name == name for storage in self.of(unit))
             for _ in range(has, limits.least if wish.count is None else wish.count):
-                storage = Storage(f"{name}/{self.next_number}", wish.pool, wish.mebibytes, unit)
+                storage = Storage(f"{name}/{self.next_number}", wish.pool, wish.mebibytes)
                 self.known[storage.id] = storage
                 self.next_number += 1
+                self.attach(storage.id, unit)
+
+    def attach(self, storage_id: str, unit: str) -> None:
+        """Give the storage to the unit, and choose its mount point."""
+        storage = self.get(storage_id)
+        storage.unit = unit
+        storage.location = self.juju.storage_location.format(id=storage_id, attachment=uuid.uuid4())
 
     def check(self, ids: Iterable[str], ranges: Mapping[str, Range], unit: str = "") -> None:
         """Raise BadStorage unless these storages can all be attached to the unit, which may be a new one."""

@@ -37,7 +37,8 @@ class Verbs:
 
     async def do_ping(self) -> dict[str, Any]:
         model, cloud = self._model, "lxd" if self._daemon.lxd else ""
-        return {"revision": model.revision, "uuid": model.uuid, "preload": self._daemon.preloaded, "cloud": cloud}
+        options = {"preload": self._daemon.preloaded, "cloud": cloud, "juju-version": model.juju.name}
+        return {"revision": model.revision, "uuid": model.uuid, **options}
 
     async def do_changed(self, revision: int, wait_seconds: float = 10.0) -> dict[str, Any]:
         """Return the model as soon as it has another revision, or after this time."""

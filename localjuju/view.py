@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from localjuju import hookrun
 from localjuju.hookcontext import ActionRun
 from localjuju.model import Application, Model, Status, Unit
 
@@ -32,7 +31,7 @@ def status(model: Model) -> dict[str, Any]:
             "type": "iaas",
             "controller": "localjuju",
             "cloud": "localjuju",
-            "version": hookrun.JUJU_VERSION,
+            "version": model.juju.number,
             "model-status": {"current": "available", "since": ""},
             "sla": "unsupported",
         },
@@ -72,7 +71,7 @@ def _machine(model: Model, unit: Unit) -> dict[str, Any]:
     addresses = [str(a.ip) for d in cards for a in d.addresses]
     state = Status("started", "", unit.agent.since) if unit.alive else Status("pending", "", unit.agent.since)
     return {
-        "juju-status": _status(state) | {"version": hookrun.JUJU_VERSION},
+        "juju-status": _status(state) | {"version": model.juju.number},
         "hostname": f"juju-{unit.name.replace('/', '-')}",
         "dns-name": (*addresses, "")[0],
         "ip-addresses": addresses,
@@ -130,7 +129,7 @@ def _unit(model: Model, unit: Unit) -> dict[str, Any]:
     address = model.topology.first_address(unit.machine)
     shape: dict[str, Any] = {
         "workload-status": _status(workload(unit)),
-        "juju-status": _status(unit.agent) | {"version": hookrun.JUJU_VERSION},
+        "juju-status": _status(unit.agent) | {"version": model.juju.number},
         "machine": str(unit.machine),
         "open-ports": sorted(unit.ports),
         "public-address": address,

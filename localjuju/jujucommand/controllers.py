@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import platform
 
+from localjuju import versions
 from localjuju.client import Client, ClientError
 from localjuju.jujucommand import options
 from localjuju.models import CONTROLLER_NAME, USER, Models
@@ -65,11 +66,10 @@ def whoami(words: list[str]) -> None:
 
 
 def version(words: list[str]) -> None:
-    from localjuju.hookrun import JUJU_VERSION
-
     parser = options.Parser("version", model=False, formats=("smart", "json", "yaml"))
     parser.add_argument("--all", action="store_true")
     chosen = parser.parse_args(words)
     architecture = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
-    text = f"{JUJU_VERSION}-localjuju-{architecture}"
+    juju = Client().juju() if Client().home.is_locked() else versions.DEFAULT
+    text = f"{juju.number}-localjuju-{architecture}"
     options.show({"version": text} if chosen.all else text, chosen.format, f"{text}\n")

@@ -82,7 +82,7 @@ def _model(caller: Caller, run: ModelRun) -> dict[str, Any]:
         "owner-tag": shapes.OWNER,
         "life": "alive",
         "status": {"status": "available"},
-        "agent-version": shapes.VERSION,
+        "agent-version": caller.controller.version,
         "users": [],
         "machines": [],
         "counts": [],

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from localjuju.modelapi import shapes
 from localjuju.modelapi.facade import Caller, Facade, Params
 
 
@@ -29,7 +28,7 @@ async def config(caller: Caller) -> dict[str, str]:
         "name": caller.model.name,
         "uuid": caller.model.uuid,
         "type": "lxd",
-        "agent-version": shapes.VERSION,
+        "agent-version": caller.controller.version,
         **{key: f"{value:g}s" if isinstance(value, float) else str(value) for key, value in settings.items()},
     }
 

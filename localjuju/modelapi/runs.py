@@ -40,11 +40,12 @@ class ModelRun:
 class Controller:
     """All models. `uuid` names the controller, `endpoint` is where this API is served."""
 
-    def __init__(self, models: Models, uuid: str, endpoint: str, certificate: str) -> None:
+    def __init__(self, models: Models, uuid: str, endpoint: str, certificate: str, version: str) -> None:
         self.models = models
         self.uuid = uuid
         self.endpoint = endpoint
         self.certificate = certificate
+        self.version = version
         self._known: dict[str, ModelRun] = {}
 
     async def runs(self) -> list[ModelRun]:

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any
 
 from localjuju.client import ClientError
-from localjuju.modelapi import actions, applications, controllers, facade, modelconfig, shapes, watching
+from localjuju.modelapi import actions, applications, controllers, facade, modelconfig, watching
 from localjuju.modelapi.facade import APIError, Facade, Watcher
 from localjuju.modelapi.runs import Controller, ModelRun
 from localjuju.modelapi.websocket import WebSocket
@@ -109,7 +109,7 @@ class Session:
         return {
             "servers": [[{"value": host, "port": int(port), "type": "ipv4", "scope": "machine-local"}]],
             "controller-tag": f"controller-{self.controller.uuid}",
-            "server-version": shapes.VERSION,
+            "server-version": self.controller.version,
             "facades": [{"name": f.name, "versions": [f.version]} for f in FACADES.values()],
             "user-info": {
                 "display-name": "admin",

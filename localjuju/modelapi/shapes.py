@@ -10,11 +10,9 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from localjuju import hookrun
 from localjuju.modelapi.operations import Action
 from localjuju.models import USER
 
-VERSION = hookrun.JUJU_VERSION
 OWNER = f"user-{USER}"
 Shape = dict[str, Any]
 
@@ -27,7 +25,7 @@ def full_status(seen: Mapping[str, Any]) -> Shape:
             "name": status["model"]["name"],
             "type": "iaas",
             "cloud-tag": f"cloud-{status['model']['cloud']}",
-            "version": VERSION,
+            "version": status["model"]["version"],
             "model-status": {"status": "available", "info": "", "data": {}},
         },
         "machines": {number: _machine(number, machine) for number, machine in status["machines"].items()},

@@ -37,7 +37,7 @@ pytestmark = [
 def stage(folder: Path, seed: int) -> Iterator[tuple[JujuStage, Clients]]:
     """A run of localjuju with clients beside it; its logs stay in the folder."""
     juju = Client(folder / "home")
-    juju.bootstrap(die_with=os.getpid(), keep_logs=folder / "logs", preload=charmrun.PRELOAD)
+    charmrun.bootstrap(juju, keep_logs=folder / "logs")
     try:
         with Clients(folder / "history", seed, juju.inside) as clients:
             yield JujuStage(juju, clients, folder / "history"), clients

@@ -25,9 +25,7 @@ RUNS = ASKED or [(2, 8, SECONDS), *_LONG]
 @pytest.fixture
 def juju(tmp_path: Path):
     juju = Client(tmp_path / "run")
-    juju.bootstrap(
-        die_with=os.getpid(), update_status_interval=600, keep_logs=tmp_path / "logs", preload=charmrun.PRELOAD
-    )
+    charmrun.bootstrap(juju, update_status_interval=600, keep_logs=tmp_path / "logs")
     yield juju
     juju.destroy(timeout_seconds=180)  # The kernel takes its time for so many network namespaces.
 

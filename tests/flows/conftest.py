@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -19,7 +18,7 @@ from workorder import pytest_xdist_make_scheduler as pytest_xdist_make_scheduler
 def started(home: Path) -> Iterator[Client]:
     """Yield a run without units. It ends with this process; update-status runs only where a test asks for it."""
     client = Client(home)
-    client.bootstrap(die_with=os.getpid(), update_status_interval=600, preload=charmrun.PRELOAD)
+    charmrun.bootstrap(client, update_status_interval=600)
     try:
         yield client
     finally:

@@ -8,7 +8,6 @@ and judged by the files they keep.
 from __future__ import annotations
 
 import json
-import os
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -114,7 +113,7 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Run]:
     """One run for both tests: each begins and ends without a space."""
     folder = tmp_path_factory.mktemp("space")
     client = Client(folder / "run")
-    client.bootstrap(die_with=os.getpid(), update_status_interval=600, preload=charmrun.PRELOAD)
+    charmrun.bootstrap(client, update_status_interval=600)
     with ExitStack() as stack:
         stack.callback(client.destroy)
         yield Run(client, folder, stack)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -209,7 +208,8 @@ def test_a_refresh_from_the_first_release_pauses_goes_back_and_forth_again_and_l
         pytest.skip(f"this checkout does not have the commit {FIRST_RELEASE}")
     subprocess.run(["tar", "x", "-C", old], input=packed.stdout, check=True)
     juju = Client(tmp_path / "home")
-    juju.bootstrap(die_with=os.getpid(), keep_logs=tmp_path / "logs", preload=charmrun.PRELOAD)
+    # Juju 4.0 refuses this refresh, because the charm has got new endpoints since.
+    charmrun.bootstrap(juju, keep_logs=tmp_path / "logs", juju_version="3.6")
     try:
         with Clients(tmp_path / "history", 0, juju.inside) as clients:
             made = JujuStage(juju, clients, tmp_path / "history")

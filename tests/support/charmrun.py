@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -18,6 +19,12 @@ PRELOAD = (
     *("asyncio", "websockets.asyncio.server", "websockets.asyncio.client", "prometheus_client"),
     *("cryptography.x509", "cryptography.hazmat.primitives.asymmetric.ec"),
 )
+JUJU_VERSION = os.environ.get("HA_CONTROLLER_JUJU_VERSION", "4.0")
+
+
+def bootstrap(client: Client, **options: Any) -> None:
+    """Start a run for the real charm. It ends with this process."""
+    client.bootstrap(**{"die_with": os.getpid(), "preload": PRELOAD, "juju_version": JUJU_VERSION, **options})
 
 
 def state_dir(client: Client, unit: str) -> Path:

@@ -1,6 +1,9 @@
 """What a model's storages are, who has them, and what is refused."""
 
+import re
+
 import pytest
+from localjuju import versions
 from localjuju.storages import BadStorage, Range, Storages, Wish, parse_range, parse_wish
 
 DATA = {"data": Range(0, 1)}
@@ -59,3 +62,23 @@ def test_what_would_take_a_storage_from_a_unit_or_its_charm_is_refused():
     ):
         with pytest.raises(BadStorage, match=reason):
             refused()
+
+
+def locations_of_two_attachments(juju):
+    storages = Storages(juju)
+    storages.provide("app/0", DATA, {"data": Wish("lxd", 1)})
+    first = storages.get("data/0").location
+    storages.release("data/0")
+    storages.attach("data/0", "app/0")
+    return first, storages.get("data/0").location
+
+
+def test_juju_3_6_mounts_a_storage_by_its_id():
+    assert set(locations_of_two_attachments(versions.JUJU_3_6)) == {"/var/lib/juju/storage/data/0"}
+
+
+def test_juju_4_0_mounts_a_storage_at_a_new_uuid_each_time():
+    first, second = locations_of_two_attachments(versions.JUJU_4_0)
+
+    assert re.fullmatch(r"/var/lib/juju/storage/[0-9a-f-]{36}", first)
+    assert first != second

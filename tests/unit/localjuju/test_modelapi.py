@@ -60,7 +60,7 @@ class Run(ModelRun):
 
 class OneModel(Controller):
     def __init__(self):
-        super().__init__(None, "c0", "127.0.0.1:17070", "")
+        super().__init__(None, "c0", "127.0.0.1:17070", "", "3.6.26")
         self.only = Run()
 
     async def runs(self):
@@ -118,7 +118,7 @@ def test_a_model_that_ends_while_models_are_listed_is_left_out(tmp_path):
         names = staticmethod(lambda: ["ending"])
         client = staticmethod(lambda _: client.Client(tmp_path))
 
-    assert asyncio.run(Controller(Models(), "c0", "", "").runs()) == []
+    assert asyncio.run(Controller(Models(), "c0", "", "", "3.6.26").runs()) == []
 
 
 def test_nothing_is_answered_before_the_right_password():

@@ -1,0 +1,36 @@
+"""The versions of Juju that localjuju can imitate, and the table of all differences between them.
+
+Other modules read a field of the table. They never compare version numbers.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class Version:
+    """How one version of Juju behaves."""
+
+    number: str
+    # The mount point of a storage. `id` is such as data/0. `attachment` is a UUID that is new at each attachment.
+    storage_location: str
+
+    @property
+    def name(self) -> str:
+        """The major and minor number, by which users choose the version."""
+        return self.number.rpartition(".")[0]
+
+
+JUJU_3_6 = Version(
+    number="3.6.26",
+    storage_location="/var/lib/juju/storage/{id}",
+)
+JUJU_4_0 = Version(
+    number="4.0.12",
+    storage_location="/var/lib/juju/storage/{attachment}",
+)
+
+BY_NAME = {version.name: version for version in (JUJU_3_6, JUJU_4_0)}
+# python-libjuju, and so pytest-operator, refuses Juju 4.
+DEFAULT = JUJU_3_6

@@ -1,0 +1,56 @@
+"""A run imitates the version of Juju that it was started with."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from localjuju.client import Client, ClientError
+from localjuju.models import Models
+
+import pulserun
+from typedcommands import Terminal
+
+ROOT = Path(__file__).parents[2]
+METADATA = "name: idle\ntype: charm\nstorage: {data: {type: filesystem}}\n"
+
+
+def as_juju(home, *words):
+    line = [sys.executable, "-m", "localjuju.cli", "--home", home, "as-juju", *words]
+    return subprocess.run(line, cwd=ROOT, capture_output=True, text=True, timeout=100, check=False)
+
+
+def test_an_unknown_version_is_refused(tmp_path):
+    with pytest.raises(ClientError, match=r"choose 3\.6 or 4\.0"):
+        Client(tmp_path).bootstrap(juju_version="2.9")
+
+
+@pytest.mark.parametrize(("options", "number"), [((), "3.6.26"), (("--juju-version", "4.0"), "4.0.12")])
+def test_as_juju_starts_the_version_that_was_asked_for(tmp_path, options, number):
+    assert as_juju(tmp_path, *options, "--", "juju", "version").stdout.startswith(f"{number}-")
+
+
+def test_a_run_of_juju_4_0_says_so_and_mounts_storage_by_uuid(tmp_path):
+    (tmp_path / "idle/src").mkdir(parents=True)
+    (tmp_path / "idle/src/charm.py").touch()
+    (tmp_path / "idle/charmcraft.yaml").write_text(METADATA)
+    with pulserun.pulse_run(tmp_path, juju_version="4.0") as run:
+        home, terminal = run.client.home.path, Terminal(run.client, tmp_path)
+        terminal.type(f"juju deploy {tmp_path}/idle --storage data=lxd")
+        run.settle()
+
+        assert Models(home).add("other").status()["model"]["version"] == "4.0.12"
+        assert "imitates Juju 4.0, not 3.6" in as_juju(home, "--juju-version", "3.6", "--", "true").stderr
+        assert terminal.type("juju exec -u idle/0 'echo $JUJU_VERSION'") == "4.0.12\n"
+        first = terminal.type("juju exec -u idle/0 'storage-get -s data/0 location'").strip()
+        assert terminal.type(f"juju exec -u idle/0 'echo kept >{first}/file; ls -d {first}/../*/ | wc -l'") == "1\n"
+        assert Path(first).parent == Path("/var/lib/juju/storage")
+
+        terminal.type("juju remove-unit --no-prompt idle/0")
+        run.settle()
+        terminal.type("juju add-unit idle --attach-storage data/0")
+        run.settle()
+
+        second = terminal.type("juju exec -u idle/1 'storage-get -s data/0 location'").strip()
+        assert second != first
+        assert terminal.type(f"juju exec -u idle/1 'cat {second}/file'") == "kept\n"
