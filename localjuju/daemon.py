@@ -94,6 +94,13 @@ class Daemon:
 
     # Agents
 
+    def agent(self, name: str) -> Agent:
+        """Return the agent of a unit, or of `app/leader`. Raises Refused."""
+        unit = self.model.unit(name)
+        if unit.name not in self.agents:
+            raise Refused(f"{unit.name} is going away")
+        return self.agents[unit.name]
+
     def start_agent(self, unit: Unit) -> None:
         place = (self.home, unit.machine, unit.name, self.network)
         agent = Agent(self.model, unit, Container(*place, self.lxd) if self.lxd else Host(*place), self.log)

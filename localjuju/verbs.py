@@ -8,12 +8,13 @@ import shutil
 from pathlib import Path
 from typing import Any
 
-from localjuju import actions, charmfiles, cloudlog, cloudserver, events, network, storages, unitfile, view
+from localjuju import charmfiles, cloudlog, cloudserver, events, storages, unitfile, view
 from localjuju import config as configs
-from localjuju.agent import Agent, Job
+from localjuju.agent import Agent
 from localjuju.daemon import Daemon
-from localjuju.hookcontext import ActionRun
+from localjuju.faultverbs import FaultVerbs
 from localjuju.model import ModelSettings, Refused, Unit
+from localjuju.taskverbs import TaskVerbs
 
 _SETTINGS = {
     "update-status-hook-interval": "update_status_seconds",
@@ -24,13 +25,12 @@ _SETTINGS = {
 }
 
 
-class Verbs:
+class Verbs(FaultVerbs, TaskVerbs):
     """The daemon's commands. The method do_<verb> carries out <verb>."""
 
     def __init__(self, daemon: Daemon) -> None:
         self._daemon = daemon
         self._model = daemon.model
-        self._operations = 0
         self._revisions = 0
         self._uploaded: dict[str, charmfiles.Charm] = {}
         self.wants_end = False
@@ -184,10 +184,8 @@ class Verbs:
             self._model.touch()
 
     def _pair(self, name: str) -> tuple[Unit, Agent]:
-        unit = self._model.unit(name)
-        if unit.name not in self._daemon.agents:
-            raise Refused(f"{unit.name} is going away")
-        return unit, self._daemon.agents[unit.name]
+        agent = self._daemon.agent(name)
+        return agent.unit, agent
 
     # Settings
 
@@ -297,87 +295,7 @@ class Verbs:
             raise Refused(f"there is no instance {instance}, or its host is not up (yet)")
         return {"pid": pid}
 
-    # Actions
-
-    async def do_actions(self, app: str) -> dict[str, dict[str, Any]]:
-        """Return the actions of an application's charm, as its actions.yaml describes them."""
-        return dict(self._model.app(app).charm.actions)
-
-    async def do_run(
-        self,
-        unit: str,
-        action: str,
-        params: dict[str, Any] | None = None,
-        typed: bool = False,
-        wait_seconds: float = 60.0,
-    ) -> dict[str, Any]:
-        """Run an action. Unless `typed`, all parameters are text, and get the types that actions.yaml names."""
-        found, _ = self._pair(unit)
-        try:
-            values = actions.parameters(found.charm.actions, action, params or {}, typed=typed)
-        except actions.BadParameters as error:
-            raise Refused(str(error)) from None
-        return await self._task(found, ActionRun(self._next_task(), action, values), "", wait_seconds)
-
-    async def do_exec(self, unit: str, command: str, wait_seconds: float = 300.0) -> dict[str, Any]:
-        """Let a shell run a command line in a context of the unit, as juju-exec does there."""
-        return await self._task(self._pair(unit)[0], ActionRun(self._next_task(), "", {}), command, wait_seconds)
-
-    def _next_task(self) -> str:
-        self._operations += 1
-        return str(self._operations)
-
-    async def _task(self, unit: Unit, run: ActionRun, command: str, wait_seconds: float) -> dict[str, Any]:
-        """Return the result in Juju's shape. Its status is `running` if the task has not ended in time."""
-        done: asyncio.Future[tuple[int, str, str]] = asyncio.get_running_loop().create_future()
-        enqueued = self._model.clock()
-        self._daemon.agents[unit.name].submit(Job(None if command else run, command, done))
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(wait_seconds):
-                await done
-        ended = done.result() if done.done() and not done.cancelled() else None
-        return {unit.name: view.task(unit, run, ended, (enqueued, self._model.clock()))}
-
-    # Faults
-
-    async def do_kill(self, unit: str) -> dict[str, list[str]]:
-        return {"killed": await self._pair(unit)[1].host.manage("kill", "--kill-whom=main", "--signal=SIGKILL")}
-
-    async def do_pause(self, unit: str) -> dict[str, list[str]]:
-        return {"paused": await self._pair(unit)[1].host.freeze()}
-
-    async def do_resume(self, unit: str) -> dict[str, list[str]]:
-        return {"resumed": await self._pair(unit)[1].host.thaw()}
-
-    async def do_cut(self, units: list[str], other: str = "", one_way: bool = False) -> None:
-        sources = frozenset(self._machine(u) for u in units)
-        if not other and one_way:
-            raise Refused("--one-way needs --from")
-        targets = frozenset({self._machine(other)}) if other else None
-        # `cut A --from B --one-way` drops the packets from B to A. Those from A to B still arrive.
-        cut = network.Cut(targets, sources, True) if one_way and targets else network.Cut(sources, targets)
-        await self._daemon.network.cut(cut)
-
-    async def do_heal(self, units: list[str]) -> None:
-        await self._daemon.network.heal({self._machine(u) for u in units} if units else None)
-
-    def _machine(self, name: str) -> int:
-        return network.OUTSIDE if name == "outside" else self._model.unit(name).machine
-
-    async def do_restart_all(self) -> None:
-        self._daemon.power_cut(list(self._daemon.agents.values()))
-
-    async def do_reboot(self, unit: str) -> None:
-        self._daemon.power_cut([self._pair(unit)[1]])
-
-    async def do_stop_juju(self) -> None:
-        """Take Juju's API away from all agents."""
-        self._model.reachable = False
-        self._model.touch()
-
-    async def do_start_juju(self) -> None:
-        self._model.reachable = True
-        self._model.touch()
+    # Hooks
 
     async def do_update_status(self, unit: str) -> None:
         """Run update-status now, without waiting for its interval."""
