@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from localjuju import network
 from localjuju.daemon import Daemon
+from localjuju.model import Refused
 
 
 class FaultVerbs:
