@@ -69,6 +69,8 @@ class Agent:
     async def run(self) -> None:
         """Boot and serve the unit until it is removed; boot again whenever the host goes down."""
         try:
+            if not self.host.charm_folder.exists() and not await self._wait_for_machine():
+                return
             while True:
                 await self._boot()
                 work = asyncio.create_task(self._work())
@@ -91,6 +93,17 @@ class Agent:
             for job in self._jobs:
                 if not job.done.done():
                     job.done.set_result((1, "", f"ERROR {self.unit.name} went away\n"))
+
+    async def _wait_for_machine(self) -> bool:
+        """Wait for the model's provisioning delay, which may change meanwhile. False if the unit is removed first."""
+        loop = asyncio.get_running_loop()
+        began = loop.time()
+        while not self.unit.dying and (due := began + self._model.settings.provisioning_seconds) > loop.time():
+            self._poked.clear()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout_at(due):
+                    await self._poked.wait()
+        return not self.unit.dying
 
     async def _boot(self) -> None:
         unit, host = self.unit, self.host

@@ -69,6 +69,7 @@ class Application:
     storage: dict[str, storages.Wish] = field(default_factory=dict)
     default_space: str = spaces.ALPHA
     version: str = ""
+    exposed: bool = False
     dying: bool = False
     next_unit: int = 0
     units: dict[str, Unit] = field(default_factory=dict)
@@ -82,6 +83,7 @@ class ModelSettings:
     update_status_seconds: float = 60.0
     lease_seconds: float = 3.0
     forced_removal_seconds: float = 3.0
+    provisioning_seconds: float = 0.0
     hook_seconds: float = 300.0
     retry_seconds: float = 1.0
     retry_most_seconds: float = 30.0

@@ -20,6 +20,7 @@ _SETTINGS = {
     "update-status-hook-interval": "update_status_seconds",
     "leadership-lease": "lease_seconds",
     "forced-removal": "forced_removal_seconds",
+    "provisioning-delay": "provisioning_seconds",
     "hook-timeout": "hook_seconds",
     "retry-most": "retry_most_seconds",
 }
@@ -141,6 +142,21 @@ class Verbs(FaultVerbs, TaskVerbs):
             await self.do_remove_unit(units, force=force, destroy_storage=destroy_storage)
         return {"units": units}
 
+    async def do_remove_machine(self, machines: list[str], force: bool = False, no_wait: bool = False) -> None:
+        """Remove machines with their units. That needs `force`, because every machine has a unit."""
+        units = {str(unit.machine): unit.name for unit in self._model.units()}
+        for machine in machines:
+            if machine not in units:
+                raise Refused(f"removing machine failed: machine {machine} not found")
+            if not force:
+                raise Refused(f'removing machine failed: machine {machine} has unit "{units[machine]}" assigned')
+        await self.do_remove_unit([units[machine] for machine in machines], force=True, no_wait=no_wait)
+
+    async def do_expose(self, app: str, exposed: bool = True) -> None:
+        """Mark the application as exposed, or not. There is no firewall, as on Juju's LXD cloud."""
+        self._model.app(app).exposed = exposed
+        self._model.touch()
+
     async def do_integrate(self, first: str, second: str) -> None:
         """Relate two applications. Both names are `app` or `app:endpoint`."""
         self._model.integrate(first, second)
@@ -233,6 +249,8 @@ class Verbs(FaultVerbs, TaskVerbs):
         for app in self._model.apps.values():
             app.lease.lease_seconds = settings.lease_seconds
         self._daemon.forget_status_times()
+        if changes or reset:
+            self._model.touch()
         return {key: getattr(settings, name) for key, name in _SETTINGS.items()} | settings.others
 
     async def do_bind(self, app: str, bindings: dict[str, str], force: bool = False) -> None:

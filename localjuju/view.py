@@ -101,7 +101,7 @@ def _application(model: Model, app: Application) -> dict[str, Any]:
         "charm-origin": "local",
         "charm-name": app.charm.name,
         "charm-rev": app.charm.revision,
-        "exposed": False,
+        "exposed": app.exposed,
         **({"life": "dying"} if app.dying else {}),
         "application-status": _status(_app_status(app)),
         "relations": related,

@@ -13,7 +13,7 @@ from localjuju.jujucommand.options import BadUsage
 _COMMANDS = {
     "applications": (
         *("add-unit", "bind", "config", "deploy", "refresh", "remove-application", "remove-unit"),
-        *("resolve", "resolved", "trust"),
+        *("resolve", "resolved", "trust", "expose", "unexpose", "remove-machine"),
     ),
     "relations": ("integrate", "relate", "remove-relation"),
     "controllers": ("bootstrap", "controllers", "destroy-controller", "kill-controller", "version", "whoami"),

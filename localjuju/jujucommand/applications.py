@@ -88,7 +88,7 @@ def add_unit(words: list[str]) -> None:
 def remove_unit(words: list[str]) -> None:
     parser = options.Parser("remove-unit")
     parser.add_argument("unit", nargs="+")
-    _add_removal(parser)
+    _add_removal(parser, "--destroy-storage")
     parser.refuse("--num-units")
     chosen = parser.parse_intermixed_args(words)
     for unit in chosen.unit:
@@ -106,7 +106,7 @@ def remove_unit(words: list[str]) -> None:
 def remove_application(words: list[str]) -> None:
     parser = options.Parser("remove-application")
     parser.add_argument("application", nargs="+")
-    _add_removal(parser)
+    _add_removal(parser, "--destroy-storage")
     chosen = parser.parse_intermixed_args(words)
     juju = options.client(chosen.model)
     lines = []
@@ -120,8 +120,19 @@ def remove_application(words: list[str]) -> None:
             juju.call("remove-application", app=name, force=chosen.force, destroy_storage=chosen.destroy_storage)
 
 
-def _add_removal(parser: options.Parser) -> None:
-    for option in ("--destroy-storage", "--no-prompt", "--force", "--no-wait", "--dry-run"):
+def remove_machine(words: list[str]) -> None:
+    parser = options.Parser("remove-machine")
+    parser.add_argument("machine", nargs="+")
+    _add_removal(parser)
+    parser.refuse("--keep-instance", value=False)
+    chosen = parser.parse_intermixed_args(words)
+    juju = options.client(chosen.model)
+    if _wants_removal(chosen, [f"will remove machine {machine}" for machine in chosen.machine], "machine removal"):
+        juju.call("remove-machine", machines=chosen.machine, force=chosen.force, no_wait=chosen.no_wait)
+
+
+def _add_removal(parser: options.Parser, *more: str) -> None:
+    for option in (*more, "--no-prompt", "--force", "--no-wait", "--dry-run"):
         parser.add_argument(option, action="store_true")
 
 
@@ -170,6 +181,22 @@ def bind(words: list[str]) -> None:
     chosen = parser.parse_intermixed_args(words)
     bindings = _bindings(chosen.binding)
     options.client(chosen.model).call("bind", app=chosen.application, bindings=bindings, force=chosen.force)
+
+
+def expose(words: list[str]) -> None:
+    _expose("expose", words, exposed=True)
+
+
+def unexpose(words: list[str]) -> None:
+    _expose("unexpose", words, exposed=False)
+
+
+def _expose(command: str, words: list[str], *, exposed: bool) -> None:
+    parser = options.Parser(command)
+    parser.add_argument("application")
+    parser.refuse("--endpoints", "--to-cidrs", "--to-spaces")
+    chosen = parser.parse_intermixed_args(words)
+    options.client(chosen.model).call("expose", app=chosen.application, exposed=exposed)
 
 
 def trust(words: list[str]) -> None:

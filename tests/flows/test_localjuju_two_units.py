@@ -9,6 +9,7 @@ import pytest
 from localjuju.client import ClientError
 
 import pulserun
+from typedcommands import Terminal
 
 
 @pytest.fixture(scope="module")
@@ -296,3 +297,11 @@ def _boot_id(run, number):
     except ClientError:
         return ""
     return str(pid)
+
+
+def test_status_shows_whether_an_application_is_exposed(run, tmp_path):
+    terminal = Terminal(run.client, tmp_path)
+
+    for command, exposed in (("expose", True), ("unexpose", False)):
+        terminal.type(f"juju {command} controller")
+        assert run.client.status()["applications"]["controller"]["exposed"] is exposed
