@@ -70,7 +70,7 @@ class RelationFacts:
     endpoint: str
     app: str
     members: dict[str, int]  # The other units, without those that are leaving.
-    app_version: int  # 0 if this unit has written the databag, or if it is empty.
+    app_version: int  # 0 if the databag has never been written.
     is_ending: bool = False  # relation-broken is due as soon as all members have departed.
 
 

@@ -168,7 +168,7 @@ class HookContext:
         if self._secret_writes:
             self.model.secrets.secrets = staged.secrets
         for (rid, owner), changes in self._bags.items():
-            self.model.relations[rid].bag(owner).update(changes, self.unit.name)
+            self.model.relations[rid].bag(owner).update(changes)
         self.unit.ports = self.ports()
         self.unit.state = self.state()
         self.model.touch()

@@ -381,8 +381,7 @@ class Model:
 
     def _relation_facts(self, relation: Relation, unit: Unit) -> events.RelationFacts:
         remote = relation.remote(unit.app)
-        bag = relation.bag(remote)
-        news = bag.version if bag.writer != unit.name and not relation.dying else 0
+        news = 0 if relation.dying else relation.bag(remote).version
         is_ending = not relation.is_peer and (relation.dying or unit.dying)
         return events.RelationFacts(relation.ends[unit.app], remote, relation.members(unit.name), news, is_ending)
 

@@ -15,18 +15,17 @@ class BadRelation(Exception):
 
 @dataclass
 class Bag:
-    """A relation databag. `version` counts the changes. `writer` made the last one, and is not notified of it."""
+    """A relation databag. `version` counts the changes."""
 
     content: dict[str, str] = field(default_factory=dict)
     version: int = 0
-    writer: str = ""
 
-    def update(self, changes: dict[str, str], writer: str) -> bool:
+    def update(self, changes: dict[str, str]) -> bool:
         """Apply the changes; "" deletes a key. Return whether the content has changed, and count only that."""
         merged = {k: v for k, v in (self.content | changes).items() if v != ""}
         if merged == self.content:
             return False
-        self.content, self.writer = merged, writer
+        self.content = merged
         self.version += 1
         return True
 
@@ -74,7 +73,7 @@ class Relation:
         """Show the unit to the others. As in Juju, its databag begins with its address on this endpoint."""
         self.scope.add(unit)
         subnet = f"{address}/{128 if ':' in address else 32}" if address else ""
-        self.bag(unit).update({"ingress-address": address, "private-address": address, "egress-subnets": subnet}, unit)
+        self.bag(unit).update({"ingress-address": address, "private-address": address, "egress-subnets": subnet})
 
 
 class Relations(dict[int, Relation]):

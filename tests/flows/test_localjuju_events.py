@@ -33,7 +33,7 @@ def _host_pid(run, number, inner):
 def test_life_of_units_from_first_deploy_to_last_removal(run):
     # One unit alone.
     run.deploy()
-    assert run.told(0) == ["install", "created", "leader-elected", "config-changed", "start"]
+    assert run.told(0) == ["install", "created", "leader-elected", "config-changed", "start", "changed"]
     first = run.hooks(0)[0]
     assert first["members"] is None, "a peer relation is not there before its -created"
 
@@ -41,7 +41,7 @@ def test_life_of_units_from_first_deploy_to_last_removal(run):
     before = len(run.told(0))
     run.add_unit()
     assert run.told(0, before)[:2] == ["joined 1", "changed 1"]
-    assert set(run.told(0, before)[2:]) <= {"changed 1"}, "once more, if the newcomer wrote its bag after that"
+    assert set(run.told(0, before)[2:]) <= {"changed", "changed 1"}, "for its own write, and the newcomer's"
     newcomer = run.told(1)
     assert newcomer[:4] == ["install", "created", "config-changed", "start"]
     assert newcomer[4:7] == ["changed", "joined 0", "changed 0"], "the application's bag comes first"
@@ -79,7 +79,7 @@ def test_life_of_units_from_first_deploy_to_last_removal(run):
     run.add_unit()
     assert list(run.client.units("controller")) == ["controller/2"]
     assert run.leader() == "controller/2"
-    assert run.told(2) == ["install", "created", "leader-elected", "config-changed", "start"]
+    assert run.told(2) == ["install", "created", "leader-elected", "config-changed", "start", "changed"]
 
 
 def test_forced_removal_tells_the_leaver_nothing_and_kills_its_host_at_once(run):
@@ -99,7 +99,7 @@ def test_forced_removal_tells_the_leaver_nothing_and_kills_its_host_at_once(run)
     run.client.wait(lambda s: run.leader() == f"controller/{other}", 10, "the lease of the dead leader to run out")
     run.settle()
     assert list(run.client.units("controller")) == [f"controller/{other}"]
-    assert run.told(other, since) == [f"departed {leader}", "leader-elected"], "no event follows when it is gone"
+    assert run.told(other, since) == [f"departed {leader}", "leader-elected", "changed"], "the last for its own write"
     assert run.hooks(other)[since]["departing"] == f"controller/{leader}"
 
     run.client.call("remove-unit", units=[f"controller/{other}"], force=True, no_wait=True)

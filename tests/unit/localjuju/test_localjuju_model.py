@@ -115,7 +115,7 @@ def test_a_hook_reads_each_bag_as_it_first_saw_it(model):
     hook.members[relation.id].add(writer.name)
     before = hook.read_bag(relation, writer.name, app=False)
 
-    relation.bag(writer.name).update({"k": "new"}, writer.name)
+    relation.bag(writer.name).update({"k": "new"})
 
     assert hook.read_bag(relation, writer.name, app=False) == before
 
@@ -159,11 +159,14 @@ def test_a_removed_application_goes_with_its_last_unit_and_its_name_can_be_used_
     assert [relation.id for relation in model.relations.of("app")] == [1]
 
 
-def test_a_writer_is_not_told_of_its_own_application_bag(model):
+def test_every_peer_is_told_of_the_application_bag_even_its_writer(model):
     unit, other = add(model), add(model)
-    model.relations[0].bag("app").update({"k": "v"}, unit.name)
+    model.tick_leases(0)
+    hook = context(model, unit)
+    hook.write_bag(model.relations[0], {"k": "v"}, app=True)
+    hook.commit()
 
-    assert model.facts(unit).relations[0].app_version == 0
+    assert model.facts(unit).relations[0].app_version == 1
     assert model.facts(other).relations[0].app_version == 1
 
 
