@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import uuid
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 
 
 class SecretProblem(Exception):
@@ -154,6 +155,11 @@ class SecretStore:
 
 def application_of(unit: str) -> str:
     return unit.partition("/")[0]
+
+
+def time_text(moment: datetime) -> str:
+    """Return a time as Juju prints it for secrets: RFC 3339 in UTC, without trailing zeros."""
+    return moment.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%S.%f").rstrip("0").rstrip(".") + "Z"
 
 
 def new_id() -> str:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from localjuju import secretstore
+from localjuju import secretstore, unitfile
 from localjuju.hookcontext import HookContext, ToolError
 from localjuju.toolargs import Options, pairs, show
 
@@ -14,14 +16,14 @@ def secret_add(c: HookContext, o: Options, stdin: bytes) -> str:
     if owner == c.unit.app and not c.is_leader():
         raise ToolError("this unit is not the leader")
     secret_id, content = secretstore.new_id(), pairs(o.rest)
-    meta = _meta(o)
+    meta = _meta(o, c.model.clock())
     c.write_secret(lambda store: store.add(secret_id, owner, content, **meta))
     return f"secret:{secret_id}\n"
 
 
 def secret_set(c: HookContext, o: Options, stdin: bytes) -> None:
     secret_id, content, leader = _id(o), pairs(o.rest[1:]), c.is_leader()
-    meta = _meta(o)
+    meta = _meta(o, c.model.clock())
     c.write_secret(lambda store: store.update(secret_id, c.unit.name, leader, content, **meta))
 
 
@@ -98,6 +100,20 @@ def _id(options: Options) -> str:
     return options.rest[0]
 
 
-def _meta(options: Options) -> dict[str, str]:
+def _meta(options: Options, now: float) -> dict[str, str]:
     wanted = {name: options.get(f"--{name}") for name in ("label", "description", "rotate", "expire")}
+    if wanted["expire"]:
+        wanted["expire"] = secretstore.time_text(_expiry(wanted["expire"], now))
     return {name: value for name, value in wanted.items() if value}
+
+
+def _expiry(text: str, now: float) -> datetime:
+    """Return the moment that a time or a duration means. A time without a zone is in UTC. Raises ToolError."""
+    if "T" in text:
+        with contextlib.suppress(ValueError):
+            moment = datetime.fromisoformat(text)
+            return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
+    elif text.endswith(("h", "m", "s")):
+        with contextlib.suppress(unitfile.BadUnitFile, OverflowError):
+            return datetime.fromtimestamp(now, UTC) + timedelta(seconds=unitfile.seconds(text))
+    raise ToolError(f'expire time or duration "{text}" not valid')

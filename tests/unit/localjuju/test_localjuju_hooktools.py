@@ -211,6 +211,26 @@ def test_secrets_have_revisions_labels_and_owners(ask):
     assert list(ask.context.secrets().get(secret).revisions) == [2]
 
 
+@pytest.mark.parametrize(
+    ("given", "shown"),
+    [
+        ("2099-01-02T03:04:10", "2099-01-02T03:04:10Z"),
+        ("2099-01-02T03:04:05.250+01:00", "2099-01-02T02:04:05.25Z"),
+        ("24h30m", "1970-01-02T00:30:00Z"),
+    ],
+)
+def test_an_expiry_is_shown_in_utc(ask, given, shown):
+    ask.model.clock = lambda: 0.0
+    ask.ok(f"secret-add --label mine --expire {given} word=value")
+
+    assert [info["expiry"] for info in ask.ok("secret-info-get --label mine --format=json").values()] == [shown]
+
+
+@pytest.mark.parametrize("given", ["soon", "24", "2099-01-02", "Tomorrow"])
+def test_an_expiry_that_is_no_time_and_no_duration_is_refused(ask, given):
+    assert "not valid" in ask(f"secret-add --expire {given} word=value").err
+
+
 def test_a_unit_of_another_application_needs_a_grant(ask):
     ask.model.add_app("other", models.CHARM, {}, {})
     stranger = ask.model.add_unit(ask.model.app("other"), [])
