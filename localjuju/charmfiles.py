@@ -49,6 +49,7 @@ class Charm:
     storages: dict[str, storages.Range] = field(default_factory=dict)
     requires: dict[str, str] = field(default_factory=dict)  # These two as `peers`.
     provides: dict[str, str] = field(default_factory=dict)
+    resources: tuple[str, ...] = ()
 
 
 def stage(path: Path, folder: Path, revision: int) -> Charm:
@@ -192,6 +193,7 @@ def _read(folder: Path, origin: Path, revision: int) -> Charm:
         storages={name: _range(name, spec) for name, spec in (metadata.get("storage") or {}).items()},
         requires=requires,
         provides=provides,
+        resources=tuple(metadata.get("resources") or {}),
     )
 
 

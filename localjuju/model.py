@@ -112,6 +112,7 @@ class Model:
         self.topology.add_subnet("10.77.0.0/24", spaces.ALPHA)
         self.secrets = secretstore.SecretStore()
         self.storages = storages.Storages(juju)
+        self.ssh_keys: list[str] = []
         self.next_machine = 0
         self.revision = 0
         # Whether agents reach Juju's API. Without it they run nothing.
@@ -321,6 +322,10 @@ class Model:
     def refresh(self, app: Application, charm: Charm, storage: dict[str, str] | None = None) -> None:
         if set(app.charm.peers) - set(charm.peers):
             raise Refused("the new charm lacks a peer relation that is in use")
+        if resources := sorted(set(charm.resources) - set(app.charm.resources)):
+            raise Refused(f'new resource "{resources[0]}" was missing, and localjuju does not have --resource')
+        if (new := sorted(set(charm.endpoints) - set(app.charm.endpoints))) and not self.juju.refresh_adds_endpoints:
+            raise Refused(f'one or more of the provided endpoints "{", ".join(new)}" do not exist')
         app.storage = app.storage | self._wishes(charm, storage or {})
         # As in Juju, existing units get what the new charm needs at least. If a storage is new in the charm, they get
         # all that was asked for.

@@ -8,7 +8,7 @@ import shutil
 from pathlib import Path
 from typing import Any
 
-from localjuju import charmfiles, cloudlog, cloudserver, events, storages, unitfile, view
+from localjuju import charmfiles, cloudlog, cloudserver, events, sshkeys, storages, unitfile, view
 from localjuju import config as configs
 from localjuju.agent import Agent
 from localjuju.daemon import Daemon
@@ -252,6 +252,18 @@ class Verbs(FaultVerbs, TaskVerbs):
         if changes or reset:
             self._model.touch()
         return {key: getattr(settings, name) for key, name in _SETTINGS.items()} | settings.others
+
+    async def do_ssh_keys(self, add: list[str] | None = None, remove: list[str] | None = None) -> list[str]:
+        """Add public keys, and remove keys by their fingerprints or comments. Return the model's keys."""
+        keys = self._model.ssh_keys
+        for key in add or []:
+            if not sshkeys.fingerprint(key):
+                raise Refused(f'cannot add key "{key}": invalid ssh key')
+            if sshkeys.fingerprint(key) not in map(sshkeys.fingerprint, keys):
+                keys.append(key)
+        for name in remove or []:
+            keys[:] = [key for key in keys if name not in (sshkeys.fingerprint(key), sshkeys.comment(key))]
+        return keys
 
     async def do_bind(self, app: str, bindings: dict[str, str], force: bool = False) -> None:
         self._model.bind(self._model.app(app), bindings, force=force)

@@ -15,6 +15,10 @@ class Version:
     number: str
     # The mount point of a storage. `id` is such as data/0. `attachment` is a UUID that is new at each attachment.
     storage_location: str
+    # Whether `juju ssh` and `juju scp` work only after `juju add-ssh-key`.
+    needs_ssh_key: bool
+    # Whether `juju refresh` takes a charm with a new relation or extra binding.
+    refresh_adds_endpoints: bool
 
     @property
     def name(self) -> str:
@@ -25,10 +29,14 @@ class Version:
 JUJU_3_6 = Version(
     number="3.6.26",
     storage_location="/var/lib/juju/storage/{id}",
+    needs_ssh_key=False,
+    refresh_adds_endpoints=True,
 )
 JUJU_4_0 = Version(
     number="4.0.12",
     storage_location="/var/lib/juju/storage/{attachment}",
+    needs_ssh_key=True,
+    refresh_adds_endpoints=False,
 )
 
 BY_NAME = {version.name: version for version in (JUJU_3_6, JUJU_4_0)}

@@ -22,7 +22,7 @@ _COMMANDS = {
         *("set-model-constraints", "show-model", "spaces", "switch"),
     ),
     "storages": ("attach-storage", "detach-storage", "remove-storage", "storage", "storage-pools"),
-    "shells": ("scp", "ssh"),
+    "shells": ("add-ssh-key", "remove-ssh-key", "scp", "ssh", "ssh-keys"),
     "tasks": ("exec", "run"),
     "views": ("debug-log", "show-unit", "status"),
 }

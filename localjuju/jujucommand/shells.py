@@ -9,6 +9,7 @@ import sys
 import tempfile
 from pathlib import Path, PurePosixPath
 
+from localjuju import sshkeys
 from localjuju.client import Client, ClientError
 from localjuju.jujucommand import options
 
@@ -41,6 +42,7 @@ def ssh(words: list[str]) -> None:
         command = command[2 if command[0] in ("-i", "-o", "-p", "-l") else 1 :]
     shell = ["bash", "-c", f"{_SUDO}; {' '.join(command)}"] if command else ["bash", "-l"]
     juju, home = options.client(chosen.model), _home(chosen.target)
+    _check_key(juju)
     line = juju.on_unit(_find(juju, chosen.target)[1], [f"HOME={home}", *shell], home)
     sys.stdout.flush()
     os.execvp(line[0], line)
@@ -56,6 +58,7 @@ def scp(words: list[str]) -> int:
     if len(given) < 2:
         raise options.BadUsage("at least two arguments required")
     juju = options.client(chosen.model)
+    _check_key(juju)
     paths = [_path(juju, word) for word in given]
     with tempfile.TemporaryDirectory(prefix="localjuju-") as folder:
         program = Path(folder) / "ssh"
@@ -67,6 +70,34 @@ def scp(words: list[str]) -> int:
             return subprocess.run(["scp", "-O", "-3", "-S", program, *paths], env=environment, check=False).returncode
         except FileNotFoundError:
             raise ClientError("no scp on this machine: apt-get install openssh-client") from None
+
+
+def add_ssh_key(words: list[str]) -> None:
+    parser = options.Parser("add-ssh-key")
+    parser.add_argument("key", nargs="+", help="the text of a public key")
+    chosen = parser.parse_intermixed_args(words)
+    options.client(chosen.model).call("ssh-keys", add=chosen.key)
+
+
+def remove_ssh_key(words: list[str]) -> None:
+    parser = options.Parser("remove-ssh-key")
+    parser.add_argument("key", nargs="+", help="a fingerprint or a comment")
+    chosen = parser.parse_intermixed_args(words)
+    options.client(chosen.model).call("ssh-keys", remove=chosen.key)
+
+
+def ssh_keys(words: list[str]) -> None:
+    parser = options.Parser("ssh-keys")
+    parser.add_argument("--full", action="store_true")
+    chosen = parser.parse_args(words)
+    for key in options.client(chosen.model).call("ssh-keys"):
+        print(key if chosen.full else f"{sshkeys.fingerprint(key)} ({sshkeys.comment(key)})")
+
+
+def _check_key(juju: Client) -> None:
+    """Raise ClientError if the model needs a key and has none. Any key will do, because no SSH is spoken here."""
+    if juju.juju().needs_ssh_key and not juju.call("ssh-keys"):
+        raise ClientError("Permission denied (publickey). Add your public key to the model with `juju add-ssh-key`")
 
 
 def _parser(command: str) -> options.Parser:

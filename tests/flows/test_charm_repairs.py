@@ -120,6 +120,7 @@ def test_the_commands_of_the_pages_restore_and_recover_three_times_out_of_three(
     three_units: Client, operator: Operator
 ):
     terminal = operator.terminal
+    terminal.add_ssh_key()
     for n in range(3):
         terminal.type(*commands("backup", "Keep it elsewhere"))
         operator.write(UNITS[0], 10 + n)

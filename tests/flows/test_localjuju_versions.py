@@ -54,3 +54,16 @@ def test_a_run_of_juju_4_0_says_so_and_mounts_storage_by_uuid(tmp_path):
         second = terminal.type("juju exec -u idle/1 'storage-get -s data/0 location'").strip()
         assert second != first
         assert terminal.type(f"juju exec -u idle/1 'cat {second}/file'") == "kept\n"
+
+
+def test_juju_4_0_opens_its_machines_only_while_the_model_has_a_key(tmp_path):
+    with pulserun.pulse_run(tmp_path, juju_version="4.0") as run:
+        terminal = Terminal(run.client, tmp_path)
+        run.deploy()
+
+        assert "invalid ssh key" in terminal.type("! juju add-ssh-key ~/.ssh/id_ed25519.pub 2>&1")
+        assert "Permission denied" in terminal.type("! juju scp 0:/etc/hostname . 2>&1")
+        terminal.add_ssh_key()
+        assert terminal.type("juju ssh 0 hostname") == "juju-controller-0\n"
+        assert terminal.type("juju ssh-keys").split()[0] in terminal.type("ssh-keygen -l -E md5 -f ../key.pub")
+        assert "Permission denied" in terminal.type("juju remove-ssh-key mine", "! juju ssh 0 true 2>&1")

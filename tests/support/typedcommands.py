@@ -38,6 +38,10 @@ class Terminal:
             "LOCALJUJU_HOME": str(client.home.path),
         }
 
+    def add_ssh_key(self) -> None:
+        """Make a key, and add it to the model. Juju 4.0 needs one for `juju ssh` and `juju scp`."""
+        self.type("ssh-keygen -q -t ed25519 -N '' -C mine -f ../key", 'juju add-ssh-key "$(cat ../key.pub)"')
+
     def type(self, *lines: str) -> str:
         """Type each line after the one before has succeeded. Return what all of them print."""
         printed = ""

@@ -3,6 +3,7 @@
 import dataclasses
 
 import pytest
+from localjuju import versions
 from localjuju.events import SeenRelation
 from localjuju.hookcontext import HookContext, ToolError
 from localjuju.leadership import Lease
@@ -48,6 +49,23 @@ def test_a_refresh_gives_existing_units_a_storage_only_if_the_charm_did_not_have
     assert refresh({"data": optional, "logs": optional}, logs="lxd")["app/0"] == ["logs/1"]
     with pytest.raises(Refused, match='no store called "other"'):
         refresh({"data": optional}, other="lxd")
+
+
+@pytest.mark.parametrize(
+    ("juju", "news", "refusal"),
+    [
+        (versions.JUJU_3_6, {"resources": ("blob",)}, 'new resource "blob"'),
+        (versions.JUJU_4_0, {"resources": ("blob",)}, 'new resource "blob"'),
+        (versions.JUJU_4_0, {"endpoints": (*CHARM.endpoints, "extra")}, 'endpoints "extra" do not exist'),
+    ],
+)
+def test_a_refresh_that_juju_refuses_leaves_the_old_charm(juju, news, refusal):
+    model = Model("test", ModelSettings(), juju=juju)
+    app = model.add_app("app", CHARM, {}, {})
+
+    with pytest.raises(Refused, match=refusal):
+        model.refresh(app, dataclasses.replace(CHARM, **news))
+    assert app.charm is CHARM
 
 
 def test_a_refused_address_uses_up_no_number(model):
