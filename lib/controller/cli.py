@@ -67,7 +67,7 @@ def main() -> None:
     os.umask(0o077)  # Files of recovered and restored data are for their owner only.
     # Silence the API client's warnings: they are for programs that embed it, and hactl prints errors itself.
     logging.getLogger("controller.api").setLevel(logging.ERROR)
-    app()
+    app(prog_name="hactl")  # On a unit, this runs as `python -m controller.cli`.
 
 
 def _print_version(wanted: bool) -> None:

@@ -8,6 +8,7 @@ import json
 import re
 import socketserver
 import subprocess
+import sys
 import tempfile
 import threading
 from collections.abc import Callable, Iterator
@@ -193,3 +194,11 @@ def test_the_help_of_each_verb_fits_80_columns(verb: Callable[..., None]):
 
     assert done.exit_code == 0
     assert [line for line in done.stdout.splitlines() if len(line) > 80] == []
+
+
+def test_help_says_hactl_when_started_as_on_a_unit():
+    shown = subprocess.run(
+        [sys.executable, "-m", "controller.cli", "--help"], capture_output=True, text=True, check=True
+    )
+
+    assert shown.stdout.startswith("Usage: hactl ")
