@@ -61,7 +61,9 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
       `docs/decisions/8-two-advisory-keys.md`.
     - `generation` rises when one of the values in `covered()` changes. It stays the same when only other keys change:
       the advisory keys, `leaving`, and the keys of this controller alone (`controller_id`, the ports, the latency,
-      `lease_seconds`, `tls`, `application`, `metrics`).
+      `lease_seconds`, `tls`, `application`, `metrics`, `provisional_address`).
+    - `provisional_address` is this controller's address while `db_bind_addresses` has none for it. The charm sets it
+      when a unit must join although Juju's leader unit may be unable to publish.
     - `leaving` are the controllers whose units Juju is removing, but still lists.
     - `management_space` is set if the charm's option names a space. Then only the charm may change the space.
     - `metrics` is None if the metrics are only on control.socket and in the API.
@@ -93,11 +95,12 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     management_space: ManagementSpace | None = None
     application: str = ""
     metrics: MetricsEndpoint | None = None
+    provisional_address: str | None = None
     extra: dict[str, Any] = {}
 
     @property
     def own_address(self) -> str | None:
-        return self.db_bind_addresses.get(self.controller_id)
+        return self.db_bind_addresses.get(self.controller_id, self.provisional_address)
 
     @property
     def others(self) -> dict[str, str]:
@@ -250,7 +253,8 @@ def _check(conf: ControllerConf) -> None:
     if not 1 <= conf.lease_seconds <= 3600:
         raise BadConf(f"lease-seconds is {conf.lease_seconds}, not between 1 and 3600")
     owners: dict[str, str] = {}
-    for controller_id, address in conf.db_bind_addresses.items():
+    own = {} if conf.own_address is None else {conf.controller_id: conf.own_address}
+    for controller_id, address in {**conf.db_bind_addresses, **own}.items():
         try:
             ip = str(ipaddress.ip_address(address))
         except ValueError as error:

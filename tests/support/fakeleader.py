@@ -68,6 +68,9 @@ class Leader:
             return None
         return Leading(100, cast(Any, self), self.conf, tuple(self.members), frozenset(self.alive))
 
+    def remember_unlisted(self, controller_id: str, address: str, generation: int) -> None:
+        self.told.append(f"remember {controller_id} at {address}, generation {generation}")
+
     async def round(self) -> None:
         self.alive -= self.died
 

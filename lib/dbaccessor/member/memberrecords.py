@@ -94,7 +94,10 @@ class MemberRecords:
             return  # Meanwhile this node was reconfigured, or lost its identity. So the rows are outdated.
         if conf.generation < known.members.generation:
             return  # Meanwhile a newer configuration came, with other addresses.
-        addresses = self._shared.dialer.book.addresses
+        # A member that controller.conf has never listed is reached at the address in its row.
+        names = {m.name for m in cluster_view.members}
+        in_rows = {r.controller_id: r.address for r in rows if r.name in names and r.address}
+        addresses = {**in_rows, **self._shared.dialer.book.addresses}
         now = {
             m.name: Known(controller_of(m.name), m.name, addresses.get(controller_of(m.name), ""), str(m.role))
             for m in cluster_view.members

@@ -155,6 +155,16 @@ class SharedState:
         earlier = {k.controller_id: k.address for k in members.known if k.address}
         self.presence.use_configuration(self.conf, {**earlier, **members.addresses})
 
+    def remember_unlisted(self, controller_id: str, address: str, generation: int) -> None:
+        """Remember a controller that joins at this generation, although controller.conf does not list it.
+
+        Call this before the node is added. Raft must be able to dial it. And from then on, the outdated file must not
+        count as proof that this node is the last one.
+        """
+        addresses = {**self.known.members.addresses, controller_id: address}
+        self.known.save(recorded=generation, recorded_by=(controller_id,), addresses=addresses)
+        self.update_addresses()
+
     def publish(self) -> None:
         """Update what this controller tells other controllers about itself."""
         running, end = self.own.running, self._log_end.of(self.identity, running=self.own.running)

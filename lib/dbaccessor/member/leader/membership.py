@@ -83,7 +83,10 @@ class Membership:
         conf, controller_id = now.conf, request.controller_id
         if request.operation == "join" and controller_id in conf.departed:
             return Outcome(False, f"controller {controller_id} departed (generation {conf.generation})")
-        if request.operation == "join" and controller_id not in conf.db_bind_addresses:
+        # Under the charm, the certificate is proof enough: only units of the application get one. The leader's file
+        # cannot list the unit if the leader's own unit is leaving, or if its agent is down.
+        is_unit = conf.application and conf.tls == "required" and request.address
+        if request.operation == "join" and controller_id not in conf.db_bind_addresses and not is_unit:
             missing = f"has no address of controller {controller_id} yet"
             return Outcome(False, f"the leader's configuration (generation {conf.generation}) {missing}")
         return now
@@ -103,6 +106,8 @@ class Membership:
                 log.info("removed %s, which %s replaces", old.name, request.name)
         generation = max(now.conf.generation, request.generation)
         await noderows.record_joining(self._database, request, generation)
+        if request.controller_id not in now.conf.db_bind_addresses:
+            self._shared.remember_unlisted(request.controller_id, request.address, generation)
         try:
             await connection.add(request.dqlite_id, request.name)
         except (errors.NotReady, errors.NotLeader, errors.Refused):

@@ -249,3 +249,24 @@ def test_a_member_that_was_left_behind_counts_as_refused_when_its_answer_shows_t
 
     assert memberrecords._refused((left,), view, ME) == ([left.name] if knows else [])
     assert memberrecords._refused((left,), ClusterView(ME), ME) == [], "it does not answer"
+
+
+def test_a_member_that_the_configuration_omits_is_remembered_at_the_address_in_its_row(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    facts = (MemberFact(1, ME.name, "voter"), MemberFact(2, "controller-1-2", "voter"))
+    shared = shared_state(Store(tmp_path), AddressBook(addresses={"0": "10.0.0.10"}))
+
+    async def rows(_: object) -> tuple[tuple[noderows.NodeRow, ...], tuple[Known, ...]]:
+        found = [
+            ("0", ME.name, "10.0.0.99"),
+            ("1", "controller-1-2", "10.0.0.11"),
+            ("2", "controller-2-3", "10.0.0.12"),
+        ]
+        return tuple(noderows.NodeRow(*row, 5) for row in found), ()
+
+    monkeypatch.setattr(noderows, "rows", rows)
+    conf = ControllerConf(controller_id="0", generation=5, db_bind_addresses={"0": "10.0.0.10"})
+    asyncio.run(MemberRecords(shared).remember(ME, ClusterView(ME, Probe(ME.name, facts)), conf))
+
+    assert Store(tmp_path).members().addresses == {"0": "10.0.0.10", "1": "10.0.0.11"}

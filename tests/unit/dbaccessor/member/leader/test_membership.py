@@ -101,6 +101,21 @@ def test_who_departed_or_is_not_named_is_not_let_in_and_who_does_not_lead_lets_n
     assert leader.told == []
 
 
+@pytest.mark.parametrize(
+    ("changes", "is_added"),
+    [({}, True), ({"application": ""}, False), ({"tls": "off"}, False), ({"departed": ("1",)}, False)],
+    ids=["a unit with a certificate", "without a charm", "without certificates", "departed"],
+)
+def test_a_unit_joins_although_the_leaders_configuration_does_not_list_it(changes: dict[str, Any], is_added: bool):
+    leader = Leader([named(0)])
+    changes = {"application": "control", "db_bind_addresses": {"0": "10.0.0.10"}, **changes}
+    leader.conf = msgspec.structs.replace(CONF, **changes)
+    asked = msgspec.structs.replace(request("join", 1), address="10.0.0.11")
+
+    assert play(leader, lambda made: made._membership.handle(asked)).done == is_added
+    assert leader.told[:2] == ["remember 1 at 10.0.0.11, generation 5", "add controller-1-101"] * is_added
+
+
 def test_over_all_small_clusters_no_removal_is_let_through_that_loses_the_quorum():
     roles = (Role.VOTER, Role.STANDBY, Role.SPARE)
     for size in (1, 2, 3, 4):
