@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import os
 import sqlite3
+import sys
 from pathlib import Path
 
 import ops
@@ -26,6 +27,7 @@ from backup import s3relation
 from dbaccessor.plaintext import PlainFormatter
 from monitoring import endpoint, relations
 from reconcile import Reconciler
+from removal import handover
 from sharedmachine import SharedMachine
 from tls import tlsrelation
 
@@ -167,6 +169,8 @@ def main() -> None:
     """
     try:
         ops.main(ControllerCharm)
+    except handover.Unfinished as error:
+        sys.exit(f"{error}. This hook fails, so that Juju runs it again")
     except sqlite3.OperationalError as error:
         event = os.environ.get("JUJU_DISPATCH_PATH", "")
         if error.sqlite_errorcode != sqlite3.SQLITE_FULL or not event.startswith("hooks/") or event in _LAST_HOOKS:

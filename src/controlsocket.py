@@ -116,18 +116,19 @@ def unit_leaves(state_dir: Path) -> None:
         unixhttp.request(state_dir / _SOCKET, "POST", "/unit-leaves")
 
 
-def leave(state_dir: Path) -> str:
-    """Ask the node to leave its cluster. Return the outcome in one sentence. A failure is not fatal."""
+def leave(state_dir: Path) -> tuple[bool, str]:
+    """Ask the node to leave its cluster. Return whether it certainly has, and the outcome in one sentence."""
     try:
         code, body = unixhttp.request(state_dir / _SOCKET, "POST", "/leave", timeout_seconds=LEAVE_TIMEOUT_SECONDS)
         answer = msgspec.json.decode(body, type=dict[str, object]) if code == 200 else {}
     except (unixhttp.NoSocket, unixhttp.SocketTimeout) as error:
-        return f"{'may not have left' if error.sent else 'did not leave'} the cluster: {error}"
+        return False, f"{'may not have left' if error.sent else 'did not leave'} the cluster: {error}"
     except msgspec.DecodeError as error:
-        return f"may not have left the cluster: its answer cannot be read: {error}"
+        return False, f"may not have left the cluster: its answer cannot be read: {error}"
     if answer.get("left") is True:
-        return f"left the cluster: {answer.get('reason', '')}"
-    return f"did not leave the cluster: {answer.get('reason') or f'status {code}'}"
+        return True, f"left the cluster: {answer.get('reason', '')}"
+    reason = dbaccessor.status.without_node_ids(str(answer.get("reason") or f"status {code}"))
+    return False, f"did not leave the cluster: {reason}"
 
 
 class NotDone(Exception):

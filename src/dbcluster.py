@@ -17,10 +17,12 @@ These keys are not in `controller.conf`, or need an explanation:
 | `management-subnets` | unit | the unit's subnets in the management space |
 | `ports` | app | the ports of all controllers, if they are not the default ports |
 | `management-space` | app | the management space with the subnets of all units |
+| `previous-cluster` | app | the cluster whose data left with its last unit, before the present one was founded |
 """
 
 from __future__ import annotations
 
+import datetime
 import hashlib
 import json
 from collections.abc import Collection, Mapping, MutableMapping
@@ -67,6 +69,13 @@ class DbState(msgspec.Struct, frozen=True, rename="kebab"):
         except msgspec.DecodeError:
             return None
         return state if state and state.cluster_uuid else None
+
+
+class PreviousCluster(msgspec.Struct, frozen=True):
+    """A cluster whose data no unit has any more, and the day on which a new one was founded in its place."""
+
+    uuid: str
+    ended: datetime.date
 
 
 @dataclass(frozen=True)
@@ -150,6 +159,7 @@ class AppBag:
     papers: Papers = field(default_factory=Papers)
     management_space: conf.ManagementSpace | None = None
     ports: Ports = field(default_factory=Ports)
+    previous: PreviousCluster | None = None
 
     @classmethod
     def parse(cls, raw: Mapping[str, str]) -> AppBag:
@@ -182,6 +192,7 @@ class AppBag:
                     raw.get("management-space") or "null", type=conf.ManagementSpace | None
                 ),
                 ports=msgspec.json.decode(raw.get("ports") or "{}", type=Ports),
+                previous=msgspec.json.decode(raw.get("previous-cluster") or "null", type=PreviousCluster | None),
             )
         except msgspec.DecodeError as error:
             raise BadBag(f"the application databag of {ENDPOINT} cannot be read: {error}") from error
@@ -190,6 +201,7 @@ class AppBag:
         return {
             "schema": str(SCHEMA),
             "generation": str(self.generation),
+            "previous-cluster": "" if self.previous is None else msgspec.json.encode(self.previous).decode(),
             # As a precaution, this key comes before cluster-uuid. A partial write then cannot leave a new cluster-uuid
             # with the old "true", which would say that the new cluster exists, so that no controller would create it.
             "bootstrapped": "true" if self.bootstrapped else "false",
@@ -217,6 +229,7 @@ class AppBag:
         application: str = "",
         dying: Collection[str] = (),
         metrics: conf.MetricsEndpoint | None = None,
+        provisional_address: str | None = None,
     ) -> conf.ControllerConf:
         """Return the values for the controller.conf of the controller `controller_id`.
 
@@ -244,6 +257,7 @@ class AppBag:
             management_space=self.management_space,
             application=application,
             metrics=metrics,
+            provisional_address=provisional_address,
             extra=dict(extra),
         )
 

@@ -18,18 +18,20 @@ class HookStatus:
     """What one hook has found so far.
 
     `map_problem` says why the leader cannot change the map of controller ids to addresses now, "" if it can.
-    `space_note` is a note about the management space, for the application's status.
+    `space_note` is a note about the management space, for the application's status. `previous_note`
+    says there that this cluster has replaced one whose data is gone.
     """
 
     def __init__(self) -> None:
         self.of_unit: list[ops.StatusBase] = []  # In the order in which they were found.
         self.map_problem = ""
         self.space_note = ""
+        self.previous_note = ""
 
     @property
     def notes(self) -> str:
         """The notes for the application's status."""
-        return "; ".join(note for note in (self.map_problem, self.space_note) if note)
+        return "; ".join(note for note in (self.previous_note, self.map_problem, self.space_note) if note)
 
     def say(self, status: ops.StatusBase) -> None:
         self.of_unit.append(unitstatus.one_line(status))

@@ -24,7 +24,8 @@ def publish(charm: ops.CharmBase, now: Facts, own: dbcluster.UnitBag, status: Ho
     """Publish the leader's decisions, and return them; None if only a later hook may write them to controller.conf."""
     assert now.relation is not None
     on_disk = Rendered(now.on_disk.generation, dbcluster.digest(now.on_disk)) if now.on_disk else Rendered()
-    view = topology.View(now.app, {**now.peers, now.unit: own}, now.goal, on_disk, now.management.name)
+    units, today = {**now.peers, now.unit: own}, datetime.datetime.now(datetime.UTC).date()
+    view = topology.View(now.app, units, now.goal, on_disk, now.management.name, today)
     proposal = topology.propose(view, lambda: str(uuid.uuid4()))
     papers = apilinks.add(charm, _papers(charm.model, view, proposal.app, status))
     app = dataclasses.replace(proposal.app, papers=papers, ports=now.ports)

@@ -6,8 +6,6 @@ They are the real paths, without a root prefix: every unit has its own machine o
 from pathlib import Path
 
 STATE_DIR = Path("/var/lib/ha-controller")
-# Where Juju mounts storages of the name `data`.
-STORAGE_DIR = Path("/var/lib/juju/storage/data")
 UNIT_FILE = Path("/etc/systemd/system/ha-controller.service")
 # Permits controllerd's node to start. The charm writes this file, and every boot deletes it.
 START_PERMIT = Path("/run/ha-controller/start-permit")

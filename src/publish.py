@@ -21,6 +21,7 @@ from dbaccessor.state import hold
 from dbaccessor.status import Cluster
 from facts import Facts
 from hookstatus import HookStatus
+from removal import earlyjoin
 from tls import certificatefiles
 
 logger = logging.getLogger(__name__)
@@ -62,13 +63,13 @@ def publish(charm: ops.CharmBase, now: Facts, address: str, status: HookStatus) 
     )
     installed, certified = certificatefiles.Installed(now.own.certificate), False
     with status.writing():
-        installed = _certify(now, status)
+        installed = _certify(charm.model, now, request, status)
         certified = bool(installed.uses)
     own = dataclasses.replace(own, certificate=installed.uses)
     app = _decisions(charm, now, own, status)
     changed = False
     with status.writing():
-        changed = app is not None and _render(charm, now, app, status)
+        changed = app is not None and _render(charm, now, app, address, status)
     if installed.changed and not changed:
         unixhttp.reload(paths.STATE_DIR)
     if on_disk := controllerconf.read(paths.STATE_DIR):
@@ -88,10 +89,13 @@ def _subnets(now: Facts) -> tuple[str, ...] | None:
     return wish.subnets if wish.name else None
 
 
-def _certify(now: Facts, status: HookStatus) -> certificatefiles.Installed:
+def _certify(model: ops.Model, now: Facts, request: str, status: HookStatus) -> certificatefiles.Installed:
     """Install the certificates that were published for this unit. Call this before controller.conf is written."""
     clock = datetime.datetime.now(datetime.UTC)
-    installed = certificatefiles.install(paths.STATE_DIR, now.app.papers, now.controller_id, clock)
+    papers = now.app.papers
+    if not certificatefiles.has_certificate(paths.STATE_DIR):
+        papers = earlyjoin.with_own_certificate(model, now, request, clock)
+    installed = certificatefiles.install(paths.STATE_DIR, papers, now.controller_id, clock)
     if installed.waiting:
         status.say(ops.WaitingStatus(installed.waiting))
     return installed
@@ -115,12 +119,14 @@ def _decisions(charm: ops.CharmBase, now: Facts, own: dbcluster.UnitBag, status:
     if now.controller_id in app.departed:
         gone = f"controller {now.controller_id} has departed for good: remove this unit, add another"
         status.say(ops.BlockedStatus(gone))
-    elif own.address and now.controller_id not in app.addresses:
+    elif own.address and not (
+        now.controller_id in app.addresses or earlyjoin.provisional_address(now, app, own.address)
+    ):
         status.say(ops.WaitingStatus(app.missing_address(own.address)))
     return app
 
 
-def _render(charm: ops.CharmBase, now: Facts, app: dbcluster.AppBag, status: HookStatus) -> bool:
+def _render(charm: ops.CharmBase, now: Facts, app: dbcluster.AppBag, address: str, status: HookStatus) -> bool:
     """Write controller.conf and notify controllerd. Return whether the file changed."""
     view = app.conf(
         now.controller_id,
@@ -130,6 +136,7 @@ def _render(charm: ops.CharmBase, now: Facts, app: dbcluster.AppBag, status: Hoo
         application=charm.app.name,
         dying=now.goal.dying if now.goal is not None else (),
         metrics=now.metrics,
+        provisional_address=earlyjoin.provisional_address(now, app, address),
     )
     try:
         changed = controllerconf.write(view, paths.STATE_DIR)

@@ -5,6 +5,7 @@ The charm uses no StoredState. If a hook runs twice, the second run changes noth
 
 from __future__ import annotations
 
+import datetime
 import logging
 
 import ops
@@ -26,6 +27,7 @@ from dbaccessor.state import hold
 from facts import Facts
 from hookstatus import HookStatus
 from monitoring import endpoint, relations
+from removal import handover
 from tls import apicertificate
 
 logger = logging.getLogger(__name__)
@@ -56,12 +58,13 @@ class Reconciler:
             self._revive(now.disk)
             controlsocket.unit_leaves(paths.STATE_DIR)
             return
-        if storage.is_away(self._charm.model):
-            self.status.say(ops.WaitingStatus(f"this unit's storage (name: {storage.NAME}) is not attached"))
+        with self.status.writing():
+            if storage.adopt(self._charm.model) or storage.follow(self._charm.model, now.own):
+                now = facts.read(self._charm, event)
+        if absence := storage.absence(self._charm.model):
+            self.status.say(absence)
             return
         with self.status.writing():
-            if storage.adopt(self._charm.model):
-                now = facts.read(self._charm, event)
             if storage.is_used() and (reason := storage.objection(now)):
                 workload.stop()
                 now = storage.put_aside(now, reason)
@@ -71,7 +74,8 @@ class Reconciler:
         backup_note = ""
         with self.status.writing():
             backup_note = hookwork.follow(self._charm, now.options)
-        self._unit.set_ports(now.ports.dqlite, now.ports.api, *endpoint.open_ports(now.metrics))
+        # `juju expose` shows these ports to the world. Dqlite's is not among them: units reach each other without it.
+        self._unit.set_ports(now.ports.api, *endpoint.open_ports(now.metrics))
         relations.publish(self._charm, now.metrics)
         if problems := now.options.against(now.ports):
             self.status.say(ops.BlockedStatus("; ".join(problems)))
@@ -95,6 +99,8 @@ class Reconciler:
             self.status.say(unitstatus.of_node(self._node, storage.unused(self._charm.model), backup_note, api_note))
             controlsocket.has_shown(paths.STATE_DIR, self._node, of_cluster=self._unit.is_leader(), clients=clients)
             self._has_seen_node = True
+            today = datetime.datetime.now(datetime.UTC).date()
+            self.status.previous_note = unitstatus.after_loss(now.app.previous, self._node, today)
         if self._node is not None and self._node.dqlite_version:
             self._unit.set_workload_version(self._node.dqlite_version)
         if hold.is_held(paths.STATE_DIR):
@@ -102,12 +108,10 @@ class Reconciler:
             self.status.say_only(unitstatus.held(self._unit.name))
 
     def stop(self) -> None:
-        """Leave the cluster for good, and stop controllerd."""
+        """Leave the cluster for good, and stop controllerd. Waits while this unit may hold the last copy."""
         if paths.UNIT_FILE.exists():
             self._unit.status = ops.MaintenanceStatus(_LEAVING)  # Juju shows this at once. Leaving can take a minute.
-            if self._revive(facts.identity()):
-                controlsocket.wait_until_serving(paths.STATE_DIR, controlsocket.REVIVAL_TIMEOUT_SECONDS)
-            logger.info("this unit %s", controlsocket.leave(paths.STATE_DIR))
+            handover.leave(self._charm, self._revive_and_wait)
             workload.stop()
         self.status.say_only(ops.MaintenanceStatus("controllerd stopped"))
 
@@ -131,7 +135,7 @@ class Reconciler:
             self.remove()
         else:
             workload.stop()
-            self.status.say(ops.WaitingStatus(f"this unit's storage (name: {storage.NAME}) is not attached"))
+            self.status.say(storage.DETACHED)
 
     def application_status(self) -> ops.StatusBase | None:
         """Return the application's status; None if this event sets none."""
@@ -184,6 +188,10 @@ class Reconciler:
             problem = f"{workload.SERVICE} does not start: see `journalctl -u {workload.SERVICE}`"
             self.status.say(ops.BlockedStatus(problem))
             return False
+
+    def _revive_and_wait(self) -> None:
+        if self._revive(facts.identity()):
+            controlsocket.wait_until_serving(paths.STATE_DIR, controlsocket.REVIVAL_TIMEOUT_SECONDS)
 
     def _revive(self, disk: facts.Identity) -> bool:
         """Start a stopped member whose unit is leaving, and return whether that was needed.

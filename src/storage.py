@@ -1,7 +1,8 @@
 """The storage `data`, and what a unit does with the data of another unit that it finds there.
 
 A unit that has the storage when it is installed keeps its state directory there, and /var/lib/ha-controller is a link.
-A unit without the storage keeps its data on its machine, even if it gets the storage later.
+A unit without the storage keeps its data on its machine, even if it gets the storage later. Only Juju knows where the
+storage is mounted: the place differs between Juju's versions, and Juju 4 chooses a new one at each attachment.
 
 The data decides which controller a new unit is: if the unit finds data in its storage, it continues as the controller
 that wrote this data, under the same id. If that controller is gone for good, or the data is of another cluster, the
@@ -20,6 +21,7 @@ from typing import TYPE_CHECKING
 import msgspec
 import ops
 
+import controllerconf
 import paths
 from dbaccessor.state import hold
 from dbcluster import UnitBag
@@ -30,6 +32,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 NAME = "data"
+DETACHED = ops.WaitingStatus(f"this unit's storage (name: {NAME}) is not attached")
 _FOLDER = "ha-controller"
 _ASIDE = "aside"
 # The folders that `put_aside` does not move. mkfs creates lost+found.
@@ -38,7 +41,7 @@ _NOT_MOVED = (_ASIDE, "lost+found")
 
 def adopt(model: ops.Model) -> bool:
     """If the unit has a storage but no state directory, create the directory in the storage and return True."""
-    if paths.STATE_DIR.exists() or is_used() or not (attached := _attached(model)):
+    if paths.STATE_DIR.exists() or is_used() or not (attached := model.storages[NAME]):
         return False
     folder = attached[0].location / _FOLDER
     folder.mkdir(mode=0o700, exist_ok=True)
@@ -46,6 +49,24 @@ def adopt(model: ops.Model) -> bool:
     paths.STATE_DIR.parent.mkdir(parents=True, exist_ok=True)
     paths.STATE_DIR.symlink_to(folder)
     logger.info("this unit's data is in its storage: %s", folder)
+    return True
+
+
+def follow(model: ops.Model, own: UnitBag) -> bool:
+    """If this unit's storage is attached again at another place, point the link there and return True.
+
+    The storage must hold the data of the controller and cluster that the unit has published in `own`.
+    """
+    if not is_used() or (folder := _mounted_folder(model)) is None:
+        return False
+    found = controllerconf.read(folder) if folder != paths.STATE_DIR.readlink() else None
+    if found is None or found.controller_id != own.controller_id or own.cluster_uuid not in ("", found.cluster_uuid):
+        return False
+    link = paths.STATE_DIR.with_suffix(".new")
+    link.unlink(missing_ok=True)
+    link.symlink_to(folder)
+    link.replace(paths.STATE_DIR)
+    logger.info("this unit's storage has moved: %s", folder)
     return True
 
 
@@ -60,16 +81,26 @@ def clean(folder: Path) -> None:
     hold.release(folder)
 
 
-def is_away(model: ops.Model) -> bool:
-    """Return whether the storage with this unit's data is detached, or is being detached now."""
-    return is_used() and (not paths.STATE_DIR.exists() or not _attached(model))
+def absence(model: ops.Model) -> ops.StatusBase | None:
+    """Return the unit's status if the storage with its data is detached, or is being detached now; else None."""
+    if not is_used():
+        return None
+    if (folder := _mounted_folder(model)) is None:
+        return DETACHED
+    if folder != paths.STATE_DIR.readlink():
+        other = model.storages[NAME][0].full_id
+        return ops.BlockedStatus(
+            f"{other} does not hold this unit's data: juju detach-storage {other}, then attach the right storage"
+        )
+    return None if paths.STATE_DIR.exists() else DETACHED
 
 
 def unused(model: ops.Model) -> str:
     """Return a note for the unit's status if the unit has a storage, but its data is on the machine; "" otherwise."""
-    if is_used() or not _attached(model):
+    if is_used() or not model.storages[NAME]:
         return ""
-    return f"its data is not in the storage {NAME}, but on the machine; a new unit uses the storage"
+    remedy = f"to move it: juju add-unit {model.app.name}, then juju remove-unit {model.unit.name}"
+    return f"its data is not in the storage {NAME}, but on the machine; {remedy}"
 
 
 def objection(now: Facts) -> str:
@@ -111,6 +142,11 @@ def put_aside(now: Facts, reason: str) -> Facts:
     return dataclasses.replace(now, on_disk=None, disk=disk, own=UnitBag(address=now.own.address))
 
 
-def _attached(model: ops.Model) -> list[ops.Storage]:
-    """Return the unit's storage, [] if it has none. Asks Juju only if the mount directory exists."""
-    return model.storages[NAME] if paths.STORAGE_DIR.exists() else []
+def _mounted_folder(model: ops.Model) -> Path | None:
+    """Return the place for the state directory in the unit's storage; None if no storage is mounted."""
+    try:
+        location = next((one.location for one in model.storages[NAME]), None)
+    except ops.ModelError as error:  # Juju lists a storage before it has mounted it.
+        logger.info("the storage %s has no location yet: %s", NAME, error)
+        return None
+    return location / _FOLDER if location is not None and location.is_dir() else None

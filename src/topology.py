@@ -12,7 +12,8 @@ The rules are:
 - A cluster is founded once, by the bootstrap controller. The leader chooses another bootstrap controller only if the
   first one has departed or has no address. It never does so after a unit has reported data of the cluster. Each choice
   comes with a new cluster-uuid.
-- If all units with the cluster's data were removed, one of the remaining units founds a new cluster.
+- If all units with the cluster's data were removed, one of the remaining units founds a new cluster. The app bag
+  then names the previous cluster, so that the application's status can report the loss.
 
 In one case, a cluster is founded twice: the bootstrap controller is removed by force within seconds after the founding,
 before the leader sees its first db-state. If another unit has joined the first cluster by then, the second cluster does
@@ -22,11 +23,12 @@ not contain the data of the first.
 from __future__ import annotations
 
 import dataclasses
+import datetime
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from dbaccessor import conf, naturalorder
-from dbcluster import SCHEMA, AppBag, DbState, UnitBag, assigned_id
+from dbcluster import SCHEMA, AppBag, DbState, PreviousCluster, UnitBag, assigned_id
 
 
 @dataclass(frozen=True)
@@ -66,6 +68,7 @@ class View:
     goal: Goal | None
     rendered: Rendered = Rendered()
     space: str | None = ""
+    today: datetime.date = datetime.date.min
 
     @property
     def staying(self) -> Mapping[str, UnitBag]:
@@ -247,6 +250,7 @@ def _with_cluster(view: View, app: AppBag, whole: bool, new_uuid: Callable[[], s
         if founder is None:
             return app
         reasons.append(f"no unit is left that held cluster {app.cluster_uuid}: controller {founder} founds a new one")
+        app = dataclasses.replace(app, previous=PreviousCluster(app.cluster_uuid, view.today))
         return dataclasses.replace(app, cluster_uuid=new_uuid(), bootstrap_controller=founder, bootstrapped=False)
     if app.bootstrapped and app.cluster_uuid:
         return app

@@ -5,6 +5,7 @@ Pure. A unit is blocked only if a person must act, and then the line says what t
 
 from __future__ import annotations
 
+import datetime
 import errno
 from collections import Counter
 from pathlib import Path
@@ -15,7 +16,9 @@ from controlsocket import Status
 from dbaccessor.plaintext import plain
 from dbaccessor.state import freespace
 from dbaccessor.status import Cluster, Line, without_node_ids
+from dbcluster import PreviousCluster
 
+_LOSS_SHOWN = datetime.timedelta(days=7)
 _STATUSES = {"active": ops.ActiveStatus, "waiting": ops.WaitingStatus, "blocked": ops.BlockedStatus}
 
 
@@ -68,6 +71,20 @@ def of_cluster(status: Status | None, notes: str = "") -> ops.StatusBase:
     else:
         shown = _shown(status, status.headline.cluster if status.headline is not None else None)
     return type(shown)(f"{shown.message}; {notes}") if notes else shown
+
+
+def after_loss(previous: PreviousCluster | None, status: Status | None, today: datetime.date) -> str:
+    """Return a note for the application's status if this cluster began empty, in place of another one; else "".
+
+    The note ends after a week, or with the cluster's first epoch: restoring or recovering data begins a new one.
+    """
+    epoch = status.cluster.epoch.number if status is not None and status.cluster is not None else 1
+    if previous is None or epoch > 1 or today - previous.ended > _LOSS_SHOWN:
+        return ""
+    return (
+        f"new, empty cluster since {previous.ended}: the data of cluster {previous.uuid[:8]} left with its last unit;"
+        " to get it back, restore a backup"
+    )
 
 
 def _shown(status: Status, line: Line | None) -> ops.StatusBase:

@@ -56,6 +56,10 @@ def request(state_dir: Path) -> str:
     return text
 
 
+def has_certificate(state_dir: Path) -> bool:
+    return (state_dir / DIRECTORY / "cert.pem").exists()
+
+
 def install(state_dir: Path, papers: Papers, controller_id: str, now: datetime.datetime) -> Installed:
     """Write the certificate files from `papers`, which must come from an earlier, successful hook.
 
@@ -63,7 +67,7 @@ def install(state_dir: Path, papers: Papers, controller_id: str, now: datetime.d
     unit would report an unusable certificate as in use, and the leader could retire the old authority that still works.
     """
     folder = state_dir / DIRECTORY
-    here = certificates.digest(_first(_read(folder / "cert.pem"))) if (folder / "cert.pem").exists() else ""
+    here = certificates.digest(_first(_read(folder / "cert.pem"))) if has_certificate(state_dir) else ""
     issued = papers.issued.get(controller_id)
     asked = _read(folder / _REQUEST).partition("\n")[2]
     if issued is None or issued.request != certificates.digest(asked):

@@ -31,10 +31,12 @@ from dbaccessor import conf, unixhttp
 from dbaccessor.policy import headline
 from dbaccessor.tls import signing
 from dbcluster import AppBag, UnitBag
+from removal import handover
 from tls import certificates, certificatesecret
 from topology import Goal
 
 APP = "control"
+JUJU_VERSION = "4.0.12"
 _USER_VERBS = ("add", "add-application", "disable", "enable", "remove")
 
 
@@ -220,7 +222,6 @@ class Machine:
         (self.charm_dir / "lib" / "controller" / "daemon.py").write_text("version = 1\n")
         self.be_unit(0)
         monkeypatch.setattr(paths, "STATE_DIR", self.state_dir)
-        monkeypatch.setattr(paths, "STORAGE_DIR", root / "storage" / "data")
         monkeypatch.setattr(paths, "UNIT_FILE", root / "system" / "ha-controller.service")
         monkeypatch.setattr(paths, "HACTL", root / "bin" / "hactl")
         monkeypatch.setattr(paths, "START_PERMIT", root / "run" / "start-permit")
@@ -232,6 +233,7 @@ class Machine:
         monkeypatch.setattr(ownaddresses, "read", lambda: self.own_addresses)
         monkeypatch.setattr(workload, "ask_for_hook", self._ask_for_hook)
         monkeypatch.setattr(controlsocket, "SERVING_TIMEOUT_SECONDS", 0.0)
+        monkeypatch.setattr(handover, "DEADLINE_SECONDS", 0.0)
         monkeypatch.setattr(restarts, "UNWELL_SECONDS", 0.0)
         monkeypatch.setattr(restarts, "PATIENCE_SECONDS", 0.0)
 
@@ -261,7 +263,9 @@ class Machine:
 
     def be_unit(self, number: int) -> None:
         """Run hooks as this unit from now on."""
-        self.context = testing.Context(charm.ControllerCharm, app_name=APP, unit_id=number, charm_root=self.charm_dir)
+        self.context = testing.Context(
+            charm.ControllerCharm, app_name=APP, unit_id=number, charm_root=self.charm_dir, juju_version=JUJU_VERSION
+        )
 
     def units(self, *alive: int, dying: tuple[int, ...] = ()) -> None:
         """Make Juju's goal these units."""

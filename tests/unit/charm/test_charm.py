@@ -124,10 +124,16 @@ def test_only_root_may_enter_the_state_folder(machine: Machine):
     assert machine.state_dir.stat().st_mode & 0o777 == 0o700
 
 
-def test_the_ports_are_open(machine: Machine):
+def test_juju_expose_opens_the_api_and_not_dqlite(machine: Machine):
     out = machine.run(machine.context.on.start(), state(relation(), "10.0.0.4/24"))
 
-    assert out.opened_ports == {testing.TCPPort(17666), testing.TCPPort(17070)}
+    assert out.opened_ports == {testing.TCPPort(17070)}
+
+
+def test_a_refresh_closes_the_dqlite_port_that_earlier_versions_opened(machine: Machine):
+    given = dataclasses.replace(state(relation(), "10.0.0.4/24"), opened_ports={testing.TCPPort(17666)})
+
+    assert machine.run(machine.context.on.upgrade_charm(), given).opened_ports == {testing.TCPPort(17070)}
 
 
 # What the operator is told about addresses.

@@ -406,7 +406,7 @@ def test_a_member_that_was_rebooted_on_its_way_out_runs_until_it_has_said_goodby
 
     machine.systemd.running = False  # Once more, between two hooks.
     with machine.controllerd:
-        machine.controllerd.serve()
+        machine.controllerd.serve(members=2)
         machine.run(machine.context.on.stop(), state(None))
 
     assert machine.systemd.calls == [*started * 2, *["stop ha-controller.service"] * member]
@@ -444,7 +444,7 @@ def test_stop_leaves_the_cluster_and_then_stops_the_service(machine: Machine):
     with machine.controllerd:
         out = machine.run(machine.context.on.stop(), state(None))
 
-    assert machine.controllerd.requests == ["POST /leave"]
+    assert machine.controllerd.requests == ["GET /status", "POST /leave"]
     assert machine.systemd.calls == ["stop ha-controller.service"]
     leaving, stopped = ops.MaintenanceStatus("leaving the cluster"), ops.MaintenanceStatus("controllerd stopped")
     assert (machine.context.unit_status_history[-1], out.unit_status) == (leaving, stopped)

@@ -126,15 +126,20 @@ def test_what_came_of_leaving_is_one_sentence(machine: Machine, answer: tuple[in
     machine.controllerd.leave = answer
 
     with machine.controllerd:
-        assert controlsocket.leave(machine.state_dir).startswith(said)
+        has_left, sentence = controlsocket.leave(machine.state_dir)
+
+    assert sentence.startswith(said)
+    assert has_left == said.startswith("left")
 
 
 def test_what_a_controllerd_that_is_killed_meanwhile_had_done_is_not_known(machine: Machine):
     with rawsocket(machine.state_dir / "control.socket", lambda _: TORN):
-        assert controlsocket.leave(machine.state_dir).startswith("may not have left the cluster: ")
+        assert controlsocket.leave(machine.state_dir)[1].startswith("may not have left the cluster: ")
         with pytest.raises(controlsocket.NotDone, match="the outcome is unknown"):
             controlsocket.rebuild(machine.state_dir, force=False)
 
 
 def test_leaving_without_a_controllerd_says_so(machine: Machine):
-    assert controlsocket.leave(machine.state_dir).startswith("did not leave the cluster: controllerd does not listen")
+    assert controlsocket.leave(machine.state_dir)[1].startswith(
+        "did not leave the cluster: controllerd does not listen"
+    )

@@ -82,6 +82,7 @@ def test_the_keys_and_forms_of_the_app_bag_are_the_contract_s():
         "certificates": "",
         "management-space": '{"name": "mgmt", "subnets": ["10.1.0.0/24"]}',
         "ports": "",
+        "previous-cluster": "",
     }
     assert AppBag.parse(dataclasses.replace(bag, ports=Ports(7001, 7002)).dump()).ports == Ports(7001, 7002)
 

@@ -32,7 +32,7 @@ def test_without_a_relation_only_the_machine_itself_can_read_the_metrics(machine
     out = machine.run(machine.context.on.config_changed(), related())
 
     assert on_disk(machine).metrics == HERE
-    assert {port.port for port in out.opened_ports} == {17666, 17070}
+    assert {port.port for port in out.opened_ports} == {17070}
 
 
 def test_prometheus_is_told_where_each_unit_is_and_finds_the_port_open_until_it_leaves(machine: Machine):

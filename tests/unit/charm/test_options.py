@@ -86,7 +86,7 @@ def test_ports_are_those_with_which_the_cluster_was_founded(machine: Machine):
     founding = state(relation(), "10.0.0.4/24", config=chosen)
     out = machine.run(machine.context.on.start(), founding)
     assert app_bag(out).ports == Ports(7001, 7002)
-    assert {port.port for port in out.opened_ports} == {7001, 7002}
+    assert {port.port for port in out.opened_ports} == {7002}
 
     later = machine.run(machine.context.on.start(), dataclasses.replace(out, config={"dqlite-port": 7001}))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import datetime
 import json
 from collections.abc import Iterator
 
@@ -10,7 +11,7 @@ import pytest
 
 import topology
 from charmmachine import FOUNDED, OWN, Machine, app_bag, relation, state
-from dbcluster import AppBag, UnitBag
+from dbcluster import AppBag, PreviousCluster, UnitBag
 from manyunits import Model
 from topology import Goal, Rendered, View
 
@@ -92,6 +93,25 @@ def test_a_unit_that_waited_for_the_old_cluster_founds_one_when_it_has_seen_that
 
     assert (first.cluster_uuid, first.departed) == ("u-1", ("0", "1"))
     assert (second.cluster_uuid, second.bootstrap_controller) == ("u-2", "5")
+    assert (first.previous, second.previous.uuid) == (None, "u-1")
+
+
+@pytest.mark.parametrize(
+    ("days", "epoch", "is_shown"),
+    [(0, 1, True), (7, 1, True), (8, 1, False), (0, 2, False)],
+    ids=["at once", "after a week", "later", "after a restore"],
+)
+def test_the_application_says_that_its_cluster_began_empty(machine: Machine, days: int, epoch: int, is_shown: bool):
+    ended = datetime.datetime.now(datetime.UTC).date() - datetime.timedelta(days=days)
+    app = dataclasses.replace(FOUNDED, previous=PreviousCluster("1a2b3c4d-0000", ended))
+    machine.controllerd.serve()
+    machine.controllerd.status["cluster"]["epoch"]["number"] = epoch
+
+    with machine.controllerd:
+        out = machine.run(machine.context.on.update_status(), state(relation(app, OWN), "10.0.0.4/24"))
+
+    note = f"new, empty cluster since {ended}: the data of cluster 1a2b3c4d left with its last unit"
+    assert (note in out.app_status.message) == is_shown
 
 
 # One unit after the other.

@@ -21,7 +21,6 @@ DATA = testing.Storage("data")
 
 def folder(machine: Machine) -> Path:
     """Where Juju mounts the storage on this machine."""
-    paths.STORAGE_DIR.mkdir(parents=True, exist_ok=True)
     return DATA.get_filesystem(machine.context) / "ha-controller"
 
 
@@ -69,7 +68,10 @@ def test_a_unit_that_has_data_on_its_machine_goes_on_there_and_says_so(machine: 
         out = machine.run(machine.context.on.storage_attached(DATA), given)
 
     assert not machine.state_dir.is_symlink()
-    assert "its data is not in the storage data, but on the machine" in out.unit_status.message
+    assert out.unit_status.message.endswith(
+        "its data is not in the storage data, but on the machine;"
+        f" to move it: juju add-unit {APP}, then juju remove-unit {APP}/0"
+    )
 
 
 def test_a_new_unit_continues_as_the_controller_whose_data_it_gets(new: Machine):
@@ -165,6 +167,59 @@ def test_a_unit_whose_storage_is_taken_away_waits_for_it(new: Machine):
 
     new.run(new.context.on.storage_attached(DATA), given)
     assert new.systemd.running
+
+
+def detached(machine: Machine) -> testing.State:
+    """Let the unit serve from its storage, and detach that. Return the state without a storage."""
+    given = state(relation(FOUNDED, OWN), "10.0.0.4/24")
+    machine.run(machine.context.on.install(), with_storage(state(None)))
+    machine.run(machine.context.on.start(), with_storage(given))
+    machine.run(machine.context.on.storage_detaching(DATA), with_storage(given))
+    return given
+
+
+def test_a_unit_follows_its_storage_to_another_mount_point(new: Machine):
+    given, again = detached(new), testing.Storage("data")
+    moved = folder(new).rename(again.get_filesystem(new.context) / "ha-controller")
+
+    new.run(new.context.on.storage_attached(again), dataclasses.replace(given, storages={again}))
+
+    assert new.state_dir.readlink() == moved
+    assert new.systemd.running
+    assert f"RequiresMountsFor={moved}" in paths.UNIT_FILE.read_text()
+
+
+@pytest.mark.parametrize(
+    "found",
+    [None, FOUNDED.conf("1", network_latency_ms=60, extra={})],
+    ids=["an empty storage", "the storage of another controller"],
+)
+def test_a_unit_does_not_follow_a_storage_without_its_data(new: Machine, found):
+    given, other = detached(new), testing.Storage("data")
+    if found is not None:
+        (other.get_filesystem(new.context) / "ha-controller").mkdir()
+        controllerconf.write(found, other.get_filesystem(new.context) / "ha-controller")
+
+    out = new.run(new.context.on.storage_attached(other), dataclasses.replace(given, storages={other}))
+
+    assert new.state_dir.readlink() == folder(new)
+    assert not new.systemd.running
+    assert out.unit_status == ops.BlockedStatus(
+        f"data/{other.index} does not hold this unit's data: juju detach-storage data/{other.index},"
+        " then attach the right storage"
+    )
+
+
+def test_a_unit_waits_for_a_storage_that_juju_lists_but_has_not_mounted(new: Machine, monkeypatch: pytest.MonkeyPatch):
+    def unknown(_: ops.Storage) -> Path:
+        raise ops.ModelError("storage attachment not provisioned")
+
+    given = detached(new)
+    monkeypatch.setattr(ops.Storage, "location", property(unknown))
+
+    out = new.run(new.context.on.update_status(), with_storage(given))
+
+    assert out.unit_status == ops.WaitingStatus("this unit's storage (name: data) is not attached")
 
 
 def test_a_number_that_a_controller_brought_along_is_not_given_again():

@@ -1,0 +1,1 @@
+"""Keeps the data when units are removed before their replacements have joined the cluster."""

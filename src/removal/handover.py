@@ -1,0 +1,75 @@
+"""Takes a removed unit's node out of the cluster, and keeps the hook running until the unit may go (`lastcopy`).
+
+A charm cannot refuse a removal. But Juju continues only when the hook has succeeded.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import logging
+import os
+import time
+from collections.abc import Callable
+
+import ops
+
+import controlsocket
+import dbcluster
+import facts
+import paths
+import unitstatus
+from dbaccessor.state import hold
+from removal import lastcopy
+
+logger = logging.getLogger(__name__)
+
+# Longer than a cloud needs for a new machine. After this time the hook fails, and Juju runs it again.
+DEADLINE_SECONDS = 1800.0
+POLL_SECONDS = 1.0
+
+
+class Unfinished(Exception):
+    """The unit must not go yet, so the hook has to fail. The message says why, and how to go on."""
+
+
+def leave(charm: ops.CharmBase, revive: Callable[[], None]) -> None:
+    """Return when the node has left the cluster, or when the unit may go without that. Raises Unfinished.
+
+    `revive` starts controllerd if it is stopped.
+    """
+    app, deadline = _app_bag(charm), time.monotonic() + DEADLINE_SECONDS
+    refusal, shown = None, None
+    while True:
+        revive()
+        view = _view(charm.unit.name, app, refusal)
+        disk = facts.identity()
+        is_free = not disk.cluster_uuid or disk.has_left
+        if is_free or lastcopy.may_go(view) or lastcopy.has_successor(view):
+            has_left, refusal = controlsocket.leave(paths.STATE_DIR)
+            logger.info("this unit %s", refusal)
+            if has_left or is_free or lastcopy.may_go(view := _view(charm.unit.name, app, refusal)):
+                return
+        status = unitstatus.one_line(lastcopy.holding(view))
+        if status != shown:
+            logger.info("this unit %s", status.message)
+            charm.unit.status = shown = status  # Juju shows this at once.
+        if time.monotonic() >= deadline:
+            raise Unfinished(f"{charm.unit.name} {status.message}")
+        time.sleep(POLL_SECONDS)
+
+
+def _view(unit: str, app: dbcluster.AppBag, refusal: str | None) -> lastcopy.View:
+    view = lastcopy.View(unit, facts.goal_state(), app, controlsocket.status(paths.STATE_DIR), refusal)
+    if hold.is_held(paths.STATE_DIR):
+        return dataclasses.replace(view, held_on=os.environ.get("JUJU_MACHINE_ID", "N"))
+    return view
+
+
+def _app_bag(charm: ops.CharmBase) -> dbcluster.AppBag:
+    """Return the app bag. If it cannot be read, return an empty one: then only controllerd can let the unit go."""
+    try:
+        relation = charm.model.get_relation(dbcluster.ENDPOINT)
+        return dbcluster.AppBag.parse(relation.data[charm.app] if relation else {})
+    except (ops.ModelError, dbcluster.BadBag) as error:
+        logger.warning("the application databag cannot be read: %s", error)
+        return dbcluster.AppBag()
