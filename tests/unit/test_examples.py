@@ -11,15 +11,15 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-# Copies of the pages as they were first released.
-RELEASED = sorted((ROOT / "tests" / "golden" / "released-docs").glob("*.md"))
+# Copies of the pages as they were first released, and in a folder for each later release.
+RELEASED = sorted((ROOT / "tests" / "golden" / "released-docs").rglob("*.md"))
 # The reference has fragments only.
 TODAY = sorted(page for folder in ("how-to", "explanation") for page in (ROOT / "docs" / folder).glob("*.md"))
 
 
 def examples(pages: list[Path]) -> list[object]:
     return [
-        pytest.param(block, id=f"{page.stem}-{number}")
+        pytest.param(block, id=f"{page.parent.name}-{page.stem}-{number}")
         for page in pages
         for number, block in enumerate(re.findall(r"```python\n(.*?)```", page.read_text(), re.DOTALL))
     ]
