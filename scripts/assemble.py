@@ -57,19 +57,17 @@ def main(root: Path) -> Path:
     target = root / "build" / f"ha-controller_{architecture}_assembled.charm"
     target.parent.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory(dir=target.parent, prefix=".tree-") as folder:
-        tree = Path(folder)
+        tree, packed = Path(folder) / "charm", Path(folder) / target.name
+        tree.mkdir()
         notes = [
             *copy_charm(root, tree),
             *copy_packages(root / "requirements.txt", tree / "venv"),
             *copy_libraries(tree),
         ]
         write_manifest(tree, architecture, notes)
-        packed = target.with_name(f".{target.name}.new")
         pack(tree, packed)
-    if target.exists() and target.read_bytes() == packed.read_bytes():
-        packed.unlink()
-    else:
-        packed.rename(target)
+        if not target.exists() or target.read_bytes() != packed.read_bytes():
+            packed.rename(target)
     for note in notes:
         print(f"pack: {note}", file=sys.stderr)
     return target
