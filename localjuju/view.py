@@ -49,7 +49,8 @@ def storage(model: Model) -> dict[str, Any]:
         status = {"current": "attached" if one.unit else "detached", "since": ""}
         shape = {"life": "dying" if one.is_detaching else "alive", "status": status}
         units = {one.unit: {"location": one.location}} if one.unit else {}
-        shapes["storage"][one.id] = {**shape, "kind": "filesystem", "attachments": {"units": units}}
+        kind = {"kind": "filesystem", "persistent": False}  # Juju reports that only for volumes.
+        shapes["storage"][one.id] = {**shape, **kind, "attachments": {"units": units}}
         number = one.id.partition("/")[2]
         shapes["filesystems"][number] = {**shape, "storage": one.id, "pool": one.pool, "size": one.mebibytes}
     return shapes if model.storages.known else {}
