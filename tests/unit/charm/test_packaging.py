@@ -158,6 +158,23 @@ def test_the_management_binding_and_option_are_the_ones_the_charm_uses():
     assert list(yaml.safe_load((ROOT / "metadata.yaml").read_text())["extra-bindings"]) == [managementspace.BINDING]
 
 
+def test_the_metadata_has_no_endpoint_or_resource_that_the_last_release_lacks():
+    """Juju 4.0 refuses `juju refresh --path` to a charm with a new endpoint. A new resource needs `--resource`."""
+    metadata = yaml.safe_load((ROOT / "metadata.yaml").read_text())
+    names = {name for key in ("peers", "requires", "provides", "extra-bindings") for name in metadata[key]}
+
+    assert names == {
+        "db-cluster",
+        "certificates",
+        "s3-credentials",
+        "controller",
+        "metrics-endpoint",
+        "cos-agent",
+        "management",
+    }
+    assert "resources" not in metadata
+
+
 def test_the_interface_of_the_peers_is_the_one_the_charm_uses():
     peers = yaml.safe_load((ROOT / "metadata.yaml").read_text())["peers"]
 
