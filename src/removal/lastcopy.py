@@ -15,8 +15,10 @@ from dataclasses import dataclass
 import ops
 
 import dbcluster
+import paths
 from controlsocket import Status
 from dbaccessor import naturalorder
+from dbaccessor.state import hold
 from dbaccessor.status import Member
 from dbcluster import AppBag, DbState
 from topology import Goal
@@ -77,7 +79,7 @@ def holding(view: View) -> ops.StatusBase:
     if view.goal is None:
         kind, reason = ops.WaitingStatus, "Juju does not say which units stay"
     elif view.held_on is not None:
-        start = f"juju exec --machine {view.held_on} -- rm /var/lib/ha-controller/held"
+        start = f"juju exec --machine {view.held_on} -- sudo rm {paths.STATE_DIR / hold.FILE_NAME}"
         reason = f"controllerd is stopped on purpose; to start it: {start}"
     elif view.node is None:
         reason = "controllerd does not answer: see `journalctl -u ha-controller`"
