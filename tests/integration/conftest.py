@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
 import subprocess
@@ -9,25 +10,31 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+import jubilant
 import pytest
 import pytest_asyncio
+from deployment import APP, WAIT_SECONDS, Deployment
 from juju.application import Application
+from machines import ON_LOCALJUJU
 from pytest_operator.plugin import OpsTest
 
 ROOT = Path(__file__).resolve().parents[2]
 # What the programs under test find by themselves, and what the other tests share.
 sys.path[:0] = [str(ROOT / folder) for folder in ("lib", "src", "tests/support")]
 
-APP = "controller"
 UNITS = 3
-
-# `localjuju as-juju` sets it. Without it, the tests run on the Juju controller that you are logged in to.
-ON_LOCALJUJU = "LOCALJUJU_HOME" in os.environ
 
 
 def pytest_configure(config: pytest.Config) -> None:
     if ON_LOCALJUJU:
         config.option.destructive_mode = True  # There is no LXD in which charmcraft could pack.
+
+
+def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
+    with_libjuju = [item for item in items if "ops_test" in item.fixturenames]
+    if with_libjuju and jubilant.Juju().version().major >= 4:
+        for item in with_libjuju:
+            item.add_marker(pytest.mark.skip(reason="pytest-operator needs python-libjuju, which refuses Juju 4"))
 
 
 @pytest.fixture(scope="session")
@@ -68,6 +75,38 @@ def charm_file() -> Path:
     return Path(packed.strip().splitlines()[-1])
 
 
+@contextlib.contextmanager
+def deployed(charm_file: Path) -> Iterator[Deployment]:
+    """Yield a new model for the charm. At the end, check that no hook has failed in it."""
+    with jubilant.temp_model() as juju:
+        juju.wait_timeout = WAIT_SECONDS
+        deployment = Deployment(juju, charm_file)
+        try:
+            yield deployment
+        finally:
+            deployment.stop_writing()
+        assert not deployment.failed_hooks()
+
+
+@pytest.fixture
+def deployment(charm_file: Path) -> Iterator[Deployment]:
+    with deployed(charm_file) as deployment:
+        yield deployment
+
+
+@pytest.fixture(scope="module")
+def three_units(charm_file: Path) -> Iterator[Deployment]:
+    with deployed(charm_file) as deployment:
+        deployment.deploy(UNITS)
+        yield deployment
+
+
+@pytest.fixture
+def other_model() -> Iterator[jubilant.Juju]:
+    with jubilant.temp_model() as juju:
+        yield juju
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Function) -> Iterator[None]:
     """Add the status of its model to the report of a failed test."""
@@ -83,4 +122,6 @@ def _model(item: pytest.Function) -> str | None:
     shared = getattr(item, "funcargs", {})
     if "ops_test" in shared:
         return shared["ops_test"].model_full_name
+    if found := shared.get("deployment") or shared.get("three_units"):
+        return found.juju.model
     return shared["juju"].model if "juju" in shared else None

@@ -10,7 +10,7 @@ from pytest_operator.plugin import OpsTest
 from views import agreed, leads, recovered
 
 ROOT = Path(__file__).parents[2]
-pytestmark = [pytest.mark.long, pytest.mark.abort_on_fail]
+pytestmark = [pytest.mark.long, pytest.mark.abort_on_fail, pytest.mark.containers]
 
 
 def localjuju(ops_test: OpsTest, *words: str) -> None:

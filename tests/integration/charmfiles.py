@@ -1,0 +1,54 @@
+"""Makes other charms from the packed one, with its packages and libraries, so that charmcraft runs only once."""
+
+from __future__ import annotations
+
+import io
+import subprocess
+import tarfile
+import zipfile
+from collections.abc import Mapping
+from pathlib import Path
+
+import yaml
+
+ROOT = Path(__file__).resolve().parents[2]
+_DESCRIPTIONS = ("metadata.yaml", "config.yaml", "actions.yaml")
+
+
+def newer(packed: Path, folder: Path) -> Path:
+    """Return a charm in which controllerd's code differs."""
+    return _copy(packed, folder / "newer.charm", (), {"lib/controller/newer.py": b"NEWER = True\n"})
+
+
+def released(packed: Path, folder: Path, commit: str) -> Path:
+    """Return the charm of an earlier commit. The checkout must have that commit."""
+    parts = ("src", "lib", *_DESCRIPTIONS)
+    archive = subprocess.run(["git", "-C", ROOT, "archive", commit, *parts], check=True, stdout=subprocess.PIPE).stdout
+    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+        files = {entry.name: tar.extractfile(entry).read() for entry in tar if entry.isfile()}
+    return _copy(packed, folder / f"{commit}.charm", parts, files)
+
+
+def model_count(packed: Path, folder: Path) -> Path:
+    """Return the charm of docs/how-to/relate-an-application.md."""
+    source = ROOT / "tests" / "support" / "charms" / "modelcount"
+    described = yaml.safe_load((source / "charmcraft.yaml").read_text())
+    metadata = {key: described[key] for key in ("name", "summary", "description", "requires")}
+    files = {
+        "metadata.yaml": yaml.safe_dump(metadata).encode(),
+        "actions.yaml": yaml.safe_dump(described["actions"]).encode(),
+        "src/charm.py": (source / "src" / "charm.py").read_bytes(),
+    }
+    return _copy(packed, folder / "model-count.charm", ("src", *_DESCRIPTIONS), files)
+
+
+def _copy(packed: Path, target: Path, without: tuple[str, ...], files: Mapping[str, bytes]) -> Path:
+    with zipfile.ZipFile(packed) as old, zipfile.ZipFile(target, "w") as new:
+        for entry in old.infolist():
+            if entry.filename.partition("/")[0] not in without:
+                new.writestr(entry, old.read(entry))
+        for name, content in files.items():
+            entry = zipfile.ZipInfo(name)
+            entry.external_attr = 0o100755 << 16
+            new.writestr(entry, content)
+    return target

@@ -1,0 +1,116 @@
+"""Does to the units' machines what Juju has no command for: on an LXD cloud with `lxc`, else with localjuju."""
+
+from __future__ import annotations
+
+import ipaddress
+import json
+import os
+import subprocess
+from collections.abc import Sequence
+
+import jubilant
+import pytest
+
+# `localjuju as-juju` sets it. Without it, the tests run on the Juju controller that you are logged in to.
+ON_LOCALJUJU = "LOCALJUJU_HOME" in os.environ
+
+
+def lxc(*words: str) -> str:
+    done = subprocess.run(
+        ["lxc", *words], capture_output=True, text=True, timeout=120, stdin=subprocess.DEVNULL, check=False
+    )
+    assert done.returncode == 0, f"lxc {' '.join(words)}: {done.stderr}"
+    return done.stdout
+
+
+class Containers:
+    """The machines of a model on a real Juju. `learn` must have seen a unit before the other methods get its name."""
+
+    def __init__(self, juju: jubilant.Juju) -> None:
+        self._juju = juju
+        self._containers: dict[str, str] = {}
+        self._numbers: dict[str, str] = {}
+
+    def learn(self, status: jubilant.Status) -> None:
+        for app in status.apps.values():
+            for name, unit in app.units.items():
+                if (machine := status.machines.get(unit.machine)) and machine.instance_id not in ("", "pending"):
+                    self._containers[name], self._numbers[name] = machine.instance_id, unit.machine
+
+    def command(self, unit: str, words: Sequence[str]) -> list[str]:
+        """Return the command line that runs a program on the unit's machine as root, without Juju."""
+        return ["lxc", "exec", self._containers[unit], "--", *words]
+
+    def power_off(self, *units: str) -> None:
+        lxc("stop", "--force", *(self._containers[unit] for unit in units))
+
+    def power_on(self, *units: str) -> None:
+        lxc("start", *(self._containers[unit] for unit in units))
+
+    def stop_juju(self, *units: str) -> None:
+        """Let no hook run until `start_juju`, not even after a reboot. The controller may serve other models."""
+        for unit in units:
+            self._systemctl(unit, "disable")
+
+    def start_juju(self, *units: str) -> None:
+        for unit in units:
+            self._systemctl(unit, "enable")
+
+    def _systemctl(self, unit: str, verb: str) -> None:
+        service = f"jujud-machine-{self._numbers[unit]}.service"
+        lxc("exec", self._containers[unit], "--", "systemctl", verb, "--now", service)
+
+    def deploy_with_two_networks(self, charm: os.PathLike[str], app: str, units: int) -> str:
+        """Deploy the charm on machines with a second network card. Return that card's subnet."""
+        profiles = json.loads(lxc("profile", "list", "--format", "json"))
+        (profile,) = (one["name"] for one in profiles if self._juju.show_model().short_name in one["name"])
+        used = {
+            device.get("network") for one in profiles for device in one["devices"].values() if one["name"] == "default"
+        }
+        known = self._juju.cli("subnets")
+        for network in json.loads(lxc("network", "list", "--format", "json")):
+            address = network["config"].get("ipv4.address", "none")
+            subnet = str(ipaddress.ip_network(address, strict=False)) if "/" in address else None
+            if subnet and subnet in known and network["name"] not in used:
+                lxc("profile", "device", "add", profile, "eth1", "nic", "name=eth1", f"network={network['name']}")
+                self._juju.deploy(charm, app, num_units=units)
+                return subnet
+        pytest.skip("LXD has only one network: run `lxc network create second`")
+
+
+class Hosts:
+    """The same for a model on localjuju."""
+
+    _SECOND = "10.78.0.0/24"
+
+    def __init__(self, juju: jubilant.Juju) -> None:
+        from localjuju.client import Client
+
+        self._client = Client(f"{os.environ['LOCALJUJU_HOME']}/models/{juju.show_model().short_name}")
+
+    def learn(self, status: jubilant.Status) -> None:
+        """Do nothing: localjuju finds a host by its unit's name."""
+
+    def command(self, unit: str, words: Sequence[str]) -> list[str]:
+        return self._client.on_unit(unit, words)
+
+    def power_off(self, *units: str) -> None:
+        """Freeze the services and cut the network. A host of localjuju boots again as soon as it is killed."""
+        for unit in units:
+            self._client.call("cut", units=[unit])
+            self._client.call("pause", unit=unit)
+
+    def power_on(self, *units: str) -> None:
+        for unit in units:
+            self._client.call("reboot", unit=unit)
+        self._client.call("heal", units=list(units))
+
+    def stop_juju(self, *_: str) -> None:
+        self._client.call("stop-juju")
+
+    def start_juju(self, *_: str) -> None:
+        self._client.call("start-juju")
+
+    def deploy_with_two_networks(self, charm: os.PathLike[str], app: str, units: int) -> str:
+        self._client.call("deploy", path=str(charm), name=app, units=units, extra_address=[self._SECOND])
+        return self._SECOND

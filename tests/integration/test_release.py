@@ -1,0 +1,41 @@
+"""`juju refresh --path` from the last release needs no further option, and keeps the data."""
+
+from pathlib import Path
+
+import charmfiles
+import pytest
+from deployment import APP, Deployment
+
+pytestmark = pytest.mark.long
+
+RELEASE = "6fb2aac9"
+
+
+def test_three_units_are_refreshed(deployment: Deployment, tmp_path: Path):
+    deployment.deploy(3, charmfiles.released(deployment.charm, tmp_path, RELEASE))
+    before = deployment.started_at()
+
+    deployment.juju.refresh(APP, path=deployment.charm)
+
+    deployment.wait_for_restarts(before)
+    deployment.check_rows()
+    assert [unit.open_ports for unit in deployment.units().values()] == [["17070/tcp"]] * 3
+
+
+def test_a_unit_beside_an_unused_storage_names_the_remedy(deployment: Deployment, tmp_path: Path):
+    juju, old = deployment.juju, f"{APP}/0"
+    if juju.version().major < 4:
+        pytest.skip("on Juju 3, the release uses its storage")
+    deployment.deploy(1, charmfiles.released(deployment.charm, tmp_path, RELEASE), storage={"data": "lxd,1G"})
+    before = deployment.started_at()
+
+    juju.refresh(APP, path=deployment.charm)
+    deployment.wait_for_restarts(before)
+    for command in deployment.message(old).partition("to move it: ")[2].split(", then "):
+        _, verb, name = command.split()
+        juju.add_unit(name) if verb == "add-unit" else juju.remove_unit(name)
+
+    deployment.wait("the old unit is gone", lambda units: old not in units)
+    deployment.settle(1)
+    deployment.check_rows()
+    assert deployment.on(f"{APP}/1", "readlink", "/var/lib/ha-controller")

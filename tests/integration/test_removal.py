@@ -1,0 +1,94 @@
+"""Units are removed in order, in a hurry and by force. No acknowledged row is lost while a unit stays."""
+
+import pytest
+from deployment import APP, Deployment, until
+from machines import ON_LOCALJUJU
+
+
+def add_slowly(app: Deployment, units: int = 1) -> None:
+    """Add units whose machines come later than the next command, as on any cloud."""
+    if ON_LOCALJUJU:
+        app.juju.model_config({"provisioning-delay": "2s"})
+    app.juju.add_unit(APP, num_units=units)
+
+
+@pytest.mark.parametrize(("old", "new"), [(1, 1), pytest.param(3, 2, marks=pytest.mark.long)])
+def test_all_units_are_removed_before_the_new_ones_have_joined(deployment: Deployment, old: int, new: int):
+    deployment.deploy(old)
+    leaving = set(deployment.units())
+
+    add_slowly(deployment, new)
+    deployment.juju.remove_unit(*leaving)
+
+    deployment.wait("the old units are gone", leaving.isdisjoint)
+    deployment.settle(new)
+    assert deployment.action(f"{APP}/leader", "get-cluster")["epoch"] == "1"
+    assert "empty" not in deployment.message()
+    deployment.check_rows()
+
+
+@pytest.mark.long
+def test_the_last_copy_holds_up_its_removal_until_the_operator_acts(deployment: Deployment):
+    juju, first, second = deployment.juju, f"{APP}/0", f"{APP}/1"
+    deployment.deploy(1)
+    deployment.action(first, "stop-service")
+
+    add_slowly(deployment)
+    juju.remove_unit(first)
+    deployment.wait("a blocked unit", lambda units: units[first].is_blocked)
+    message = deployment.message(first)
+    assert message.startswith("may hold the last copy of the data: controllerd is stopped on purpose")
+    remedy = message.partition("to start it: juju ")[2].partition(";")[0]
+    juju.cli(*remedy.split())
+    deployment.wait("the old unit is gone", lambda units: first not in units)
+    deployment.settle(1)
+    deployment.check_rows()
+
+    # The other way to go on gives the data up.
+    deployment.stop_writing()
+    deployment.action(second, "stop-service")
+    add_slowly(deployment)
+    juju.remove_unit(second)
+    deployment.wait("a blocked unit", lambda units: units[second].is_blocked)
+    assert deployment.message(second).endswith(f"juju remove-unit --force {second}")
+    juju.remove_unit(second, force=True)
+    until("the old unit is gone", lambda: second not in juju.status().apps[APP].units)
+    deployment.settle(1)
+    until("a note on the application", lambda: "new, empty cluster since" in deployment.message())
+
+
+@pytest.mark.long
+def test_units_leave_in_order_down_to_none(deployment: Deployment):
+    juju = deployment.juju
+    deployment.deploy(3)
+
+    last = max(set(deployment.units()) - {deployment.leader_unit()})
+    juju.remove_unit(*set(deployment.units()) - {last})
+    deployment.settle(1)
+    deployment.check_rows()
+    assert deployment.action(last, "get-cluster")["epoch"] == "1", "no reconfiguration was forced"
+
+    juju.add_unit(APP)
+    deployment.settle(2)
+    juju.remove_unit(last)
+    deployment.settle(1)
+    deployment.check_rows()
+
+    # A unit that is still on its way does not hold up the removal of the application.
+    add_slowly(deployment)
+    juju.remove_application(APP)
+    until("the application is gone", lambda: not juju.status().apps)
+
+
+@pytest.mark.long
+def test_two_running_machines_are_removed_by_force(deployment: Deployment):
+    deployment.deploy(3)
+    removed = [unit.machine for name, unit in deployment.units().items() if name != f"{APP}/2"]
+    # A forced removal is the operator's word that these machines are off: it may drop the writes that only they have.
+    deployment.stop_writing()
+    deployment.rows(f"{APP}/2")
+
+    deployment.juju.cli("remove-machine", "--force", "--no-prompt", *removed)
+
+    deployment.settle(1)
+    deployment.check_rows()

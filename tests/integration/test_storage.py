@@ -1,0 +1,69 @@
+"""docs/how-to/storage.md: the data is in the storage `data`, wherever Juju mounts it, and outlives its unit."""
+
+import json
+
+import pytest
+from deployment import APP, Deployment, until
+
+STORAGE = {"data": "lxd,1G"}
+
+
+def wait_until_detached(app: Deployment, storage: str) -> None:
+    """Juju 4.0.12 says "detached" before it has forgotten the machine, and cannot attach the storage in between."""
+
+    def is_detached() -> bool:
+        known = json.loads(app.juju.cli("storage", "--format", "json"))
+        (system,) = (one for one in known["filesystems"].values() if one["storage"] == storage)
+        return system["status"]["current"] == "detached" and not any(system.get("attachments", {}).values())
+
+    until(f"{storage} is detached", is_detached)
+
+
+def test_the_data_follows_its_storage_back_to_its_unit_and_on_to_a_new_one(deployment: Deployment):
+    juju, first = deployment.juju, f"{APP}/0"
+    deployment.deploy(1, storage=STORAGE)
+    location = juju.exec("storage-get -s data/0 location", unit=first).stdout.strip()
+    assert deployment.on(first, "realpath", "/var/lib/ha-controller").strip() == f"{location}/ha-controller"
+
+    juju.cli("detach-storage", "data/0")
+    wait_until_detached(deployment, "data/0")
+    assert deployment.message(first) == "this unit's storage (name: data) is not attached"
+    juju.cli("attach-storage", first, "data/0")
+    deployment.settle(1)
+    deployment.check_rows()
+
+    juju.remove_unit(first)
+    until("the machine is gone", lambda: not juju.status().machines)
+    wait_until_detached(deployment, "data/0")
+    juju.add_unit(APP, attach_storage="data/0")
+    deployment.settle(1)
+    deployment.check_rows()
+
+
+@pytest.mark.long
+def test_the_last_storage_brings_the_data_back_and_an_older_one_joins(deployment: Deployment):
+    juju = deployment.juju
+    deployment.deploy(2, storage=STORAGE)
+    juju.remove_unit(f"{APP}/0")
+    deployment.settle(1)
+    deployment.check_rows()
+    juju.remove_unit(f"{APP}/1")
+    until("the machines are gone", lambda: not juju.status().machines)
+
+    for count, storage in enumerate(["data/1", "data/0"], start=1):
+        wait_until_detached(deployment, storage)
+        juju.add_unit(APP, attach_storage=storage)
+        deployment.settle(count)
+        deployment.check_rows()
+
+
+@pytest.mark.long
+def test_a_storage_is_destroyed_only_after_a_new_unit_has_the_data(deployment: Deployment):
+    deployment.deploy(1, storage=STORAGE)
+
+    deployment.juju.add_unit(APP)
+    deployment.juju.remove_unit(f"{APP}/0", destroy_storage=True)
+
+    deployment.wait("the old unit is gone", lambda units: f"{APP}/0" not in units)
+    deployment.settle(1)
+    deployment.check_rows()
