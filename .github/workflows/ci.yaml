@@ -67,6 +67,44 @@ jobs:
           path: build/*.charm
           if-no-files-found: error
 
+  juju:
+    needs: pack
+    strategy:
+      fail-fast: false
+      matrix:
+        channel: [3.6/stable, 4.0/stable]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    permissions:
+      actions: read
+      contents: read
+    steps:
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
+          fetch-depth: 0 # One test refreshes from the commit of the last release.
+      - uses: canonical/setup-lxd@8c6a87bfb56aa48f3fb9b830baa18562d8bfd4ee # v1
+      - name: Prepare LXD's networks
+        run: |
+          lxc network set lxdbr0 ipv6.address=none
+          lxc network create second ipv6.address=none
+      - name: Bootstrap Juju
+        env:
+          CHANNEL: ${{ matrix.channel }}
+        run: |
+          sudo snap install juju --channel "$CHANNEL"
+          mkdir -p ~/.local/share/juju
+          juju bootstrap localhost
+      # pytest-operator looks for charmcraft, even when it is given a packed charm.
+      - run: sudo snap install charmcraft --classic
+      - name: Download the charm
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: gh run download "$GITHUB_RUN_ID" --name charm-ubuntu-24.04 --dir build
+      - run: pipx install tox
+      # The snap of Juju can read only files in the home directory.
+      - run: CHARM_PATH=$(realpath build/*.charm) tox -e juju -- --basetemp "$HOME/pytest"
+
   terraform:
     runs-on: ubuntu-24.04
     timeout-minutes: 10
