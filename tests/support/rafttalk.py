@@ -38,8 +38,8 @@ def append_entries_result(term: int, rejected: int = 0) -> bytes:
     return message(2, words(term, rejected, 11, 1))
 
 
-def request_vote(term: int, *, pre: bool) -> bytes:
-    return message(3, words(term, 8, 10, 1, 2 * pre))
+def request_vote(term: int, *, pre: bool, candidate: int = 8) -> bytes:
+    return message(3, words(term, candidate, 10, 1, 2 * pre))
 
 
 def request_vote_result(term: int) -> bytes:

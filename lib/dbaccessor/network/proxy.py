@@ -19,6 +19,7 @@ from typing import Any
 import msgspec
 
 from dbaccessor.dqlite.raft import logcomparison
+from dbaccessor.dqlite.raft.raftaliases import Aliases
 from dbaccessor.dqlite.unanswered import Owed
 from dbaccessor.network import admission, datacopy, listener, localnode, preamble, succession
 from dbaccessor.network.admission import Refusal
@@ -218,16 +219,18 @@ class Proxy:
             await stream.close_gracefully()
             return
         inner = await localnode.open_socket(dqlite_id)
-        terms, hearing, stale_seconds = None, None, math.inf
+        terms, hearing, arriving, stale_seconds = None, None, None, math.inf
         if hello.purpose == "raft":
-            stale_seconds = _STALE_SECONDS
+            arriving, stale_seconds = Aliases().rewrite, _STALE_SECONDS
             # Get the terms only after `inner` is open. Otherwise they could be from an earlier run of the node.
             if (terms := self._terms_of(dqlite_id)) is None:
                 inner.close()
                 return
             hearing = Listener(terms, hello.dqlite_id)
         owed = Owed(self.thread.loop.time) if hello.purpose == "client" else None
-        guest.pump = Pump(stream, inner, node=True, listener=hearing, stale_seconds=stale_seconds, owed=owed)
+        guest.pump = Pump(
+            stream, inner, node=True, listener=hearing, stale_seconds=stale_seconds, owed=owed, arriving=arriving
+        )
         await guest.pump.run()
         if terms is not None and hearing is not None and hearing.end() and self.succession is not None:
             await self.succession.arrange(terms)

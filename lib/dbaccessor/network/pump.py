@@ -39,6 +39,7 @@ class Pump:
       sender then opens a new connection, and repeats only what is still needed.
     - `owed` sees all bytes on a client's connection, and knows which requests are unanswered.
     - `passing` decides which of the local side's bytes the other controller gets.
+    - `arriving` does the same in the other direction, after `listener`.
     """
 
     outer: Stream
@@ -49,6 +50,7 @@ class Pump:
     stale_seconds: float = math.inf
     owed: Owed | None = None
     passing: Filter | None = None
+    arriving: Filter | None = None
 
     def __post_init__(self) -> None:
         self.inner.setblocking(False)
@@ -56,9 +58,10 @@ class Pump:
         self._over: asyncio.Future[bool] = self._loop.create_future()
         buffer, stream, inner = memoryview(bytearray(_CHUNK)), self.outer.socket, self.inner
         asked, answers = (self.listener, None) if self.owed is None else (self.owed.asked, self.owed.answered)
+        loop, stale_seconds = self._loop, self.stale_seconds
         self._ways = (
-            _Way(self._loop, stream, inner, buffer, lambda: self._end(inside=False), asked, self.stale_seconds),
-            _Way(self._loop, inner, stream, buffer, lambda: self._end(inside=True), answers, passing=self.passing),
+            _Way(loop, stream, inner, buffer, lambda: self._end(inside=False), asked, stale_seconds, self.arriving),
+            _Way(loop, inner, stream, buffer, lambda: self._end(inside=True), answers, passing=self.passing),
         )
 
     @property

@@ -23,6 +23,7 @@ from collections.abc import Callable
 from typing import Final
 
 from dbaccessor import ticks
+from dbaccessor.dqlite.raft.raftaliases import Aliases
 from dbaccessor.dqlite.raft.raftrepeats import Repeats
 from dbaccessor.network import dial, localnode, preamble
 from dbaccessor.network.dial import Dialer, DialError, RefusedByPeer
@@ -143,7 +144,9 @@ class RaftDialer:
         dialer.saw(controller_of(name))
         ours, theirs = socket.socketpair()
         repeats = Repeats(_REPEAT_PAUSE * dialer.timing.election_seconds)
-        pump = Pump(stream, ours, node=False, passing=repeats.without)
+        # The other controller's proxy sets the aliases too, unless it runs an earlier version, as during a refresh.
+        aliases = Aliases()
+        pump = Pump(stream, ours, node=False, passing=lambda data: aliases.rewrite(repeats.without(data)))
         task = self._thread.own(pump.run(), pump.close)
         self.dead_links.add(stream.socket, task.cancel)
         return theirs

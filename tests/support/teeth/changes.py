@@ -208,6 +208,12 @@ def changed(library, *rest):
         "tests/unit/dbaccessor/dqlite/test_raftvote.py::test_a_node_that_may_have_lost_its_vote_has_voted_for_itself",
     ),
     Change(
+        "a leader that hands over votes twice in one term",
+        "dbaccessor.dqlite.raft.raftaliases:Aliases.rewrite",
+        "lambda self, data: data",
+        "tests/unit/dbaccessor/dqlite/test_election_model.py::test_no_term_has_two_leaders",
+    ),
+    Change(
         "a member returns with rows that no other has, after the others were set back",
         "dbaccessor.dqlite.raft.logcomparison:find",
         "lambda *place: (found := original(*place)) and Entry(found.index, found.term, found.begin, 0)",

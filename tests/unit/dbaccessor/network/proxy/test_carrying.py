@@ -10,6 +10,7 @@ import socket
 import ssl
 import threading
 import time
+from types import SimpleNamespace
 
 import pytest
 
@@ -17,7 +18,7 @@ import fakenode
 import rafttalk
 from dbaccessor.dqlite import wire
 from dbaccessor.dqlite.wire import Request, RequestType
-from dbaccessor.network import preamble, revocation
+from dbaccessor.network import preamble, proxy, raftdial, revocation
 from dbaccessor.network.dial import Conversation
 from dbaccessor.network.preamble import Answer
 from proxypair import MEGABYTES, connect, frame, told
@@ -258,3 +259,20 @@ def test_new_certificates_serve_new_connections_and_old_connections_live_on(pair
         with out, into:
             out.sendall(b"to the node")
             assert into.recv(100) == b"to the node"
+
+
+def received(stream: socket.socket, count: int) -> bytes:
+    with stream.makefile("rb") as file:
+        return file.read(count)
+
+
+@pytest.mark.parametrize("earlier_version", [proxy, raftdial], ids=["voter", "candidate"])
+def test_a_vote_request_arrives_with_an_alias_even_if_one_controller_sets_none(pair, monkeypatch, earlier_version):
+    monkeypatch.setattr(earlier_version, "Aliases", lambda: SimpleNamespace(rewrite=lambda data: data))
+    near, far = connect(*pair)
+    wanted = rafttalk.opening(8) + rafttalk.request_vote(3, pre=False, candidate=8 + 2**63)
+
+    with near, far:
+        near.sendall(rafttalk.opening(8) + rafttalk.request_vote(3, pre=False, candidate=8))
+
+        assert received(far, len(wanted)) == wanted
