@@ -36,12 +36,18 @@ async def run_idempotent(
 
 
 async def until_done(attempt: Callable[[], Awaitable[_T]]) -> _T:
-    """Return the result of `attempt` (idempotent). Repeat it while it raises NotReady, NotLeader or Indefinite."""
+    """Return the result of `attempt` (idempotent). Repeat it while it raises Indefinite or one of `errors.LATER`.
+
+    Raises Refused, or Indefinite if the refusal follows an attempt that may have taken effect.
+    """
     told = ""
-    while True:
-        try:
-            return await attempt()
-        except (errors.NotReady, errors.NotLeader, errors.Indefinite) as error:
-            log.log(logging.DEBUG if told == str(error) else logging.INFO, "trying again: %s", error)
-            told = str(error)
-        await asyncio.sleep(_RETRY_SECONDS)
+    with retry.Doubt() as doubt:
+        while True:
+            try:
+                return await attempt()
+            except (*errors.LATER, errors.Indefinite) as error:
+                if isinstance(error, errors.Indefinite):
+                    doubt.error = error
+                log.log(logging.DEBUG if told == str(error) else logging.INFO, "trying again: %s", error)
+                told = str(error)
+            await asyncio.sleep(_RETRY_SECONDS)

@@ -48,6 +48,10 @@ class LibraryTooOld(DbAccessorError):
     """libdqlite is missing or too old. The message names the version needed."""
 
 
+# The errors that say: nothing was done, and a later attempt may succeed. Catch them before Refused.
+LATER: Final = (NotReady, NotLeader, Overloaded)
+
+
 def unwrap_group(error: BaseException) -> BaseException:
     """Unwrap an exception group that holds only one error, as from a TaskGroup. Return any other error unchanged."""
     while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:

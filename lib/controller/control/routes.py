@@ -26,13 +26,6 @@ _GONE_SECONDS = 0.1
 
 Handlers = Mapping[tuple[str, str], Handler]
 
-_STATUS: dict[type[errors.DbAccessorError], int] = {
-    errors.Refused: 400,
-    errors.Indefinite: 409,
-    errors.NotReady: 503,
-    errors.NotLeader: 503,
-}
-
 
 class Sockets:
     """A worker that serves the config-change socket and the control socket of a state directory, on separate threads.
@@ -144,11 +137,17 @@ def with_errors(handler: Handler) -> Handler:
         try:
             return handler(body)
         except errors.DbAccessorError as error:
-            return _refusal(_STATUS.get(type(error), 503), type(error).__name__, str(error))
+            return _refusal(_status(error), type(error).__name__, str(error))
         except msgspec.DecodeError as error:
             return _refusal(400, "Refused", f"the request is not understood: {error}")
 
     return answer
+
+
+def _status(error: errors.DbAccessorError) -> int:
+    if isinstance(error, errors.LATER):
+        return 503
+    return 409 if isinstance(error, errors.Indefinite) else 400
 
 
 def as_json(document: Any) -> Response:

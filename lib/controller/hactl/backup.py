@@ -90,7 +90,7 @@ def _download(state_dir: Path, wanted: dict[str, Any], write: Callable[[bytes], 
     except (unixhttp.NoSocket, unixhttp.SocketTimeout) as error:
         raise controllerd.unreachable(path, error) from error
     if status != 200:
-        code = output.NO_QUORUM if status == 503 else output.REFUSED
+        code = controllerd.refusal(status, answer).code
         raise Failure(f"no backup was made: {controllerd.refused(answer).reason}", code)
 
 

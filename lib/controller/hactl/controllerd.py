@@ -35,6 +35,10 @@ class Refused(msgspec.Struct, frozen=True):
 class AfterDoubt(Failure):
     """controllerd refused a retry after an attempt with an unknown outcome. That attempt may have succeeded."""
 
+    def __init__(self, doubt: str, reason: str) -> None:
+        super().__init__(f"{IN_DOUBT}: {doubt}; asked again: {reason}")
+        self.reason = reason
+
 
 def ask(
     state_dir: Path,
@@ -94,8 +98,7 @@ def post(state_dir: Path, target: str, document: object, kind: type[_T]) -> _T:
             # Retry after 409 (outcome unknown). On a retry, 503 (not done) is no final answer either: an earlier
             # attempt may still have succeeded.
             if status != 409 and not (doubt and status == 503):
-                failure = refusal(status, answer)
-                raise AfterDoubt(str(failure), failure.code) if doubt else failure
+                raise AfterDoubt(doubt, refused(answer).reason) if doubt else refusal(status, answer)
             latest = refused(answer).reason
             if doubt and refused(answer).error == "NoQuorum":
                 raise Failure(f"{IN_DOUBT}: {latest}")
@@ -121,12 +124,14 @@ def refusal(status: int, answer: bytes) -> Failure:
             return Failure(f"not done: {reason}", NO_QUORUM)
         case "NotReady" | "NotLeader":
             return Failure(f"not done: {reason}; `hactl status` says what to do", NO_QUORUM)
+        case "Overloaded":
+            return Failure(f"not done, because the database is overloaded: {reason}; try again later")
         case "Indefinite":
             return Failure(f"{IN_DOUBT}: {reason}")
-        case "Refused":
+        case "Refused" | "ConstraintFailed" | "NoDatabase":
             return Failure(reason)
-        case _:
-            return Failure(f"controllerd answered {status}: {reason}")
+        case other:
+            return Failure(f"controllerd answered {other or status}: {reason}")
 
 
 def refused(answer: bytes) -> Refused:

@@ -85,12 +85,14 @@ def _begin_to_destroy(state_dir: Path, name_or_uuid: str) -> Model:
         raise Failure(no_such(name_or_uuid))
     try:
         return controllerd.post(state_dir, "/models/destroy", {"model": found.uuid}, Model)
+    except controllerd.AfterDoubt as failure:
+        if failure.reason != no_such(found.uuid):
+            raise
+        return _dead(found)  # The first request has deleted the model, and only its repetition was refused.
     except Failure as failure:
         if str(failure) != no_such(found.uuid):
             raise
-        if not isinstance(failure, controllerd.AfterDoubt):
-            raise Failure(no_such(name_or_uuid)) from failure
-        return _dead(found)  # The first request has deleted the model, and only its repetition was refused.
+        raise Failure(no_such(name_or_uuid)) from failure
 
 
 def _dead(model: Model) -> Model:

@@ -187,21 +187,24 @@ class Keeper:
     async def free(self, row: Row, why: str, deadline: float) -> None:
         """Remove the holder from the row of a lease that has ended in this process. Raises DbAccessorError."""
         now: Row | None = row
-        # Repeat until the row is free, or has another token because the lease was claimed again.
-        while now is not None and now.is_of(row):
-            freed = dataclasses.replace(
-                now, holder="", incarnation="", renewals=now.renewals + 1, since=int(self._clock.wall()), late=0
-            )
-            try:
-                seconds = min(self._timing.attempt_seconds, retry.left(deadline))
-                now = await self._store.move(now, freed, deadline_seconds=seconds)
-                self._note(row.key, now)
-            except (errors.NotReady, errors.NotLeader, errors.Indefinite):
-                # If only the answer was lost, the row is free already. Repeating the request is safe: it changes the
-                # row at most once, and its answer shows the row.
-                if retry.left(deadline) <= _RETRY_SECONDS:
-                    raise
-                await asyncio.sleep(_RETRY_SECONDS)
+        with retry.Doubt() as doubt:
+            # Repeat until the row is free, or has another token because the lease was claimed again.
+            while now is not None and now.is_of(row):
+                freed = dataclasses.replace(
+                    now, holder="", incarnation="", renewals=now.renewals + 1, since=int(self._clock.wall()), late=0
+                )
+                try:
+                    seconds = min(self._timing.attempt_seconds, retry.left(deadline))
+                    now = await self._store.move(now, freed, deadline_seconds=seconds)
+                    self._note(row.key, now)
+                except (*errors.LATER, errors.Indefinite) as error:
+                    # If only the answer was lost, the row is free already. Repeating the request is safe: it changes
+                    # the row at most once, and its answer shows the row.
+                    if isinstance(error, errors.Indefinite):
+                        doubt.error = error
+                    if retry.left(deadline) <= _RETRY_SECONDS:
+                        raise
+                    await asyncio.sleep(_RETRY_SECONDS)
         log.info("lease %s, token %s, is given up: %s", row.key, row.token, why)
 
     async def leave_all(self, why: str, seconds: float) -> None:

@@ -133,7 +133,8 @@ class Manager:
                     await self._keeper.until_unused(key)
                 self._claiming.add(key)
                 try:
-                    return await self._acquire(key, duration_ms, deadline)
+                    with retry.Doubt() as doubt:
+                        return await self._acquire(key, duration_ms, deadline, doubt)
                 finally:
                     self._claiming.discard(key)
         except Denied:
@@ -188,17 +189,16 @@ class Manager:
             ],
         }
 
-    async def _acquire(self, key: Key, duration_ms: int, deadline: float) -> Responsibility:
+    async def _acquire(self, key: Key, duration_ms: int, deadline: float, doubt: retry.Doubt) -> Responsibility:
         """Write this controller into the lease's row as the holder. Try again until the outcome is certain."""
         fresh = False
-        doubt: errors.Indefinite | None = None
         unchanged_since: float | None = None
         attempts: dict[Token, Attempt] = {}
         while True:
             self._check_running()
             sightings = self._observer.sightings
             if not self._observer.is_current() or (not fresh and sightings.free_at(key) > self._clock.monotonic()):
-                await self._look(deadline, doubt)
+                await self._observer.look_now(deadline)
                 fresh = True
             row = sightings.row(key)
             if row is not None and sightings.free_at(key) > self._clock.monotonic():
@@ -209,7 +209,7 @@ class Manager:
                 # The attempt with this token has committed, even if its answer was lost, so do not send another one.
                 # If answers kept getting lost, new attempts would keep changing the row. That would block the other
                 # controllers, which can take over a lease only after its row has stayed unchanged.
-                done, doubt = attempts[row.token], None
+                done, doubt.error = attempts[row.token], None
                 attempts.clear()
                 self._doubtful.pop(key, None)
                 if (mine := await self._granted(done, unchanged_since)) is not None:
@@ -220,21 +220,23 @@ class Manager:
             try:
                 seconds = min(self.timing.attempt(duration_ms / 1000), retry.left(deadline))
                 now = await self._store.move(row, attempt.row, deadline_seconds=seconds)
-            except (errors.NotReady, errors.NotLeader, errors.Indefinite) as error:
+            except (*errors.LATER, errors.Indefinite) as error:
                 if isinstance(error, errors.Indefinite):
-                    doubt = error
+                    doubt.error = error
                 else:
                     self._doubtful[key] -= 1  # This attempt did nothing, so the next one may use its token.
-                if retry.left(deadline) <= _RETRY_SECONDS:
-                    raise doubt or error from error
+                # Only a claim in doubt waits for a full queue. Thousands of others would keep the queue full.
+                gives_way = isinstance(error, errors.Overloaded) and doubt.error is None
+                if gives_way or retry.left(deadline) <= _RETRY_SECONDS:
+                    raise
                 await asyncio.sleep(_RETRY_SECONDS)
-                await self._look(deadline, doubt)
+                await self._observer.look_now(deadline)
                 fresh = True
                 continue
             # Now that this attempt was answered, a delayed earlier attempt can only fail: the state that it expects is
             # gone. The next pass of the loop sees from the row's token which attempt has committed, if any.
             del self._doubtful[key]
-            doubt, fresh = None, True
+            doubt.error, fresh = None, True
             self._note(key, now)
 
     def _attempt(self, key: Key, seen: Row | None, duration_ms: int) -> Attempt:
@@ -275,12 +277,6 @@ class Manager:
             await self._keeper.leave(held, _ENDS, self.timing.stop_seconds)
             return None
         return responsibility if responsibility.seconds_left > 0 else None
-
-    async def _look(self, deadline: float, doubt: errors.Indefinite | None) -> None:
-        try:
-            await self._observer.look_now(deadline)
-        except errors.NotReady as error:
-            raise doubt or error from error
 
     @contextlib.asynccontextmanager
     async def _turn(self, key: Key, deadline: float) -> AsyncIterator[None]:

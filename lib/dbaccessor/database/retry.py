@@ -60,21 +60,34 @@ async def until_done(attempt: Callable[[], Awaitable[_T]], deadline: float, give
         await asyncio.sleep(wait)
 
 
-async def run_idempotent(attempt: Callable[[], Awaitable[_T]], deadline: float) -> _T:
-    """Call the idempotent `attempt` until its outcome is certain, and return its result.
+class Doubt:
+    """Surrounds a loop that retries after Indefinite. The loop sets `error`, and clears it if it learns the outcome.
 
-    After Indefinite, try again until the deadline. If a later attempt raises NotReady or NotLeader, raise the earlier
-    Indefinite instead, because the earlier attempt may have taken effect.
+    While `error` is set, every DbAccessorError leaves the block as Indefinite. The other errors say that nothing was
+    done, which is true only of the last attempt.
     """
-    doubt: errors.Indefinite | None = None
-    while True:
-        try:
-            return await attempt()
-        except errors.Indefinite as error:
-            if left(deadline) <= 0:
-                raise
-            doubt = error
-        except (errors.NotReady, errors.NotLeader) as error:
-            if doubt is None:
-                raise
-            raise doubt from error
+
+    def __init__(self) -> None:
+        self.error: errors.Indefinite | None = None
+
+    def __enter__(self) -> Doubt:
+        return self
+
+    def __exit__(self, _kind: object, last: BaseException | None, _traceback: object) -> None:
+        if self.error and isinstance(last, errors.DbAccessorError) and not isinstance(last, errors.Indefinite):
+            raise errors.Indefinite(f"{self.error}; asked again: {last}", code=self.error.code) from last
+
+
+async def run_idempotent(attempt: Callable[[], Awaitable[_T]], deadline: float) -> _T:
+    """Call the idempotent `attempt`, and return its result. After Indefinite, try again until the deadline.
+
+    If a later attempt fails, raise Indefinite, because the earlier attempt may have taken effect.
+    """
+    with Doubt() as doubt:
+        while True:
+            try:
+                return await attempt()
+            except errors.Indefinite as error:
+                if left(deadline) <= 0:
+                    raise
+                doubt.error = error

@@ -42,7 +42,7 @@ class MemberRecords:
         shared = self._shared
         failure: Exception | None = None
         while True:
-            soon = not shared.announced and not isinstance(failure, errors.Refused)
+            soon = not shared.announced and not _is_final(failure)
             await ticks.following_tick(_UNANNOUNCED_SECONDS if soon else _PAUSE_SECONDS)
             identity, conf, cluster_view = shared.identity, shared.conf, shared.cluster_view()
             writable = cluster_view.leader and not shared.stopping
@@ -76,7 +76,7 @@ class MemberRecords:
             )
         except (errors.DbAccessorError, OSError) as error:
             since = self._failing_since = began if self._failing_since is None else self._failing_since
-            if isinstance(error, errors.Refused) or loop.time() - since >= _QUIET_SECONDS:
+            if _is_final(error) or loop.time() - since >= _QUIET_SECONDS:
                 shared.row_problem = f"its row cannot be written into the database: {error}"
             raise
         shared.row_problem, self._failing_since = "", None
@@ -127,6 +127,10 @@ class MemberRecords:
             if row.controller_id in conf.departed and row.name not in now:
                 await noderows.delete(self._database, row.name)
                 log.info("deleted the row that departed member %s left behind", row.name)
+
+
+def _is_final(error: Exception | None) -> bool:
+    return isinstance(error, errors.Refused) and not isinstance(error, errors.LATER)
 
 
 def _refused(dropped: Iterable[Known], cluster_view: ClusterView, identity: Identity) -> list[str]:

@@ -282,6 +282,12 @@ async def changed(self, round_, connection, members):
         "tests/unit/dbaccessor/database/test_database.py::test_a_commit_in_doubt_is_indefinite_and_is_not_tried_again",
     ),
     Change(
+        "a retry says that nothing was done, though the attempt before it may have been committed",
+        "dbaccessor.database.retry:Doubt.__exit__",
+        "lambda self, *ending: None",
+        "tests/unit/dbaccessor/database/test_retry.py::test_an_attempt_that_did_nothing_ends_no_doubt_about_the_one_before",
+    ),
+    Change(
         "a frozen client keeps the write lock that others wait for",
         "dbaccessor.network.revocation:Admitted._end_frozen_writers",
         "lambda self, limit_seconds: None",

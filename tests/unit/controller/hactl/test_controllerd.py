@@ -11,8 +11,9 @@ import pytest
 from typer.testing import CliRunner, Result
 
 from controller.cli import app
+from controller.control import routes
 from controller.hactl import controllerd, sql
-from dbaccessor import unixhttp
+from dbaccessor import errors, unixhttp
 from rawsocket import TORN, Asked, answer, rawsocket
 
 DOUBT = "outcome unknown, check before you retry"
@@ -101,13 +102,37 @@ def test_without_a_quorum_a_verb_gives_the_remedy_and_asks_no_longer(state_dir: 
     ]
 
 
-def test_what_is_refused_when_asked_again_is_refused(state_dir: Path):
+def test_a_refusal_of_the_second_request_ends_no_doubt_about_the_first(state_dir: Path):
     answers = iter([TORN, answer({"error": "Refused", "reason": "there is no such model"}, 400)])
 
     with rawsocket(state_dir / unixhttp.CONTROL, lambda _: next(answers)):
         done = hactl(state_dir, "add-machine")
 
-    assert (done.exit_code, done.stderr) == (1, "hactl: there is no such model\n")
+    assert done.exit_code == 1
+    assert done.stderr.startswith(f"hactl: {DOUBT}: ")
+    assert done.stderr.endswith("; asked again: there is no such model\n")
+
+
+@pytest.mark.parametrize(
+    ("kind", "status", "told"),
+    [
+        (errors.NotReady, 503, "not done: why; `hactl status` says what to do"),
+        (errors.Overloaded, 503, "not done, because the database is overloaded: why; try again later"),
+        (errors.Refused, 400, "why"),
+        (errors.ConstraintFailed, 400, "why"),
+        (errors.NoDatabase, 400, "why"),
+        (errors.Indefinite, 409, f"{DOUBT}: why"),
+        (errors.LibraryTooOld, 400, "controllerd answered LibraryTooOld: why"),
+    ],
+)
+def test_each_error_of_controllerd_has_its_status_and_its_words(kind: type[Exception], status: int, told: str):
+    def fail(_: bytes) -> unixhttp.Response:
+        raise kind("why")
+
+    found, _, body = routes.with_errors(fail)(b"")
+
+    assert isinstance(body, bytes)
+    assert (found, str(controllerd.refusal(found, body))) == (status, told)
 
 
 def models(asked: Asked) -> bytes | None:
@@ -146,7 +171,8 @@ def test_a_model_that_must_stay_is_refused_when_it_is_asked_again_too(state_dir:
     with rawsocket(state_dir / unixhttp.CONTROL, lambda a: models(a) or next(answers)):
         done = hactl(state_dir, "destroy-model", "--yes", "staging")
 
-    assert (done.exit_code, done.stderr) == (1, "hactl: it must stay\n")
+    assert done.exit_code == 1
+    assert done.stderr.endswith("; asked again: it must stay\n")
 
 
 @pytest.mark.parametrize("verb", ["engine", "leases", "models"])

@@ -387,6 +387,37 @@ def test_a_claim_that_stays_in_doubt_says_so_and_is_given_up_at_a_stop():
     play(2, story)
 
 
+@pytest.mark.parametrize("kind", [errors.NotReady, errors.Overloaded, errors.Refused])
+def test_no_later_error_ends_the_doubt_about_a_claim(kind: type[errors.DbAccessorError]):
+    async def story(a: One) -> None:
+        a.store.troubles = iter([("before", LOST)] + [("before", kind("not now"))] * 1000)
+        with pytest.raises(errors.Indefinite, match="not now"):
+            await a.manager.claim(KEY, DURATION)
+
+    play(1, story)
+
+
+def test_only_a_claim_in_doubt_waits_for_a_full_queue():
+    async def story(a: One) -> None:
+        full = ("before", errors.Overloaded("the queue is full"))
+        a.store.troubles = iter([full, ("before", LOST), full, full])
+        with pytest.raises(errors.Overloaded):
+            await a.manager.claim(KEY, DURATION)
+        (await a.manager.claim(KEY, DURATION)).check()
+
+    play(1, story)
+
+
+def test_a_lease_that_is_given_up_is_freed_when_the_queue_has_room_again():
+    async def story(a: One) -> None:
+        await a.manager.claim(KEY, DURATION)
+        a.store.troubles = iter([("before", errors.Overloaded("the queue is full"))] * 3)
+        await a.manager.revoke(KEY)
+        assert a.store.table.history[-1].holder == ""
+
+    play(1, story)
+
+
 def test_without_a_database_a_claim_says_why_at_its_deadline():
     async def story(a: One) -> None:
         a.store.cut = True

@@ -13,6 +13,7 @@ DOUBT = errors.Indefinite("the connection ended")
 NOT_READY = errors.NotReady("no leader")
 NOT_LEADER = errors.NotLeader("another leads")
 REFUSED = errors.Refused("there is none")
+NOTHING_DONE = [NOT_READY, NOT_LEADER, REFUSED, errors.Overloaded("full"), errors.ConstraintFailed("it is there")]
 
 
 def outcome(*attempts: str | Exception, seconds: float = 60.0) -> str:
@@ -35,19 +36,18 @@ def outcome(*attempts: str | Exception, seconds: float = 60.0) -> str:
 def test_a_doubt_ends_with_an_answer():
     assert outcome("done") == "done"
     assert outcome(DOUBT, DOUBT, "done") == "done"
-    with pytest.raises(errors.Refused):
-        outcome(DOUBT, REFUSED)
 
 
-@pytest.mark.parametrize("afterwards", [NOT_READY, NOT_LEADER])
+@pytest.mark.parametrize("afterwards", NOTHING_DONE)
 def test_an_attempt_that_did_nothing_ends_no_doubt_about_the_one_before(afterwards: Exception):
     with pytest.raises(errors.Indefinite) as found:
         outcome(DOUBT, afterwards)
 
     assert found.value.__cause__ is afterwards
+    assert str(found.value) == f"{DOUBT}; asked again: {afterwards}"
 
 
-@pytest.mark.parametrize("only", [NOT_READY, NOT_LEADER])
+@pytest.mark.parametrize("only", NOTHING_DONE)
 def test_what_was_never_in_doubt_was_not_done(only: Exception):
     with pytest.raises(type(only)):
         outcome(only)

@@ -103,14 +103,15 @@ def test_who_is_too_old_for_the_database_says_so_and_what_to_do(
     assert len(watched.asked_at) <= 31, "and not asked at the pace at which a start goes on"
 
 
-def test_a_failure_that_passes_is_no_wait_and_one_that_stays_is(monkeypatch: pytest.MonkeyPatch):
-    watched = Watched(monkeypatch, errors.NotReady("no leader"))
+@pytest.mark.parametrize("kind", [errors.NotReady, errors.Overloaded])
+def test_a_failure_that_passes_is_no_wait_and_one_that_stays_is(monkeypatch: pytest.MonkeyPatch, kind: type[Exception]):
+    watched = Watched(monkeypatch, kind("no leader"))
     shown: list[tuple[float, str]] = []
 
     async def play() -> None:
         keeping = asyncio.create_task(watched.records.run())
         loop = asyncio.get_running_loop()
-        for failure in (errors.NotReady("no leader"), errors.NotReady("no leader"), None):
+        for failure in (kind("no leader"), kind("no leader"), None):
             watched.failures = [failure]
             for _ in range(40):
                 await asyncio.sleep(0.1)

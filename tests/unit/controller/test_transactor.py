@@ -1,0 +1,38 @@
+"""A worker waits for the database as long as waiting can help."""
+
+from __future__ import annotations
+
+import pytest
+
+import jumpingloop
+from controller import transactor
+from dbaccessor import errors
+
+DOUBT = errors.Indefinite("the connection ended")
+REFUSED = errors.Refused("no such table")
+
+
+def outcome(*failures: Exception) -> str:
+    left = list(failures)
+
+    async def attempt() -> str:
+        if left:
+            raise left.pop(0)
+        return "done"
+
+    return jumpingloop.run(transactor.until_done(attempt))
+
+
+@pytest.mark.parametrize("kind", [errors.NotReady, errors.NotLeader, errors.Overloaded, errors.Indefinite])
+def test_it_waits_until_a_passing_error_is_over(kind: type[errors.DbAccessorError]):
+    assert outcome(kind("now"), kind("again")) == "done"
+
+
+def test_a_refusal_ends_the_wait():
+    with pytest.raises(errors.Refused):
+        outcome(errors.NotReady("no leader"), REFUSED)
+
+
+def test_a_refusal_ends_no_doubt():
+    with pytest.raises(errors.Indefinite, match="the connection ended; asked again: no such table"):
+        outcome(DOUBT, errors.NotReady("no leader"), REFUSED)
