@@ -13,6 +13,8 @@ from typing import Any, Final
 
 import cffi
 
+from dbaccessor.dqlite import sqlitehooks
+
 log = logging.getLogger(__name__)
 
 _DECLARATIONS = """
@@ -47,10 +49,10 @@ _DQLITE: Final = b"dqlite-"
 
 
 def install(path: str) -> bool:
-    """Wrap xShmMap on every connection that the libdqlite at `path` opens from now on. Call this once per process.
+    """Wrap xShmMap on every connection that the libdqlite at `path` opens from now on, and attach `sqlitehooks`.
 
-    Return False, and change nothing, if the library gives no access to SQLite, for example because SQLite is linked
-    into it statically.
+    Call this once per process. Return False, and change nothing, if the library gives no access to SQLite, for example
+    because SQLite is linked into it statically.
     """
     sqlite = cffi.FFI()
     sqlite.cdef(_DECLARATIONS)
@@ -61,9 +63,10 @@ def install(path: str) -> bool:
     try:
         file_control, auto_extension = ctypes.PyDLL(path).sqlite3_file_control, functions.sqlite3_auto_extension
     except AttributeError as error:
-        log.warning("long write-ahead logs can abort this process: %s gives no access to SQLite: %s", path, error)
+        log.warning("large transactions can abort this process: %s gives no access to SQLite: %s", path, error)
         return False
     file_control.argtypes = (ctypes.c_void_p, ctypes.c_char_p, ctypes.c_int, ctypes.c_void_p)
+    hooks = sqlitehooks.Hooks(path)
     # Our copy of each table of file methods, by the address of the original table.
     tables: dict[int, Any] = {}
 
@@ -83,6 +86,7 @@ def install(path: str) -> bool:
             if address not in tables:
                 tables[address] = _in_order(sqlite, file.pMethods)
             file.pMethods = tables[address]
+            return hooks.attach(int(sqlite.cast("uintptr_t", db)))
         return _OK
 
     entry = sqlite.callback(_ENTRY, opened, error=_OK)

@@ -295,6 +295,12 @@ async def changed(self, round_, connection, members):
         "::test_a_client_that_falls_silent_with_the_write_lock_is_ended_once_another_one_waits_for_it",
     ),
     Change(
+        "a commit after a large partial rollback is acknowledged and lost",
+        "dbaccessor.dqlite.sqlitehooks:_PRAGMAS",
+        'original.replace(b"cache_spill = OFF", b"cache_spill = ON")',
+        "tests/functional/dqlite/test_sqlitehooks.py::test_a_commit_after_a_large_partial_rollback_is_in_the_log",
+    ),
+    Change(
         "a statement that kills nodes is let through",
         "dbaccessor.dqlite.statements:_read_known",
         'lambda sql: original(re.sub("(?i)returning.*", "", sql))',

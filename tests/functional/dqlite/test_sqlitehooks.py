@@ -1,0 +1,80 @@
+"""What a caller's large or slow statement does to a real node."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from dbaccessor import errors
+from dbaccessor.database.database import Database
+from dbaccessor.database.groupcommit import Batch
+from dqlitenodes import Cluster, Processes
+
+TABLE = "CREATE TABLE t (n INTEGER NOT NULL PRIMARY KEY, b BLOB)"
+# Each request is the number of a row, and its size in bytes.
+SIZED_ROWS = Batch(
+    write="INSERT INTO t SELECT value->>0, zeroblob(value->>1) FROM json_each(?)",
+    ask="SELECT j.key, length(t.b) FROM json_each(?) AS j JOIN t ON t.n = j.value->>0",
+)
+MIB = 1 << 20
+
+
+@pytest.fixture
+def one(tmp_path: Path) -> Iterator[Processes]:
+    """A node in a process of its own, because the faults here abort the process."""
+    with contextlib.closing(Processes(tmp_path, 1)) as cluster:
+        asyncio.run(cluster.grow())
+        yield cluster
+
+
+def play(cluster: Cluster, story: Callable[[Database], Awaitable[None]]) -> None:
+    async def run() -> None:
+        with contextlib.closing(Database(cluster, "data")) as database:
+            await database.run(lambda tx: tx.execute(TABLE), deadline_seconds=30)
+            await story(database)
+
+    asyncio.run(run())
+
+
+async def numbers(database: Database) -> list[object]:
+    return [n for (n,) in (await database.read("SELECT n FROM t ORDER BY n")).rows]
+
+
+def test_a_large_batch_that_breaks_a_constraint_fails_only_for_its_caller(one: Processes):
+    async def story(database: Database) -> None:
+        committer = database.group_commit(SIZED_ROWS)
+        await committer.submit(9, 1)
+
+        calls = (committer.submit(n, 2 * MIB) for n in (1, 2, 3, 9))
+        *others, last = await asyncio.gather(*calls, return_exceptions=True)
+
+        assert others == [(2 * MIB,)] * 3
+        assert isinstance(last, errors.ConstraintFailed)
+        assert await numbers(database) == [1, 2, 3, 9]
+
+    play(one, story)
+
+
+def test_a_commit_after_a_large_partial_rollback_is_in_the_log(one: Processes):
+    async def story(database: Database) -> None:
+        async with one.connect(0) as connection:
+            await connection.open_database("data")
+            for statement in (
+                "BEGIN IMMEDIATE",
+                "INSERT INTO t VALUES (1, NULL)",
+                "SAVEPOINT before",
+                f"INSERT INTO t VALUES (2, zeroblob({6 * MIB}))",
+                "ROLLBACK TO before",
+                "COMMIT",
+            ):
+                await connection.execute(statement)
+            one.kill(0)
+        one.start(0)
+
+        assert await numbers(database) == [1]
+
+    play(one, story)
