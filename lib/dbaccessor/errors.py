@@ -67,12 +67,18 @@ IOERR: Final = 10
 NOT_FOUND: Final = 12
 CONSTRAINT: Final = 19
 RANGE: Final = 25
+TOO_LARGE: Final = CONSTRAINT | 2 << 8  # SQLITE_CONSTRAINT_COMMITHOOK, see `dqlite.guards.commitlimit`.
 NOT_LEADER: Final = IOERR | 40 << 8
 LEADERSHIP_LOST: Final = IOERR | 41 << 8
 
 # libdqlite sends one of these messages if the node loses its leadership during a query. "nonempty statement tail" can
 # also mean a query with several statements, but not here: `dbaccessor.dqlite.statements` never lets one through.
 _LOST_MEANWHILE = frozenset({"nonempty statement tail", "barrier error"})
+
+_TOO_LARGE = (
+    "the transaction was rolled back, because it is too large to replicate: the limit is 120 MiB of changed pages, and"
+    " 2 MiB more for each ms of network-latency-ms above 60, up to 480 MiB; write less at a time"
+)
 
 # With these primary codes, SQLite says that it did not execute the statement. After any other code, the statement may
 # have been executed.
@@ -103,6 +109,8 @@ def from_failure(code: int, text: str, *, changes: bool) -> DbAccessorError:
         return NotReady(message, code=code)
     if code == ERROR and text in _LOST_MEANWHILE and not changes:
         return NotReady(message, code=code)
+    if code == TOO_LARGE:
+        return Refused(_TOO_LARGE, code=code)
     if code & 0xFF == CONSTRAINT:
         return ConstraintFailed(message, code=code)
     if is_plain(code):

@@ -93,6 +93,8 @@ async def _pass_over_the_rest(channel: Channel) -> None:
 
 async def _end_open(channel: Channel, refusal: wire.Failure) -> None:
     """Roll back the transaction after a failed COMMIT. Close the channel unless the rollback certainly succeeded."""
+    if refusal.code == errors.TOO_LARGE:
+        return  # The node has rolled back already.
     if not errors.is_plain(refusal.code):
         channel.close()  # A checkpoint was in progress, or leadership was lost: the transaction may still be open.
         return

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import cffi
 
-from dbaccessor.dqlite import sqlitehooks
+from dbaccessor.dqlite.guards import sqlitehooks
 
 log = logging.getLogger(__name__)
 

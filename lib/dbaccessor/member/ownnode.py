@@ -12,6 +12,8 @@ from concurrent import futures
 from pathlib import Path
 from typing import Any
 
+from dbaccessor import timing
+from dbaccessor.dqlite.guards import commitlimit
 from dbaccessor.dqlite.node import Node
 from dbaccessor.dqlite.raft import raftlog
 from dbaccessor.dqlite.wallength import WalIndexes
@@ -55,6 +57,7 @@ class OwnNode:
         self.probe: Probe | None = None
         self.terms: Terms | None = None
         self._name = ""
+        self._latency_ms = timing.LATENCY_DEFAULT_MS
         # The term in which the node led at the last look, or None if it did not lead.
         self._led_in: int | None = None
         # The terms in which other nodes have followed this node, as known at the last look.
@@ -113,7 +116,7 @@ class OwnNode:
             raise
         terms.begin(node.stored_term)
         self._node = node
-        self._name = identity.name
+        self._name, self._latency_ms = identity.name, latency_ms
         self.local = LocalNode(identity.dqlite_id)
         self._silent_since = math.inf
         log.info("node %s runs", identity.name)
@@ -125,6 +128,7 @@ class OwnNode:
         if self.probe is not None:
             self._note_whether_it_leads(self.probe.leader == self._name)
             self._note_whether_it_follows(self.probe)
+            commitlimit.limit_bytes = commitlimit.choose(self._latency_ms, alone=len(self.probe.members) == 1)
         self._followed_in = followed_in
 
     def _note_whether_it_leads(self, leads: bool) -> None:

@@ -195,8 +195,8 @@ async def _run_statement(tx: Transaction, statement: str) -> None:
 
 async def empty(tx: Transaction) -> None:
     """Drop everything in the database. Run the transaction with `foreign_keys=False`."""
-    # Some builds of SQLite overwrite freed pages by default. Turn that off, or the raft entry would contain all these
-    # pages, and a leader can lose its leadership while it replicates a large entry.
+    # Do not overwrite the freed pages, or the transaction would be as large as the database. A leader of an earlier
+    # version does that by default, and a caller may have asked for it on this connection.
     await tx.query("PRAGMA secure_delete = OFF")
     # Drop virtual tables before ordinary ones, because dropping one also drops the tables that hold its data.
     for kind, condition in (("TRIGGER", ""), ("VIEW", ""), ("TABLE", "AND sql LIKE 'CREATE VIRTUAL%'"), ("TABLE", "")):

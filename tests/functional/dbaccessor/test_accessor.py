@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from dbaccessor import errors
+from dbaccessor import errors, schema
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.dqlite import native
+from dbaccessor.dqlite.guards import commitlimit
 from dbaccessor.dqlite.node import Node
 from dbaccessor.member.commands import Commands
 from dbaccessor.member.walwatch import WalWatch
@@ -52,6 +53,28 @@ def test_an_embedded_member_of_three_uses_databases_from_wherever_it_is(cluster:
                     group.create_task(insert(accessor, "shared", number))
             assert (await accessor.database("shared").read("SELECT count(*) FROM parent")).rows == ((20,),)
             assert accessor.status()["state"] == "serving"
+
+    asyncio.run(run())
+
+
+@pytest.mark.long
+def test_a_transaction_may_have_any_size_until_a_second_member_joins(cluster: Cluster, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(commitlimit, "MOST_BYTES", 4 << 20)
+    monkeypatch.setattr(commitlimit, "limit_bytes", commitlimit.MOST_BYTES)
+
+    async def write_much(accessor: DbAccessor) -> None:
+        await accessor.database("m").run(lambda tx: tx.execute("INSERT INTO t VALUES (zeroblob(5000000))"))
+
+    async def run() -> None:
+        cluster.configure([0])
+        async with DbAccessor(cluster.state_dir(0)) as accessor:
+            await accessor.create_database("m", [schema.parse("0001-t.sql", "CREATE TABLE t (b BLOB);")])
+            await write_much(accessor)
+            cluster.configure([0, 1])
+            cluster.start(1)
+            await asyncio.to_thread(cluster.wait, lambda: len(accessor.status()["cluster"]["members"]) == 2, "a join")
+            with pytest.raises(errors.Refused, match="too large to replicate"):
+                await write_much(accessor)
 
     asyncio.run(run())
 

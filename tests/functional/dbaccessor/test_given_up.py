@@ -76,6 +76,7 @@ async def lose_leadership_with(cluster: Cluster, statement: str) -> tuple[int, l
     with contextlib.closing(await open_at_leader(cluster)) as connection:
         leader = int(connection.name.split("-")[1])
         others = [n for n in range(3) if n != leader]
+        await connection.query("PRAGMA secure_delete = ON")  # So that a DELETE writes every page that it frees.
         cluster.kill(*others)
         with pytest.raises(errors.Indefinite):
             await connection.execute(statement, deadline_seconds=20)

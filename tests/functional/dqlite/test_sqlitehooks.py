@@ -10,9 +10,11 @@ from pathlib import Path
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.database.database import Database
+from dbaccessor.database.database import Database, Transaction
 from dbaccessor.database.groupcommit import Batch
-from dqlitenodes import Cluster, Processes
+from dbaccessor.dqlite.guards import commitlimit
+from dbaccessor.dqlite.raft import raftlog
+from dqlitenodes import Cluster, InProcess, Processes
 
 TABLE = "CREATE TABLE t (n INTEGER NOT NULL PRIMARY KEY, b BLOB)"
 # Each request is the number of a row, and its size in bytes.
@@ -78,3 +80,63 @@ def test_a_commit_after_a_large_partial_rollback_is_in_the_log(one: Processes):
         assert await numbers(database) == [1]
 
     play(one, story)
+
+
+@pytest.fixture
+def limited(nodes: InProcess, monkeypatch: pytest.MonkeyPatch) -> InProcess:
+    """A node in this process, on which a transaction may change 8 MiB."""
+    monkeypatch.setattr(commitlimit, "limit_bytes", 8 * MIB)
+    nodes.found()
+    return nodes
+
+
+async def insert(database: Database, *rows: int, size: int) -> None:
+    async def each(tx: Transaction) -> None:
+        for n in rows:
+            await tx.execute("INSERT INTO t VALUES (?, zeroblob(?))", (n, size))
+
+    await database.run(each)
+
+
+def test_a_transaction_that_is_too_large_is_refused_and_never_reaches_the_log(limited: InProcess):
+    async def story(database: Database) -> None:
+        before = raftlog.last_entry_on_disk(limited.directory(0))
+
+        with pytest.raises(errors.Refused, match="too large to replicate") as refused:
+            await insert(database, 1, 2, 3, size=3 * MIB)
+
+        assert not isinstance(refused.value, errors.ConstraintFailed)
+        assert raftlog.last_entry_on_disk(limited.directory(0)) == before
+        await insert(database, 4, 5, size=3 * MIB)
+        await insert(database, 6, 7, size=3 * MIB)
+        assert await numbers(database) == [4, 5, 6, 7]
+
+    play(limited, story)
+
+
+def test_of_a_batch_that_is_too_large_only_the_request_that_is_too_large_fails(limited: InProcess):
+    async def story(database: Database) -> None:
+        committer = database.group_commit(SIZED_ROWS)
+
+        calls = (committer.submit(n, size * MIB) for n, size in enumerate((9, 5, 5)))
+        first, *others = await asyncio.gather(*calls, return_exceptions=True)
+
+        assert isinstance(first, errors.Refused) and "too large to replicate" in str(first)
+        assert others == [(5 * MIB,)] * 2
+        assert await numbers(database) == [1, 2]
+
+    play(limited, story)
+
+
+@pytest.mark.parametrize("statement", ["DELETE FROM t", "DROP TABLE t"])
+def test_emptying_a_table_is_a_small_transaction(limited: InProcess, statement: str):
+    async def story(database: Database) -> None:
+        for n in range(3):
+            await insert(database, n, size=4 * MIB)
+
+        await database.run(lambda tx: tx.execute(statement))
+
+        ((free_pages,),) = (await database.read("PRAGMA freelist_count")).rows
+        assert int(str(free_pages)) * 4096 > commitlimit.limit_bytes
+
+    play(limited, story)

@@ -296,9 +296,16 @@ async def changed(self, round_, connection, members):
     ),
     Change(
         "a commit after a large partial rollback is acknowledged and lost",
-        "dbaccessor.dqlite.sqlitehooks:_PRAGMAS",
+        "dbaccessor.dqlite.guards.sqlitehooks:_PRAGMAS",
         'original.replace(b"cache_spill = OFF", b"cache_spill = ON")',
         "tests/functional/dqlite/test_sqlitehooks.py::test_a_commit_after_a_large_partial_rollback_is_in_the_log",
+    ),
+    Change(
+        "a transaction that cannot be replicated is written into the log",
+        "dbaccessor.dqlite.guards.sqlitehooks:Hooks._is_too_large",
+        "lambda self, db: False",
+        "tests/functional/dqlite/test_sqlitehooks.py"
+        "::test_a_transaction_that_is_too_large_is_refused_and_never_reaches_the_log",
     ),
     Change(
         "a statement that kills nodes is let through",

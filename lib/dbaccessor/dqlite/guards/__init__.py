@@ -1,0 +1,1 @@
+"""Keeps the statements of one caller from stopping the node, or the cluster."""

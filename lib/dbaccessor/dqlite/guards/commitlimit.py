@@ -1,0 +1,28 @@
+"""Says how much one transaction may change. The node rolls a larger one back in place of its COMMIT (`sqlitehooks`).
+
+A transaction is one message to each member, and the member answers the leader only when it has stored all of it. If
+that takes longer than an election timeout, the leader steps down, and the outcome is unknown. libdqlite never delivers
+a message of more than 500 MiB, so such a transaction would block all later ones.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from dbaccessor import timing
+
+# The election timeout is 15 latencies. In that time, a link of 1 Gbit/s carries a little less than this.
+BYTES_PER_LATENCY_MS: Final = 2 << 20
+MOST_BYTES: Final = 480 << 20
+
+
+def choose(latency_ms: int, *, alone: bool) -> float:
+    """Return the limit in bytes. The only member of a cluster has none, because it sends nothing."""
+    if alone:
+        return math.inf
+    return min(MOST_BYTES, BYTES_PER_LATENCY_MS * max(latency_ms, timing.LATENCY_DEFAULT_MS))
+
+
+# The limit for the node in this process. `dbaccessor.member.ownnode` sets it, and the node's threads read it.
+limit_bytes = choose(timing.LATENCY_DEFAULT_MS, alone=False)

@@ -1,0 +1,48 @@
+"""Sets up each SQLite connection of a node, whichever client has opened it. `walguard` calls `Hooks.attach`.
+
+docs/explanation/dangerous-requests.md says what happens without this. As in `walguard`, the callbacks run on the node's
+threads, and the calls into SQLite keep the GIL, because they are quick and never block.
+"""
+
+from __future__ import annotations
+
+import ctypes
+from ctypes import CFUNCTYPE, c_char_p, c_int, c_void_p
+from typing import Any, Final
+
+from dbaccessor.dqlite.guards import commitlimit
+
+_PRAGMAS: Final = (
+    # Keep all changed pages in memory until COMMIT. If SQLite writes some of them to the log earlier, and a failed
+    # statement then takes them back, libdqlite does not replicate the COMMIT, and aborts at the next write.
+    b"PRAGMA cache_spill = OFF;"
+    # Overwrite deleted rows only in pages that are written anyway. Debian's SQLite overwrites every freed page.
+    b"PRAGMA secure_delete = FAST"
+)
+_DBSTATUS_CACHE_USED: Final = 1
+
+
+class Hooks:
+    """Uses the SQLite of the libdqlite at `path`. Keep this object for as long as the process runs."""
+
+    def __init__(self, path: str) -> None:
+        library = ctypes.PyDLL(path)
+
+        def declare(name: str, result: Any, *arguments: Any) -> Any:
+            return ctypes.PYFUNCTYPE(result, c_void_p, *arguments)((f"sqlite3_{name}", library))
+
+        self._exec = declare("exec", c_int, c_char_p, c_void_p, c_void_p, c_void_p)
+        self._commit_hook = declare("commit_hook", c_void_p, c_void_p, c_void_p)
+        self._db_status = declare("db_status", c_int, c_int, c_void_p, c_void_p, c_int)
+        self._on_commit = CFUNCTYPE(c_int, c_void_p)(self._is_too_large)
+
+    def attach(self, db: int) -> int:
+        """Set up the new connection at the address `db`. Return SQLite's result code: an error fails the opening."""
+        self._commit_hook(db, self._on_commit, db)
+        return int(self._exec(db, _PRAGMAS, None, None, None))
+
+    def _is_too_large(self, db: int) -> bool:
+        # The cache has all changed pages. SQLite drops the unchanged ones when the cache is larger than 2 MB.
+        used, highest = ctypes.c_uint(), c_int()
+        self._db_status(db, _DBSTATUS_CACHE_USED, ctypes.byref(used), ctypes.byref(highest), False)
+        return used.value > commitlimit.limit_bytes
