@@ -54,6 +54,7 @@ class SqliteConnection:
     dialled_as = None
     on_slow = None  # No response is ever slow.
     waiting = False
+    interruptible = False
 
     def __init__(self, node: SqliteNode) -> None:
         self.node = node
@@ -64,6 +65,9 @@ class SqliteConnection:
 
     async def open_database(self, name: str, *, deadline_seconds: float | None = None) -> None:
         pass
+
+    async def allow_interrupts(self, *, deadline_seconds: float | None = None) -> None:
+        self.interruptible = True
 
     async def cluster(self, *, deadline_seconds: float | None = None) -> tuple[Member, ...]:
         return (Member(7, NAME, Role.VOTER),)
@@ -91,6 +95,7 @@ class SqliteConnection:
         pass
 
     async def execute(self, sql: str, params: tuple = (), *, deadline_seconds: float | None = None) -> Result:
+        assert not (self.interruptible and sql == "BEGIN IMMEDIATE"), "an interrupted writer can abort a real node"
         try:
             return Result(0, self.node.sqlite.execute(sql, params).rowcount)
         except sqlite3.OperationalError as error:

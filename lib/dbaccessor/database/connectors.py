@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dbaccessor import errors, timing
 from dbaccessor.database import retry
 from dbaccessor.dqlite.connection import Connection
+from dbaccessor.dqlite.guards import interrupts
 from dbaccessor.network.dial import AddressBook, Caller, Conversation, Dialer, DialError
 from dbaccessor.network.localnode import LocalNode
 from dbaccessor.network.preamble import Answer
@@ -168,9 +169,10 @@ class Connector:
     async def to_member(self, name: str, *, deadline: float) -> Connection:
         """Return a new connection to the node with this raft name. Raises DialError or NotReady."""
         dialled_as, limit_seconds = self._dialer.caller, min(retry.left(deadline), 1.0)
+        token = interrupts.new_token()
         async with retry.in_time(deadline, f"{name} could not be reached in time"):
-            reader, writer = await self._dialer.open_client(name)
-        return Connection(reader, writer, deadline_seconds=limit_seconds, name=name, dialled_as=dialled_as)
+            reader, writer = await self._dialer.open_client(name, token)
+        return Connection(reader, writer, deadline_seconds=limit_seconds, name=name, dialled_as=dialled_as, token=token)
 
     async def to_terms(self, name: str, *, deadline: float) -> OwnTerms | RemoteTerms:
         """Return a link that asks for the raft terms of the node `name`. Raises DialError or NotReady."""

@@ -62,7 +62,7 @@ class Database:
         self._confirmer = Confirmer(connector) if confirmer is None else confirmer
         self._owns_confirmer = confirmer is None
         self._writers = pool.Pool(connector, name, _WRITERS, "transactions", gate, crowd)
-        self._readers = pool.Pool(connector, name, _READERS, "reads", gate, crowd)
+        self._readers = pool.Pool(connector, name, _READERS, "reads", gate, crowd, read_only=True)
         self._connector = connector
         self._gate = gate
         self._crowd = crowd

@@ -37,7 +37,8 @@ Gate = Callable[[float], Awaitable[None]]
 class Pool:
     """Keeps at most `size` connections to the database `name`. `what` is a noun for error messages, such as "reads".
 
-    The pools that share a `crowd` also have common limits.
+    The pools that share a `crowd` also have common limits. If the users never write, set `read_only`: the node then
+    interrupts a query whose user has given up.
     """
 
     def __init__(
@@ -48,12 +49,15 @@ class Pool:
         what: str,
         gate: Gate | None = None,
         crowd: Crowd | None = None,
+        *,
+        read_only: bool = False,
     ) -> None:
         self._connector = connector
         self._crowd = crowd or Crowd()
         self._gate = gate
         self._name = name
         self._what = what
+        self._read_only = read_only
         self._turns = asyncio.Semaphore(size)
         self._waiting = 0
         self._idle: list[tuple[Connection, float]] = []  # Each with the time when it became idle, oldest first.
@@ -120,6 +124,8 @@ class Pool:
         connection.on_slow = lambda: self._suspect(connection)
         try:
             await connection.open_database(self._name, deadline_seconds=retry.left(deadline))
+            if self._read_only:
+                await connection.allow_interrupts(deadline_seconds=retry.left(deadline))
         except BaseException:
             connection.close()
             raise

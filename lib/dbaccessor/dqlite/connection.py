@@ -6,11 +6,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable
 
 from dbaccessor import errors
 from dbaccessor.dqlite import batch, statements, wire
 from dbaccessor.dqlite.channel import Channel, encode
+from dbaccessor.dqlite.guards import interrupts
 from dbaccessor.dqlite.results import Result, Rows, read_rows
 from dbaccessor.dqlite.wire import Member, Parameters, RequestType, Role, Value
 
@@ -39,7 +41,10 @@ class Question:
 
 
 class Connection(Channel):
-    """`name` is the node's raft name. `dialled_as` is the caller's cluster and epoch at the time of connecting."""
+    """`name` is the node's raft name. `dialled_as` is the caller's cluster and epoch at the time of connecting.
+
+    `token` is the one in the connection's Hello (`dbaccessor.dqlite.guards.interrupts`), or 0.
+    """
 
     def __init__(
         self,
@@ -49,10 +54,12 @@ class Connection(Channel):
         deadline_seconds: float,
         name: str = "",
         dialled_as: object = None,
+        token: int = 0,
     ) -> None:
         super().__init__(reader, writer, deadline_seconds)
         self.name = name
         self.dialled_as = dialled_as
+        self._token = token
         # HELLO has no response, so only the first request will show whether a node is at the other end.
         writer.write(wire.HELLO)
 
@@ -61,6 +68,17 @@ class Connection(Channel):
 
     async def __aexit__(self, *_: object) -> None:
         self.close()
+
+    def close(self) -> None:
+        if self.usable:
+            super().close()
+            interrupts.abandon(self._token, self._loop)  # If the node is in another process, its proxy does this.
+
+    async def allow_interrupts(self, *, deadline_seconds: float | None = None) -> None:
+        """Let the node interrupt a running query when this connection ends. Never write on it afterwards."""
+        if self._token:
+            with contextlib.suppress(errors.Refused):  # A node of an earlier version lacks the function.
+                await self.query(f"SELECT {interrupts.FUNCTION}(?)", (self._token,), deadline_seconds=deadline_seconds)
 
     async def leader(self, *, deadline_seconds: float | None = None) -> tuple[int, str] | None:
         """Return the id and name of the leader that this node knows, or None. Only voters know the leader."""

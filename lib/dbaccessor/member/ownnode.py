@@ -35,7 +35,7 @@ _LOOK_AGAIN_SECONDS = 0.1
 # message is large. So a node counts as ignoring its leader only after this time and this many messages.
 _IGNORING_SECONDS = 2.0
 _IGNORED_MESSAGES = 10
-# A node stops within milliseconds, unless it runs a query that never ends. Such a query cannot be interrupted.
+# A node stops within milliseconds, unless it runs a statement that never ends, and that cannot be interrupted.
 _STOP_SECONDS = 10.0
 # Nodes that did not stop. They must stay in memory, because their threads call back into this process.
 _ABANDONED: list[Node] = []

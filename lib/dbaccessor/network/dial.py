@@ -60,9 +60,14 @@ class Caller:
         return same and answer.name == name and not answer.running
 
     def hello(
-        self, purpose: Purpose, target: str = "", request: MembershipRequest | None = None, entry: int = 0
+        self,
+        purpose: Purpose,
+        target: str = "",
+        request: MembershipRequest | None = None,
+        entry: int = 0,
+        token: int = 0,
     ) -> Hello:
-        return Hello(purpose=purpose, target=target, request=request, entry=entry, **vars(self))
+        return Hello(purpose=purpose, target=target, request=request, entry=entry, token=token, **vars(self))
 
 
 @dataclass(frozen=True)
@@ -100,11 +105,11 @@ class Dialer:
         with contextlib.closing(Conversation(self, ip)) as conversation:
             return await conversation.ask(entry)
 
-    async def open_client(self, name: str) -> Streams:
+    async def open_client(self, name: str, token: int = 0) -> Streams:
         """Return a stream to the Dqlite node `name`. A failure raises DialError, or OSError for the local node."""
         if name == self.caller.name:
             return await asyncio.open_unix_connection("\0" + localnode.bind_address(self.caller.dqlite_id)[1:])
-        return await self.open_stream(name, "client")
+        return await self.open_stream(name, "client", token=token)
 
     async def membership(self, name: str, request: MembershipRequest, deadline_seconds: float) -> Outcome:
         """Ask the leader `name` for a membership change, and return its outcome. Raises DialError."""
@@ -126,14 +131,16 @@ class Dialer:
             raise DialError(f"no address is known for {name}")
         return ip
 
-    async def open_stream(self, name: str, purpose: Purpose, request: MembershipRequest | None = None) -> Streams:
+    async def open_stream(
+        self, name: str, purpose: Purpose, request: MembershipRequest | None = None, token: int = 0
+    ) -> Streams:
         """Return a stream to the node `name`, whose controller has accepted `purpose`. Raises DialError."""
         ip = self.address_of(name)
         writer: asyncio.StreamWriter | None = None
         try:
             async with asyncio.timeout(self.timing.connect_seconds):
                 (reader, writer), peer = await self._open(ip, controller_of(name))
-                hello = self.caller.hello(purpose, target=name, request=request)
+                hello = self.caller.hello(purpose, target=name, request=request, token=token)
                 answer = await self._greet((reader, writer), peer, hello)
                 if not answer.accepted:
                     raise RefusedByPeer(f"{name} refuses: {answer.reason}", answer)

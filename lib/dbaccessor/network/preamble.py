@@ -64,7 +64,8 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     """The caller's message. `target` is the raft name of the node to reach, "" if the caller does not know it yet.
 
     A caller of another version may send a `purpose` that this version does not know. `entry` is the index of the log
-    entry that the Answer must describe, or 0.
+    entry that the Answer must describe, or 0. `token` names a client's connection, so that the proxy can interrupt its
+    query when the connection ends (`dbaccessor.dqlite.guards.interrupts`).
     """
 
     purpose: str
@@ -75,6 +76,7 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     target: str = ""
     request: MembershipRequest | None = None
     entry: int = 0
+    token: int = 0
 
 
 class MemberFact(msgspec.Struct, frozen=True, rename="kebab"):

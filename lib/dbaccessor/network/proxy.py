@@ -18,6 +18,7 @@ from typing import Any
 
 import msgspec
 
+from dbaccessor.dqlite.guards import interrupts
 from dbaccessor.dqlite.raft import logcomparison
 from dbaccessor.dqlite.raft.raftaliases import Aliases
 from dbaccessor.dqlite.unanswered import Owed
@@ -231,7 +232,10 @@ class Proxy:
         guest.pump = Pump(
             stream, inner, node=True, listener=hearing, stale_seconds=stale_seconds, owed=owed, arriving=arriving
         )
-        await guest.pump.run()
+        try:
+            await guest.pump.run()
+        finally:
+            interrupts.abandon(hello.token, self.thread.loop)
         if terms is not None and hearing is not None and hearing.end() and self.succession is not None:
             await self.succession.arrange(terms)
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import os
 import pty
 import select
@@ -10,10 +12,12 @@ import subprocess
 import sys
 import time
 
-from dbaccessor import unixhttp
+import pytest
+
+from dbaccessor import errors, unixhttp
 from libraryversion import queries_on_threads
 from loopback import LIB, Cluster
-from offline import hactl, insert, rows, told
+from offline import database, hactl, insert, rows, told
 
 ENDLESS = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELECT count(*) FROM c"
 
@@ -128,8 +132,7 @@ def test_a_long_query_is_given_up_and_the_node_lives(cluster):
 
 
 @queries_on_threads
-def test_control_c_gives_a_statement_up_and_a_query_without_an_end_holds_up_no_stop(cluster):
-    cluster.constants["dbaccessor.member.ownnode.OwnNode.stop.limit_seconds"] = 1.0
+def test_control_c_gives_a_query_up_and_the_node_interrupts_it(cluster):
     cluster.form(1)
     insert(cluster, [0], [1])
     here = ("--namespace", "t", "--unlisted", "--timeout", "600")
@@ -147,7 +150,41 @@ def test_control_c_gives_a_statement_up_and_a_query_without_an_end_holds_up_no_s
         assert "42" in shell.read_until("t> ").split()
         shell.type("\x04")
         assert shell.process.wait(20) == 0
-    # Nothing can interrupt the query in the node. Its process ends all the same, and says why it did so in this way.
+    assert cluster.terminate(0) == 0, "a node stops in order only when no query runs"
+
+
+@queries_on_threads
+def test_the_node_interrupts_the_queries_that_a_client_on_another_machine_has_given_up(cluster):
+    cluster.form(1)
+    insert(cluster, [0], [1])
+
+    async def give_up() -> None:
+        with contextlib.closing(database(cluster, [0])) as where:
+            await asyncio.gather(*(where.read("SELECT 1") for _ in range(2)))  # The connections are open from now on.
+            outcomes = await asyncio.gather(
+                where.read(ENDLESS, deadline_seconds=0.5),
+                where.run(lambda tx: tx.query(ENDLESS), read_only=True, deadline_seconds=0.5),
+                return_exceptions=True,
+            )
+            assert [type(outcome) for outcome in outcomes] == [errors.NotReady] * 2
+
+    asyncio.run(give_up())
+
+    assert rows(cluster, [0]) == [1]
+    assert cluster.terminate(0) == 0, "a node stops in order only when no query runs"
+
+
+@pytest.mark.long
+@queries_on_threads
+def test_a_write_without_an_end_holds_up_no_stop(cluster):
+    cluster.constants["dbaccessor.member.ownnode.OwnNode.stop.limit_seconds"] = 1.0
+    cluster.form(1)
+    insert(cluster, [0], [1])
+    here = ("--namespace", "t", "--unlisted", "--timeout", "2", "--write", "--yes")
+
+    assert hactl("--state-dir", cluster.state_dir(0), "sql", *here, f"INSERT INTO t {ENDLESS}").returncode != 0
+
+    # The node never interrupts a writer. Its process ends all the same, and says why it did so in this way.
     assert cluster.terminate(0) == 1
     assert "it waits for a request that does not end" in (cluster.root / "0.log").read_text()
     cluster.start(0)

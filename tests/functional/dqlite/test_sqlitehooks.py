@@ -12,9 +12,10 @@ import pytest
 from dbaccessor import errors
 from dbaccessor.database.database import Database, Transaction
 from dbaccessor.database.groupcommit import Batch
-from dbaccessor.dqlite.guards import commitlimit
+from dbaccessor.dqlite.connection import Connection
+from dbaccessor.dqlite.guards import commitlimit, interrupts
 from dbaccessor.dqlite.raft import raftlog
-from dqlitenodes import Cluster, InProcess, Processes
+from dqlitenodes import Cluster, InProcess, Processes, until
 
 TABLE = "CREATE TABLE t (n INTEGER NOT NULL PRIMARY KEY, b BLOB)"
 # Each request is the number of a row, and its size in bytes.
@@ -140,3 +141,46 @@ def test_emptying_a_table_is_a_small_transaction(limited: InProcess, statement: 
         assert int(str(free_pages)) * 4096 > commitlimit.limit_bytes
 
     play(limited, story)
+
+
+async def reader(cluster: Cluster, token: int) -> Connection:
+    await cluster.wait_for_leader()
+    connection = Connection(*await cluster.streams(0), deadline_seconds=30, token=token)
+    await connection.open_database("data")
+    await connection.allow_interrupts()
+    return connection
+
+
+def test_an_interrupt_reaches_a_query_that_begins_later_and_no_other_connection(nodes: InProcess):
+    # Many seconds of work, and not endless: if this test fails, the node must still stop.
+    slow = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT ?) SELECT count(*) FROM c"
+
+    async def story() -> None:
+        token = interrupts.new_token()
+        async with await reader(nodes, token) as given_up, await reader(nodes, interrupts.new_token()) as other:
+            interrupts.abandon(token, asyncio.get_running_loop())
+
+            with pytest.raises(errors.NotReady, match="interrupted"):
+                await given_up.query(slow, (100_000_000,))
+
+            assert (await other.query(slow, (500_000,))).rows == ((500_000,),)
+
+        async def is_forgotten() -> bool:
+            return token not in interrupts._open
+
+        await until(is_forgotten, "the end of the node's connection")
+
+    nodes.found()
+    asyncio.run(story())
+
+
+def test_a_node_without_the_hooks_answers_a_reader_all_the_same(tmp_path: Path):
+    """As a leader of an earlier version does, during a refresh."""
+
+    async def story(cluster: Processes) -> None:
+        await cluster.grow()
+        async with await reader(cluster, interrupts.new_token()) as connection:
+            assert (await connection.query("SELECT 7")).rows == ((7,),)
+
+    with contextlib.closing(Processes(tmp_path, 1, guarded=False)) as cluster:
+        asyncio.run(story(cluster))

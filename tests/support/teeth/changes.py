@@ -308,6 +308,16 @@ async def changed(self, round_, connection, members):
         "::test_a_transaction_that_is_too_large_is_refused_and_never_reaches_the_log",
     ),
     Change(
+        "queries that their callers have given up run on, until the node has no thread left",
+        "dbaccessor.dqlite.connection:Connection.allow_interrupts",
+        """
+async def changed(self, *, deadline_seconds=None):
+    return None
+""",
+        "tests/functional/dbaccessor/test_sql.py"
+        "::test_the_node_interrupts_the_queries_that_a_client_on_another_machine_has_given_up",
+    ),
+    Change(
         "a statement that kills nodes is let through",
         "dbaccessor.dqlite.statements:_read_known",
         'lambda sql: original(re.sub("(?i)returning.*", "", sql))',

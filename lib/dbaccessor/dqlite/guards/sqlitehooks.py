@@ -7,10 +7,10 @@ threads, and the calls into SQLite keep the GIL, because they are quick and neve
 from __future__ import annotations
 
 import ctypes
-from ctypes import CFUNCTYPE, c_char_p, c_int, c_void_p
+from ctypes import CFUNCTYPE, POINTER, c_char_p, c_int, c_int64, c_uint, c_void_p
 from typing import Any, Final
 
-from dbaccessor.dqlite.guards import commitlimit
+from dbaccessor.dqlite.guards import commitlimit, interrupts
 
 _PRAGMAS: Final = (
     # Keep all changed pages in memory until COMMIT. If SQLite writes some of them to the log earlier, and a failed
@@ -20,6 +20,9 @@ _PRAGMAS: Final = (
     b"PRAGMA secure_delete = FAST"
 )
 _DBSTATUS_CACHE_USED: Final = 1
+_TRACE_CLOSE: Final = 8
+# SQLITE_UTF8 and SQLITE_DIRECTONLY: no view and no trigger can call the function.
+_FUNCTION_FLAGS: Final = 1 | 0x80000
 
 
 class Hooks:
@@ -34,15 +37,37 @@ class Hooks:
         self._exec = declare("exec", c_int, c_char_p, c_void_p, c_void_p, c_void_p)
         self._commit_hook = declare("commit_hook", c_void_p, c_void_p, c_void_p)
         self._db_status = declare("db_status", c_int, c_int, c_void_p, c_void_p, c_int)
+        self._create_function = declare("create_function", c_int, c_char_p, c_int, c_int, *[c_void_p] * 4)
+        self._db_of = declare("context_db_handle", c_void_p)
+        self._integer = declare("value_int64", c_int64)
+        self._trace = declare("trace_v2", c_int, c_uint, c_void_p, c_void_p)
+        self._interrupt = declare("interrupt", None)
         self._on_commit = CFUNCTYPE(c_int, c_void_p)(self._is_too_large)
+        self._on_token = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))(self._take_token)
+        self._on_close = CFUNCTYPE(c_int, c_uint, c_void_p, c_void_p, c_void_p)(self._drop_token)
+        # The token of each connection that has one, by the connection's address.
+        self._tokens: dict[int, int] = {}
 
     def attach(self, db: int) -> int:
         """Set up the new connection at the address `db`. Return SQLite's result code: an error fails the opening."""
         self._commit_hook(db, self._on_commit, db)
-        return int(self._exec(db, _PRAGMAS, None, None, None))
+        name = interrupts.FUNCTION.encode()
+        code = self._create_function(db, name, 1, _FUNCTION_FLAGS, None, self._on_token, None, None)
+        return int(code or self._exec(db, _PRAGMAS, None, None, None))
 
     def _is_too_large(self, db: int) -> bool:
         # The cache has all changed pages. SQLite drops the unchanged ones when the cache is larger than 2 MB.
-        used, highest = ctypes.c_uint(), c_int()
+        used, highest = c_uint(), c_int()
         self._db_status(db, _DBSTATUS_CACHE_USED, ctypes.byref(used), ctypes.byref(highest), False)
         return used.value > commitlimit.limit_bytes
+
+    def _take_token(self, context: int, _count: int, arguments: Any) -> None:
+        db, token = self._db_of(context), self._integer(arguments[0])
+        if token and db not in self._tokens:
+            self._trace(db, _TRACE_CLOSE, self._on_close, None)
+            self._tokens[db] = token
+            interrupts.add(token, lambda: self._interrupt(db))
+
+    def _drop_token(self, _event: int, _context: int, db: int, _unused: int) -> int:
+        interrupts.remove(self._tokens.pop(db, 0))
+        return 0
