@@ -26,7 +26,7 @@ from dbaccessor.backup import backupstream
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite.raft.snapshotwriting import SnapshotWriting
-from dbaccessor.member import statusdocument
+from dbaccessor.member import forks, statusdocument
 from dbaccessor.member.charmhooks import CharmHooks
 from dbaccessor.member.commands import Commands
 from dbaccessor.member.executor import Executor
@@ -37,6 +37,7 @@ from dbaccessor.member.sharedstate import SharedState
 from dbaccessor.member.walwatch import WalWatch
 from dbaccessor.network.preamble import MembershipRequest, Outcome
 from dbaccessor.policy import actions, decide
+from dbaccessor.state import directorylock
 from dbaccessor.state.identity import Identity
 
 log = logging.getLogger(__name__)
@@ -70,19 +71,22 @@ class Worker:
             SnapshotWriting(shared.store.data_dir),
         )
         self.databases, self.metrics = shared.databases, shared.metrics
+        self._own_paths = (state_dir / directorylock.LOCK, shared.store.data_dir)
         self._conf_due = self._retry_at = 0.0
 
     async def run(self) -> None:
         """Run the node until cancelled. Raises only errors that need an operator or a new process."""
-        self._shared.load()
-        self._shared.proxy.start()
-        try:
-            async with asyncio.TaskGroup() as group:
-                for part in self._beside:
-                    group.create_task(part.run())
-                await self._keep_deciding()
-        finally:
-            await self._shared.close()
+        shared = self._shared
+        with forks.withholding(lambda: forks.Possessions(self._own_paths, shared.dialer.book.port)):
+            shared.load()
+            shared.proxy.start()
+            try:
+                async with asyncio.TaskGroup() as group:
+                    for part in self._beside:
+                        group.create_task(part.run())
+                    await self._keep_deciding()
+            finally:
+                await shared.close()
 
     async def _keep_deciding(self) -> None:
         wake = self._shared.wake

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import secrets
 import socket
 from collections import Counter
 from dataclasses import dataclass
@@ -13,6 +14,8 @@ from dbaccessor.network.preamble import MemberFact
 
 # If no answer comes for this long, ask again on another connection.
 _ANSWER_SECONDS = 3.0
+# The names of all abstract sockets of a node begin with this.
+_PREFIX = "ha-controller-"
 
 
 @dataclass(frozen=True)
@@ -35,7 +38,19 @@ def new_bind_address(dqlite_id: int) -> str:
 
 def bind_address(dqlite_id: int) -> str:
     """Return the name of the abstract socket on which the node with this id listens. Only this process can connect."""
-    return f"@ha-controller-{dqlite_id}-{_starts[dqlite_id]}"
+    return f"@{_PREFIX}{dqlite_id}-{_starts[dqlite_id]}"
+
+
+def socket_pair() -> tuple[socket.socket, socket.socket]:
+    """Return two connected sockets. The first has a name, by which a forked child recognises both."""
+    ours, theirs = socket.socketpair()
+    ours.bind(f"\0{_PREFIX}link-{secrets.token_hex(8)}")
+    return ours, theirs
+
+
+def is_own_name(address: bytes | str) -> bool:
+    """Return whether a Unix socket with this address is a node's listener, or comes from `socket_pair`."""
+    return isinstance(address, bytes) and address.startswith(f"\0{_PREFIX}".encode())
 
 
 async def open_socket(dqlite_id: int) -> socket.socket:

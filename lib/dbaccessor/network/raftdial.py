@@ -142,7 +142,7 @@ class RaftDialer:
             stream.close()
             raise
         dialer.saw(controller_of(name))
-        ours, theirs = socket.socketpair()
+        ours, theirs = localnode.socket_pair()
         repeats = Repeats(_REPEAT_PAUSE * dialer.timing.election_seconds)
         # The other controller's proxy sets the aliases too, unless it runs an earlier version, as during a refresh.
         aliases = Aliases()

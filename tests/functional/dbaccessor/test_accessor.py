@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import multiprocessing
 import socket
 import threading
+from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -77,6 +79,20 @@ def test_a_transaction_may_have_any_size_until_a_second_member_joins(cluster: Cl
                 await write_much(accessor)
 
     asyncio.run(run())
+
+
+@pytest.mark.filterwarnings("ignore:.*use of fork.*:DeprecationWarning")
+def test_a_member_starts_again_while_a_child_that_it_forked_lives(cluster: Cluster):
+    async def run(pool: ProcessPoolExecutor) -> None:
+        cluster.configure([0])
+        for number in range(2):
+            async with DbAccessor(cluster.state_dir(0), ready_seconds=20) as accessor:
+                await accessor.create_database("m", [FIRST])
+                assert await asyncio.wrap_future(pool.submit(abs, -1)) == 1
+                await insert(accessor, "m", number)
+
+    with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as pool:
+        asyncio.run(run(pool))
 
 
 def test_two_processes_never_own_one_directory_and_a_node_without_configuration_says_what_it_waits_for(

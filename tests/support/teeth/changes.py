@@ -288,6 +288,12 @@ async def changed(self, round_, connection, members):
         "tests/unit/dbaccessor/database/test_retry.py::test_an_attempt_that_did_nothing_ends_no_doubt_about_the_one_before",
     ),
     Change(
+        "a forked child keeps the node's locks and port, so that the member cannot start again",
+        "dbaccessor.member.forks:_belongs",
+        "lambda entry, paths, port: False",
+        "tests/functional/dbaccessor/test_accessor.py::test_a_member_starts_again_while_a_child_that_it_forked_lives",
+    ),
+    Change(
         "a frozen client keeps the write lock that others wait for",
         "dbaccessor.network.revocation:Admitted._end_frozen_writers",
         "lambda self, limit_seconds: None",
