@@ -20,6 +20,7 @@ from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite import node as dqlite_node
 from dbaccessor.dqlite import nodedir
 from dbaccessor.dqlite.raft import raftlog
+from dbaccessor.member import leaderproof
 from dbaccessor.member.sharedstate import SharedState
 from dbaccessor.network import datacopy
 from dbaccessor.network.dial import RefusedByPeer
@@ -93,6 +94,8 @@ class Executor:
                 await self._supersede(action.epoch)
             case actions.PutAside():
                 await self.stop_node()
+                if action.leader:
+                    await self._require_proof(action.leader)
                 where = await _finish_in_thread(self._shared.store.put_aside, action.reason)
                 self._forget_identity()
                 log.warning("data put aside in %s: %s", where, action.reason)
@@ -122,6 +125,7 @@ class Executor:
         identity = self._shared.identity or await self._new_identity(conf, action.leader)
         if action.anew:
             await self.stop_node()
+            await self._require_proof(action.leader)
         if not self._shared.own.running:
             if action.anew or not nodedir.has_data(self._shared.store.data_dir):
                 identity = await self._copy_data(action.leader, identity)
@@ -141,6 +145,9 @@ class Executor:
         member = msgspec.structs.replace(identity, state="member")
         self._shared.store.save_identity(member)
         self._shared.become(member)
+
+    async def _require_proof(self, leader: str) -> None:
+        await leaderproof.require(self._shared.connector, leader, self._shared.timing.hold_seconds)
 
     async def _copy_data(self, leader: str, identity: Identity) -> Identity:
         """Replace this node's data by a copy of the leader's data. Return the node's identity.

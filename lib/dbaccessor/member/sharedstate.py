@@ -18,6 +18,7 @@ from dbaccessor.database.connectors import MemberConnector
 from dbaccessor.dqlite import quorum
 from dbaccessor.dqlite.connection import Member
 from dbaccessor.dqlite.raft import logcomparison, raftmembers
+from dbaccessor.member import leaderproof
 from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.member.knownmembers import KnownMembers
 from dbaccessor.member.membermetrics import Metrics
@@ -216,6 +217,10 @@ class SharedState:
             async def ask(index: int) -> logcomparison.Entry | None:
                 return (await self.dialer.ask(ip, index)).entry
 
+            if not await logcomparison.contradiction(directory, identity.name, ask):
+                return ""
+            # A leader that was replaced has an old log. After the proof its log is current, so compare once more.
+            await leaderproof.require(self.connector, leader.name, self.timing.hold_seconds)
             return await logcomparison.contradiction(directory, identity.name, ask)
         hold_seconds, peers = self.timing.hold_seconds, self.peers.peers(identity.cluster_uuid)
         unclear = [p.controller_id for p in peers if not p.answers and (p.silent_seconds or 0.0) < hold_seconds]

@@ -40,7 +40,8 @@ class Start:
 class Join:
     """Become a member of the running cluster through its leader (a raft name).
 
-    `anew`: a copy of the leader's data replaces the data of this node, which is too far behind.
+    `anew`: a copy of the leader's data replaces the data of this node, which is too far behind. The leader
+    must first prove that the cluster does not need this node.
     """
 
     leader: str
@@ -50,9 +51,13 @@ class Join:
 
 @dataclass(frozen=True)
 class PutAside:
-    """Stop the node, move its data away unharmed, and forget the identity."""
+    """Stop the node, move its data away unharmed, and forget the identity.
+
+    `leader` is set if the cluster may still need the data. That node must first prove that it does not.
+    """
 
     reason: str
+    leader: str = ""
 
 
 @dataclass(frozen=True)

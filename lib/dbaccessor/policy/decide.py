@@ -118,8 +118,8 @@ def _stopped(view: View, conf: ControllerConf, identity: Identity) -> Action:
     if not view.peers_asked:
         return Wait("peers", "asking the other members whether a newer epoch exists")
     damaged = f"the node cannot start on its data: {view.disk.damage}" if view.disk.damage else ""
-    if (damaged or view.disk.copied) and _led_by_another(view, identity):
-        return PutAside(f"{damaged or copieddata.COPY}; the others have a leader")
+    if (damaged or view.disk.copied) and (led := _led_by_another(view, identity)):
+        return PutAside(f"{damaged or copieddata.COPY}; the others have a leader", led[0].leader)
     if damaged:
         return Wait("data", damaged, f"start the other members; if they are gone, use {RECOVER} --salvage")
     if identity.state == "joining":

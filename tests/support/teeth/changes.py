@@ -221,6 +221,16 @@ def changed(library, *rest):
         "::test_a_node_does_not_follow_a_leader_that_lacks_what_was_committed_here",
     ),
     Change(
+        "a member gives up its data on the word of a leader that was replaced",
+        "dbaccessor.member.leaderproof:require",
+        """
+async def changed(connector, leader, limit_seconds):
+    return None
+""",
+        "tests/functional/dqlite/test_leaderproof.py"
+        "::test_neither_a_follower_nor_a_leader_without_a_quorum_gives_the_proof",
+    ),
+    Change(
         "a salvage stops at the first damage, though a snapshot covers it",
         "dbaccessor.dqlite.raft.salvage:choose",
         "lambda snapshots, *segments: original([], *segments)",

@@ -6,11 +6,11 @@ import asyncio
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from dbaccessor import errors
+from dbaccessor import errors, timing
 from dbaccessor.member.executor import Executor
 from dbaccessor.network.preamble import Answer
 from dbaccessor.policy import actions
@@ -133,3 +133,23 @@ def test_only_the_first_start_beside_no_running_node_skips_terms_as_a_later_term
     asyncio.run(executor.carry_out(START))
 
     assert shared.proxy.succession.skip_terms.await_count == skips
+
+
+@pytest.mark.parametrize(
+    "repair", [actions.PutAside("damaged", "controller-1-7"), actions.Join("controller-1-7", "behind", anew=True)]
+)
+def test_a_repair_stops_the_node_and_then_changes_nothing_without_the_leader_s_proof(executor, own, repair):
+    shared, steps = executor._shared, AsyncMock()
+    steps.ask.side_effect = ConnectionRefusedError("it has ended")
+    own.stop, own.stuck, own.running = steps.stop, False, False
+    shared.raft_dialer, shared.timing = Mock(), timing.for_latency()
+    shared.connector = SimpleNamespace(to_member=steps.ask)
+    shared.dialer = SimpleNamespace(open_stream=AsyncMock(side_effect=AssertionError("it copies")))
+    shared.store.make_data_dir(ME.dqlite_id)
+    shared.store.save_identity(ME)
+
+    with pytest.raises(errors.NotReady, match="keeps its data, because controller-1-7 has not committed"):
+        asyncio.run(executor.carry_out(repair))
+
+    assert [name for name, _, _ in steps.mock_calls] == ["stop", "ask"]
+    assert (shared.store.identity(), shared.store.marked_id()) == (ME, ME.dqlite_id)

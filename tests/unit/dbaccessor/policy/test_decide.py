@@ -223,7 +223,9 @@ def test_damaged_data_is_put_aside_only_where_the_others_have_a_leader():
     assert isinstance(alone, Wait)
     assert "checksum mismatch" in alone.reason
     led = (member("1", leader=NAMES[2]), member("2", leader=NAMES[2]))
-    assert isinstance(decide(View(conf=conf(), disk=damaged, peers=led)), PutAside)
+    action = decide(View(conf=conf(), disk=damaged, peers=led))
+    assert isinstance(action, PutAside)
+    assert action.leader == led[0].leader != "", "that leader has to prove it first"
 
 
 def test_a_join_whose_cluster_has_no_leader_starts_all_the_same_because_its_vote_may_be_needed():

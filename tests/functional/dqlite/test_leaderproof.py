@@ -1,0 +1,34 @@
+"""Only a node that commits without the asking member proves that the member may give up its data."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from dbaccessor import errors
+from dbaccessor.member import leaderproof
+from dqlitenodes import DEADLINE_SECONDS, Processes
+
+# A leader without a quorum says for at least 15 latencies that it leads.
+LATENCY_MS = 200
+
+
+def test_neither_a_follower_nor_a_leader_without_a_quorum_gives_the_proof(three: Processes):
+    async def play() -> None:
+        three.latency_ms = LATENCY_MS
+        await three.grow()
+        await three.wait_for_roles(3, 0)
+        leader = await three.wait_for_leader()
+        asking, other = (index for index in range(3) if index != leader)
+        three.kill(asking)
+        await leaderproof.require(three, three.name(leader), DEADLINE_SECONDS)
+
+        with pytest.raises(errors.NotReady, match="keeps its data"):
+            await leaderproof.require(three, three.name(other), 0.1)
+        three.kill(other)
+        assert await three.leader() == leader
+        with pytest.raises(errors.NotReady, match="keeps its data"):
+            await leaderproof.require(three, three.name(leader), 0.3)
+
+    asyncio.run(play())

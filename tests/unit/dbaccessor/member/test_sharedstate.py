@@ -1,0 +1,50 @@
+"""When a difference between this node's log and a leader's log counts as damage."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock
+
+import pytest
+
+from dbaccessor import errors, timing
+from dbaccessor.dqlite.raft import logcomparison
+from dbaccessor.member import leaderproof
+from dbaccessor.member.sharedstate import SharedState
+from dbaccessor.network.dial import AddressBook
+from dbaccessor.network.preamble import Answer
+from dbaccessor.state.identity import Epoch, Identity
+
+ME = Identity(cluster_uuid="u", controller_id="0", dqlite_id=100, epoch=Epoch(1, "aa"), state="member")
+NO_PROOF = errors.NotReady("no commit")
+
+
+def log_problem(monkeypatch: pytest.MonkeyPatch, comparisons: list[str], proof: Exception | None) -> str:
+    monkeypatch.setattr(logcomparison, "contradiction", AsyncMock(side_effect=comparisons))
+    monkeypatch.setattr(leaderproof, "require", AsyncMock(side_effect=proof))
+    leader = Answer(accepted=True, controller_id="1", name="controller-1-7")
+    shared: Any = SimpleNamespace(
+        cluster_view=lambda: SimpleNamespace(leaders_word=leader),
+        store=SimpleNamespace(data_dir=Path()),
+        dialer=SimpleNamespace(book=AddressBook(addresses={"1": "127.0.0.1"})),
+        connector=None,
+        timing=timing.for_latency(),
+    )
+    return asyncio.run(SharedState.log_problem(shared, ME))
+
+
+def test_a_node_whose_log_agrees_starts_without_a_proof(monkeypatch: pytest.MonkeyPatch):
+    assert log_problem(monkeypatch, [""], NO_PROOF) == ""
+
+
+def test_the_log_of_a_leader_that_cannot_commit_says_nothing_against_this_one(monkeypatch: pytest.MonkeyPatch):
+    with pytest.raises(errors.NotReady, match="no commit"):
+        log_problem(monkeypatch, ["it differs", "it differs"], NO_PROOF)
+
+
+@pytest.mark.parametrize("afterwards", ["", "it still differs"])
+def test_only_the_comparison_after_the_proof_counts(monkeypatch: pytest.MonkeyPatch, afterwards: str):
+    assert log_problem(monkeypatch, ["it differs", afterwards], None) == afterwards
