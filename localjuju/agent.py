@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from localjuju import charmfiles, events, hookrun, hooktools, toolwire
+from localjuju import charmfiles, events, hookrun, hooktools, toolfiles, toolwire
 from localjuju import home as homes
 from localjuju.debuglog import DebugLog
 from localjuju.hookcontext import ActionRun, HookContext, ToolError
@@ -109,6 +109,7 @@ class Agent:
         unit, host = self.unit, self.host
         if not host.charm_folder.exists():
             host.charm_folder.parent.mkdir(parents=True, exist_ok=True)
+            toolfiles.install(host.disk, unit.name, self._model.juju)
             self._install_charm()
         while True:
             try:

@@ -18,7 +18,7 @@ from collections.abc import Mapping
 from pathlib import Path, PurePosixPath
 from typing import Any
 
-from localjuju import forks, network, spaces, toolfiles
+from localjuju import forks, network, spaces
 from localjuju import home as homes
 from localjuju.cloud import BadSpec, Full, LaunchFailed
 from localjuju.host import Host, HostFailed
@@ -37,9 +37,6 @@ class InstanceHost(Host):
     def __init__(self, home: homes.Home, machine: int, name: str, hostname: str, net: network.Network) -> None:
         super().__init__(home, machine, name, net)
         self.hostname = hostname
-
-    def _install_tool(self) -> str:
-        return toolfiles.install_client(self.disk)
 
 
 class HostLauncher:

@@ -47,6 +47,7 @@ class Seen:
     stopped: bool = False
     removed: bool = False
     leader: bool = False
+    leader_settings: int = 0
     config: str | None = None
     charm: int = 0
     relations: dict[int, SeenRelation] = field(default_factory=dict)
@@ -61,8 +62,8 @@ class Seen:
         return relation_id in self.relations or (self.failed is not None and self.failed.relation_id == relation_id)
 
     def reboot(self) -> None:
-        """Make start due again, because the host has rebooted. Juju runs no other hook for that."""
-        self.rebooted = self.started
+        """Make start due again, because the host has rebooted. The agent forgets the leader's settings."""
+        self.rebooted, self.leader_settings = self.started, 0
 
 
 @dataclass(frozen=True)
@@ -84,6 +85,7 @@ class Facts:
     config: str
     charm: int
     relations: dict[int, RelationFacts]
+    leader_settings: int = 0  # Their version, or 0 if this Juju has none.
     secret_revisions: dict[str, int] = field(default_factory=dict)
     obsolete: tuple[tuple[str, int, int], ...] = ()  # Secret, revision, and a number that repeats the request.
     status_updates: int = 0
@@ -111,6 +113,8 @@ def next_hook(seen: Seen, facts: Facts) -> Hook | None:
             return Hook("relation-created", relation.endpoint, rid, remote_app=relation.app)
     if facts.leader and not seen.leader:
         return Hook("leader-elected")
+    if not facts.leader and facts.leader_settings != seen.leader_settings:
+        return Hook("leader-settings-changed")
     if facts.config != seen.config:
         return Hook("config-changed")
     if not seen.started:
@@ -208,6 +212,8 @@ def commit(seen: Seen, hook: Hook, facts: Facts) -> None:
             seen.charm, seen.config = facts.charm, None
         case "leader-elected":
             seen.leader = True
+        case "leader-settings-changed":
+            seen.leader_settings = facts.leader_settings
         case "config-changed":
             seen.config = facts.config
         case "start":

@@ -1,6 +1,6 @@
 """Shows the model to one running hook, and collects the hook's writes. commit() applies them if the hook exits with 0.
 
-status-set, juju-log and action-log are exceptions. As in Juju, they take effect at once, even if the hook fails.
+status-set, leader-set, juju-log and action-log take effect at once, as in Juju, even if the hook fails.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ from typing import Any
 
 import yaml
 
-from localjuju import secretstore, secrettools, spaces, toolwire
+from localjuju import secretstore, secrettools, spaces, toolwire, versions
 from localjuju.debuglog import DebugLog
 from localjuju.hookcontext import ActionRun, HookContext, ToolError
 from localjuju.model import Application, Status
@@ -94,6 +94,16 @@ class Tools:
 
     def is_leader(self, c: HookContext, o: Options, _: bytes) -> str:
         return show(o, c.is_leader())
+
+    def leader_get(self, c: HookContext, o: Options, _: bytes) -> str:
+        settings = c.model.apps[c.unit.app].leader_settings.content
+        return show(o, settings.get(o.rest[0]) if o.rest and o.rest[0] != "-" else settings)
+
+    def leader_set(self, c: HookContext, o: Options, _: bytes) -> None:
+        if not c.is_leader():
+            raise ToolError("cannot write leadership settings: cannot write settings: not the leader")
+        if c.model.apps[c.unit.app].leader_settings.update(pairs(o.rest)):
+            c.model.touch()
 
     def config_get(self, c: HookContext, o: Options, _: bytes) -> str:
         values = c.unit.config()
@@ -271,6 +281,8 @@ _TABLE: dict[str, Tool] = {
     "network-get": Tools.network_get,
     "unit-get": Tools.unit_get,
     "is-leader": Tools.is_leader,
+    "leader-get": Tools.leader_get,
+    "leader-set": Tools.leader_set,
     "config-get": Tools.config_get,
     "status-set": Tools.status_set,
     "status-get": Tools.status_get,
@@ -303,6 +315,6 @@ _TABLE: dict[str, Tool] = {
 }
 
 
-def names() -> list[str]:
-    """Return the names of all hook commands."""
-    return [*_TABLE, *_NOT_HERE]
+def names(juju: versions.Version) -> list[str]:
+    """Return the names of the hook commands that this Juju has."""
+    return [name for name in (*_TABLE, *_NOT_HERE) if juju.has_leader_settings or not name.startswith("leader-")]

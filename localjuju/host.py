@@ -63,7 +63,7 @@ class Host:
             "disk": str(self.disk),
             "volatile": str(self.volatile),
             "hostname": self.hostname,
-            "tool": self._install_tool(),
+            "tool": toolfiles.install_client(self.disk),
             "visible": _visible(),
             "home": str(self._home.path),
             "forks": self._home.fork_socket.name if self._home.fork_socket.exists() else "",
@@ -87,11 +87,6 @@ class Host:
         except (TimeoutError, HostFailed, network.NetworkFailed, ConnectionError) as error:
             await self.kill()
             raise HostFailed(f"host of {self.unit} did not boot: {str(error) or 'no answer in time'}") from None
-
-    def _install_tool(self) -> str:
-        """Put what answers as systemctl, and the hook commands, on the disk. Returns the client's path inside."""
-        tool, _ = toolfiles.install(self.disk, self.unit)
-        return tool
 
     async def _expect(self, word: str) -> str:
         assert self._process

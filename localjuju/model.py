@@ -67,6 +67,8 @@ class Application:
     settings: dict[str, Any] = field(default_factory=dict)
     bindings: dict[str, str] = field(default_factory=dict)
     storage: dict[str, storages.Wish] = field(default_factory=dict)
+    # The version begins at 1, so that every follower runs leader-settings-changed once.
+    leader_settings: relations.Bag = field(default_factory=lambda: relations.Bag(version=1))
     default_space: str = spaces.ALPHA
     version: str = ""
     exposed: bool = False
@@ -378,6 +380,7 @@ class Model:
             config=self._config_version(app, unit),
             charm=app.charm.revision,
             relations={r.id: self._relation_facts(r, unit) for r in self.relations.of(unit.app)},
+            leader_settings=app.leader_settings.version if self.juju.has_leader_settings else 0,
             secret_revisions=self.secrets.changed_for(unit.name, leader),
             obsolete=self.secrets.obsolete_for(unit.name, leader),
             status_updates=unit.status_updates,

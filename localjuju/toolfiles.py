@@ -4,21 +4,20 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from localjuju import hooktools
+from localjuju import hooktools, versions
 
 _CLIENT = Path(__file__).with_name("toolclient.pl")
 
 
-def install(disk: Path, unit: str) -> tuple[str, str]:
-    """Write them below /var/lib/juju/tools of that disk. Returns (the client, the folder), as paths inside the unit."""
-    client = install_client(disk)
+def install(disk: Path, unit: str, juju: versions.Version) -> None:
+    """Write them below /var/lib/juju/tools of that disk."""
+    install_client(disk)
     folder = disk / "var/lib/juju/tools" / f"unit-{unit.replace('/', '-')}"
     folder.mkdir(parents=True, exist_ok=True)
-    for name in (*hooktools.names(), "juju-exec", "juju-run"):
+    for name in (*hooktools.names(juju), "juju-exec", "juju-run"):
         link = folder / name
         if not link.is_symlink():
             link.symlink_to("../client")
-    return client, str(Path("/var/lib/juju/tools") / folder.name)
 
 
 def install_client(disk: Path) -> str:

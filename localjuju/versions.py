@@ -19,6 +19,8 @@ class Version:
     needs_ssh_key: bool
     # Whether `juju refresh` takes a charm with a new relation or extra binding.
     refresh_adds_endpoints: bool
+    # Whether leader-get, leader-set and the hook leader-settings-changed exist.
+    has_leader_settings: bool
 
     @property
     def name(self) -> str:
@@ -31,12 +33,14 @@ JUJU_3_6 = Version(
     storage_location="/var/lib/juju/storage/{id}",
     needs_ssh_key=False,
     refresh_adds_endpoints=True,
+    has_leader_settings=True,
 )
 JUJU_4_0 = Version(
     number="4.0.12",
     storage_location="/var/lib/juju/storage/{attachment}",
     needs_ssh_key=True,
     refresh_adds_endpoints=False,
+    has_leader_settings=False,
 )
 
 BY_NAME = {version.name: version for version in (JUJU_3_6, JUJU_4_0)}

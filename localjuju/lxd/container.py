@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from localjuju import home as homes
-from localjuju import network, toolfiles
+from localjuju import network
 from localjuju.host import Host, HostFailed
 from localjuju.lxd.server import IMAGE, Server
 
@@ -49,7 +49,6 @@ class Container(Host):
             raise HostFailed(f"host of {self.unit} did not boot: {str(error) or 'no answer in time'}") from None
 
     async def _make(self) -> None:
-        toolfiles.install(self.disk, self.unit)
         await self._server.lxc("init", IMAGE, self.hostname)
         # A charm from a source tree runs with the packages of our own environment.
         shared = {"juju": (self.disk / "var/lib/juju", "/var/lib/juju"), "packages": (sys.prefix, sys.prefix)}

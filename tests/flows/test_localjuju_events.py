@@ -43,10 +43,10 @@ def test_life_of_units_from_first_deploy_to_last_removal(run):
     assert run.told(0, before)[:2] == ["joined 1", "changed 1"]
     assert set(run.told(0, before)[2:]) <= {"changed", "changed 1"}, "for its own write, and the newcomer's"
     newcomer = run.told(1)
-    assert newcomer[:4] == ["install", "created", "config-changed", "start"]
-    assert newcomer[4:7] == ["changed", "joined 0", "changed 0"], "the application's bag comes first"
-    assert set(newcomer[7:]) <= {"changed", "changed 0"}
-    first = run.hooks(1)[4]["environment"]
+    assert newcomer[:5] == ["install", "created", "leader-settings-changed", "config-changed", "start"]
+    assert newcomer[5:8] == ["changed", "joined 0", "changed 0"], "the application's bag comes first"
+    assert set(newcomer[8:]) <= {"changed", "changed 0"}
+    first = run.hooks(1)[5]["environment"]
     assert (first["JUJU_REMOTE_UNIT"], first["JUJU_REMOTE_APP"]) == ("", "controller")
     assert run.bags(1)["app"]["members"] == '["controller/0", "controller/1"]'
 

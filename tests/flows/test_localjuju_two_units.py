@@ -284,7 +284,7 @@ def test_a_power_cut_brings_start_and_keeps_the_data(run):
     pulserun.until(lambda: all(len(run.told(n)) > since[n] for n in (0, 1)), 30, "their hooks")
     run.settle()
 
-    assert [run.told(n, since[n]) for n in (0, 1)] == [["start"]] * 2
+    assert sorted(run.told(n, since[n]) for n in (0, 1)) == [["start"], ["start", "leader-settings-changed"]]
     assert run.exec(0, "cat", "/var/lib/pulse/data") == "kept\n"
     assert run.exec(0, "ls", "/run") == "systemd\n"
     assert "active" in run.exec(0, "systemctl", "is-active", "pulse")

@@ -54,6 +54,13 @@ def test_peers_are_joined_after_start_each_with_its_first_changed():
     ]
 
 
+def test_only_a_follower_is_told_of_the_leaders_settings():
+    seen = settled(facts(leader_settings=1))
+
+    assert play(seen, facts(leader_settings=2)) == ["leader-settings-changed"]
+    assert play(seen, facts(leader_settings=3, leader=True)) == ["leader-elected"]
+
+
 def test_nothing_is_told_twice():
     now = facts(leader=True)
 

@@ -95,6 +95,14 @@ def test_leadership_config_and_network(ask):
     assert ask.ok("is-leader --format=json") is False
 
 
+def test_the_leaders_settings_take_effect_at_once(ask):
+    ask.ok("leader-set word=first")
+    ask.enter(1)
+
+    assert ask.ok("leader-get --format=json") == {"word": "first"}
+    assert "not the leader" in ask("leader-set word=second").err
+
+
 def test_a_unit_sees_the_options_of_the_charm_that_it_runs(ask):
     """Juju keeps settings for each charm. A refresh changes them for a unit when the unit gets the new code."""
     app, unit = ask.model.app("app"), ask.units[0]
