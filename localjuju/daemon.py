@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from localjuju import agent as agents
-from localjuju import cloudserver, forks, network, spaces, storages
+from localjuju import cloudserver, forks, network, secretstore, spaces, storages
 from localjuju import home as homes
 from localjuju.agent import Agent
 from localjuju.charmfiles import BadCharm
@@ -31,6 +31,15 @@ from localjuju.lxd.server import Server
 from localjuju.model import Model, Refused, Unit
 
 _TICK_SECONDS = 0.2
+_REFUSALS = (
+    Refused,
+    BadCharm,
+    spaces.BadNetwork,
+    storages.BadStorage,
+    secretstore.SecretProblem,
+    network.NetworkFailed,
+    HostFailed,
+)
 
 
 class Handler(Protocol):
@@ -215,7 +224,7 @@ class Daemon:
             return {"ok": False, "error": f"unknown verb {verb!r}"}
         try:
             return {"ok": True, "result": await handler(**params)}
-        except (Refused, BadCharm, spaces.BadNetwork, storages.BadStorage, network.NetworkFailed, HostFailed) as error:
+        except _REFUSALS as error:
             return {"ok": False, "error": str(error)}
         except Exception as error:  # noqa: BLE001 - A bug of ours answers its client; the model lives on.
             self.log.add("", "ERROR", "daemon", traceback.format_exc())

@@ -2,9 +2,18 @@
 
 from __future__ import annotations
 
+import base64
+import re
 import uuid
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+
+# The owner of the secrets that a user adds, as Juju shows it.
+USER = "<model>"
+# In a grant, in place of a relation's id: the user has granted the access.
+NO_RELATION = -1
+_KEY = re.compile(r"[a-z](-?[a-z0-9]){2,}")
 
 
 class SecretProblem(Exception):
@@ -20,13 +29,15 @@ class Tracking:
 @dataclass
 class Secret:
     id: str
-    owner: str  # An application's or a unit's name.
-    label: str = ""
+    owner: str  # An application's or a unit's name, or USER.
+    label: str = ""  # For a secret of the user, its name.
     description: str = ""
     rotate: str = "never"
     expire: str = ""
     revisions: dict[int, dict[str, str]] = field(default_factory=dict)
     latest: int = 0
+    created: dict[int, float] = field(default_factory=dict)  # By revision.
+    is_pruned: bool = False  # Whether an old revision goes as soon as no unit tracks it.
     grants: set[tuple[str, int]] = field(default_factory=set)  # Who may read it, as long as which relation exists.
     trackers: dict[str, Tracking] = field(default_factory=dict)
     lost_readers: int = 0
@@ -34,6 +45,21 @@ class Secret:
     def manager(self, unit: str, leader: bool) -> bool:
         """Return whether this unit may change the secret: it is the owner, or the leader of the owning application."""
         return self.owner == unit or (leader and self.owner == application_of(unit))
+
+    def revise(self, content: dict[str, str], now: float) -> None:
+        """Add a revision, unless the content is empty or the same as before."""
+        if content and content != self.revisions.get(self.latest):
+            self.latest += 1
+            self.revisions[self.latest], self.created[self.latest] = content, now
+        self.prune()
+
+    def revoke(self, reader: str) -> None:
+        self.grants = {grant for grant in self.grants if grant[0] != reader}
+
+    def prune(self) -> None:
+        if self.is_pruned:
+            used = {self.latest, *(tracking.revision for tracking in self.trackers.values())}
+            self.revisions = {number: content for number, content in self.revisions.items() if number in used}
 
     def reader(self, unit: str) -> bool:
         app = application_of(unit)
@@ -44,7 +70,7 @@ class Secret:
 class SecretStore:
     secrets: dict[str, Secret] = field(default_factory=dict)
 
-    def add(self, secret_id: str, owner: str, content: dict[str, str], **meta: str) -> None:
+    def add(self, secret_id: str, owner: str, content: dict[str, str], now: float, **meta: str) -> None:
         secret = Secret(secret_id, owner)
         for name, value in meta.items():
             setattr(secret, name, value)
@@ -52,7 +78,7 @@ class SecretStore:
             raise SecretProblem(f'secret with label "{secret.label}" already exists')
         if not content:
             raise SecretProblem("missing secret value or filename")
-        secret.revisions[1], secret.latest = content, 1
+        secret.revise(content, now)
         self.secrets[secret_id] = secret
 
     def get(self, secret_id: str) -> Secret:
@@ -67,14 +93,12 @@ class SecretStore:
             raise SecretProblem(f'secret "{secret.id}" not found' if not secret.reader(unit) else "permission denied")
         return secret
 
-    def update(self, secret_id: str, unit: str, leader: bool, content: dict[str, str], **meta: str) -> None:
+    def update(self, secret_id: str, unit: str, leader: bool, content: dict[str, str], now: float, **meta: str) -> None:
         secret = self.managed(secret_id, unit, leader)
         for name, value in meta.items():
             if value:
                 setattr(secret, name, value)
-        if content and content != secret.revisions.get(secret.latest):
-            secret.latest += 1
-            secret.revisions[secret.latest] = content
+        secret.revise(content, now)
 
     def remove(self, secret_id: str, unit: str, leader: bool, revision: int | None) -> None:
         secret = self.managed(secret_id, unit, leader)
@@ -109,6 +133,7 @@ class SecretStore:
             tracking.label = label
         if refresh:
             tracking.revision = secret.latest
+            secret.prune()
         revision = secret.latest if peek else tracking.revision
         if revision not in secret.revisions:
             raise SecretProblem(f'secret "{secret.id}" revision {revision} not found')
@@ -139,7 +164,7 @@ class SecretStore:
         """Remove what this unit tracks and owns, because the unit is gone."""
         for secret in list(self.secrets.values()):
             secret.lost_readers += secret.trackers.pop(unit, None) is not None
-            secret.grants = {grant for grant in secret.grants if grant[0] != unit}
+            secret.revoke(unit)
             if secret.owner == unit:
                 del self.secrets[secret.id]
 
@@ -149,12 +174,28 @@ class SecretStore:
             secret.grants = {grant for grant in secret.grants if grant[1] != relation_id}
 
     def forget_application(self, app: str) -> None:
-        """Remove what this application owns, because it is gone."""
+        """Remove what this application owns and may read, because it is gone."""
+        for secret in self.secrets.values():
+            secret.revoke(app)
         self.secrets = {s.id: s for s in self.secrets.values() if s.owner != app}
 
 
 def application_of(unit: str) -> str:
     return unit.partition("/")[0]
+
+
+def parse_content(given: Mapping[str, str]) -> dict[str, str]:
+    """Return a secret's content. The value of `KEY#base64` is decoded. Raises SecretProblem."""
+    content = {}
+    for word, value in given.items():
+        key = word.removesuffix("#base64")
+        if not _KEY.fullmatch(key):
+            raise SecretProblem(f'key "{key}" not valid')
+        try:
+            content[key] = value if key == word else base64.b64decode(value, validate=True).decode()
+        except ValueError:
+            raise SecretProblem(f'the value of "{word}" is not text in base64') from None
+    return content
 
 
 def time_text(moment: datetime) -> str:
@@ -164,4 +205,4 @@ def time_text(moment: datetime) -> str:
 
 def new_id() -> str:
     """Return twenty characters that look like one of Juju's ids."""
-    return uuid.uuid4().hex[:20]
+    return "d" + uuid.uuid4().hex[:19]

@@ -15,16 +15,18 @@ def secret_add(c: HookContext, o: Options, stdin: bytes) -> str:
     owner = c.unit.name if o.get("--owner") == "unit" else c.unit.app
     if owner == c.unit.app and not c.is_leader():
         raise ToolError("this unit is not the leader")
-    secret_id, content = secretstore.new_id(), pairs(o.rest)
-    meta = _meta(o, c.model.clock())
-    c.write_secret(lambda store: store.add(secret_id, owner, content, **meta))
+    secret_id, content = secretstore.new_id(), secretstore.parse_content(pairs(o.rest))
+    now = c.model.clock()
+    meta = _meta(o, now)
+    c.write_secret(lambda store: store.add(secret_id, owner, content, now, **meta))
     return f"secret:{secret_id}\n"
 
 
 def secret_set(c: HookContext, o: Options, stdin: bytes) -> None:
-    secret_id, content, leader = _id(o), pairs(o.rest[1:]), c.is_leader()
-    meta = _meta(o, c.model.clock())
-    c.write_secret(lambda store: store.update(secret_id, c.unit.name, leader, content, **meta))
+    secret_id, content, leader = _id(o), secretstore.parse_content(pairs(o.rest[1:])), c.is_leader()
+    now = c.model.clock()
+    meta = _meta(o, now)
+    c.write_secret(lambda store: store.update(secret_id, c.unit.name, leader, content, now, **meta))
 
 
 def secret_get(c: HookContext, o: Options, _: bytes) -> str:
@@ -89,7 +91,7 @@ def _change_grant(c: HookContext, o: Options, *, grant: bool) -> None:
         if grant and relation:
             secret.grants = secret.grants | {(reader, relation.id)}
         else:
-            secret.grants = {access for access in secret.grants if access[0] != reader}
+            secret.revoke(reader)
 
     c.write_secret(change)
 

@@ -14,6 +14,7 @@ from localjuju.agent import Agent
 from localjuju.daemon import Daemon
 from localjuju.faultverbs import FaultVerbs
 from localjuju.model import ModelSettings, Refused, Unit
+from localjuju.secretverbs import SecretVerbs
 from localjuju.taskverbs import TaskVerbs
 
 _SETTINGS = {
@@ -26,7 +27,7 @@ _SETTINGS = {
 }
 
 
-class Verbs(FaultVerbs, TaskVerbs):
+class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
     """The daemon's commands. The method do_<verb> carries out <verb>."""
 
     def __init__(self, daemon: Daemon) -> None:

@@ -164,7 +164,7 @@ def test_a_unit_told_to_leave_before_it_was_installed_never_enters_a_scope(model
 
 def test_a_removed_application_goes_with_its_last_unit_and_its_name_can_be_used_again(model):
     unit = add(model)
-    model.secrets.add("s", "app", {"k": "v"})
+    model.secrets.add("s", "app", {"k": "v"}, 0.0)
 
     model.remove_app(model.app("app"))
     with pytest.raises(Refused, match="not alive"):
@@ -231,7 +231,7 @@ def test_only_the_leader_reads_what_its_application_tells_another(model, related
 @pytest.mark.parametrize("how", ["relation", "application"])
 def test_a_removed_relation_lasts_until_every_unit_has_run_its_last_hook(model, related, how):
     (unit,), (other,) = (model.apps[name].units.values() for name in ("app", "mysql"))
-    model.secrets.add("s", "mysql", {"k": "v"})
+    model.secrets.add("s", "mysql", {"k": "v"}, 0.0)
     model.secrets.secrets["s"].grants.add(("app", 1))
 
     if how == "relation":
