@@ -59,14 +59,16 @@ def take_apart(arguments: Sequence[str]) -> Options:
 
 
 def show(options: Options, value: Any) -> str:
-    """Return a value in the requested format. Juju's default "smart" shows text as it is, and the rest as YAML."""
+    """Return a value in the requested format. Juju's default "smart" shows texts as lines, and maps as YAML."""
     match options.get("--format") or "smart":
         case "json":
             return json.dumps(value, sort_keys=True) + "\n"
-        case "smart" if value is None:
+        case "smart" if value in (None, ""):
             return ""
         case "smart" if isinstance(value, str):
             return value + "\n"
+        case "smart" if isinstance(value, list):
+            return "".join(f"{line}\n" for line in value)
         case "smart" if isinstance(value, bool):
             return f"{value}\n"
         case _:

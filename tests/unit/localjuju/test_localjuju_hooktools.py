@@ -56,6 +56,7 @@ def ask(tmp_path):
 def test_relations_are_listed_and_read(ask):
     assert ask.ok("relation-ids peer --format=json") == ["peer:0"]
     assert ask.ok("relation-ids other --format=json") == []
+    assert (ask.ok("relation-ids peer"), ask.ok("relation-ids other")) == ("peer:0\n", ""), "lines, for a shell"
     assert ask.ok("relation-list --format=json -r peer:0") == ["app/1"]
     assert ask.ok("relation-list --format=json --app -r peer:0") == "app"
     assert ask.ok("relation-get --format=json -r peer:0 - app/1")["ingress-address"] == "10.77.0.11"
