@@ -10,7 +10,8 @@ from pathlib import Path
 
 from localjuju import daemon, verbs, versions
 from localjuju import home as homes
-from localjuju.model import Model, ModelSettings
+from localjuju.entities import ModelSettings
+from localjuju.model import Model
 
 
 def main() -> int:

@@ -13,9 +13,10 @@ from dataclasses import dataclass, field
 from localjuju import charmfiles, events, hookrun, hooktools, toolfiles, toolwire
 from localjuju import home as homes
 from localjuju.debuglog import DebugLog
+from localjuju.entities import Unit
 from localjuju.hookcontext import ActionRun, HookContext, ToolError
 from localjuju.host import Host, HostFailed
-from localjuju.model import Model, Refused, Unit
+from localjuju.model import Model, Refused
 
 
 @dataclass

@@ -25,10 +25,11 @@ from localjuju.cloud import Cloud
 from localjuju.cloudhosts import HostLauncher
 from localjuju.cloudlog import CloudLog
 from localjuju.debuglog import DebugLog
+from localjuju.entities import Unit
 from localjuju.host import Host, HostFailed
 from localjuju.lxd.container import Container
 from localjuju.lxd.server import Server
-from localjuju.model import Model, Refused, Unit
+from localjuju.model import Model, Refused
 
 _TICK_SECONDS = 0.2
 _REFUSALS = (

@@ -11,7 +11,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from localjuju import events, secretstore
-from localjuju.model import Model, Unit
+from localjuju.entities import Unit
+from localjuju.model import Model
 from localjuju.relations import Relation
 
 

@@ -10,8 +10,8 @@ import yaml
 
 from localjuju import secretstore, secrettools, spaces, toolwire, versions
 from localjuju.debuglog import DebugLog
+from localjuju.entities import Application, Status
 from localjuju.hookcontext import ActionRun, HookContext, ToolError
-from localjuju.model import Application, Status
 from localjuju.toolargs import Options, pairs, show, take_apart
 
 

@@ -9,8 +9,9 @@ from typing import Any
 from localjuju import actions, view
 from localjuju.agent import Job
 from localjuju.daemon import Daemon
+from localjuju.entities import Unit
 from localjuju.hookcontext import ActionRun
-from localjuju.model import Refused, Unit
+from localjuju.model import Refused
 
 
 class TaskVerbs:

@@ -12,8 +12,9 @@ from localjuju import charmfiles, cloudlog, cloudserver, events, sshkeys, storag
 from localjuju import config as configs
 from localjuju.agent import Agent
 from localjuju.daemon import Daemon
+from localjuju.entities import ModelSettings, Unit
 from localjuju.faultverbs import FaultVerbs
-from localjuju.model import ModelSettings, Refused, Unit
+from localjuju.model import Refused
 from localjuju.secretverbs import SecretVerbs
 from localjuju.taskverbs import TaskVerbs
 

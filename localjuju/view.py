@@ -5,8 +5,9 @@ from __future__ import annotations
 import time
 from typing import Any
 
+from localjuju.entities import Application, Status, Unit
 from localjuju.hookcontext import ActionRun
-from localjuju.model import Application, Model, Status, Unit
+from localjuju.model import Model
 
 
 def _when(moment: float) -> str:

@@ -20,9 +20,10 @@ from localjuju import agent as agents
 from localjuju import hookrun, toolwire
 from localjuju.agent import Agent
 from localjuju.charmfiles import Charm
+from localjuju.entities import ModelSettings, Unit
 from localjuju.hookcontext import HookContext
 from localjuju.host import Host
-from localjuju.model import Model, ModelSettings, Unit
+from localjuju.model import Model
 from localjuju.verbs import Verbs
 
 from localjujumodel import CHARM

@@ -3,7 +3,8 @@
 from pathlib import Path
 
 from localjuju.charmfiles import Charm
-from localjuju.model import Model, Unit
+from localjuju.entities import Unit
+from localjuju.model import Model
 
 CHARM = Charm(
     name="pulse",

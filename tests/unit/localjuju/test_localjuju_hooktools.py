@@ -7,10 +7,11 @@ from pathlib import Path
 import pytest
 from localjuju import toolargs, toolwire
 from localjuju.debuglog import DebugLog
+from localjuju.entities import ModelSettings
 from localjuju.events import Hook, SeenRelation
 from localjuju.hookcontext import ActionRun, HookContext
 from localjuju.hooktools import Tools
-from localjuju.model import Model, ModelSettings
+from localjuju.model import Model
 from localjuju.storages import Range
 from ops import hookcmds
 

@@ -4,10 +4,11 @@ import dataclasses
 
 import pytest
 from localjuju import versions
+from localjuju.entities import ModelSettings
 from localjuju.events import SeenRelation
 from localjuju.hookcontext import HookContext, ToolError
 from localjuju.leadership import Lease
-from localjuju.model import Model, ModelSettings, Refused
+from localjuju.model import Model, Refused
 from localjuju.storages import Range
 
 from localjujumodel import CHARM, add

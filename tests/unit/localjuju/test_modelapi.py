@@ -10,7 +10,8 @@ import ssl
 
 import pytest
 from localjuju import client, view
-from localjuju.model import Model, ModelSettings
+from localjuju.entities import ModelSettings
+from localjuju.model import Model
 from localjuju.modelapi import clientfiles, shapes, watching
 from localjuju.modelapi.runs import Controller, ModelRun
 from localjuju.modelapi.server import Server
