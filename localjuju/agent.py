@@ -216,8 +216,8 @@ class Agent:
         self._failures, self._retry_at, unit.hook_error = 0, 0.0, ""
         if hook.kind == "install":
             self._model.enter_scope(unit)
-        if hook.kind == "relation-broken":
-            self._model.forget_relations()
+        if hook.kind == "relation-broken" and hook.relation_id is not None:
+            self._model.leave_relation(unit, hook.relation_id)
         if hook.kind == "storage-detaching":
             self._give_back(hook.storage_id)
         if hook.kind == "start" and unit.workload.message == "installing charm software":

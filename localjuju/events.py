@@ -70,9 +70,10 @@ class Seen:
 class RelationFacts:
     endpoint: str
     app: str
-    members: dict[str, int]  # The other units, without those that are leaving.
+    members: dict[str, int]  # The other units that are in the relation's scope.
     app_version: int  # 0 if the databag has never been written.
     is_ending: bool = False  # relation-broken is due as soon as all members have departed.
+    is_peer: bool = True
 
 
 @dataclass(frozen=True)
@@ -129,7 +130,7 @@ def _leaving(seen: Seen, facts: Facts) -> Hook:
     """
     if storage := _storage_hook(seen, frozenset()):
         return storage
-    for rid, known in sorted(seen.relations.items()):
+    for rid, known in _peers_last(seen, facts):
         relation = facts.relations[rid]
         if known.owed:
             return Hook("relation-changed", relation.endpoint, rid, known.owed, relation.app)
@@ -140,6 +141,11 @@ def _leaving(seen: Seen, facts: Facts) -> Hook:
     return Hook("stop") if seen.started and not seen.stopped else Hook("remove")
 
 
+def _peers_last(seen: Seen, facts: Facts) -> list[tuple[int, SeenRelation]]:
+    """Return the known relations in the order in which Juju runs their hooks."""
+    return sorted(seen.relations.items(), key=lambda item: (facts.relations[item[0]].is_peer, item[0]))
+
+
 def _storage_hook(seen: Seen, wanted: frozenset[str]) -> Hook | None:
     for kind, storages in (("storage-detaching", seen.storages - wanted), ("storage-attached", wanted - seen.storages)):
         for storage in sorted(storages):
@@ -148,7 +154,7 @@ def _storage_hook(seen: Seen, wanted: frozenset[str]) -> Hook | None:
 
 
 def _relation_hook(seen: Seen, facts: Facts) -> Hook | None:
-    for rid, known in sorted(seen.relations.items()):
+    for rid, known in _peers_last(seen, facts):
         now = facts.relations[rid]
 
         def hook(kind: str, unit: str = "", departing: str = "", rid: int = rid, now: RelationFacts = now) -> Hook:

@@ -86,10 +86,8 @@ class HookContext:
             owner = secretstore.application_of(member) or relation.remote(own)
             if owner not in relation.ends or (owner == own and not relation.is_peer and not self.is_leader()):
                 raise ToolError("permission denied")
-        known = self.members[relation.id] | {self.unit.name}
-        if self.hook and self.hook.remote_unit:
-            known.add(self.hook.remote_unit)
-        if not app and member not in known:
+        # A unit's databag is there as soon as the unit has entered the relation, even before relation-joined.
+        if not app and not relation.has_entered(member):
             raise ToolError(f'cannot read settings for unit "{member}" in relation "{relation.key}": unit not found')
         key = (relation.id, owner)
         if key not in self._snapshots:

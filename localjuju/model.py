@@ -198,19 +198,26 @@ class Model:
         relation.enter(unit.name, next((str(a.ip) for d in devices for a in d.addresses), ""))
 
     def start_dying(self, unit: Unit) -> None:
-        """Let the unit leave, hook by hook. As in Juju, its peers see it depart at once, even if its machine is down.
-
-        The unit keeps its lease until it is gone.
-        """
+        """Let the unit leave, hook by hook. It keeps its lease until it is gone."""
         unit.dying = True
+        if self.juju.departs_at_once:
+            self._leave_scopes(unit)
+        self.touch()
+
+    def _leave_scopes(self, unit: Unit) -> None:
         for relation in self.relations.of(unit.app):
             relation.scope.discard(unit.name)
-        self.touch()
+
+    def leave_relation(self, unit: Unit, relation_id: int) -> None:
+        """Record that the unit has run relation-broken."""
+        self.relations[relation_id].scope.discard(unit.name)
+        self.forget_relations()
 
     def remove_unit(self, unit: Unit, *, orderly: bool) -> None:
         """Remove the unit. If it left in order, its lease ends at once. Otherwise the lease has to expire."""
         app = self.apps[unit.app]
         app.units.pop(unit.name, None)
+        self._leave_scopes(unit)
         if orderly:
             app.lease.revoke(unit.name)
         self.secrets.forget_unit(unit.name)
@@ -322,7 +329,9 @@ class Model:
         remote = relation.remote(unit.app)
         news = 0 if relation.dying else relation.bag(remote).version
         is_ending = not relation.is_peer and (relation.dying or unit.dying)
-        return events.RelationFacts(relation.ends[unit.app], remote, relation.members(unit.name), news, is_ending)
+        return events.RelationFacts(
+            relation.ends[unit.app], remote, relation.members(unit.name), news, is_ending, relation.is_peer
+        )
 
     def _config_version(self, app: Application, unit: Unit) -> str:
         """Return a text that changes with the settings, and with the unit's addresses and bindings.

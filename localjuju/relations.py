@@ -63,6 +63,10 @@ class Relation:
         """Return the databag of a unit or of an application."""
         return self.bags.setdefault(owner, Bag())
 
+    def has_entered(self, unit: str) -> bool:
+        """Return whether the unit is in the relation, or was."""
+        return "/" in unit and unit in self.bags
+
     def members(self, unit: str) -> dict[str, int]:
         """Return the units that this unit sees in the relation, with the versions of their databags."""
         remote = self.remote(application_of(unit))

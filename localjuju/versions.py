@@ -21,6 +21,9 @@ class Version:
     refresh_adds_endpoints: bool
     # Whether leader-get, leader-set and the hook leader-settings-changed exist.
     has_leader_settings: bool
+    # Whether other units see a unit depart as soon as it is dying. Otherwise the units of another application see that
+    # after its relation-broken, and its peers when it is gone.
+    departs_at_once: bool
 
     @property
     def name(self) -> str:
@@ -34,6 +37,7 @@ JUJU_3_6 = Version(
     needs_ssh_key=False,
     refresh_adds_endpoints=True,
     has_leader_settings=True,
+    departs_at_once=True,
 )
 JUJU_4_0 = Version(
     number="4.0.12",
@@ -41,6 +45,7 @@ JUJU_4_0 = Version(
     needs_ssh_key=True,
     refresh_adds_endpoints=False,
     has_leader_settings=False,
+    departs_at_once=False,
 )
 
 BY_NAME = {version.name: version for version in (JUJU_3_6, JUJU_4_0)}

@@ -177,7 +177,7 @@ def show_unit(model: Model, unit: Unit) -> dict[str, Any]:
             "application-data": dict(relation.bag(relation.remote(unit.app)).content),
             "local-unit": {
                 "in-scope": unit.name in relation.scope,
-                "data": dict(relation.bag(unit.name).content),
+                "data": dict(relation.bags[unit.name].content) if relation.has_entered(unit.name) else {},
             },
             "related-units": {
                 other: {"in-scope": True, "data": dict(relation.bag(other).content)}

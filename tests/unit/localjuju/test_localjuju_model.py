@@ -153,6 +153,23 @@ def test_a_leaver_is_out_of_scope_at_once_and_keeps_its_lease_until_it_is_gone(m
     assert model.is_leader(other.name)
 
 
+def test_on_juju_4_0_a_leaver_stays_in_its_peers_scope_until_it_is_gone():
+    model = Model("test", ModelSettings(), juju=versions.JUJU_4_0)
+    model.add_app("app", CHARM, {}, {})
+    leaver, peer = add(model), add(model)
+
+    model.start_dying(leaver)
+    assert list(model.facts(peer).relations[0].members) == [leaver.name]
+    model.remove_unit(leaver, orderly=True)
+    assert model.facts(peer).relations[0].members == {}
+
+
+def test_a_hook_reads_the_databag_of_a_unit_that_has_not_joined_yet(model):
+    reader, newcomer = add(model), add(model)
+
+    assert "ingress-address" in context(model, reader).read_bag(model.relations[0], newcomer.name, app=False)
+
+
 def test_a_unit_told_to_leave_before_it_was_installed_never_enters_a_scope(model):
     stays = add(model)
     unit = model.add_unit(model.app("app"), [])
