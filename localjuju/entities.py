@@ -73,6 +73,7 @@ class ModelSettings:
     update_status_seconds: float = 60.0
     lease_seconds: float = 3.0
     forced_removal_seconds: float = 3.0
+    last_hooks_seconds: float = 10.0
     provisioning_seconds: float = 0.0
     hook_seconds: float = 300.0
     retry_seconds: float = 1.0

@@ -51,6 +51,8 @@ class Seen:
     config: str | None = None
     charm: int = 0
     relations: dict[int, SeenRelation] = field(default_factory=dict)
+    # The relations from before the agent's last restart. Juju's agent then takes none of them for a peer relation.
+    inherited: set[int] = field(default_factory=set)
     secret_revisions: dict[str, int] = field(default_factory=dict)
     obsolete_told: set[tuple[str, int, int]] = field(default_factory=set)
     storages: set[str] = field(default_factory=set)
@@ -62,8 +64,13 @@ class Seen:
         return relation_id in self.relations or (self.failed is not None and self.failed.relation_id == relation_id)
 
     def reboot(self) -> None:
-        """Make start due again, because the host has rebooted. The agent forgets the leader's settings."""
-        self.rebooted, self.leader_settings = self.started, 0
+        """Make start due again, because the host has rebooted."""
+        self.rebooted = self.started
+        self.restart_agent()
+
+    def restart_agent(self) -> None:
+        """Forget what Juju's agent keeps only in memory."""
+        self.leader_settings, self.inherited = 0, set(self.relations)
 
 
 @dataclass(frozen=True)
@@ -126,7 +133,7 @@ def next_hook(seen: Seen, facts: Facts) -> Hook | None:
 def _leaving(seen: Seen, facts: Facts) -> Hook:
     """Return the next hook of a unit that leaves: storage-detaching, the end of each relation, stop, remove.
 
-    Juju never runs relation-broken for a peer relation.
+    A peer relation gets relation-broken only if the agent has restarted since it joined.
     """
     if storage := _storage_hook(seen, frozenset()):
         return storage

@@ -22,6 +22,7 @@ _SETTINGS = {
     "update-status-hook-interval": "update_status_seconds",
     "leadership-lease": "lease_seconds",
     "forced-removal": "forced_removal_seconds",
+    "last-hooks": "last_hooks_seconds",
     "provisioning-delay": "provisioning_seconds",
     "hook-timeout": "hook_seconds",
     "retry-most": "retry_most_seconds",

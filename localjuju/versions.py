@@ -24,6 +24,8 @@ class Version:
     # Whether other units see a unit depart as soon as it is dying. Otherwise the units of another application see that
     # after its relation-broken, and its peers when it is gone.
     departs_at_once: bool
+    # Whether a dying unit may finish its hooks even after it has left its last relation and storage.
+    waits_for_last_hooks: bool
 
     @property
     def name(self) -> str:
@@ -38,6 +40,7 @@ JUJU_3_6 = Version(
     refresh_adds_endpoints=True,
     has_leader_settings=True,
     departs_at_once=True,
+    waits_for_last_hooks=True,
 )
 JUJU_4_0 = Version(
     number="4.0.12",
@@ -46,6 +49,7 @@ JUJU_4_0 = Version(
     refresh_adds_endpoints=False,
     has_leader_settings=False,
     departs_at_once=False,
+    waits_for_last_hooks=False,
 )
 
 BY_NAME = {version.name: version for version in (JUJU_3_6, JUJU_4_0)}
