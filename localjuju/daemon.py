@@ -68,6 +68,7 @@ class Daemon:
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._next_status: dict[str, float] = {}
         self._forgotten_at: dict[str, float] = {}  # When a unit that was removed by force is not named any more.
+        self._cut_off_at: dict[str, float] = {}  # When a dying unit's time for its last hooks is over.
 
     async def run(self, make_verbs: Callable[[Daemon], Handler], preload: str = "") -> None:
         """Serve until told to stop. When this process ends, its namespaces and all that runs in them end, too."""
@@ -167,6 +168,16 @@ class Daemon:
             del self._forgotten_at[gone.name]
             self.model.remove_unit(gone, orderly=False)
 
+    def _cut_off_late_units(self, now: float) -> None:
+        """End the dying units that Juju does not wait for any longer. Their agents then bury them."""
+        for name, agent in self.agents.items():
+            if agent.unit.seen.removed or not self.model.reachable or not self.model.may_cut_off(agent.unit):
+                continue
+            if now >= self._cut_off_at.setdefault(name, now + self.model.settings.last_hooks_seconds):
+                self.log.add(name, "WARNING", "removal", "deleted before its last hook: it has no relation or storage")
+                agent.unit.seen.removed = True
+                self.power_cut([agent])
+
     def power_cut(self, agents: list[Agent]) -> None:
         """SIGKILL for these hosts in one go; their agents see it and boot them again."""
         up = [a for a in agents if a.host.pid]
@@ -199,6 +210,7 @@ class Daemon:
                     self._next_status[unit.name] = now + self.model.settings.update_status_seconds
                     self.agents[unit.name].poke() if unit.name in self.agents else None
             self._forget_removed()
+            self._cut_off_late_units(now)
             self.model.tick_leases(now)
             await asyncio.sleep(_TICK_SECONDS)
 

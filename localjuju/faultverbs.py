@@ -48,5 +48,9 @@ class FaultVerbs:
         self._daemon.model.touch()
 
     async def do_start_juju(self) -> None:
+        """Give the API back. As in Juju, the agents have restarted because they lost it."""
+        if not self._daemon.model.reachable:
+            for unit in self._daemon.model.units():
+                unit.seen.restart_agent()
         self._daemon.model.reachable = True
         self._daemon.model.touch()

@@ -213,6 +213,11 @@ class Model:
         self.relations[relation_id].scope.discard(unit.name)
         self.forget_relations()
 
+    def may_cut_off(self, unit: Unit) -> bool:
+        """Return whether Juju would delete this unit and its machine, even in the middle of a hook."""
+        is_needed = self.storages.of(unit.name) or any(unit.name in r.scope for r in self.relations.of(unit.app))
+        return unit.dying and not is_needed and not self.juju.waits_for_last_hooks
+
     def remove_unit(self, unit: Unit, *, orderly: bool) -> None:
         """Remove the unit. If it left in order, its lease ends at once. Otherwise the lease has to expire."""
         app = self.apps[unit.app]
@@ -328,9 +333,10 @@ class Model:
     def _relation_facts(self, relation: Relation, unit: Unit) -> events.RelationFacts:
         remote = relation.remote(unit.app)
         news = 0 if relation.dying else relation.bag(remote).version
-        is_ending = not relation.is_peer and (relation.dying or unit.dying)
+        is_peer = relation.is_peer and relation.id not in unit.seen.inherited
+        is_ending = not is_peer and (relation.dying or unit.dying)
         return events.RelationFacts(
-            relation.ends[unit.app], remote, relation.members(unit.name), news, is_ending, relation.is_peer
+            relation.ends[unit.app], remote, relation.members(unit.name), news, is_ending, is_peer
         )
 
     def _config_version(self, app: Application, unit: Unit) -> str:

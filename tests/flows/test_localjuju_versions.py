@@ -67,3 +67,17 @@ def test_juju_4_0_opens_its_machines_only_while_the_model_has_a_key(tmp_path):
         assert terminal.type("juju ssh 0 hostname") == "juju-controller-0\n"
         assert terminal.type("juju ssh-keys").split()[0] in terminal.type("ssh-keygen -l -E md5 -f ../key.pub")
         assert "Permission denied" in terminal.type("juju remove-ssh-key mine", "! juju ssh 0 true 2>&1")
+
+
+def test_juju_4_0_cuts_off_the_stop_hook_of_a_unit_whose_agent_has_restarted(tmp_path):
+    with pulserun.pulse_run(tmp_path, juju_version="4.0") as run:
+        run.deploy()
+        run.client.call("stop-juju")
+        run.client.call("start-juju")
+        run.hold(0, "stop")
+
+        run.client.call("remove-unit", units=["controller/0"])
+        run.wait_held(0)
+
+        assert run.told(0)[-2:] == ["broken", "stop"]
+        pulserun.until(lambda: not run.client.units("controller"), 30, "the unit is gone while its hook is held")
