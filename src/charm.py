@@ -78,7 +78,6 @@ class ControllerCharm(ops.CharmBase):
             cluster.relation_joined,
             cluster.relation_changed,
             cluster.relation_departed,
-            cluster.relation_broken,
             bucket.relation_created,
             bucket.relation_changed,
             bucket.relation_broken,
@@ -94,6 +93,7 @@ class ControllerCharm(ops.CharmBase):
             application.relation_broken,
         ):
             framework.observe(event, self._on_event)
+        framework.observe(cluster.relation_broken, self._on_cluster_broken)
         framework.observe(self.on.data_storage_attached, self._on_data_attached)
         framework.observe(self.on.data_storage_detaching, self._on_data_detaching)
         framework.observe(self.on.secret_changed, self._on_secret_changed)
@@ -126,6 +126,9 @@ class ControllerCharm(ops.CharmBase):
 
     def _on_event(self, event: ops.EventBase) -> None:
         self._reconciler.reconcile(event)
+
+    def _on_cluster_broken(self, event: ops.RelationBrokenEvent) -> None:
+        self._reconciler.let_relation_go(event)
 
     def _on_data_attached(self, event: ops.StorageAttachedEvent) -> None:
         if paths.UNIT_FILE.exists():  # On a new unit, this event precedes the install hook: leave the work to it.

@@ -107,11 +107,14 @@ class Reconciler:
             # Show only this status. All others can wait until the operator starts controllerd again.
             self.status.say_only(unitstatus.held(self._unit.name))
 
-    def stop(self) -> None:
-        """Leave the cluster for good, and stop controllerd. Waits while this unit may hold the last copy."""
+    def stop(self, relation: ops.Relation | None = None) -> None:
+        """Leave the cluster for good, and stop controllerd. Waits while this unit may hold the last copy.
+
+        Pass the peer relation during its relation-broken hook, in which the model no longer lists it.
+        """
         if paths.UNIT_FILE.exists():
             self._unit.status = ops.MaintenanceStatus(_LEAVING)  # Juju shows this at once. Leaving can take a minute.
-            handover.leave(self._charm, self._revive_and_wait)
+            handover.leave(self._charm, relation, self._revive_and_wait)
             workload.stop()
         self.status.say_only(ops.MaintenanceStatus("controllerd stopped"))
 
@@ -136,6 +139,19 @@ class Reconciler:
         else:
             workload.stop()
             self.status.say(storage.DETACHED)
+
+    def let_relation_go(self, event: ops.RelationBrokenEvent) -> None:
+        """If the unit is being removed, leave the cluster now, because Juju may not wait for the later hooks.
+
+        Juju runs this hook for a peer relation if the unit's agent has restarted since it entered the relation. Juju 4
+        then deletes the unit and its machine seconds after this hook, even during the hook stop.
+        """
+        goal = facts.goal_state()
+        if goal is not None and self._unit.name in goal.alive:
+            self.reconcile(event)
+        else:
+            self.stop(event.relation)
+            self.remove()
 
     def application_status(self) -> ops.StatusBase | None:
         """Return the application's status; None if this event sets none."""

@@ -36,6 +36,7 @@ SERVICE = "ha-controller.service"
 RESTART_DUE = "restart-due"
 # The mtime of RESTART_DUE records when the restart became due. `stop_count` sets it to this value to pause the count.
 _NOT_COUNTING = 0
+_KEPT = "data kept in {}, as long as this machine exists"
 _LOG_LEVEL = re.compile(r" --log-level (\w+)")
 _CODE = re.compile(r'"HA_CONTROLLER_CODE=([^"]*)"')
 # Finds the Juju unit that owns the service and the data, and that unit's charm folder. Both are in systemd's unit file,
@@ -249,14 +250,16 @@ def _keep_data() -> str:
         paths.STATE_DIR.unlink()
         return f"data left in the storage {storage.NAME}"
     if not paths.STATE_DIR.exists():
-        return "no data is left on this machine"
+        # An earlier hook of this removal may have renamed the directory.
+        kept = max(paths.STATE_DIR.parent.glob(f"{paths.STATE_DIR.name}.removed-*"), default=None)
+        return "no data is left on this machine" if kept is None else _KEPT.format(kept)
     storage.clean(paths.STATE_DIR)
     stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     for suffix in ("", *(f".{n}" for n in range(1, 1000))):
         target = paths.STATE_DIR.with_name(f"{paths.STATE_DIR.name}.removed-{stamp}{suffix}")
         if not target.exists():
             paths.STATE_DIR.rename(target)
-            return f"data kept in {target}, as long as this machine exists"
+            return _KEPT.format(target)
     raise FileExistsError(f"{paths.STATE_DIR}.removed-{stamp}")
 
 

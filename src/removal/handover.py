@@ -32,12 +32,12 @@ class Unfinished(Exception):
     """The unit must not go yet, so the hook has to fail. The message says why, and how to go on."""
 
 
-def leave(charm: ops.CharmBase, revive: Callable[[], None]) -> None:
+def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[[], None]) -> None:
     """Return when the node has left the cluster, or when the unit may go without that. Raises Unfinished.
 
-    `revive` starts controllerd if it is stopped.
+    `relation` is the peer relation, or None to ask the model for it. `revive` starts controllerd if it is stopped.
     """
-    app, deadline = _app_bag(charm), time.monotonic() + DEADLINE_SECONDS
+    app, deadline = _app_bag(charm, relation), time.monotonic() + DEADLINE_SECONDS
     refusal, shown = None, None
     while True:
         revive()
@@ -65,10 +65,10 @@ def _view(unit: str, app: dbcluster.AppBag, refusal: str | None) -> lastcopy.Vie
     return view
 
 
-def _app_bag(charm: ops.CharmBase) -> dbcluster.AppBag:
+def _app_bag(charm: ops.CharmBase, relation: ops.Relation | None) -> dbcluster.AppBag:
     """Return the app bag. If it cannot be read, return an empty one: then only controllerd can let the unit go."""
     try:
-        relation = charm.model.get_relation(dbcluster.ENDPOINT)
+        relation = relation or charm.model.get_relation(dbcluster.ENDPOINT)
         return dbcluster.AppBag.parse(relation.data[charm.app] if relation else {})
     except (ops.ModelError, dbcluster.BadBag) as error:
         logger.warning("the application databag cannot be read: %s", error)

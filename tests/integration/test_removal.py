@@ -8,14 +8,21 @@ from machines import ON_LOCALJUJU
 def add_slowly(app: Deployment, units: int = 1) -> None:
     """Add units whose machines come later than the next command, as on any cloud."""
     if ON_LOCALJUJU:
-        app.juju.model_config({"provisioning-delay": "2s"})
+        app.juju.model_config({"provisioning-delay": "2s", "last-hooks": "1s"})
     app.juju.add_unit(APP, num_units=units)
 
 
-@pytest.mark.parametrize(("old", "new"), [(1, 1), pytest.param(3, 2, marks=pytest.mark.long)])
-def test_all_units_are_removed_before_the_new_ones_have_joined(deployment: Deployment, old: int, new: int):
+@pytest.mark.parametrize(
+    ("old", "new", "agents"), [(1, 1, "restarted"), pytest.param(3, 2, "as deployed", marks=pytest.mark.long)]
+)
+def test_all_units_are_removed_before_the_new_ones_have_joined(deployment: Deployment, old: int, new: int, agents: str):
+    """After a restart of its agent, a unit leaves its peer relation before the hook stop. Juju 4 then does not wait."""
     deployment.deploy(old)
     leaving = set(deployment.units())
+    if agents == "restarted":
+        deployment.machines.stop_juju(*leaving)
+        deployment.machines.start_juju(*leaving)
+        deployment.settle(old)
 
     add_slowly(deployment, new)
     deployment.juju.remove_unit(*leaving)

@@ -11,7 +11,7 @@ import pytest
 from ops import testing
 
 import facts
-from charmmachine import APP, FOUNDED, OWN, Machine, relation, state
+from charmmachine import APP, FOUNDED, OWN, Machine, relation, relation_of, state, with_relation
 from controlsocket import Status
 from dbaccessor.state import hold
 from dbaccessor.status import Cluster, Member
@@ -180,3 +180,23 @@ def test_a_unit_without_data_does_not_wait(machine: Machine, last: testing.State
     (machine.state_dir / "identity.json").unlink()
 
     assert machine.run(machine.context.on.stop(), last).unit_status == ops.MaintenanceStatus("controllerd stopped")
+
+
+def test_relation_broken_waits_too_because_juju_4_may_not_wait_for_stop(machine: Machine, last: testing.State):
+    with machine.controllerd, pytest.raises(testing.errors.UncaughtCharmError, match=f"waiting for {APP}/1 to join"):
+        machine.run(machine.context.on.relation_broken(relation_of(last)), last)
+
+    assert machine.systemd.running
+
+
+def test_after_relation_broken_has_let_the_unit_go_no_later_hook_waits(machine: Machine, last: testing.State):
+    """Without the app bag, the hook stop could not tell that the other voters have the data."""
+    given = with_relation(last, local_app_data=relation(published("012")).local_app_data)
+    machine.units(1, 2, dying=(0,))
+
+    machine.run(machine.context.on.relation_broken(relation_of(given)), given)
+    machine.run(machine.context.on.stop(), state(None))
+    out = machine.run(machine.context.on.remove(), state(None))
+
+    assert not machine.systemd.running
+    assert out.unit_status.message.startswith(f"data kept in {machine.state_dir}.removed-")
