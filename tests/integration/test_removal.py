@@ -46,7 +46,10 @@ def test_the_last_copy_holds_up_its_removal_until_the_operator_acts(deployment: 
     message = deployment.message(first)
     assert message.startswith("may hold the last copy of the data: controllerd is stopped on purpose")
     remedy = message.partition("to start it: juju ")[2].partition(";")[0]
-    juju.cli(*remedy.split())
+    if ON_LOCALJUJU:  # Its `juju exec --machine` waits for the running hook.
+        deployment.on(first, *remedy.partition(" sudo ")[2].split())
+    else:
+        juju.cli(*remedy.split())
     deployment.wait("the old unit is gone", lambda units: first not in units)
     deployment.settle(1)
     deployment.check_rows()
