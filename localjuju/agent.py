@@ -26,10 +26,17 @@ class Job:
     action: ActionRun | None
     command: str
     done: asyncio.Future[tuple[int, str, str]]
+    task_id: str = ""  # Only a command from `juju exec` has one.
     out: list[str] = field(default_factory=list)
     err: list[str] = field(default_factory=list)
 
 
+# Juju sets these messages before the hook runs.
+_MAINTENANCE = {
+    "install": "installing charm software",
+    "stop": "stopping charm software",
+    "remove": "cleaning up prior to charm deletion",
+}
 _MOST_JOBS = 100
 _UNREACHABLE = "connection is shut down"
 # What is killed along with its host ends a moment before the host is known to be gone.
@@ -177,8 +184,8 @@ class Agent:
 
     async def _run_hook(self, hook: events.Hook, facts: events.Facts) -> None:
         unit, model, settings = self.unit, self._model, self._model.settings
-        if hook.kind == "install":
-            unit.workload = model.status("maintenance", "installing charm software")
+        if hook.kind in _MAINTENANCE:
+            unit.workload = model.status("maintenance", _MAINTENANCE[hook.kind])
         if hook.kind in ("install", "upgrade-charm") and unit.charm is not model.apps[unit.app].charm:
             self._install_charm()
         if hook.kind == "storage-attached":
@@ -220,7 +227,7 @@ class Agent:
             self._model.leave_relation(unit, hook.relation_id)
         if hook.kind == "storage-detaching":
             self._give_back(hook.storage_id)
-        if hook.kind == "start" and unit.workload.message == "installing charm software":
+        if hook.kind == "start" and unit.workload.message == _MAINTENANCE["install"]:
             unit.workload = self._model.status("unknown")
         self.poke()
 
@@ -312,6 +319,7 @@ class Agent:
 
         env = hookrun.environment(context, self.host, "")
         del env["JUJU_DISPATCH_PATH"]
+        env |= hookrun.task_environment("juju-exec", job.task_id) if job.task_id else {}
         words = ["/bin/bash", "-c", job.command]
         return await self._run(context, words, env, say, self._model.settings.hook_seconds)
 

@@ -121,13 +121,17 @@ def next_hook(seen: Seen, facts: Facts) -> Hook | None:
             return Hook("relation-created", relation.endpoint, rid, remote_app=relation.app)
     if facts.leader and not seen.leader:
         return Hook("leader-elected")
-    if not facts.leader and facts.leader_settings != seen.leader_settings:
+    is_upgrading = seen.started and seen.config is None  # Then config-changed comes first.
+    if not facts.leader and facts.leader_settings != seen.leader_settings and not is_upgrading:
         return Hook("leader-settings-changed")
+    is_starting = not seen.started and seen.config is not None  # Then start comes first.
+    if not is_upgrading and not is_starting and (secret := _secret_hook(seen, facts)):
+        return secret
     if facts.config != seen.config:
         return Hook("config-changed")
     if not seen.started:
         return Hook("start")
-    return _relation_hook(seen, facts) or _secret_hook(seen, facts) or _periodic(seen, facts)
+    return _relation_hook(seen, facts) or _periodic(seen, facts)
 
 
 def _leaving(seen: Seen, facts: Facts) -> Hook:
@@ -222,7 +226,7 @@ def commit(seen: Seen, hook: Hook, facts: Facts) -> None:
         case "install":
             seen.installed, seen.charm = True, facts.charm
         case "upgrade-charm":
-            seen.charm, seen.config = facts.charm, None
+            seen.charm, seen.config, seen.leader_settings = facts.charm, None, 0
         case "leader-elected":
             seen.leader = True
         case "leader-settings-changed":

@@ -11,13 +11,21 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from localjuju import events, secretstore
-from localjuju.entities import Unit
+from localjuju.entities import Status, Unit
 from localjuju.model import Model
 from localjuju.relations import Relation
 
 
 class ToolError(Exception):
-    """A hook command has failed. It prints this text after ERROR, and exits with 1."""
+    """A hook command has failed. It prints this text after ERROR, and exits with `code`."""
+
+    code = 1
+
+
+class BadArgument(ToolError):
+    """A hook command refuses its arguments."""
+
+    code = 2
 
 
 @dataclass
@@ -58,10 +66,16 @@ class HookContext:
         self._state: dict[str, str | None] = {}
         self._secrets: secretstore.SecretStore | None = None
         self._secret_writes: list[Callable[[secretstore.SecretStore], None]] = []
+        self._status: Status | None = None
         self.reboot = ""
 
     def is_leader(self) -> bool:
         return self.model.is_leader(self.unit.name)
+
+    def read_status(self) -> Status:
+        """Return the unit's status as it was at this hook's first read, even after status-set."""
+        self._status = self._status or self.unit.workload
+        return self._status
 
     # Relations
 
@@ -75,7 +89,7 @@ class HookContext:
         if not reference and self.hook and self.hook.relation_id is not None:
             number = str(self.hook.relation_id)
         if not number.isdigit() or int(number) not in self.members:
-            raise ToolError(f'invalid value "{reference}" for option -r: relation not found')
+            raise BadArgument(f'invalid value "{reference}" for option -r: relation not found')
         return self.model.relations[int(number)]
 
     def read_bag(self, relation: Relation, member: str, *, app: bool) -> dict[str, str]:
@@ -84,11 +98,12 @@ class HookContext:
         owner = member
         if app:
             owner = secretstore.application_of(member) or relation.remote(own)
-            if owner not in relation.ends or (owner == own and not relation.is_peer and not self.is_leader()):
+            may_read_own = relation.is_peer or self.is_leader() or self.model.juju.follower_reads_own_application
+            if owner not in relation.ends or (owner == own and not may_read_own):
                 raise ToolError("permission denied")
         # A unit's databag is there as soon as the unit has entered the relation, even before relation-joined.
         if not app and not relation.has_entered(member):
-            raise ToolError(f'cannot read settings for unit "{member}" in relation "{relation.key}": unit not found')
+            raise ToolError(self.model.juju.no_such_member.format(unit=member, relation=relation.key))
         key = (relation.id, owner)
         if key not in self._snapshots:
             self._snapshots[key] = dict(relation.bag(owner).content)
@@ -143,9 +158,7 @@ class HookContext:
 
         content = read(self.secrets())
         # Which revision a unit tracks is Juju's own data, not a write of the hook. So it stays even if the hook fails.
-        if self._secrets is not None and (
-            secret_id.removeprefix("secret:") in self.model.secrets.secrets or not secret_id
-        ):
+        if self._secrets is not None and (secretstore.id_of(secret_id) in self.model.secrets.secrets or not secret_id):
             try:
                 read(self.model.secrets)
             except secretstore.SecretProblem:

@@ -17,9 +17,9 @@ def environment(context: HookContext, host: Host, dispatch_path: str) -> dict[st
     model, unit, hook, action = context.model, context.unit, context.hook, context.action
     values = {
         "PATH": f"{host.tools_inside}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
-        "HOME": "/root",
         "LANG": "C.UTF-8",
-        "TERM": "dumb",
+        "TERM": "tmux-256color",
+        "APT_LISTCHANGES_FRONTEND": "none",
         "DEBIAN_FRONTEND": "noninteractive",
         "JUJU_DISPATCH_PATH": dispatch_path,
         "JUJU_HOOK_NAME": hook.name if hook else "",
@@ -32,16 +32,20 @@ def environment(context: HookContext, host: Host, dispatch_path: str) -> dict[st
         "JUJU_MACHINE_ID": str(unit.machine),
         "JUJU_PRINCIPAL_UNIT": "",
         "JUJU_AVAILABILITY_ZONE": "",
-        "JUJU_METER_STATUS": "AMBER",
+        **dict.fromkeys(("JUJU_CHARM_HTTP_PROXY", "JUJU_CHARM_HTTPS_PROXY", "JUJU_CHARM_FTP_PROXY"), ""),
+        "JUJU_CHARM_NO_PROXY": "127.0.0.1,localhost,::1",
+        "CLOUD_API_VERSION": "",
+        **model.juju.hook_variables,
         "JUJU_CONTEXT_ID": context.id,
         "JUJU_AGENT_SOCKET_ADDRESS": "/var/lib/juju/agent.socket",
         "JUJU_AGENT_SOCKET_NETWORK": "unix",
     }
     if hook and hook.relation_id is not None:
+        is_forgotten = hook.kind == "relation-broken" and hook.relation_id in unit.seen.inherited
         values |= {
             "JUJU_RELATION": hook.endpoint,
             "JUJU_RELATION_ID": f"{hook.endpoint}:{hook.relation_id}",
-            "JUJU_REMOTE_APP": hook.remote_app,
+            "JUJU_REMOTE_APP": "" if is_forgotten else hook.remote_app,
             "JUJU_REMOTE_UNIT": hook.remote_unit,
         }
         if hook.departing_unit:
@@ -62,8 +66,13 @@ def environment(context: HookContext, host: Host, dispatch_path: str) -> dict[st
             "JUJU_STORAGE_LOCATION": storage.location,
         }
     if action:
-        values |= {"JUJU_ACTION_NAME": action.name, "JUJU_ACTION_UUID": action.id}
+        values |= task_environment(action.name, action.id)
     return values
+
+
+def task_environment(name: str, task_id: str) -> dict[str, str]:
+    """Return what an action gets in addition. To Juju, `juju exec` is an action too."""
+    return {"JUJU_ACTION_NAME": name, "JUJU_ACTION_UUID": task_id, "JUJU_ACTION_TAG": f"action-{task_id}"}
 
 
 def _label(context: HookContext, secret_id: str) -> str:

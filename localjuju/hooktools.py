@@ -11,7 +11,7 @@ import yaml
 from localjuju import secretstore, secrettools, spaces, toolwire, versions
 from localjuju.debuglog import DebugLog
 from localjuju.entities import Application, Status
-from localjuju.hookcontext import ActionRun, HookContext, ToolError
+from localjuju.hookcontext import ActionRun, BadArgument, HookContext, ToolError
 from localjuju.toolargs import Options, pairs, show, take_apart
 
 
@@ -37,7 +37,9 @@ class Tools:
             return toolwire.Answer(1, "", f"ERROR {call.name} is not supported by localjuju\n")
         try:
             return toolwire.Answer(0, tool(self, context, take_apart(call.arguments), call.stdin) or "")
-        except (ToolError, secretstore.SecretProblem) as error:
+        except ToolError as error:
+            return toolwire.Answer(error.code, "", f"ERROR {error}\n")
+        except secretstore.SecretProblem as error:
             return toolwire.Answer(1, "", f"ERROR {error}\n")
 
     # Relations
@@ -72,10 +74,8 @@ class Tools:
         endpoint = o.rest[0] if o.rest else ""
         if o.get("-r", "--relation"):
             c.relation(o.get("-r", "--relation"))
-        if endpoint not in (*app.charm.endpoints, "juju-info"):
-            raise ToolError(f'binding name "{endpoint}" not defined by the unit\'s charm')
         devices = c.model.topology.bound(c.unit.machine, app.space(endpoint))
-        if not devices:
+        if not devices or endpoint not in (*app.charm.endpoints, "juju-info"):
             raise ToolError(f'no network config found for binding "{endpoint}"')
         info = spaces.network_info(devices)
         first = info["ingress-addresses"][0]
@@ -106,12 +106,12 @@ class Tools:
             c.model.touch()
 
     def config_get(self, c: HookContext, o: Options, _: bytes) -> str:
-        values = c.unit.config()
+        values = (dict.fromkeys(c.unit.charm.options) if "--all" in o.switches else {}) | c.unit.config()
         return show(o, values.get(o.rest[0]) if o.rest else values)
 
     def status_set(self, c: HookContext, o: Options, _: bytes) -> None:
         if not o.rest or o.rest[0] not in ("active", "blocked", "maintenance", "waiting"):
-            raise ToolError(
+            raise BadArgument(
                 f'invalid status "{(*o.rest, "")[0]}", expected one of [maintenance blocked waiting active]'
             )
         app = c.model.apps[c.unit.app]
@@ -136,10 +136,11 @@ class Tools:
         app = c.model.apps[c.unit.app]
         if o.get("--application").lower() == "true":
             if not c.is_leader():
-                raise ToolError("this unit is not the leader")
+                raise ToolError("finding application status: this unit is not the leader")
             units = {u.name: shape(u.workload) for u in app.units.values()}
-            return show(o, {"application-status": shape(app.status) | {"units": units}, "units": units})
-        return show(o, shape(c.unit.workload) if "--include-data" in o.switches else c.unit.workload.current)
+            return show(o, {"application-status": shape(app.status) | {"units": units}})
+        status = c.read_status()
+        return show(o, shape(status) if "--include-data" in o.switches else status.current)
 
     def juju_log(self, c: HookContext, o: Options, _: bytes) -> None:
         place = f"{c.hook.endpoint}:{c.hook.relation_id}: " if c.hook and c.hook.relation_id is not None else ""
@@ -173,7 +174,7 @@ class Tools:
         c.close_port(_port(o))
 
     def opened_ports(self, c: HookContext, o: Options, _: bytes) -> str:
-        return show(o, sorted(c.ports()))
+        return show(o, sorted(c.ports(), key=_port_order))
 
     def state_get(self, c: HookContext, o: Options, _: bytes) -> str:
         state = c.state()
@@ -232,7 +233,7 @@ class Tools:
     def storage_get(self, c: HookContext, o: Options, _: bytes) -> str:
         wanted = o.get("-s") or (c.hook.storage_id if c.hook else "")
         if wanted not in c.storages():
-            raise ToolError(f'invalid value "{wanted}" for option -s: storage not found')
+            raise BadArgument(f'invalid value "{wanted}" for option -s: storage not found')
         values = {"kind": "filesystem", "location": c.model.storages.get(wanted).location}
         if o.rest and o.rest[0] not in values:
             raise ToolError(f'invalid storage attribute "{o.rest[0]}"')
@@ -252,6 +253,11 @@ def _port(options: Options) -> str:
     ):
         raise ToolError(f'invalid port "{text}"')
     return f"{number}/{protocol or 'tcp'}"
+
+
+def _port_order(port: str) -> tuple[str, int]:
+    number, _, protocol = port.rpartition("/")
+    return protocol, int(number.partition("-")[0] or 0)
 
 
 def _action(context: HookContext) -> ActionRun:

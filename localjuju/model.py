@@ -43,7 +43,7 @@ class Model:
         self.relations = relations.Relations()
         self.topology = spaces.Topology()
         self.topology.add_subnet("10.77.0.0/24", spaces.ALPHA)
-        self.secrets = secretstore.SecretStore()
+        self.secrets = secretstore.SecretStore(juju=juju)
         self.storages = storages.Storages(juju)
         self.ssh_keys: list[str] = []
         self.next_machine = 0
@@ -195,7 +195,7 @@ class Model:
 
     def _enter(self, relation: Relation, unit: Unit) -> None:
         devices = self.topology.bound(unit.machine, self.apps[unit.app].space(relation.ends[unit.app]))
-        relation.enter(unit.name, next((str(a.ip) for d in devices for a in d.addresses), ""))
+        relation.enter(unit.name, next((str(a.ip) for d in devices for a in d.addresses), ""), self.juju.address_keys)
 
     def start_dying(self, unit: Unit) -> None:
         """Let the unit leave, hook by hook. It keeps its lease until it is gone."""
@@ -324,7 +324,7 @@ class Model:
             charm=app.charm.revision,
             relations={r.id: self._relation_facts(r, unit) for r in self.relations.of(unit.app)},
             leader_settings=app.leader_settings.version if self.juju.has_leader_settings else 0,
-            secret_revisions=self.secrets.changed_for(unit.name, leader),
+            secret_revisions=self.secrets.changed_for(unit.name),
             obsolete=self.secrets.obsolete_for(unit.name, leader),
             status_updates=unit.status_updates,
             storages=frozenset(s.id for s in self.storages.of(unit.name) if not s.is_detaching),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from localjuju.charmfiles import Charm
@@ -73,11 +73,11 @@ class Relation:
         there = {other for other in self.scope if other != unit and application_of(other) == remote}
         return {} if self.dying else {other: self.bag(other).version for other in there}
 
-    def enter(self, unit: str, address: str) -> None:
+    def enter(self, unit: str, address: str, keys: Iterable[str]) -> None:
         """Show the unit to the others. As in Juju, its databag begins with its address on this endpoint."""
         self.scope.add(unit)
         subnet = f"{address}/{128 if ':' in address else 32}" if address else ""
-        self.bag(unit).update({"ingress-address": address, "private-address": address, "egress-subnets": subnet})
+        self.bag(unit).update({key: subnet if key == "egress-subnets" else address for key in keys})
 
 
 class Relations(dict[int, Relation]):

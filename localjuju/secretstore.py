@@ -9,6 +9,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
+from localjuju import versions
+
 # The owner of the secrets that a user adds, as Juju shows it.
 USER = "<model>"
 # In a grant, in place of a relation's id: the user has granted the access.
@@ -23,7 +25,12 @@ class SecretProblem(Exception):
 @dataclass
 class Tracking:
     revision: int
+    first_revision: int
     label: str = ""
+
+    def is_told_of(self, latest: int) -> bool:
+        """Return whether secret-changed is due. Juju also runs it after a first read of any but the first revision."""
+        return self.revision < latest or 1 < self.first_revision == latest
 
 
 @dataclass
@@ -69,6 +76,7 @@ class Secret:
 @dataclass
 class SecretStore:
     secrets: dict[str, Secret] = field(default_factory=dict)
+    juju: versions.Version = versions.DEFAULT
 
     def add(self, secret_id: str, owner: str, content: dict[str, str], now: float, **meta: str) -> None:
         secret = Secret(secret_id, owner)
@@ -82,7 +90,7 @@ class SecretStore:
         self.secrets[secret_id] = secret
 
     def get(self, secret_id: str) -> Secret:
-        key = secret_id.removeprefix("secret:").rpartition("/")[2]
+        key = id_of(secret_id)
         if key not in self.secrets:
             raise SecretProblem(f'secret "{key}" not found')
         return self.secrets[key]
@@ -123,12 +131,12 @@ class SecretStore:
         """
         secret = self.get(secret_id) if secret_id else self.by_label(label, unit)
         if secret is None:
-            raise SecretProblem(f'secret with label "{label}" not found')
+            raise SecretProblem(self.juju.no_such_label.format(label=label))
         if not secret.reader(unit):
-            raise SecretProblem("permission denied")
+            raise SecretProblem(self.juju.no_access_to_secret.format(unit=unit))
         tracking = secret.trackers.get(unit)
         if tracking is None:
-            tracking = secret.trackers[unit] = Tracking(secret.latest)
+            tracking = secret.trackers[unit] = Tracking(secret.latest, secret.latest)
         if secret_id and label:
             tracking.label = label
         if refresh:
@@ -139,12 +147,12 @@ class SecretStore:
             raise SecretProblem(f'secret "{secret.id}" revision {revision} not found')
         return dict(secret.revisions[revision])
 
-    def changed_for(self, unit: str, leader: bool) -> dict[str, int]:
-        """Return the newest revisions of secrets that the unit tracks at an older one, except those that it manages."""
+    def changed_for(self, unit: str) -> dict[str, int]:
+        """Return the revisions for which the unit gets secret-changed, even if it owns their secrets."""
         return {
             s.id: s.latest
             for s in self.secrets.values()
-            if unit in s.trackers and s.trackers[unit].revision < s.latest and not s.manager(unit, leader)
+            if unit in s.trackers and s.trackers[unit].is_told_of(s.latest)
         }
 
     def obsolete_for(self, unit: str, leader: bool) -> tuple[tuple[str, int, int], ...]:
@@ -182,6 +190,11 @@ class SecretStore:
 
 def application_of(unit: str) -> str:
     return unit.partition("/")[0]
+
+
+def id_of(uri: str) -> str:
+    """Return the id in `secret:ID` or `secret://MODEL/ID`."""
+    return uri.removeprefix("secret:").rpartition("/")[2]
 
 
 def parse_content(given: Mapping[str, str]) -> dict[str, str]:

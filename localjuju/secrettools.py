@@ -7,19 +7,19 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from localjuju import secretstore, unitfile
-from localjuju.hookcontext import HookContext, ToolError
+from localjuju.hookcontext import BadArgument, HookContext, ToolError
 from localjuju.toolargs import Options, pairs, show
 
 
 def secret_add(c: HookContext, o: Options, stdin: bytes) -> str:
+    now = c.model.clock()
+    meta = _meta(o, now)
     owner = c.unit.name if o.get("--owner") == "unit" else c.unit.app
     if owner == c.unit.app and not c.is_leader():
         raise ToolError("this unit is not the leader")
     secret_id, content = secretstore.new_id(), secretstore.parse_content(pairs(o.rest))
-    now = c.model.clock()
-    meta = _meta(o, now)
     c.write_secret(lambda store: store.add(secret_id, owner, content, now, **meta))
-    return f"secret:{secret_id}\n"
+    return f"secret://{c.model.uuid}/{secret_id}\n"
 
 
 def secret_set(c: HookContext, o: Options, stdin: bytes) -> None:
@@ -43,8 +43,8 @@ def secret_info_get(c: HookContext, o: Options, _: bytes) -> str:
         secret = c.secrets().get(o.rest[0])
     else:
         found = c.secrets().by_label(label, c.unit.name)
-        if found is None:
-            raise ToolError(f'secret with label "{label}" not found')
+        if found is None or not found.manager(c.unit.name, c.is_leader()):
+            raise ToolError(f'secret "{label}" not found')
         secret = found
     if not secret.manager(c.unit.name, c.is_leader()):
         raise ToolError(f'secret "{secret.id}" not found')
@@ -63,7 +63,7 @@ def secret_info_get(c: HookContext, o: Options, _: bytes) -> str:
 
 def secret_ids(c: HookContext, o: Options, _: bytes) -> str:
     mine = [s.id for s in c.secrets().secrets.values() if s.manager(c.unit.name, c.is_leader())]
-    return show(o, sorted(mine))
+    return show(o, sorted(mine) or None)
 
 
 def secret_remove(c: HookContext, o: Options, _: bytes) -> None:
@@ -110,7 +110,7 @@ def _meta(options: Options, now: float) -> dict[str, str]:
 
 
 def _expiry(text: str, now: float) -> datetime:
-    """Return the moment that a time or a duration means. A time without a zone is in UTC. Raises ToolError."""
+    """Return the moment that a time or a duration means. A time without a zone is in UTC. Raises BadArgument."""
     if "T" in text:
         with contextlib.suppress(ValueError):
             moment = datetime.fromisoformat(text)
@@ -118,4 +118,4 @@ def _expiry(text: str, now: float) -> datetime:
     elif text.endswith(("h", "m", "s")):
         with contextlib.suppress(unitfile.BadUnitFile, OverflowError):
             return datetime.fromtimestamp(now, UTC) + timedelta(seconds=unitfile.seconds(text))
-    raise ToolError(f'expire time or duration "{text}" not valid')
+    raise BadArgument(f'expire time or duration "{text}" not valid')

@@ -98,7 +98,7 @@ def _summary(secret: Secret) -> dict[str, Any]:
     shape = {
         "revision": secret.latest,
         "expires": secret.expire,
-        "rotation": "" if secret.rotate == "never" else secret.rotate,
+        "rotation": secret.rotate,
         "owner": secret.owner,
         "description": secret.description,
         "name" if secret.owner == USER else "label": secret.label,

@@ -54,7 +54,7 @@ class TaskVerbs:
         """Return the result in Juju's shape. Its status is `running` if the task has not ended in time."""
         done: asyncio.Future[tuple[int, str, str]] = asyncio.get_running_loop().create_future()
         enqueued = self._daemon.model.clock()
-        self._daemon.agents[unit.name].submit(Job(None if command else run, command, done))
+        self._daemon.agents[unit.name].submit(Job(None if command else run, command, done, run.id))
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(wait_seconds):
                 await done

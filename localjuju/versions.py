@@ -5,6 +5,7 @@ Other modules read a field of the table. They never compare version numbers.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 
@@ -26,6 +27,16 @@ class Version:
     departs_at_once: bool
     # Whether a dying unit may finish its hooks even after it has left its last relation and storage.
     waits_for_last_hooks: bool
+    # The keys with which a unit's databag begins.
+    address_keys: tuple[str, ...]
+    # Whether a follower may read its own application's databag in a relation to another application.
+    follower_reads_own_application: bool
+    # The variables that only this version gives to hooks.
+    hook_variables: Mapping[str, str]
+    # The errors of hook commands.
+    no_such_label: str
+    no_such_member: str
+    no_access_to_secret: str
 
     @property
     def name(self) -> str:
@@ -41,6 +52,12 @@ JUJU_3_6 = Version(
     has_leader_settings=True,
     departs_at_once=True,
     waits_for_last_hooks=True,
+    address_keys=("ingress-address", "private-address", "egress-subnets"),
+    follower_reads_own_application=False,
+    hook_variables={"JUJU_SLA": "unsupported"},
+    no_such_label='consumer label "{label}" not found',
+    no_such_member='cannot read settings for unit "{unit}" in relation "{relation}": unit "{unit}": settings not found',
+    no_access_to_secret="permission denied",
 )
 JUJU_4_0 = Version(
     number="4.0.12",
@@ -50,6 +67,12 @@ JUJU_4_0 = Version(
     has_leader_settings=False,
     departs_at_once=False,
     waits_for_last_hooks=False,
+    address_keys=("ingress-address", "egress-subnets"),
+    follower_reads_own_application=True,
+    hook_variables={f"JUJU_CHARM_TRACE_CONFIG_{name}": "" for name in ("CA_CERT", "GRPC", "HTTP")},
+    no_such_label='secret URI for consumer label "{label}" not found',
+    no_such_member="relation unit not found",
+    no_access_to_secret='"{unit}" is not allowed to read this secret',
 )
 
 BY_NAME = {version.name: version for version in (JUJU_3_6, JUJU_4_0)}

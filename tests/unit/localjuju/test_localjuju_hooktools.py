@@ -92,7 +92,7 @@ def test_leadership_config_and_network(ask):
     assert ask.ok("network-get peer --ingress-address") == ask.ok("unit-get private-address") == "10.77.0.10\n"
     parts = ask.ok("network-get --format=json peer --bind-address --egress-subnets")
     assert parts == {"bind-address": "10.77.0.10", "egress-subnets": ["10.77.0.10/32"]}
-    assert 'binding name "unknown" not defined by' in ask("network-get --format=json unknown").err
+    assert 'no network config found for binding "unknown"' in ask("network-get --format=json unknown").err
     ask.enter(1)
     assert ask.ok("is-leader --format=json") is False
 
@@ -146,11 +146,13 @@ def test_statuses_take_effect_at_once_and_the_applications_only_by_its_leader(as
     assert (ask.units[0].workload.current, ask.units[0].workload.message) == ("blocked", "do")
     assert ask.model.app("app").status.current == "active"
     assert ask.ok("status-get --include-data --format=json --application=false")["status"] == "blocked"
-    assert "app/1" in ask.ok("status-get --include-data --format=json --application=true")["units"]
+    assert (
+        "app/1" in ask.ok("status-get --include-data --format=json --application=true")["application-status"]["units"]
+    )
     ask.enter(1)
     assert ask("status-set --application=True active -- mine").code == 1
     for status in ("splendid", "error"):
-        assert ask(f"status-set --application=False {status} -- x").code == 1
+        assert ask(f"status-set --application=False {status} -- x").code == 2
 
 
 def test_goal_state_shows_who_is_leaving_and_forgets_who_is_gone(ask):
@@ -200,13 +202,13 @@ def test_secrets_have_revisions_labels_and_owners(ask):
     ask.enter(1)
     assert ask.ok(f"secret-get --format=json {secret}") == {"key": "one"}
     assert ask.ok(f"secret-get --format=json --peek {secret}") == {"key": "two"}
-    assert ask.model.facts(ask.units[1]).secret_revisions == {secret.removeprefix("secret:"): 2}
+    assert ask.model.facts(ask.units[1]).secret_revisions == {secret.rpartition("/")[2]: 2}
     assert ask.ok(f"secret-get --format=json --refresh {secret}") == {"key": "two"}
     assert ask.model.facts(ask.units[1]).secret_revisions == {}
     ask.enter(0)
-    info = ask.ok(f"secret-info-get --format=json {secret}")[secret.removeprefix("secret:")]
+    info = ask.ok(f"secret-info-get --format=json {secret}")[secret.rpartition("/")[2]]
     assert (info["revision"], info["label"], info["owner"], info["rotation"]) == (2, "ca", "application", "never")
-    assert ask.ok("secret-ids --format=json") == [secret.removeprefix("secret:")]
+    assert ask.ok("secret-ids --format=json") == [secret.rpartition("/")[2]]
     assert ask("secret-add --label ca --owner application key=x").code == 1
     ask.ok(f"secret-remove {secret} --revision 1")
     ask.context.commit()
@@ -215,7 +217,7 @@ def test_secrets_have_revisions_labels_and_owners(ask):
     # As in Juju, the owner can be asked for it once more when a reader has left, and removing it again is no error.
     assert ask.model.facts(ask.units[0]).obsolete == ()
     ask.model.remove_unit(ask.units[1], orderly=True)
-    assert ask.model.facts(ask.units[0]).obsolete == ((secret.removeprefix("secret:"), 1, 1),)
+    assert ask.model.facts(ask.units[0]).obsolete == ((secret.rpartition("/")[2], 1, 1),)
     ask.enter(0)
     ask.ok(f"secret-remove {secret} --revision 1")
     assert list(ask.context.secrets().get(secret).revisions) == [2]
