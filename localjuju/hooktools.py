@@ -10,7 +10,7 @@ import yaml
 
 from localjuju import secretstore, secrettools, spaces, toolwire, versions
 from localjuju.debuglog import DebugLog
-from localjuju.entities import Application, Status
+from localjuju.entities import Application, Status, Unit
 from localjuju.hookcontext import ActionRun, BadArgument, HookContext, ToolError
 from localjuju.toolargs import Options, pairs, show, take_apart
 
@@ -154,9 +154,13 @@ class Tools:
         def goal(status: str, moment: float) -> dict[str, str]:
             return {"status": status, "since": datetime.fromtimestamp(moment, UTC).strftime("%Y-%m-%d %H:%M:%SZ")}
 
+        def current(unit: Unit) -> str:
+            if unit.dying:
+                return "dying"
+            return c.model.juju.goal_without_machine if unit.agent.current == "allocating" else unit.workload.current
+
         def goals(app: Application) -> dict[str, dict[str, str]]:
-            found = ((name, unit, unit.workload) for name, unit in sorted(app.units.items()))
-            return {name: goal("dying" if u.dying else status.current, status.since) for name, u, status in found}
+            return {name: goal(current(unit), unit.workload.since) for name, unit in sorted(app.units.items())}
 
         app = c.model.apps[c.unit.app]
         related: dict[str, dict[str, dict[str, str]]] = {}

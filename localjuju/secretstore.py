@@ -25,12 +25,11 @@ class SecretProblem(Exception):
 @dataclass
 class Tracking:
     revision: int
-    first_revision: int
+    announced: int = 0  # A revision that the unit tracks already, and yet gets secret-changed for.
     label: str = ""
 
     def is_told_of(self, latest: int) -> bool:
-        """Return whether secret-changed is due. Juju also runs it after a first read of any but the first revision."""
-        return self.revision < latest or 1 < self.first_revision == latest
+        return self.revision < latest or self.announced == latest
 
 
 @dataclass
@@ -136,7 +135,8 @@ class SecretStore:
             raise SecretProblem(self.juju.no_access_to_secret.format(unit=unit))
         tracking = secret.trackers.get(unit)
         if tracking is None:
-            tracking = secret.trackers[unit] = Tracking(secret.latest, secret.latest)
+            is_announced = self.juju.announces_first_read and secret.latest > 1
+            tracking = secret.trackers[unit] = Tracking(secret.latest, secret.latest if is_announced else 0)
         if secret_id and label:
             tracking.label = label
         if refresh:

@@ -27,6 +27,10 @@ class Version:
     departs_at_once: bool
     # Whether a dying unit may finish its hooks even after it has left its last relation and storage.
     waits_for_last_hooks: bool
+    # The status in goal-state of a unit that has no machine yet.
+    goal_without_machine: str
+    # Whether secret-changed follows a unit's first read of a secret that has a later revision than 1.
+    announces_first_read: bool
     # The keys with which a unit's databag begins.
     address_keys: tuple[str, ...]
     # Whether a follower may read its own application's databag in a relation to another application.
@@ -52,6 +56,8 @@ JUJU_3_6 = Version(
     has_leader_settings=True,
     departs_at_once=True,
     waits_for_last_hooks=True,
+    goal_without_machine="waiting",
+    announces_first_read=True,
     address_keys=("ingress-address", "private-address", "egress-subnets"),
     follower_reads_own_application=False,
     hook_variables={"JUJU_SLA": "unsupported"},
@@ -67,6 +73,8 @@ JUJU_4_0 = Version(
     has_leader_settings=False,
     departs_at_once=False,
     waits_for_last_hooks=False,
+    goal_without_machine="unknown",
+    announces_first_read=False,
     address_keys=("ingress-address", "egress-subnets"),
     follower_reads_own_application=True,
     hook_variables={f"JUJU_CHARM_TRACE_CONFIG_{name}": "" for name in ("CA_CERT", "GRPC", "HTTP")},
