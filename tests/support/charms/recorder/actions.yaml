@@ -1,0 +1,2 @@
+look:
+  description: Record what an action sees.
