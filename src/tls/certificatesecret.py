@@ -90,15 +90,18 @@ class Vault:
 
     def _write(self, authority: Authority) -> str:
         """Store this authority in the secret, and return the secret's id."""
+        # Not `get_secret`, which reads the content. Juju 4.0.12 deletes the content of all secrets of a model when it
+        # removes the owner of any one. The secret itself remains, so that its label cannot be used again.
+        secret = ops.Secret(self._model._backend, label=LABEL)
         try:
-            secret = self._model.get_secret(label=LABEL)
+            secret_id = secret.get_info().id
         except ops.SecretNotFoundError:
             secret = self._model.app.add_secret(
                 authority.dump(), label=LABEL, description="The key that signs the controllers' certificates"
             )
             return secret.id or ""
         secret.set_content(authority.dump())
-        return secret.get_info().id
+        return secret_id
 
 
 def _refused(error: ops.ModelError) -> Refused:

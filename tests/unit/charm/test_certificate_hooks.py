@@ -300,3 +300,19 @@ def test_a_leader_whose_clock_is_wrong_says_so_and_signs_nothing(machine: Machin
     assert app_bag(out).papers == PAPERS
     assert isinstance(out.unit_status, ops.WaitingStatus)
     assert f"{APP}/0" not in app_bag(out).papers.issued
+
+
+def test_a_secret_that_has_lost_its_content_gets_a_new_authority(machine: Machine, monkeypatch: pytest.MonkeyPatch):
+    """A second secret with the same label would fail the hook."""
+
+    def without_content(*_: object, **__: object) -> None:
+        raise ops.SecretNotFoundError("secret value ref not found")
+
+    monkeypatch.setattr(ops.Model, "get_secret", without_content)
+    given = dataclasses.replace(state(relation(FOUNDED, OWN), "10.0.0.4/24"), secrets={SECRET})
+    machine.units(0)
+
+    out = machine.run(machine.context.on.config_changed(), given)
+
+    assert [secret.id for secret in out.secrets] == [SECRET.id]
+    assert app_bag(out).papers.authority == secret_of(out).id != AUTHORITY.id
