@@ -151,8 +151,8 @@ def test_three_units_that_are_refreshed_restart_one_by_one(three_units: Client, 
 
     with watched(client, tmp_path) as files:
         client.call("stop-juju")  # So that each unit hears of both changes in one hook.
-        client.call("config", app=APP, changes={"log-level": "debug"})
         client.call("refresh", app=APP, path=str(new))
+        client.call("config", app=APP, changes={"log-level": "debug"})  # Second, so that the old charm never sees it.
         client.call("start-juju")
         client.wait(lambda status: all_serve(client, status, old), 180, "all to serve with the new code")
         client.wait_settled(180)

@@ -75,6 +75,7 @@ def test_a_unit_is_held_through_a_reboot_and_joins_the_others_in_what_was_restor
     three_units: Client, operator: Operator
 ):
     client = three_units
+    operator.terminal.add_ssh_key()
     operator.terminal.type(*commands("backup", "Keep it elsewhere"))
     operator.write(UNITS[0], 2)
 
