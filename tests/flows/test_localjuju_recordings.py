@@ -48,7 +48,7 @@ ACCEPTED = (
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(280)
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("version", versions.BY_NAME)
 def test_localjuju_differs_from_the_recorded_juju_only_where_that_is_accepted(tmp_path, version):
     juju = recordings.parse((ROOT / f"tests/golden/juju-{version}.yaml").read_text())

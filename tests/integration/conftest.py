@@ -89,8 +89,10 @@ def deployed(charm_file: Path) -> Iterator[Deployment]:
 
 
 @pytest.fixture
-def deployment(charm_file: Path) -> Iterator[Deployment]:
-    with deployed(charm_file) as deployment:
+def deployment(request: pytest.FixtureRequest) -> Iterator[Deployment]:
+    # The quick tests deploy the source tree on localjuju, because its hooks then start as forks.
+    is_quick = ON_LOCALJUJU and not os.environ.get("CHARM_PATH") and not request.node.get_closest_marker("long")
+    with deployed(ROOT if is_quick else request.getfixturevalue("charm_file")) as deployment:
         yield deployment
 
 

@@ -1,9 +1,10 @@
-"""Carries out the steps of a story in a new model. It uses only the command `juju`, so any back end will do."""
+"""Carries out the steps of a story in a new model. It acts only through `juju`, so any back end will do."""
 
 from __future__ import annotations
 
 import contextlib
 import json
+import os
 import secrets
 import shlex
 import subprocess
@@ -16,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import yaml
+from localjuju.client import Client
 
 CHARM = Path(__file__).parents[1] / "charms" / "recorder"
 MODEL = f"recording-{secrets.token_hex(2)}"
@@ -118,12 +120,17 @@ class Player:
     # Waiting
 
     def units(self) -> Units:
-        done = self.run("status", "--format", "json")
-        done.check_returncode()
-        apps = json.loads(done.stdout)["applications"].values()
+        apps = self._status()["applications"].values()
         units = {name: unit for app in apps for name, unit in app.get("units", {}).items()}
         self._machines |= {name: unit["machine"] for name, unit in units.items() if "machine" in unit}
         return units
+
+    def _status(self) -> dict[str, Any]:
+        if self.pace is LOCALJUJU:  # The same document, without hundreds of new processes.
+            return Client(f"{os.environ['LOCALJUJU_HOME']}/models/{MODEL}").status()
+        done = self.run("status", "--format", "json")
+        done.check_returncode()
+        return json.loads(done.stdout)
 
     def wait(self, what: str, holds: Callable[[Units], bool], quiet_seconds: float = 0) -> Units:
         """Return the units when something holds, and they have not changed for so long. Raises TimeoutError."""
