@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import datetime
 import logging
 from collections.abc import Collection, Mapping
@@ -90,18 +91,26 @@ class Vault:
 
     def _write(self, authority: Authority) -> str:
         """Store this authority in the secret, and return the secret's id."""
-        # Not `get_secret`, which reads the content. Juju 4.0.12 deletes the content of all secrets of a model when it
-        # removes the owner of any one. The secret itself remains, so that its label cannot be used again.
-        secret = ops.Secret(self._model._backend, label=LABEL)
-        try:
-            secret_id = secret.get_info().id
-        except ops.SecretNotFoundError:
+        if (secret := self._find()) is None:
             secret = self._model.app.add_secret(
                 authority.dump(), label=LABEL, description="The key that signs the controllers' certificates"
             )
             return secret.id or ""
         secret.set_content(authority.dump())
-        return secret_id
+        return secret.get_info().id
+
+    def _find(self) -> ops.Secret | None:
+        """Return the secret, even if it has no content; None if there is none. Raises ops.ModelError."""
+        with contextlib.suppress(ops.SecretNotFoundError):
+            return self._model.get_secret(label=LABEL)
+        # `get_secret` reads the content. Juju 4.0.12 deletes the content of all secrets of a model when it removes the
+        # owner of any one. The secret itself remains, so its label cannot be used again.
+        secret = ops.Secret(self._model._backend, label=LABEL)
+        try:
+            secret.get_info()
+        except ops.SecretNotFoundError:
+            return None
+        return secret
 
 
 def _refused(error: ops.ModelError) -> Refused:
