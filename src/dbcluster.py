@@ -230,6 +230,7 @@ class AppBag:
         dying: Collection[str] = (),
         metrics: conf.MetricsEndpoint | None = None,
         provisional_address: str | None = None,
+        failure_domain: str = "",
     ) -> conf.ControllerConf:
         """Return the values for the controller.conf of the controller `controller_id`.
 
@@ -258,6 +259,7 @@ class AppBag:
             application=application,
             metrics=metrics,
             provisional_address=provisional_address,
+            failure_domain=failure_domain,
             extra=dict(extra),
         )
 

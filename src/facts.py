@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import logging
+import os
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
@@ -81,6 +82,7 @@ class Facts:
     node_state: str = ""
     problem: str = ""
     metrics: conf.MetricsEndpoint | None = None
+    zone: str = ""  # Juju's availability zone of this machine, if the cloud has zones.
 
     @property
     def controller_id(self) -> str:
@@ -120,6 +122,7 @@ def read(charm: ops.CharmBase, event: ops.EventBase) -> Facts:
         management=management(charm, wanted.space),
         on_disk=on_disk,
         disk=identity(),
+        zone=os.environ.get("JUJU_AVAILABILITY_ZONE", ""),
         node_state=controlsocket.db_state(state_dir) or "",
     )
     if relation is None:

@@ -137,6 +137,7 @@ def _render(charm: ops.CharmBase, now: Facts, app: dbcluster.AppBag, address: st
         dying=now.goal.dying if now.goal is not None else (),
         metrics=now.metrics,
         provisional_address=earlyjoin.provisional_address(now, app, address),
+        failure_domain=now.zone,
     )
     try:
         changed = controllerconf.write(view, paths.STATE_DIR)

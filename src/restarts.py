@@ -146,6 +146,6 @@ def without_margin(cluster: Cluster) -> str:
     wanted = min(_VOTERS, sum(member.answers for member in cluster.members))
     if answering < wanted:
         return f"{answering} of {wanted} voters"
-    if sum(voter.answers for voter in voters if not voter.here) <= len(voters) // 2:
+    if sum(voter.answers and not voter.problem for voter in voters if not voter.here) <= len(voters) // 2:
         return "the quorum would be lost"
     return ""

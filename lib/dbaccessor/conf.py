@@ -61,9 +61,10 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
       `docs/decisions/8-two-advisory-keys.md`.
     - `generation` rises when one of the values in `covered()` changes. It stays the same when only other keys change:
       the advisory keys, `leaving`, and the keys of this controller alone (`controller_id`, the ports, the latency,
-      `lease_seconds`, `tls`, `application`, `metrics`, `provisional_address`).
+      `lease_seconds`, `tls`, `application`, `metrics`, `provisional_address`, `failure_domain`).
     - `provisional_address` is this controller's address while `db_bind_addresses` has none for it. The charm sets it
       when a unit must join although Juju's leader unit may be unable to publish.
+    - `failure_domain` names the zone or rack of this controller, "" if it is unknown. Voters spread over domains.
     - `leaving` are the controllers whose units Juju is removing, but still lists.
     - `management_space` is set if the charm's option names a space. Then only the charm may change the space.
     - `metrics` is None if the metrics are only on control.socket and in the API.
@@ -96,6 +97,7 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     application: str = ""
     metrics: MetricsEndpoint | None = None
     provisional_address: str | None = None
+    failure_domain: str = ""
     extra: dict[str, Any] = {}
 
     @property

@@ -53,6 +53,7 @@ class Member(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     leader: bool = False
     answers: bool = False
     here: bool = False
+    failure_domain: str = ""
     problem: str = ""  # Why the member cannot do its part, although it answers.
 
 

@@ -21,7 +21,8 @@ class Timing:
 
     heartbeat_seconds: float
     election_seconds: float  # The longest election timeout.
-    hold_seconds: float  # How long all others must be silent before a forced reconfiguration is possible.
+    hold_seconds: float  # How long a fault must last before a voter is replaced, or a reconfiguration is forced.
+    lag_seconds: float  # A member that takes this long to store an entry does not count as sound.
     silence_seconds: float  # If a majority has heard nothing from the leader for this long, it elects another one.
     ask_seconds: float  # The timeout for asking a peer about its state, including the time to connect.
     reach_seconds: float  # The timeout for one TCP connect to another host.
@@ -32,7 +33,7 @@ class Timing:
     seen_seconds: float = 5.0  # A peer that was reached at most this long ago is presumed to be up.
     persist_seconds: float = 3.0  # How long to retry connecting to a peer that was reached within `seen_seconds`.
     starting_seconds: float = 10.0  # How long to retry connecting to a peer whose node is still starting.
-    settle_seconds: float = 10.0  # How long a membership change may wait for Dqlite to finish assigning roles.
+    settle_seconds: float = 10.0  # How long the removal of a member may wait for its replacement.
 
 
 def stretch(latency_ms: int) -> float:
@@ -47,6 +48,7 @@ def for_latency(latency_ms: int = LATENCY_DEFAULT_MS) -> Timing:
         heartbeat_seconds=1.5 * latency,
         election_seconds=30 * latency,
         hold_seconds=2.5 * times,
+        lag_seconds=7.5 * times,
         # Shorter than Dqlite's shortest election timeout (0.9 s) at the default latency, but longer at a low latency.
         silence_seconds=0.72 * times,
         # Connecting takes two latencies, TLS two more, and a question and its answer another two.

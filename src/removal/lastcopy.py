@@ -4,7 +4,8 @@ A unit may go in three cases:
 
 - Its node has left the cluster. The remaining voters have committed that change, so they have all earlier writes too.
 - No unit stays, as after `juju remove-application`.
-- The voters of the leaving units are no quorum. Then each acknowledged write is also on a voter that stays.
+- The voters of the leaving units are no quorum. Then each acknowledged write is also on a voter that stays. But a unit
+  waits if a voter that stays is down, and the cluster would lose its quorum.
 """
 
 from __future__ import annotations
@@ -63,7 +64,11 @@ def may_go(view: View) -> bool:
     if voters := [member for member in view.members if member.role == "voter"]:
         # A silent voter does not count as a copy that leaves: the leader commits without it.
         answering = [member.controller_id for member in voters if member.answers]
-        return not view.staying.isdisjoint(answering) and _is_no_quorum(set(answering) - view.staying, voters)
+        stay = [member for member in voters if member.controller_id in view.staying]
+        sound = [member for member in stay if member.answers and not member.problem]
+        if sound != stay and _is_no_quorum(sound, voters):
+            return False
+        return bool(sound) and _is_no_quorum(set(answering) - view.staying, voters)
     newest = DbState.parse(view.app.db_state)
     return newest is not None and _is_no_quorum(set(newest.voters) - view.staying, newest.voters)
 

@@ -261,10 +261,15 @@ class Machine:
                 return state
         raise AssertionError("the hook changes something every time")
 
-    def be_unit(self, number: int) -> None:
+    def be_unit(self, number: int, zone: str | None = None) -> None:
         """Run hooks as this unit from now on."""
         self.context = testing.Context(
-            charm.ControllerCharm, app_name=APP, unit_id=number, charm_root=self.charm_dir, juju_version=JUJU_VERSION
+            charm.ControllerCharm,
+            app_name=APP,
+            unit_id=number,
+            charm_root=self.charm_dir,
+            juju_version=JUJU_VERSION,
+            availability_zone=zone,
         )
 
     def units(self, *alive: int, dying: tuple[int, ...] = ()) -> None:

@@ -1,7 +1,6 @@
 """Real Dqlite nodes for tests: several in this process, or each in a process of its own that can be killed.
 
-Run as a program (`python -m dqlitenodes JSON`) this is the process of one node: it obeys lines on stdin and dies with
-its parent.
+Run as a program (`python -m dqlitenodes JSON`) this is the process of one node, which dies with its parent.
 """
 
 from __future__ import annotations
@@ -16,14 +15,14 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
 import freezing
 import preloaded
 from dbaccessor import errors
-from dbaccessor.dqlite import node, walguard
+from dbaccessor.dqlite import node, quorum, walguard
 from dbaccessor.dqlite.connection import Connection, Member, Role
 from dbaccessor.dqlite.raft import newlog
 from dbaccessor.network.raftterms import OwnTerms
@@ -113,7 +112,7 @@ class Cluster:
         await until(ask, f"{voters} voters, {standbys} stand-bys and {spares} spares")
 
     async def join(self, index: int) -> None:
-        """Add a node that runs already to the cluster, as a spare."""
+        """Add a node that runs already to the cluster, and give it the highest role that is free."""
 
         async def ask() -> bool:
             async with self.connect(await self.wait_for_leader()) as connection:
@@ -124,6 +123,17 @@ class Cluster:
                 return True
 
         await until(ask, f"{self.name(index)} being added")
+
+        async def promote() -> bool:
+            async with self.connect(await self.wait_for_leader()) as connection:
+                members = await connection.cluster()
+                want = quorum.targets(len(members))
+                role = Role.SPARE if want.spares else Role.STANDBY if want.standbys else Role.VOTER
+                if Member(self.ids[index], self.name(index), role) not in members:
+                    await connection.assign(self.ids[index], role)
+                return True
+
+        await until(promote, f"{self.name(index)} getting its role")
 
     async def to_leader(self, *, deadline: float) -> Connection:
         """The connector that Database wants: a fresh connection to the leader."""
@@ -277,11 +287,11 @@ class Processes(Cluster):
             self.start(index)
             await self.join(index)
 
-    def command(self, index: int, word: str) -> str:
-        """Send one word and return the answer: "handover" -> "True" or "False", "stop" -> "stopped"."""
+    def stop(self, index: int) -> str:
+        """Let the node stop in order. Return the last line of its process: "stopped"."""
         stdin = self.children[index].stdin
         assert stdin is not None
-        stdin.write(word + "\n")
+        stdin.write("stop\n")
         stdin.flush()
         return self._answer(index)
 
@@ -350,20 +360,12 @@ def _run_child(described: dict[str, Any]) -> None:
     )
     child.start()
     print("ready", flush=True)
-    for word in _words():
-        if word == "handover":
-            print(child.handover(), flush=True)
-        elif word == "stop":
-            child.stop()
-            print("stopped", flush=True)
-            return
+    if sys.stdin.readline():
+        child.stop()
+        print("stopped", flush=True)
+        return
     # The parent is gone. Nothing here is worth an orderly stop.
     os._exit(0)
-
-
-def _words() -> Iterator[str]:
-    for line in sys.stdin:
-        yield line.strip()
 
 
 if __name__ == "__main__":

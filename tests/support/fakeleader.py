@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 from collections.abc import Awaitable, Callable
 from types import SimpleNamespace
 from typing import Any, cast
@@ -13,16 +12,15 @@ import pytest
 import jumpingloop
 from dbaccessor import errors, timing
 from dbaccessor.conf import ControllerConf
-from dbaccessor.dqlite import quorum
 from dbaccessor.dqlite.connection import Member, Role
-from dbaccessor.member.leader.duties import LeaderDuties
+from dbaccessor.dqlite.roles.health import Report, Survey
+from dbaccessor.dqlite.roles.manager import RoleManager
+from dbaccessor.member.leader.localleader import Leading
 from dbaccessor.member.leader.membership import Membership
-from dbaccessor.member.sharedstate import Leading
 from dbaccessor.network.preamble import MembershipRequest
 from dbaccessor.schema import noderows
 
-# A cluster with a silent member is never at its target, and is waited for so long.
-TIMING = dataclasses.replace(timing.for_latency(), settle_seconds=0.5)
+TIMING = timing.for_latency()
 CONF = ControllerConf(
     controller_id="0",
     generation=5,
@@ -47,34 +45,42 @@ def request(operation: str, n: int, dqlite_id: int | None = None) -> MembershipR
 
 
 class Leader:
-    """Controller 0 leads these members. What it is told stands in `told`, and so does when the roles are settled."""
+    """Controller 0 leads these members, and stands for the state that the worker's parts share.
+
+    `told` has the requests to its node. A member stores each change of the configuration after a moment.
+    """
 
     def __init__(self, members: list[Member], alive: set[int] | None = None) -> None:
         self.members = members
         self.alive = {m.dqlite_id for m in members} if alive is None else {100 + n for n in alive}
         self.died: set[int] = set()  # Since they were asked last.
+        self.retiring: set[int] = set()
         self.told: list[str] = []
         self.conf = CONF
         self.leads = True
         self.refusal: errors.DbAccessorError | None = None
         self.connected = 0
-        # What else the worker's parts use of the state that they share.
         self.timing = TIMING
         self.databases = SimpleNamespace(database=lambda _: None)
-        self.peers = self
+        self.leader = self
+        self.roles = RoleManager(cast(Any, self))
+        self._stored = tuple(members)
 
     def leading(self) -> Leading | None:
-        if not self.leads:
-            return None
-        return Leading(100, cast(Any, self), self.conf, tuple(self.members), frozenset(self.alive))
+        return Leading(100, self.conf, tuple(self.members), frozenset(self.alive)) if self.leads else None
+
+    def survey(self) -> Survey | None:
+        retiring = self.retiring | {100 + int(n) for n in self.conf.departed}
+        reports = {i: Report(self._stored, retiring=i in retiring) for i in self.alive}
+        return Survey(100, tuple(self.members), reports, None, self.timing) if self.leads else None
 
     def remember_unlisted(self, controller_id: str, address: str, generation: int) -> None:
         self.told.append(f"remember {controller_id} at {address}, generation {generation}")
 
-    async def round(self) -> None:
+    async def poll(self) -> None:
         self.alive -= self.died
 
-    async def connect(self, _: float) -> Leader:
+    async def connect(self) -> Leader:
         self.connected += 1
         return self
 
@@ -83,43 +89,35 @@ class Leader:
         return tuple(self.members)
 
     async def add(self, dqlite_id: int, name: str) -> None:
-        if self.refusal is not None:
-            raise self.refusal
-        self.told.append(f"add {name}")
-        self.members.append(Member(dqlite_id, name, Role.SPARE))
+        self._change(f"add {name}", [*self.members, Member(dqlite_id, name, Role.SPARE)])
         self.alive.add(dqlite_id)
-        asyncio.get_running_loop().call_later(0.15, self._settle, dqlite_id)
-
-    def _settle(self, dqlite_id: int) -> None:
-        want = quorum.targets(len(self.members))
-        roles = [Role.VOTER] * want.voters + [Role.STANDBY] * want.standbys + [Role.SPARE] * want.spares
-        self.members = [Member(m.dqlite_id, m.name, role) for m, role in zip(self.members, roles, strict=True)]
-        self.told.append(f"settled {dqlite_id}")
 
     async def remove(self, dqlite_id: int) -> None:
-        self.told.append(f"remove {dqlite_id}")
-        self.members = [m for m in self.members if m.dqlite_id != dqlite_id]
+        self._change(f"remove {dqlite_id}", [m for m in self.members if m.dqlite_id != dqlite_id])
+
+    async def assign(self, dqlite_id: int, role: Role) -> None:
+        members = [Member(m.dqlite_id, m.name, role) if m.dqlite_id == dqlite_id else m for m in self.members]
+        self._change(f"assign {dqlite_id} {role}", members)
 
     async def transfer(self, dqlite_id: int) -> None:
         self.told.append(f"transfer {dqlite_id}")
+        self.leads = False
 
-    async def assign(self, dqlite_id: int, role: Role) -> None:
-        self.told.append(f"assign {dqlite_id} {role}")
+    def _change(self, request: str, members: list[Member]) -> None:
+        if self.refusal is not None:
+            raise self.refusal
+        self.told.append(request)
+        self.members = members
+        asyncio.get_running_loop().call_later(0.15, setattr, self, "_stored", tuple(members))
 
     def close(self) -> None:
         pass
 
 
-def duties_of(leader: Leader, durations: timing.Timing = TIMING) -> LeaderDuties:
-    leader.timing = durations
-    shared = cast(Any, leader)
-    return LeaderDuties(shared, Membership(shared))
-
-
-def play(leader: Leader, work: Callable[[LeaderDuties], Awaitable[Any]]) -> Any:
+def play(leader: Leader, work: Callable[[Membership], Awaitable[Any]]) -> Any:
     async def inside() -> Any:
-        async with asyncio.timeout(20):
-            return await work(duties_of(leader))
+        async with asyncio.timeout(60):
+            return await work(Membership(cast(Any, leader)))
 
     return jumpingloop.run(inside())
 

@@ -94,7 +94,7 @@ def _compact(path: Path) -> Path:
 def _try(directory: Path, identity: Identity) -> None:
     """Start a node on this data and stop it. Raises DbAccessorError if the library does not accept the data."""
     address = localnode.bind_address(identity.dqlite_id)
-    trial = node.Node(identity.dqlite_id, identity.name, directory, bind_address=address, connect=_refuse, roles=False)
+    trial = node.Node(identity.dqlite_id, identity.name, directory, bind_address=address, connect=_refuse)
     trial.start()
     trial.stop()
 

@@ -102,7 +102,7 @@ class Connection(Channel):
         await self.ask(wire.Request(RequestType.ADD, (dqlite_id, name)), wire.Empty, deadline_seconds, changes=True)
 
     async def assign(self, dqlite_id: int, role: Role, *, deadline_seconds: float | None = None) -> None:
-        """Give a member another role. Only the leader can do this. Dqlite's own role management may undo it."""
+        """Give a member another role. Only the leader can do this."""
         request = wire.Request(RequestType.ASSIGN, (dqlite_id, int(role)))
         await self.ask(request, wire.Empty, deadline_seconds, changes=True)
 

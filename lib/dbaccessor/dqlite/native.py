@@ -23,8 +23,8 @@ PROVEN = frozenset({"1.18.0", "1.18.4", "1.18.7"})
 LIBRARY_VARIABLE = "HA_CONTROLLER_LIBDQLITE"
 _SONAME = "libdqlite.so.0"
 
-# Enlarge libuv's thread pool, because one frozen peer occupies threads for seconds. With the default of 4 threads, a
-# write then takes 3 to 4 s instead of 3 ms. libuv reads this variable when it first uses the pool.
+# Enlarge libuv's thread pool. Each running query and each attempt to reach a member holds a thread, and raft's disk
+# writes need one too. The default is 4 threads. libuv reads this variable when it first uses the pool.
 _POOL_VARIABLE = "UV_THREADPOOL_SIZE"
 _POOL_SIZE = "64"
 
@@ -45,15 +45,11 @@ const char *dqlite_node_errmsg(dqlite_node *n);
 int dqlite_node_set_bind_address(dqlite_node *n, const char *address);
 int dqlite_node_set_connect_func(dqlite_node *n, int (*f)(void *arg, const char *address, int *fd), void *arg);
 int dqlite_node_set_network_latency_ms(dqlite_node *n, unsigned milliseconds);
-int dqlite_node_set_target_voters(dqlite_node *n, int voters);
-int dqlite_node_set_target_standbys(dqlite_node *n, int standbys);
-int dqlite_node_enable_role_management(dqlite_node *n);
 int dqlite_node_set_snapshot_params(dqlite_node *n, unsigned threshold, unsigned trailing);
 int dqlite_node_set_busy_timeout(dqlite_node *n, unsigned msecs);
 int dqlite_node_set_auto_recovery(dqlite_node *n, bool enabled);
 
 int dqlite_node_start(dqlite_node *n);
-int dqlite_node_handover(dqlite_node *n);
 int dqlite_node_stop(dqlite_node *n);
 
 int dqlite_node_recover_ext(dqlite_node *n, dqlite_node_info_ext infos[], int n_info);

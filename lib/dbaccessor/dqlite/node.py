@@ -3,8 +3,8 @@
 All calls here block, and a node is not thread-safe.
 
 To reach a member, the library calls our connect function, on threads of its own, at any time between start and stop.
-The role management also calls it, for each member, this node included. If one call fails, a voter can lose its role.
-docs/reference/libdqlite.md describes more of the library's traps.
+The library's own role management stays off: `dbaccessor.dqlite.roles` assigns the roles. docs/reference/libdqlite.md
+describes the library's traps.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from dbaccessor import errors, timing
-from dbaccessor.dqlite import native, nodehandle, quorum
+from dbaccessor.dqlite import native, nodehandle
 from dbaccessor.dqlite.raft import raftfiles, raftlog, snapshotfile
 from dbaccessor.dqlite.raft.raftfiles import Listing
 from dbaccessor.dqlite.raft.raftlog import LastEntry
@@ -52,7 +52,6 @@ class Node:
         bind_address: str,
         connect: Callable[[str], int],
         latency_ms: int = timing.LATENCY_DEFAULT_MS,
-        roles: bool = True,
     ) -> None:
         """Store the node's settings, without starting it.
 
@@ -66,7 +65,6 @@ class Node:
         self.bind_address = bind_address
         self._connect = connect
         self._latency_ms = latency_ms
-        self._roles = roles
         self._library = native.load()
         self._handle: Any = None
         self._callback: Any = None
@@ -113,10 +111,6 @@ class Node:
         after = _snapshot_after(self.directory)
         code = c.dqlite_node_set_snapshot_params(handle, after, _KEPT_TRANSACTIONS)
         yield f"a snapshot after {after} transactions", code
-        if self._roles:
-            yield "setting the voters", c.dqlite_node_set_target_voters(handle, quorum.VOTERS)
-            yield "setting the stand-bys", c.dqlite_node_set_target_standbys(handle, quorum.STANDBYS)
-            yield "enabling role management", c.dqlite_node_enable_role_management(handle)
 
     def stop(self) -> None:
         """Stop the node and wait until its threads have ended. Do nothing if it is not running."""
@@ -128,14 +122,6 @@ class Node:
             log.warning("stop of %s returned %d: %s", self.name, code, nodehandle.message(self._library, handle))
         self._library.c.dqlite_node_destroy(handle)
         self._callback = None
-
-    def handover(self) -> bool:
-        """Hand leadership and the right to vote over to other members, before a stop. Return whether that succeeded.
-
-        The last member, for example, cannot hand over. After this call, the node's role management is off until the
-        next start.
-        """
-        return self._handle is not None and int(self._library.c.dqlite_node_handover(self._handle)) == 0
 
     def _make_callback(self) -> Any:
         ffi = self._library.ffi

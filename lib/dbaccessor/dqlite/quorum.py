@@ -1,15 +1,10 @@
-"""Computes how many voters can still fail, and whether each member has the right role. Does no I/O.
-
-Dqlite's leader manages the roles by itself. If enough members answer, there are three voters and three stand-bys. All
-others are spares.
-"""
+"""Computes how many voters can still fail, and how many members should have each role. Does no I/O."""
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from dbaccessor import naturalorder
 from dbaccessor.dqlite.wire import Member, Role
 
 VOTERS = 3
@@ -48,22 +43,18 @@ def targets(answering_members: int) -> Targets:
     return Targets(voters, standbys, answering_members - voters - standbys)
 
 
-def off_target(members: Collection[Member], answering: Collection[int]) -> str | None:
-    """Return a sentence that says how the roles differ from `targets`. None if they match, or if there is no quorum.
+def off_target(members: Collection[Member]) -> str | None:
+    """Return a sentence that says how the roles differ from `targets`, or None. Assumes that all members answer."""
+    found = [m.role for m in members]
+    have, want = Targets(*map(found.count, Role)), targets(len(found))
+    return None if have == want else f"there are {have}, and there should be {want}"
 
-    Dqlite normally corrects the roles within a second or two. If a difference lasts, Dqlite's role management is stuck
-    until the leader changes.
-    """
-    if not has_quorum(members, answering):
-        return None
-    alive = set(answering)
-    silent = [m.name for m in members if m.dqlite_id not in alive and m.role is not Role.SPARE]
-    if silent:
-        return f"{', '.join(naturalorder.sort(silent))} should be a spare while silent"
-    found = [m.role for m in members if m.dqlite_id in alive]
-    want = targets(len(found))
-    have = Targets(*map(found.count, Role))
-    return None if have == want else f"there are {have} that answer, and there should be {want}"
+
+def critical_domains(members: Collection[Member], domains: Mapping[int, str]) -> list[str]:
+    """Return the failure domains without which the voters have no quorum. `domains` is by Dqlite id, "" if unknown."""
+    voters = _voters(members)
+    known = sorted({domains.get(i, "") for i in voters} - {""})
+    return [lost for lost in known if not has_quorum(members, {i for i in voters if domains.get(i) != lost})]
 
 
 def _voters(members: Collection[Member]) -> set[int]:

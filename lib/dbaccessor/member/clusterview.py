@@ -15,22 +15,27 @@ from functools import cached_property
 
 from dbaccessor.dqlite.connection import Member, Role
 from dbaccessor.network.localnode import Probe
-from dbaccessor.network.preamble import Answer, MemberFact
+from dbaccessor.network.preamble import Answer, MemberFact, RolesReport
+from dbaccessor.policy import epochs
 from dbaccessor.state.identity import Identity
 
 _ROLES = {str(role): role for role in Role}
 _ASTRAY = "it does not follow the leader; if this stays, restart it"
+_LAGGING = "it does not store new writes; if this stays, check its disk, and whether large packets reach it (MTU)"
 
 
 @dataclass(frozen=True)
 class ClusterView:
-    """The cluster as this controller sees it. `answers` has the other controllers' recent answers, by id."""
+    """The cluster as this controller sees it.
+
+    `answers` has the other controllers' recent answers, by id. `own` is what this controller answers to them.
+    """
 
     identity: Identity | None = None
     probe: Probe | None = None
     answers: Mapping[str, Answer] = field(default_factory=dict)
     remembered_role: str = ""
-    own_ailing: str = ""
+    own: Answer = field(default_factory=lambda: Answer(accepted=True))
 
     @cached_property
     def leader(self) -> str:
@@ -47,28 +52,47 @@ class ClusterView:
         return self.identity is not None and self.probe is not None and self.probe.leader == self.identity.name
 
     @cached_property
-    def alive(self) -> frozenset[int]:
-        """Return the Dqlite ids of the nodes that run in this epoch. Skip controllers that answer but run no node."""
-        own = self.identity
-        if own is None:
-            return frozenset()
+    def running(self) -> dict[int, Answer]:
+        """Return the answers of the nodes that run in this epoch, this one included, by Dqlite id."""
+        me = self.identity
+        if me is None:
+            return {}
         others = {
-            a.dqlite_id
+            a.dqlite_id: a
             for a in self.answers.values()
-            if a.running and a.cluster_uuid == own.cluster_uuid and a.epoch == own.epoch
+            if a.running and a.cluster_uuid == me.cluster_uuid and a.epoch == me.epoch
         }
-        return frozenset(others | ({own.dqlite_id} if self.probe is not None else set()))
+        return others if self.probe is None else {**others, me.dqlite_id: self.own}
+
+    @cached_property
+    def alive(self) -> frozenset[int]:
+        return frozenset(self.running)
+
+    @property
+    def roles(self) -> RolesReport:
+        """Return what the leader reports about the members. It is empty without a leader that makes such a report."""
+        answer = self.own if self.leading else self.leaders_word
+        return (answer.roles if answer is not None else None) or RolesReport()
 
     @property
     def ailing(self) -> dict[int, str]:
-        """Return the problems of `alive` nodes, by Dqlite id: what each reports, or that it ignores the leader."""
-        told = {}
-        for answer in (a for a in self.answers.values() if a.dqlite_id in self.alive):
-            if problem := answer.ailing or (_ASTRAY if self._is_astray(answer) else ""):
-                told[answer.dqlite_id] = problem
-        if self.identity is not None and self.own_ailing:
-            told[self.identity.dqlite_id] = self.own_ailing
+        """Return why members that answer cannot do their part, by Dqlite id. A member's own report comes first."""
+        told = {a.dqlite_id: _ASTRAY for a in self.answers.values() if a.dqlite_id in self.alive and self._is_astray(a)}
+        told |= dict.fromkeys(self.roles.lagging & self.alive, _LAGGING)
+        told |= {dqlite_id: answer.ailing for dqlite_id, answer in self.running.items() if answer.ailing}
+        if self.identity is not None and self.own.ailing:
+            told[self.identity.dqlite_id] = self.own.ailing
         return told
+
+    @property
+    def rivals(self) -> list[str]:
+        """Return the ids of the controllers that hold another history of this cluster, in an epoch of equal number."""
+        me = self.identity
+        return [
+            controller_id
+            for controller_id, a in self.answers.items()
+            if me is not None and a.cluster_uuid == me.cluster_uuid and epochs.rival_of(me.epoch, a.epoch)
+        ]
 
     @property
     def removed(self) -> bool:

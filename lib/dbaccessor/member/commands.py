@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
+import time
 from contextlib import closing
 
 import msgspec
@@ -21,6 +22,7 @@ from dbaccessor.dqlite.raft import raftlog
 from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.member.executor import Executor
 from dbaccessor.member.sharedstate import SharedState
+from dbaccessor.member.waits import Handover
 from dbaccessor.network.dial import DialError
 from dbaccessor.network.localnode import LocalNode
 from dbaccessor.network.preamble import MembershipRequest, Outcome
@@ -34,8 +36,7 @@ log = logging.getLogger(__name__)
 _LEAVE_SECONDS = 25.0
 _PAUSE_SECONDS = 0.1
 _PATIENCE_SECONDS = 2.0
-_LATE_SECONDS = 2.0
-# `finish` waits this long for a hanging handover: libdqlite tries each member that does not answer for five seconds.
+# `finish` waits this long for a node that does not stop.
 _FINISH_SECONDS = 30.0
 
 
@@ -60,9 +61,6 @@ class Commands:
                 await self._hand_over(cluster_view)
             self._shared.raft_dialer.stop()  # Retries of failed connections would delay the node's stop.
             ran = self._shared.own.running
-            # Wait briefly for a handover that is still running. If the other members stop too, libdqlite's handover
-            # returns only after its last attempt to connect.
-            await self._shared.own.finish(_LATE_SECONDS)
             await self._shared.own.stop()
             if ran:
                 # Record where the closed segments of the log end, so that the next start notices a missing segment.
@@ -84,6 +82,7 @@ class Commands:
         if len(self._shared.cluster_view().members) < 2:
             return Outcome(False, "this is the last controller")
         self._shared.leaving = True
+        self._shared.publish()
         outcome = Outcome(False, "it was not done")
         try:
             self._shared.status_record.set_state("leaving", "asking the leader to remove this node")
@@ -172,7 +171,7 @@ class Commands:
         identity, local, cluster_view = self._shared.identity, self._shared.own.local, self._shared.cluster_view()
         if identity is None or local is None or self._shared.stopping:
             return ""
-        if not quorum.has_quorum(cluster_view.members, cluster_view.alive - {identity.dqlite_id}):
+        if not quorum.has_quorum(cluster_view.members, cluster_view.alive - {identity.dqlite_id, *cluster_view.ailing}):
             # The others have no quorum without this node, which may restart after a handover. The new leader would then
             # lose its majority, and restart as well.
             return ""
@@ -193,22 +192,41 @@ class Commands:
         self._shared.wake.set()
 
     async def _hand_over(self, cluster_view: ClusterView) -> None:
-        """Hand over leadership, then the vote. After the first step, the other members can already write again.
-
-        A node without a vote has nothing to hand over, and must not call libdqlite's handover. The handover would make
-        another member a voter without need. On a spare that does not know the members yet, it would never return.
-        """
+        """Hand over leadership, then the vote. After the first step, the other members can already write again."""
         identity, local = self._shared.identity, self._shared.own.local
         if cluster_view.own_role != "voter":
             log.info("nothing to hand over: this node has no vote")
             return
+        self._shared.publish()
+        began = time.monotonic()
         if cluster_view.leading and identity is not None and local is not None:
             try:
                 await hand_leadership_over(identity, local, cluster_view)
             except (errors.DbAccessorError, OSError) as error:
                 log.warning("leadership could not be handed over: %s", error)
-        limit = self._shared.timing.handover_seconds
-        self._shared.status_record.handed_over(await self._shared.own.hand_over(limit, self._shared.quorum_answers))
+        result = await self._await_replacement(began + self._shared.timing.handover_seconds)
+        log.info("handover: %s", result)
+        self._shared.status_record.handed_over(Handover(result, round(time.monotonic() - began, 3)))
+
+    async def _await_replacement(self, deadline: float) -> str:
+        """Wait until the leader has given this retiring node's vote to another member. Return a Handover's result."""
+        while (view := self._shared.cluster_view()).own_role == "voter":
+            if not _can_be_replaced(view):
+                return "kept-vote"
+            if time.monotonic() >= deadline:
+                return "too-late"
+            await asyncio.sleep(_PAUSE_SECONDS)
+            await self._shared.peers.round()
+            await self._shared.own.look()
+        return "done"
+
+
+def _can_be_replaced(view: ClusterView) -> bool:
+    """Return whether enough sound members stay to be the voters, and whether their leader promotes on request."""
+    ailing, running = view.ailing, view.running
+    staying = [i for m in view.members if (i := m.dqlite_id) in running and not running[i].retiring and i not in ailing]
+    earlier_version = view.leaders_word is not None and view.leaders_word.roles is None
+    return len(staying) >= quorum.VOTERS and quorum.has_quorum(view.members, view.alive) and not earlier_version
 
 
 async def request_removal(shared: SharedState, identity: Identity, local: LocalNode) -> Outcome:
@@ -252,14 +270,16 @@ async def request_removal(shared: SharedState, identity: Identity, local: LocalN
 async def hand_leadership_over(identity: Identity, local: LocalNode, cluster_view: ClusterView) -> str:
     """Transfer leadership to a voter that answers, and return its name or "". Raises DbAccessorError or OSError.
 
-    The choice is random. Otherwise two nodes that leave at the same time could hand leadership to each other forever.
+    Prefer a sound voter that stays. Among equals the choice is random: otherwise two nodes that leave at the same time
+    could hand leadership to each other forever.
     """
     with closing(await local.connect(1.0)) as connection:
         heirs = [m for m in await connection.cluster() if m.role is Role.VOTER and m.dqlite_id != identity.dqlite_id]
         heirs = [m for m in heirs if m.dqlite_id in cluster_view.alive]
         if not heirs:
             return ""
-        heir = random.choice(heirs)
+        fit = [m for m in heirs if m.dqlite_id not in cluster_view.ailing]
+        heir = random.choice([m for m in fit if not cluster_view.running[m.dqlite_id].retiring] or fit or heirs)
         log.info("handing leadership to %s", heir.name)
         await connection.transfer(heir.dqlite_id)
         return heir.name

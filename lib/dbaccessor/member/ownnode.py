@@ -18,7 +18,6 @@ from dbaccessor.dqlite.node import Node
 from dbaccessor.dqlite.raft import raftlog
 from dbaccessor.dqlite.wallength import WalIndexes
 from dbaccessor.member.deposedleader import GivenUp
-from dbaccessor.member.waits import Handover
 from dbaccessor.network import localnode
 from dbaccessor.network.localnode import LocalNode, Probe
 from dbaccessor.network.raftterms import Terms
@@ -30,7 +29,6 @@ _PROBE_SECONDS = 0.3
 _LOOK_GAP_SECONDS = 1.5
 # Stands for a term that cannot be read. Raft's terms begin at 1.
 _UNKNOWN_TERM = 0
-_LOOK_AGAIN_SECONDS = 0.1
 # A healthy node follows a leader as soon as it has received the leader's first message. That may take seconds if the
 # message is large. So a node counts as ignoring its leader only after this time and this many messages.
 _IGNORING_SECONDS = 2.0
@@ -173,29 +171,6 @@ class OwnNode:
         silent = not leader and self.probe is not None and now - self._looked_at < _LOOK_GAP_SECONDS
         self._silent_since = min(self._silent_since, now) if silent else math.inf
         self._looked_at = now
-
-    async def hand_over(self, limit_seconds: float, possible: Callable[[], bool]) -> Handover:
-        """Hand leadership and vote to other members before a stop, and return the result.
-
-        Errors are logged, not raised. Give up at the limit, or as soon as `possible()` is false: if all members stop at
-        once, the last ones have no quorum for a handover.
-        """
-        if self._node is None or not possible():  # Without a quorum, libdqlite's handover might never return.
-            log.info("no handover: this node has stopped, or the others stop as well")
-            return Handover("kept-vote", 0.0)
-        log.info("handing over before the stop")
-        began = time.monotonic()
-        call = self._call(self._node, self._node.handover)
-        deadline = began + limit_seconds
-        while not call.done() and time.monotonic() < deadline and possible():
-            await asyncio.wait({call}, timeout=min(_LOOK_AGAIN_SECONDS, max(0.0, deadline - time.monotonic())))
-        seconds = round(time.monotonic() - began, 3)
-        if not call.done():
-            log.warning("no handover within %.1f s; stopping without a handover", seconds)
-            return Handover("too-late", seconds)
-        self._came_back()
-        log.info("handover %s", "done" if call.result() else "not possible")
-        return Handover("done" if call.result() else "kept-vote", seconds)
 
     async def stop(self, limit_seconds: float = _STOP_SECONDS) -> None:
         """Stop the node, and wait for its threads. On a timeout, `stuck` becomes true. Raises DbAccessorError."""

@@ -8,45 +8,32 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from pathlib import Path
 
 from dbaccessor import errors, naturalorder, timing
 from dbaccessor.conf import FILE_NAME, ConfReader, ControllerConf
 from dbaccessor.database.confirm import Confirmer
 from dbaccessor.database.connectors import MemberConnector
-from dbaccessor.dqlite import quorum
-from dbaccessor.dqlite.connection import Member
 from dbaccessor.dqlite.raft import logcomparison, raftmembers
+from dbaccessor.dqlite.roles.manager import RoleManager
 from dbaccessor.member import leaderproof
 from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.member.knownmembers import KnownMembers
+from dbaccessor.member.leader.localleader import Leading, LocalLeader
 from dbaccessor.member.membermetrics import Metrics
 from dbaccessor.member.ownnode import OwnNode
 from dbaccessor.member.peerwatch import PeerWatch
 from dbaccessor.member.raftlogend import LogEnd
 from dbaccessor.member.waits import Problems, StatusRecord
-from dbaccessor.network.localnode import LocalNode
-from dbaccessor.network.preamble import Answer, MembershipRequest, Outcome
+from dbaccessor.network.preamble import Answer, MembershipRequest, Outcome, RolesReport
 from dbaccessor.network.presence import Presence
 from dbaccessor.policy import situation
 from dbaccessor.schema.namespaces import Databases
-from dbaccessor.state.freespace import Disk
+from dbaccessor.state.diskhealth import Disk
 from dbaccessor.state.identity import DbState, Identity
 from dbaccessor.state.startpermit import StartPermit
 from dbaccessor.state.store import Store
 from dbaccessor.tls import tlsfiles
-
-
-@dataclass(frozen=True)
-class Leading:
-    """The input of `LeaderDuties`. `members` may be 0.25 s old, so read them again before changing the membership."""
-
-    dqlite_id: int
-    local: LocalNode
-    conf: ControllerConf
-    members: tuple[Member, ...]
-    alive: frozenset[int]
 
 
 class SharedState:
@@ -95,6 +82,8 @@ class SharedState:
 
         self.own = OwnNode(self.store.data_dir, self.raft_dialer.connect)
         self.proxy.terms, self.proxy.data_dir = lambda: self.own.terms, self.store.data_dir
+        self.leader = LocalLeader(self.own, self.peers, self.dialer, self.leading, self.cluster_view)
+        self.roles = RoleManager(self.leader)
         self._log_end = LogEnd(self.store.data_dir)
         # Why libdqlite refused to start the node on its data, or "" if it has not refused.
         self.damage = ""
@@ -178,6 +167,8 @@ class SharedState:
             last_index=end.last.index,
             empty=end.empty,
             ailing=self.disk.problem,
+            retiring=self.stopping or self.leaving,
+            roles=RolesReport(self.roles.lagging, self.roles.pending),
             copied=self._copied(),
         )
         self.presence.publish(state)
@@ -232,19 +223,15 @@ class SharedState:
 
     def cluster_view(self) -> ClusterView:
         return ClusterView(
-            self.identity, self.own.probe, self.peers.answers(), self.known.members.role, self.disk.problem
+            self.identity, self.own.probe, self.peers.answers(), self.known.members.role, self.proxy.facts
         )
 
     def leading(self) -> Leading | None:
-        """Return the input of `LeaderDuties`, or None if this node does not lead or is about to stop."""
-        identity, conf, local, cluster_view = self.identity, self.conf, self.own.local, self.cluster_view()
-        if self.stopping or identity is None or conf is None or local is None or not cluster_view.leading:
+        """Return None if this node does not lead, or is about to stop."""
+        identity, conf, cluster_view = self.identity, self.conf, self.cluster_view()
+        if self.stopping or identity is None or conf is None or not cluster_view.leading:
             return None
-        return Leading(identity.dqlite_id, local, conf, cluster_view.members, cluster_view.alive)
-
-    def quorum_answers(self) -> bool:
-        cluster_view = self.cluster_view()
-        return quorum.has_quorum(cluster_view.members, cluster_view.alive)
+        return Leading(identity.dqlite_id, conf, cluster_view.members, cluster_view.alive)
 
     def view(self, cluster_view: ClusterView) -> situation.View:
         """Return everything that `decide` needs to know."""
@@ -296,7 +283,7 @@ class SharedState:
         keyring = self.dialer.keyring
         return Problems(
             self.presence.listen_problem,
-            self.disk.problem,
+            self.disk.fault,
             keyring.problem() if keyring is not None else None,
             self.peers.distrusted(),
             self.row_problem,

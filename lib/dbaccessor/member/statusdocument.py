@@ -17,7 +17,7 @@ from dbaccessor.dqlite.connection import Role
 from dbaccessor.member.sharedstate import SharedState
 from dbaccessor.policy import remedies
 from dbaccessor.state.identity import Identity, controller_of
-from dbaccessor.status import NOT_HA, Cluster, Conf, Health
+from dbaccessor.status import NOT_HA, Cluster, Conf, Health, without_node_ids
 from dbaccessor.status import Member as ShownMember
 
 
@@ -55,7 +55,7 @@ def cluster_section(shared: SharedState, identity: Identity, waits: Iterable[Map
     leader, ailing, addresses = view.leader, view.ailing, book.addresses
     ids = view.alive & {m.dqlite_id for m in members}
     silent = [controller_of(m.name) for m in members if m.dqlite_id not in ids]
-    off_target = quorum.off_target(members, ids) if leader else None
+    domains = {dqlite_id: answer.failure_domain for dqlite_id, answer in view.running.items()}
     health: Health
     problem = ""
     if not shared.own.running:
@@ -68,6 +68,8 @@ def cluster_section(shared: SharedState, identity: Identity, waits: Iterable[Map
             problem, advice = wait["reason"], wait["remedy"]
         elif silent and not quorum.has_quorum(members, ids):  # With a quorum, an election needs no help.
             problem, advice = remedies.no_quorum(conf, silent, silent)
+    elif rivals := naturalorder.sort(view.rivals):
+        health, (problem, advice) = "degraded", remedies.split(rivals)
     elif silent:
         health, (problem, advice) = "degraded", remedies.silence(conf, silent)
     elif ailing:
@@ -75,10 +77,15 @@ def cluster_section(shared: SharedState, identity: Identity, waits: Iterable[Map
             f"controller {controller_of(m.name)}: {ailing[m.dqlite_id]}" for m in members if m.dqlite_id in ailing
         ]
         health, advice = "degraded", "; ".join(ailments)
-    elif off_target is not None:
-        health, advice = "degraded", f"Dqlite is still changing the roles: {off_target}"
+    elif off_target := quorum.off_target(members):
+        health, advice = (
+            "degraded",
+            f"the roles are still changing: {without_node_ids(view.roles.pending) or off_target}",
+        )
+    elif len(members) <= 2:
+        health, advice = "healthy", f"{NOT_HA}; {remedies.of(conf).grow}"
     else:
-        health, advice = "healthy", "" if len(members) > 2 else f"{NOT_HA}; {remedies.of(conf).grow}"
+        health, advice = "healthy", remedies.critical_domains(conf, quorum.critical_domains(members, domains))
     may_lose = quorum.may_lose(members, ids - ailing.keys()) if leader else 0
     return Cluster(
         uuid=identity.cluster_uuid,
@@ -101,6 +108,7 @@ def cluster_section(shared: SharedState, identity: Identity, waits: Iterable[Map
                 leader=m.name == leader,
                 answers=m.dqlite_id in ids,
                 here=m.dqlite_id == identity.dqlite_id,
+                failure_domain=domains.get(m.dqlite_id, ""),
                 problem=ailing.get(m.dqlite_id, ""),
             )
             for m in members

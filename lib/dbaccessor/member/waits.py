@@ -14,7 +14,7 @@ import msgspec
 from dbaccessor import decoding, files
 from dbaccessor.network.listener import CannotListen
 from dbaccessor.policy import actions
-from dbaccessor.state import freespace
+from dbaccessor.state.diskhealth import Fault
 from dbaccessor.tls.tlsfiles import BadCredentials
 
 log = logging.getLogger(__name__)
@@ -134,7 +134,7 @@ class Problems:
     """Problems that the latest decision does not report. "", None and an empty mapping mean: no problem."""
 
     listen: CannotListen | None
-    disk: str
+    disk: Fault | None
     certificate: BadCredentials | None
     distrusted: Mapping[str, str]
     registry: str = ""
@@ -153,8 +153,8 @@ class Problems:
         waits = []
         if self.listen is not None:
             waits.append(("listen", str(self.listen), self.listen.remedy))
-        if self.disk:
-            waits.append(("disk", self.disk, freespace.REMEDY))
+        if self.disk is not None:
+            waits.append(("disk", *self.disk))
         if self.certificate is not None:
             waits.append(("certificate", str(self.certificate), self.certificate.remedy))
         if self.restart:

@@ -5,8 +5,8 @@ One loop makes all changes to the node. It reads controller.conf, looks (`dbacce
 Commands from outside run between two steps of the loop (`dbaccessor.member.commands`).
 
 Other tasks run at the same time, and stop the node only through a command. They poll the other controllers, keep
-records about members, do the leader's duties, report news to the charm, and watch the write-ahead log. The proxy has
-its own thread.
+records about members, do the leader's duties, report news to the charm, and watch the write-ahead log. Dqlite's role
+manager runs among them. The proxy has its own thread.
 
 To end the worker, call `commands.stop`, and then cancel `run`.
 """
@@ -64,6 +64,7 @@ class Worker:
         self.charm_hooks = CharmHooks(shared)
         self._beside = (
             shared.peers,
+            shared.roles,
             MemberRecords(shared),
             LeaderDuties(shared, self._membership),
             self.charm_hooks,

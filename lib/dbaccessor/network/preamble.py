@@ -87,6 +87,13 @@ class MemberFact(msgspec.Struct, frozen=True, rename="kebab"):
     role: str
 
 
+class RolesReport(msgspec.Struct, frozen=True, rename="kebab"):
+    """What only the leader knows. See `lagging` and `pending` of `dbaccessor.dqlite.roles.manager.RoleManager`."""
+
+    lagging: frozenset[int] = frozenset()
+    pending: str = ""
+
+
 class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     """The reply to a Hello: the identity of the answering controller, and the state of its node.
 
@@ -94,6 +101,8 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
       raft. A stand-by or a spare learns it from the Answer of the leader itself.
     - `members`: the members that the node's own log lists. A spare has no log, so its list is empty.
     - `ailing`: what keeps a running node from its work, such as a full disk; "" for nothing.
+    - `retiring`: true if the node is about to stop or to leave. The leader then gives its vote to another member.
+    - `roles`: None from an earlier version, which leaves the roles to libdqlite.
     - `last_term`, `last_index`: where the node's log ends. Both are 0 at first. They are set when the node has been
       stopped, or has had no leader, for the hold time (`Timing.hold_seconds`). If the log of a stopped node cannot be
       read completely, they stay 0.
@@ -121,6 +130,9 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     last_index: int = 0
     empty: bool = False
     ailing: str = ""
+    retiring: bool = False
+    failure_domain: str = ""
+    roles: RolesReport | None = None
     copied: bool = False
     # In the JSON, this field is still called "bereft-at", because earlier versions know only that name.
     log_end_without_leader: LastEntry | None = msgspec.field(default=None, name="bereft-at")

@@ -15,6 +15,7 @@ import msgspec
 
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite import native
+from dbaccessor.dqlite.raft.raftmessages import Message
 from dbaccessor.network import dial, succession
 from dbaccessor.network.listener import CannotListen
 from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcome, newer_epoch
@@ -52,7 +53,7 @@ class Presence:
         self.listen_problem: CannotListen | None = None
         self.dialer = dial.Dialer(dial.Caller(), dial.AddressBook(), timing, self._heard)
         self.proxy = Proxy(on_request, self._hello)
-        self.raft_dialer = RaftDialer(self.dialer, self.proxy.thread)
+        self.raft_dialer = RaftDialer(self.dialer, self.proxy.thread, self._sent)
         self.proxy.succession = heir = succession.of_proven_library(self.dialer, native.load().version)
         if heir is not None:
             self.proxy.thread.background += [
@@ -98,7 +99,9 @@ class Presence:
                 superseded=identity.superseded,
             )
         if conf is not None:
-            state = msgspec.structs.replace(state, controller_id=conf.controller_id, generation=conf.generation)
+            state = msgspec.structs.replace(
+                state, controller_id=conf.controller_id, generation=conf.generation, failure_domain=conf.failure_domain
+            )
         self.proxy.facts = state
 
     def targets(self) -> dict[str, str]:
@@ -157,6 +160,10 @@ class Presence:
             self.dialer.caller = dial.Caller(me.cluster_uuid, me.epoch, me.controller_id, me.dqlite_id)
         else:
             self.dialer.caller = dial.Caller(controller_id=self._conf.controller_id if self._conf is not None else "")
+
+    def _sent(self, message: Message) -> None:
+        if (terms := self.proxy.terms()) is not None:
+            terms.progress.record_sent(message)
 
     def _heard(self, answer: Answer) -> None:
         """Take note of the epoch in another controller's answer. Any thread may call this."""

@@ -24,6 +24,7 @@ from typing import Final
 
 from dbaccessor import ticks
 from dbaccessor.dqlite.raft.raftaliases import Aliases
+from dbaccessor.dqlite.raft.raftmessages import Message
 from dbaccessor.dqlite.raft.raftrepeats import Repeats
 from dbaccessor.network import dial, localnode, preamble
 from dbaccessor.network.dial import Dialer, DialError, RefusedByPeer
@@ -55,10 +56,14 @@ _INFO_BYTES: Final = 8
 
 
 class RaftDialer:
-    """Opens raft connections with the addresses, identity and certificates of `dialer`. Create before `thread` runs."""
+    """Opens raft connections with the addresses, identity and certificates of `dialer`. Create before `thread` runs.
 
-    def __init__(self, dialer: Dialer, thread: ProxyThread) -> None:
+    `on_message` gets each message that the node sends, on that thread.
+    """
+
+    def __init__(self, dialer: Dialer, thread: ProxyThread, on_message: Callable[[Message], None]) -> None:
         self.dialer = dialer
+        self._on_message = on_message
         self._thread = thread
         self._closing = threading.Event()
         self.dead_links = DeadLinks()
@@ -75,12 +80,10 @@ class RaftDialer:
         """Return a connected, blocking file descriptor to the node `name`. Raises DialError.
 
         Blocks, so call it on a thread without an event loop. A failed attempt is repeated if the peer was reached a
-        moment ago, or if its node is starting. Without these retries, Dqlite might demote a voter after one failure.
-        The local node is reached without the network.
+        moment ago, or if its node is starting. libdqlite itself would retry only after a second, which is longer than
+        the shortest election timeout.
         """
         dialer = self.dialer
-        if name == dialer.caller.name:
-            return self._connect_own()
         started = time.monotonic()
         while True:
             try:
@@ -94,16 +97,6 @@ class RaftDialer:
                     limit_seconds, pause_seconds = dialer.timing.persist_seconds, _PERSIST_PAUSE_SECONDS
                 if not worthwhile or time.monotonic() - started > limit_seconds or self._closing.wait(pause_seconds):
                     raise
-
-    def _connect_own(self) -> int:
-        caller = self.dialer.caller
-        own = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        try:
-            own.connect("\0" + localnode.bind_address(caller.dqlite_id)[1:])
-        except OSError as error:
-            own.close()
-            raise DialError(f"own node {caller.name} does not listen: {error}") from error
-        return own.detach()
 
     def _connect_once(self, name: str) -> int:
         book = self.dialer.book
@@ -143,7 +136,7 @@ class RaftDialer:
             raise
         dialer.saw(controller_of(name))
         ours, theirs = localnode.socket_pair()
-        repeats = Repeats(_REPEAT_PAUSE * dialer.timing.election_seconds)
+        repeats = Repeats(_REPEAT_PAUSE * dialer.timing.election_seconds, on_message=self._on_message)
         # The other controller's proxy sets the aliases too, unless it runs an earlier version, as during a refresh.
         aliases = Aliases()
         pump = Pump(stream, ours, node=False, passing=lambda data: aliases.rewrite(repeats.without(data)))

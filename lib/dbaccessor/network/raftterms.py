@@ -24,6 +24,7 @@ from typing import Final, NamedTuple, cast
 
 from dbaccessor import transports
 from dbaccessor.dqlite.raft.raftmessages import LogEnd, Traffic, UnknownMessage
+from dbaccessor.dqlite.raft.raftprogress import Progress
 from dbaccessor.network.tlsstream import NOT_NOW, Stream, forget_failure
 
 log = logging.getLogger(__name__)
@@ -68,6 +69,7 @@ class Terms:
         self.spoken = 0
         # The connection on which the leader of the newest term sent its last message. Only the proxy's thread uses it.
         self.leading: Listener | None = None
+        self.progress = Progress()
         self._lock = threading.Lock()
 
     def begin(self, stored: int | None) -> None:
@@ -123,7 +125,7 @@ class Listener:
         self.silent = False
         self._sender = sender
         self._terms = terms
-        self._traffic = Traffic(self._record_message, terms._record_follower, terms._record_candidate)
+        self._traffic = Traffic(self._record_message, self._record_stored, terms._record_candidate)
 
     @property
     def log_end(self) -> LogEnd | None:
@@ -145,6 +147,10 @@ class Listener:
         """Record that the connection has ended. Return whether it was the connection from the node's leader."""
         self.ended = True
         return self._terms.leading is self
+
+    def _record_stored(self, term: int, last_index: int) -> None:
+        self._terms._record_follower(term)
+        self._terms.progress.record_stored(self._sender, last_index)
 
     def _record_message(self, term: int, leads: bool) -> None:
         terms = self._terms

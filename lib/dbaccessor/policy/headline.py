@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from dbaccessor.status import NOT_HA, Headline, Line, without_node_ids
 
-# A full disk or a failure to listen needs an operator, so the unit shows "blocked" even if it seems to serve.
+# A faulty disk or a failure to listen needs an operator, so the unit shows "blocked" even if it seems to serve.
 _BLOCKING: Final = ("disk", "listen")
 _ROLES: Final = ("voter", "stand-by", "spare")
 

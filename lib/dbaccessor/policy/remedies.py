@@ -7,7 +7,7 @@ the name of a Juju application, a charm has written it.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -31,6 +31,7 @@ class Remedies:
     gone: str
     rebuild: str
     grow: str
+    spread: str
     found: str  # Added to another remedy if this controller has never had data of the cluster.
 
     def revive(self, silent: Iterable[str]) -> str:
@@ -48,6 +49,7 @@ UNIT: Final = Remedies(
     gone="remove the units that are gone for good",
     rebuild="choose the unit to go on with and use its action rebuild-cluster",
     grow="add units until there are three",
+    spread="use three zones",
     found="; if no data is left, add a unit and remove the old ones: the new unit starts a new cluster",
 )
 SERVICE: Final = Remedies(
@@ -61,6 +63,7 @@ SERVICE: Final = Remedies(
     gone="list the lost controllers as departed",
     rebuild="choose the controller to go on with and call DbAccessor.rebuild there",
     grow="add members until there are three",
+    spread="use three failure domains",
     found="; if this cluster has never existed, delete controller.conf and start once with found=True",
 )
 
@@ -90,6 +93,18 @@ def no_quorum(conf: ControllerConf | None, silent: Collection[str], members: Col
         return f"no quorum: {reason}", remedy
     verb = "has" if len(silent) == 1 else "have"
     return f"no quorum until controller {', '.join(naturalorder.sort(silent))} {verb} started", ""
+
+
+def split(rivals: Sequence[str]) -> tuple[str, str]:
+    """Return the problem and the remedy if these controllers are in a rival epoch."""
+    verb = "is" if len(rivals) == 1 else "are"
+    problem = f"the cluster has split: controller {', '.join(rivals)} {verb} in a rival epoch"
+    return problem, f"stop the writers, and decide which data counts, with {RECOVER}"
+
+
+def critical_domains(conf: ControllerConf | None, domains: Sequence[str]) -> str:
+    """Return the advice for a cluster that loses its quorum with any one of these failure domains; "" for none."""
+    return f"losing zone {' or '.join(domains)} stops writes: {of(conf).spread}" if domains else ""
 
 
 def no_address(conf: ControllerConf) -> tuple[str, str]:

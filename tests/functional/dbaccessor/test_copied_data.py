@@ -62,12 +62,10 @@ def test_a_lone_controller_whose_directory_was_moved_continues_with_every_row(cl
 
 
 @pytest.mark.long
-def test_of_two_voters_one_continues_without_the_other_ones_copy(cluster):
-    """Member 0 has an older log and no vote. The copy may not vote either, so no leader can be elected."""
+def test_a_member_with_an_older_log_and_one_with_the_newest_continue_without_the_copy(cluster):
     cluster.form(3)
     insert(cluster, range(3), range(5))
     cluster.kill(0)
-    cluster.wait(lambda: cluster.role_counts(1)[0] == 2, "member 0 has lost its vote")
     insert(cluster, (1, 2), range(5, 10))
     copied = next(n for n in (1, 2) if n != cluster.leader(1))
     cluster.kill(1, 2)

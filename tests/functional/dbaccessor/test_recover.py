@@ -184,6 +184,8 @@ def test_two_epochs_of_one_number_wait_for_a_person_and_the_one_not_named_yields
     cluster.wait(
         lambda: any(w["for"] == "epoch" for w in cluster.status(0).get("waits", [])), "the rivals see each other"
     )
+    cluster.wait(lambda: cluster.serving(0), "one of them serves")
+    assert "the cluster has split" in cluster.status(0)["cluster"]["problem"]
     cluster.terminate(0)
     cluster.terminate(1)
 

@@ -1,20 +1,109 @@
-"""Roles are Dqlite's own business; but its queue of changes, once stuck, is not left to itself."""
+"""The roles in real clusters: who gets a vote, who keeps it, and which members count as sound."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import itertools
+import resource
 import signal
 import time
 
 import pytest
 
+import ownnetwork
 from dbaccessor import errors
 from dbaccessor.database.connectors import OutsideConnector
 from dbaccessor.dqlite.connection import Member, Role
 from dbaccessor.state.identity import controller_of
 from loopback import Cluster
+from offline import insert, rows
+
+
+def section(cluster, n):
+    return cluster.status(n).get("cluster") or {"members": [], "advice": "", "health": "", "may-lose": None}
+
+
+def voters(cluster, n):
+    return {number for number, role in cluster.roles(n).items() if role == "voter"}
+
+
+def test_two_of_three_serve_although_one_was_down_for_long_before_the_other_failed(cluster: Cluster):
+    cluster.form(3)
+    stays = cluster.leader(0)
+    first, second = {0, 1, 2} - {stays}
+    cluster.kill(first)
+    insert(cluster, range(3), range(3))
+    # libdqlite's own role management takes the vote away after four seconds.
+    until = time.monotonic() + 5
+    while time.monotonic() < until:
+        assert voters(cluster, stays) == {0, 1, 2}
+        time.sleep(0.25)
+
+    cluster.kill(second)
+    cluster.start(first)
+
+    insert(cluster, [first, stays], [3])
+    assert rows(cluster, [first, stays]) == [0, 1, 2, 3]
+    assert cluster.epoch(stays) == 1
+
+
+def test_voters_spread_over_zones_and_are_replaced_when_they_stop_die_or_cannot_write(cluster: Cluster):
+    zones = "aaabc"
+    cluster.form(3)
+    for n, zone in enumerate(zones):
+        cluster.generation = 9
+        cluster.configure(range(5), [n], **{"failure-domain": zone})
+    cluster.wait(lambda: section(cluster, 0)["advice"].startswith("losing zone a stops writes"), "one zone is named")
+
+    def healthy_with_a_voter_in_each_zone():
+        said = section(cluster, 3)
+        return (said["health"], said["advice"]) == ("healthy", "") and voters(cluster, 3) > {3, 4}
+
+    cluster.start(3, 4)
+    cluster.wait(healthy_with_a_voter_in_each_zone, "the voters spread")
+
+    assert cluster.terminate(4) == 0
+    cluster.wait(lambda: len(voters(cluster, 3) - {4}) == 3, "the vote was handed over")
+    cluster.start(4)
+    cluster.wait(healthy_with_a_voter_in_each_zone, "the zone has its voter again")
+    assert cluster.status(4)["last-handover"]["result"] == "done"
+
+    (dead,) = voters(cluster, 3) - {3, 4}
+    cluster.kill(dead)
+    cluster.wait(lambda: cluster.roles(3)[dead] == "stand-by", "the dead voter is replaced")
+
+    resource.prlimit(cluster.pid(4), resource.RLIMIT_FSIZE, (0, resource.RLIM_INFINITY))
+    cluster.wait(lambda: voters(cluster, 3) == {0, 1, 2, 3} - {dead}, "the voter that cannot write is replaced")
+    cluster.wait(lambda: "takes no writes" in section(cluster, 3)["members"][4]["problem"], "the cause is named")
+    insert(cluster, range(5), [1])
+
+
+SMALL_PACKETS_ONLY = """
+import subprocess, sys
+from pathlib import Path
+from loopback import Cluster
+from offline import insert
+
+with Cluster(Path(sys.argv[1]), tls=True) as cluster:
+    cluster.form(3)
+    leader = cluster.leader(0)
+    cut = (leader + 1) % 3
+    rule = f"chain i {{ type filter hook input priority 0; ip daddr {cluster.address(cut)} ip length > 1400 drop; }}"
+    subprocess.run(["nft", "-f", "-"], input=f"table inet f {{\\n{rule}\\n}}\\n", text=True, check=True)
+    insert(cluster, range(3), range(3))
+    said = lambda: cluster.status(leader)["cluster"]
+    cluster.wait(lambda: "MTU" in said()["members"][cut]["problem"], "the cause is named")
+    assert (said()["may-lose"], said()["health"], cluster.leader(leader)) == (0, "degraded", leader)
+    subprocess.run(["nft", "flush", "ruleset"], check=True)
+    cluster.wait(lambda: said()["health"] == "healthy", "it catches up")
+print("told")
+"""
+
+
+@pytest.mark.long
+def test_a_member_that_only_small_packets_reach_is_named_and_leaves_no_margin(tmp_path):
+    assert ownnetwork.tell(SMALL_PACKETS_ONLY, tmp_path) == "told\n"
 
 
 async def change_roles_as_fast_as_it_goes(cluster: Cluster, count: int, seconds: float) -> int:
@@ -41,8 +130,7 @@ async def change_roles_as_fast_as_it_goes(cluster: Cluster, count: int, seconds:
 
 @pytest.mark.long
 @pytest.mark.timeout(180)
-def test_roles_end_at_their_target_although_a_client_changed_them_while_dqlite_did(cluster: Cluster):
-    """Of such clusters about two in three stay at one voter for ever when nobody helps."""
+def test_roles_end_at_their_target_although_a_client_changed_them_meanwhile(cluster: Cluster):
     cluster.form(1)
     cluster.configure(range(5))
     cluster.start(1, 2, 3, 4)
@@ -67,23 +155,19 @@ async def write_rows(cluster: Cluster, n: int, count: int) -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(240)
-def test_who_comes_back_after_much_was_written_has_a_vote_as_soon_as_it_is_a_voter(cluster: Cluster):
-    """It applies what it has missed for seconds. Dqlite makes it a voter then, and it refuses its vote until it has
-    heard of that: with the leader gone by then, two of three would have no majority for good."""
+def test_a_voter_that_has_missed_many_writes_elects_a_leader_with_the_other_follower(cluster: Cluster):
     cluster.form(3)
     leader = cluster.leader(0)
     assert leader is not None
     back, third = (leader + 1) % 3, (leader + 2) % 3
     cluster.freeze(back)
-    cluster.wait(lambda: cluster.role_counts(leader) == (2, 0, 1), "it is demoted")
     asyncio.run(write_rows(cluster, leader, 5000))
 
-    cluster.signal(back, signal.SIGCONT)
-    cluster.wait(lambda: cluster.role_counts(leader) == (3, 0, 0), "it is a voter again", 60)
-    time.sleep(0.5)  # A few heartbeats, which is what it may take to hear of that.
     cluster.kill(leader)
+    cluster.signal(back, signal.SIGCONT)
 
-    cluster.wait(lambda: cluster.leader(third) in (back, third), "one of the two that are left leads")
+    insert(cluster, [third, back], [1])
+    assert cluster.leader(third) in (back, third)
 
 
 async def has_role(connector: OutsideConnector, of: Member, role: Role, by: str) -> bool:
@@ -99,15 +183,17 @@ async def has_role(connector: OutsideConnector, of: Member, role: Role, by: str)
 async def make_a_voter_that_does_not_hear_of_it(cluster: Cluster) -> int:
     """Return which one of two it is. It is frozen, and the leader has lost its majority."""
     connector = cluster.connector(0, 1)
-    while True:
+    for _ in range(200):
         leader = await connector.to_leader(deadline=asyncio.get_running_loop().time() + 10)
         with contextlib.closing(leader):
             other = next(m for m in await leader.cluster() if m.name != leader.name)
-            await leader.assign(other.dqlite_id, Role.STANDBY)
-            async with asyncio.timeout(20):
-                while not await has_role(connector, other, Role.STANDBY, by=other.name):
-                    await asyncio.sleep(0.05)
             number = int(controller_of(other.name))
+            # Raft refuses this while an earlier change is not committed, or if the member is a stand-by already.
+            with contextlib.suppress(errors.NotReady, errors.Refused):
+                await leader.assign(other.dqlite_id, Role.STANDBY)
+            await asyncio.sleep(0.1)
+            if not all([await has_role(connector, other, Role.STANDBY, by=by) for by in (leader.name, other.name)]):
+                continue
             cluster.freeze(number)
             with pytest.raises(errors.DbAccessorError):
                 await leader.assign(other.dqlite_id, Role.VOTER, deadline_seconds=2)
@@ -115,10 +201,14 @@ async def make_a_voter_that_does_not_hear_of_it(cluster: Cluster) -> int:
             return number
         # Something was written in between, which it would have to catch up with first.
         cluster.signal(number, signal.SIGCONT)
+    raise AssertionError("the promotion never missed the member")
 
 
 def test_of_two_voters_one_that_never_heard_of_it_does_not_stop_the_other_for_good(cluster: Cluster):
     """It votes for nobody, and a majority of two takes both."""
+    # The role manager acts only after a join, so that it does not undo the demotion.
+    manager = "dbaccessor.dqlite.roles.manager"
+    cluster.constants = {f"{manager}._CHECK_SECONDS": 1e6, f"{manager}._BRISK_SECONDS": 30}
     cluster.form(2)
     cluster.settled(2, steady_seconds=0.6)
     unaware = asyncio.run(make_a_voter_that_does_not_hear_of_it(cluster))

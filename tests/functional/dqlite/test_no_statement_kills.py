@@ -90,7 +90,7 @@ def test_none_of_these_ends_a_node_or_a_leadership(three: Processes):
         assert all(child.poll() is None for child in three.children.values())
         database.close()
         for index in list(three.children):
-            assert await asyncio.to_thread(three.command, index, "stop") == "stopped"
+            assert await asyncio.to_thread(three.stop, index) == "stopped"
 
     asyncio.run(play())
 

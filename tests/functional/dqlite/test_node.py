@@ -105,16 +105,6 @@ def test_a_node_starts_again_after_a_stop_with_the_same_object_and_address(nodes
         founded.start()
 
 
-def test_handover_of_the_only_member_says_false(nodes: InProcess):
-    founded = nodes.found()
-    asyncio.run(nodes.wait_for_leader())
-
-    assert founded.handover() is False
-
-    founded.stop()
-    assert founded.handover() is False
-
-
 def test_a_directory_that_another_node_uses_is_not_ready(nodes: InProcess):
     nodes.found()
     rival = node.Node(
@@ -205,15 +195,16 @@ def test_an_unexpected_error_in_the_connect_function_is_logged_and_goes_no_furth
     async def look() -> None:
         await asyncio.to_thread(nodes.found, 0, connect=broken)
         await asyncio.to_thread(nodes.start, 1)
-        await nodes.join(1)
+        async with nodes.connect(await nodes.wait_for_leader()) as connection:
+            await connection.add(nodes.ids[1], nodes.name(1))
+            await connection.assign(nodes.ids[1], Role.STANDBY)
 
         async def logged() -> bool:
             return any("unexpected" in record.message for record in caplog.records)
 
         with caplog.at_level(logging.ERROR, logger="dbaccessor.dqlite.node"):
             await until(logged, "a log record")
-        # It may have lost its leadership by now, since it cannot reach the voter it made; it answers all the same.
-        assert await nodes.leader() in (0, None)
+        assert await nodes.leader() == 0
 
     asyncio.run(look())
 

@@ -9,8 +9,6 @@ import signal
 import socket
 import struct
 
-import pytest
-
 import rafttalk
 from dbaccessor import errors
 from dbaccessor.dqlite.nodehandle import LARGEST_ID
@@ -45,18 +43,13 @@ def votes(nodes: Processes, voter: int, candidates: tuple[int, ...], term: int, 
     return found
 
 
-async def by_request(nodes: Processes, leader: int, target: int) -> None:
+async def hand_over(nodes: Processes, leader: int, target: int) -> None:
     with contextlib.suppress(errors.DbAccessorError):
         async with nodes.connect(leader, DEADLINE_SECONDS) as connection:
             await connection.transfer(nodes.ids[target])
 
 
-async def by_the_library(nodes: Processes, leader: int, _: int) -> None:
-    await asyncio.to_thread(nodes.command, leader, "handover")
-
-
-@pytest.mark.parametrize("hand_over", [by_request, pytest.param(by_the_library, marks=pytest.mark.long)])
-def test_during_a_handover_a_node_votes_twice_in_a_term_unless_candidates_have_aliases(three: Processes, hand_over):
+def test_during_a_handover_a_node_votes_twice_in_a_term_unless_candidates_have_aliases(three: Processes):
     async def play() -> None:
         three.latency_ms = LATENCY_MS
         await three.grow()

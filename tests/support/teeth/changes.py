@@ -237,6 +237,26 @@ async def changed(connector, leader, limit_seconds):
         "tests/unit/dbaccessor/dqlite/test_salvage.py::test_of_a_damaged_log_everything_that_can_be_read_is_left",
     ),
     Change(
+        "a dead voter loses its vote before it is replaced",
+        "dbaccessor.dqlite.roles.changes:_drop_surplus",
+        "lambda holders, wanted, *rest: original(holders, wanted - bool(_with_health(holders, Health.FAILED)), *rest)",
+        "tests/unit/dbaccessor/dqlite/roles/test_changes.py"
+        "::test_no_change_costs_a_vote_or_the_quorum_and_only_a_sound_standby_gets_a_vote",
+    ),
+    Change(
+        "a member counts as sound because it answers, though it stores nothing",
+        "dbaccessor.dqlite.roles.health:HealthWatch.judge",
+        "lambda self, s, now: original(self, Survey(s.leader_id, s.members, s.reports, None, s.timing), now)",
+        "tests/unit/dbaccessor/dqlite/roles/test_health.py"
+        "::test_a_member_that_answers_but_acknowledges_nothing_new_lags",
+    ),
+    Change(
+        "a cluster beside a rival epoch calls itself healthy",
+        "dbaccessor.policy.epochs:rival_of",
+        "lambda one, other: False",
+        "tests/unit/dbaccessor/member/test_statusdocument.py::test_a_cluster_beside_a_rival_epoch_is_not_healthy",
+    ),
+    Change(
         "a removal may cost the cluster its quorum",
         "dbaccessor.member.leader.membership:removal_problem",
         "lambda members, leaving, alive: None",

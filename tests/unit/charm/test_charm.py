@@ -116,6 +116,14 @@ def test_the_file_says_the_newest_voters_and_the_latency_without_a_new_generatio
     assert (on_disk(machine).network_latency_ms, on_disk(machine).generation) == (50, 4)
 
 
+def test_the_availability_zone_is_the_failure_domain(machine: Machine):
+    machine.be_unit(0, zone="eu: west")
+
+    machine.run(machine.context.on.config_changed(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
+
+    assert on_disk(machine).failure_domain == "eu: west"
+
+
 def test_only_root_may_enter_the_state_folder(machine: Machine):
     machine.state_dir.chmod(0o755)
 

@@ -56,6 +56,7 @@ def view(stay: str, status: Status | None, voters: str = "0") -> lastcopy.View:
         pytest.param(view("2", node("012")), False, id="two of three leave"),
         pytest.param(view("2", node("012", silent="1")), True, id="the other leaving voter is silent"),
         pytest.param(view("2", node("012", silent="2")), False, id="the staying voter is silent"),
+        pytest.param(view("12", node("012", silent="1")), False, id="the quorum needs it while a voter is down"),
         pytest.param(view("12", None, "012"), True, id="the broken unit is one of three"),
         pytest.param(view("12", node("0", leader=None), "012"), True, id="the cut-off unit is one of three"),
         pytest.param(view("2", None, "012"), False, id="the broken unit is one of two that leave"),

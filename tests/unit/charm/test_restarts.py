@@ -17,7 +17,9 @@ LATE = DEADLINE_SECONDS
 FOR_SOME_TIME = "first, for at most 10 minutes"
 
 
-def status(roles: str = "vvv", *, here: int = 1, silent: str = "", leader: str | None = "0") -> Status:
+def status(
+    roles: str = "vvv", *, here: int = 1, silent: str = "", ailing: str = "", leader: str | None = "0"
+) -> Status:
     """A member for each letter (voter, stand-by or spare), of which `here` is this unit's."""
     names = {"v": "voter", "b": "stand-by", "s": "spare"}
     members = tuple(
@@ -27,6 +29,7 @@ def status(roles: str = "vvv", *, here: int = 1, silent: str = "", leader: str |
             leader=str(n) == leader,
             answers=str(n) not in silent,
             here=n == here,
+            problem="its disk hangs" * (str(n) in ailing),
         )
         for n, role in enumerate(roles)
     )
@@ -106,6 +109,7 @@ def _without(cluster: Cluster, controller_id: str) -> Cluster:
         (status("vvvb", silent="2"), "2 of 3 voters"),
         (status("vvv", silent="0", leader="2"), "the quorum would be lost"),
         (status("vvs", silent="2"), "the quorum would be lost"),
+        (status("vvv", ailing="2"), "the quorum would be lost"),
         (status("vvvvv", silent="4"), ""),
         (status("vvvvv", silent="34"), "the quorum would be lost"),
         (status("vbvv"), ""),  # It has no vote to take away.

@@ -1,7 +1,7 @@
 """Reads raft's messages on their way to a node, to learn the terms, and how far a leader has sent its log.
 
 A connection between two nodes begins like a client's. The request CONNECT says that raft's messages follow. Without
-this request, only a client's requests follow: a leader uses such a connection to ask other members about their roles.
+this request, only a client's requests follow: a leader of an earlier version polls the members in this way.
 Raft's messages go in one direction only, from the node that opened the connection.
 
 The term in an *AppendEntries*, its result, or an *InstallSnapshot* is the sender's own term at that moment. In a
@@ -46,7 +46,7 @@ class Message(NamedTuple):
 
     - AppendEntries: the term, the index before the entries, its term, the commit index, the number of entries. Then
       come two words for each entry: its term, and its type (lower half) with its size (upper half).
-    - AppendEntries' result: the term, and the rejected index, 0 if the entries were accepted.
+    - AppendEntries' result: the term, the rejected index (0 if the entries were accepted), and the last stored index.
     - InstallSnapshot: the term, the last index, its term, the index of the configuration, its length in bytes. Then
       come the configuration, and the length of the snapshot.
     """
@@ -137,14 +137,14 @@ class Traffic:
     """Reads one raft connection, and reports each message as soon as its whole header has come.
 
     - `heard` gets the term of each AppendEntries, its result or InstallSnapshot, and whether the sender is the leader.
-    - `followed` gets each term in which the sender has accepted entries from the receiver, its leader.
+    - `followed` gets the term and the sender's last stored index, whenever it accepts entries or a heartbeat.
     - `asked` gets each term in which the sender asks for the receiver's vote.
     """
 
     def __init__(
         self,
         heard: Callable[[int, bool], None],
-        followed: Callable[[int], None] = lambda _: None,
+        followed: Callable[[int, int], None] = lambda _term, _index: None,
         asked: Callable[[int], None] = lambda _: None,
     ) -> None:
         self._heard = heard
@@ -184,6 +184,6 @@ class Traffic:
         elif message.kind == _APPEND_ENTRIES_RESULT:
             self._heard(term, False)
             if not index:
-                self._followed(term)
+                self._followed(term, message.words[2])
         elif message.kind == REQUEST_VOTE:
             self._asked(term)

@@ -19,7 +19,15 @@ _LARGE_BYTES: Final = 64 * 1024
 
 
 class Repeats:
-    def __init__(self, pause_seconds: float, clock: Callable[[], float] = time.monotonic) -> None:
+    """Filters one connection. `on_message` gets each message, dropped or not, so that no second parser is needed."""
+
+    def __init__(
+        self,
+        pause_seconds: float,
+        clock: Callable[[], float] = time.monotonic,
+        on_message: Callable[[Message], None] = lambda _: None,
+    ) -> None:
+        self._on_message = on_message
         self._pause_seconds = pause_seconds
         self._clock = clock
         self._messages = Messages()
@@ -37,6 +45,7 @@ class Repeats:
         try:
             for part, message in self._messages.feed(data):
                 if message is not None:
+                    self._on_message(message)
                     self._passes = self._is_news(message)
                 elif self._passes:
                     self._passed_at = self._clock()

@@ -1,1 +1,1 @@
-"""Does what only the leader of the cluster does: adds and removes members, and watches their roles."""
+"""Does what only the leader of the cluster does: adds and removes members."""

@@ -1,9 +1,8 @@
-"""Adds and removes members on the leader, one at a time, and watches the roles that Dqlite assigns to them.
+"""Adds and removes members on the leader, one at a time.
 
 A node that wants to join or leave asks the leader's worker, over a connection with the purpose *membership*. So one
-process makes all changes, one after another (`lock`). Before each change, the worker waits until Dqlite has finished
-its own changes of roles. Only the removal of a silent member does not wait. If the leader is deposed meanwhile, raft
-rejects the change. If Dqlite's queue of role changes is stuck, the leader hands leadership to another node.
+process makes all changes, one after another. Before it removes a member that answers, the worker lets the role manager
+give that member's vote to another one. If the leader is deposed meanwhile, raft rejects the change.
 """
 
 from __future__ import annotations
@@ -11,14 +10,14 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import logging
-import math
 from collections.abc import Iterable
 from contextlib import closing
 
 from dbaccessor import errors
 from dbaccessor.dqlite import quorum
 from dbaccessor.dqlite.connection import Connection, Member, Role
-from dbaccessor.member.sharedstate import Leading, SharedState
+from dbaccessor.member.leader.localleader import Leading
+from dbaccessor.member.sharedstate import SharedState
 from dbaccessor.network.preamble import MembershipRequest, Outcome
 from dbaccessor.schema import noderows
 from dbaccessor.schema.namespaces import CONTROLLER
@@ -27,22 +26,14 @@ from dbaccessor.state.identity import controller_of
 log = logging.getLogger(__name__)
 
 _CHANGE_SECONDS = 5.0
-# Dqlite checks the roles every second. If they are wrong for this long, Dqlite will not correct them.
-_STUCK_SECONDS = 8.0
-# The pause between two handovers to repair stuck roles. It is short: a handover costs less than a missing voter.
-_NUDGE_PAUSE_SECONDS = 10.0
 
 
 class Membership:
-    """Carries out requests while this node leads. Hold `lock` while you change the members or their roles."""
+    """Carries out requests, and removes departed members, while this node leads."""
 
     def __init__(self, shared: SharedState) -> None:
         self._shared = shared
         self._database = shared.databases.database(CONTROLLER)
-        self.lock = asyncio.Lock()
-        # The time at which the roles were first seen to differ from Dqlite's targets. Infinity while they match.
-        self._off_target_since = math.inf
-        self._nudged_at = self._promoted_at = -math.inf
 
     async def handle(self, request: MembershipRequest) -> Outcome:
         """Carry out one request to join or leave. If that is not possible, the outcome contains the reason."""
@@ -50,7 +41,7 @@ class Membership:
         limit = self._shared.timing.join_seconds
         until = asyncio.get_running_loop().time() + limit
         try:
-            async with asyncio.timeout_at(until), self.lock:
+            async with asyncio.timeout_at(until), self._shared.roles.lock:
                 outcome = await self._carry_out(request, until - _CHANGE_SECONDS)
         except TimeoutError:
             outcome = Outcome(False, f"this and earlier changes took more than {limit:g} s in total; ask again")
@@ -60,16 +51,34 @@ class Membership:
         log.log(level, "%s of %s: %s", request.operation, request.name, outcome.reason)
         return outcome
 
+    async def remove_departed(self) -> None:
+        """Remove one member that controller.conf lists as departed, if it can go. Raises DbAccessorError or OSError."""
+        shared = self._shared
+        if not _departed(shared.leading()):
+            return
+        async with shared.roles.lock:
+            now = shared.leading()
+            if now is not None and all(member.dqlite_id in now.alive for member in _departed(now)):
+                await shared.roles.settle(shared.timing.settle_seconds)
+            if (now := shared.leading()) is None:
+                return
+            with closing(await shared.leader.connect()) as connection:
+                now = dataclasses.replace(now, members=await connection.cluster())
+                for member in _departed(now):
+                    if (problem := await self._remove(now, connection, member)) is None:
+                        log.info("removed departed member %s", member.name)
+                        return
+                    log.warning("departed member %s stays for now: %s", member.name, problem)
+
     async def _carry_out(self, request: MembershipRequest, settled_by: float) -> Outcome:
+        shared = self._shared
+        if request.operation == "leave":
+            left_seconds = settled_by - asyncio.get_running_loop().time()
+            await shared.roles.settle(min(left_seconds, shared.timing.settle_seconds))
         now = self._present(request)
         if isinstance(now, Outcome):
             return now
-        with closing(await now.local.connect(_CHANGE_SECONDS)) as connection:
-            await self._settle_roles(connection, settled_by)
-            # Check again: during that wait, nodes may have started or stopped, or the configuration may have changed.
-            now = self._present(request)
-            if isinstance(now, Outcome):
-                return now
+        with closing(await shared.leader.connect()) as connection:
             now = dataclasses.replace(now, members=await connection.cluster())
             if request.operation == "join":
                 return await self._join(now, connection, request)
@@ -97,12 +106,7 @@ class Membership:
         for old in now.members:
             # A controller has only one node. So remove its earlier node, whose data is lost or was put aside.
             if controller_of(old.name) == request.controller_id:
-                try:
-                    await connection.remove(old.dqlite_id)
-                except errors.NotReady as error:
-                    # A leader that is promoting a node refuses other changes for up to 50 s. So let another voter lead.
-                    await self._change_leader(now, connection, f"{old.name} cannot be removed ({error})")
-                    raise
+                await connection.remove(old.dqlite_id)
                 log.info("removed %s, which %s replaces", old.name, request.name)
         generation = max(now.conf.generation, request.generation)
         await noderows.record_joining(self._database, request, generation)
@@ -114,8 +118,7 @@ class Membership:
             # The node was certainly not added. After any other error it may be a member, and its row must stay.
             await noderows.delete(self._database, request.name)
             raise
-        # Ask all members now, so that the new one counts as alive. Otherwise the next change ignores its role.
-        await self._shared.peers.round()
+        self._shared.roles.check_now()
         return Outcome(True, f"added at generation {generation}")
 
     async def _leave(self, now: Leading, connection: Connection, request: MembershipRequest) -> Outcome:
@@ -127,21 +130,22 @@ class Membership:
             if all(m.name != request.name for m in now.members):
                 await self._delete_row(request.name)
             return Outcome(True, "is no member")
-        problem = await self.remove(now, connection, member)
+        problem = await self._remove(now, connection, member)
         return Outcome(True, "removed") if problem is None else Outcome(False, problem)
 
-    async def remove(self, now: Leading, connection: Connection, leaving: Member) -> str | None:
+    async def _remove(self, now: Leading, connection: Connection, leaving: Member) -> str | None:
         """Remove this member and its row. Return why the member has to stay, or None if it was removed."""
         problem = removal_problem(now.members, leaving, now.alive)
         if problem is None and leaving.role == Role.VOTER:
             # Ask all members again: if another voter has died since, the quorum may need the voter that wants to leave.
-            await self._shared.peers.round()
+            await self._shared.leader.poll()
             present = self._shared.leading()
             if present is None:
                 return "this node does not lead now"
             problem = removal_problem(now.members, leaving, present.alive)
         if problem is None:
             await connection.remove(leaving.dqlite_id)
+            self._shared.roles.check_now()
             await self._delete_row(leaving.name)
         return problem
 
@@ -152,61 +156,13 @@ class Membership:
         except errors.DbAccessorError as error:
             log.warning("the row of removed member %s stays for now: %s", name, error)
 
-    # Roles
 
-    def forget_roles(self) -> None:
-        """Forget how long the roles have been wrong.
-
-        Call this if they are right, if the target roles have changed, or if this node does not lead.
-        """
-        self._off_target_since = math.inf
-
-    async def _settle_roles(self, connection: Connection, until: float) -> None:
-        """Wait until the members that answer have the roles that Dqlite aims at.
-
-        Give up after `settle_seconds`, or at `until` (on the loop's clock), so that the change itself still has time.
-        Also repair stuck roles here, because a stream of requests can keep LeaderDuties from getting the lock.
-        """
-        clock = asyncio.get_running_loop()
-        deadline = min(until, clock.time() + self._shared.timing.settle_seconds)
-        while clock.time() < deadline and (now := self._shared.leading()) is not None:
-            await self.look_at_roles(dataclasses.replace(now, members=await connection.cluster()), connection)
-            if self._off_target_since == math.inf:
-                return
-            await asyncio.sleep(0.1)
-
-    async def are_roles_settling(self, now: Leading, connection: Connection) -> bool:
-        """Return whether Dqlite is still changing the roles, in which case the data has fewer replicas than planned."""
-        await self.look_at_roles(now, connection)
-        return 0 <= asyncio.get_running_loop().time() - self._off_target_since < self._shared.timing.settle_seconds
-
-    async def look_at_roles(self, now: Leading, connection: Connection) -> None:
-        """Hand leadership to another node if Dqlite has left the roles wrong for too long."""
-        clock = asyncio.get_running_loop().time()
-        problem = quorum.off_target(now.members, now.alive)
-        self._off_target_since = min(self._off_target_since, clock) if problem is not None else math.inf
-        stuck = clock - self._off_target_since
-        if stuck < _STUCK_SECONDS:
-            return
-        if await self._change_leader(now, connection, f"the roles have been wrong for {stuck:.0f} s ({problem})"):
-            return
-        others = [m for m in now.members if m.dqlite_id in now.alive - {now.dqlite_id}]
-        if others and clock - self._promoted_at >= _NUDGE_PAUSE_SECONDS:
-            # A new leader would clear the stuck role changes, but no other voter answers. So promote a node first.
-            self._promoted_at = clock
-            heir = min(others, key=lambda m: m.role != Role.STANDBY)
-            log.warning("the roles have been wrong for %.0f s (%s): making %s a voter", stuck, problem, heir.name)
-            await connection.assign(heir.dqlite_id, Role.VOTER)
-
-    async def _change_leader(self, now: Leading, connection: Connection, why: str) -> bool:
-        """Hand leadership to another voter, which has no stuck role changes. Return whether such a voter answers."""
-        voters = (m for m in now.members if m.role == Role.VOTER and m.dqlite_id in now.alive - {now.dqlite_id})
-        heir, clock = next(voters, None), asyncio.get_running_loop().time()
-        if heir is not None and clock - self._nudged_at >= _NUDGE_PAUSE_SECONDS:
-            self._nudged_at = clock
-            log.warning("%s: handing leadership to %s", why, heir.name)
-            await connection.transfer(heir.dqlite_id)
-        return heir is not None
+def _departed(now: Leading | None) -> list[Member]:
+    """Return the departed members, the silent ones first: without a voter that answers, the rest may have no quorum."""
+    if now is None:
+        return []
+    gone = [m for m in now.members if controller_of(m.name) in now.conf.departed and m.dqlite_id != now.dqlite_id]
+    return sorted(gone, key=lambda m: m.dqlite_id in now.alive)
 
 
 def removal_problem(members: Iterable[Member], leaving: Member, alive: frozenset[int]) -> str | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -87,35 +88,22 @@ def test_roles_at_their_target_are_not_off_target(count: int):
     found = [Role.VOTER] * targets.voters + [Role.STANDBY] * targets.standbys + [Role.SPARE] * targets.spares
     members = members_of(found)
 
-    assert quorum.off_target(members, range(1, count + 1)) is None
+    assert quorum.off_target(members) is None
 
 
-@given(states)
-def test_what_dqlite_would_change_nothing_about_is_on_target(state: tuple[list[Member], set[int]]):
-    """Dqlite makes every silent member a spare, then fills voters, then stand-bys, from those that answer."""
-    members, answering = state
-    silent_ok = all(m.role is Role.SPARE for m in members if m.dqlite_id not in answering)
-    found = [m.role for m in members if m.dqlite_id in answering]
-    targets = quorum.targets(len(found))
-    settled = silent_ok and (found.count(Role.VOTER), found.count(Role.STANDBY)) == (targets.voters, targets.standbys)
-
-    sentence = quorum.off_target(members, answering)
-
-    if quorum.has_quorum(members, answering):
-        assert (sentence is None) == settled
-    else:
-        assert sentence is None
-
-
-def test_the_sentence_names_what_is_there_and_what_should_be():
+def test_off_target_names_what_is_there_and_what_should_be():
     members = members_of([Role.VOTER, Role.SPARE, Role.SPARE, Role.SPARE])
 
-    assert quorum.off_target(members, range(1, 5)) == (
-        "there are 1 voter, 0 stand-bys and 3 spares that answer, and there should be 3 voters, 1 stand-by and 0 spares"
+    assert quorum.off_target(members) == (
+        "there are 1 voter, 0 stand-bys and 3 spares, and there should be 3 voters, 1 stand-by and 0 spares"
     )
 
 
-def test_the_sentence_names_the_silent_ones():
-    members = members_of([Role.VOTER, Role.VOTER, Role.VOTER])
+@pytest.mark.parametrize(
+    ("domains", "critical"),
+    [("abcc", []), ("aabc", ["a"]), ("aaab", ["a"]), ("a--a", []), ("aa--", ["a"]), ("----", [])],
+)
+def test_a_domain_is_critical_if_it_has_two_of_three_voters(domains: str, critical: list[str]):
+    members = members_of([Role.VOTER, Role.VOTER, Role.VOTER, Role.STANDBY])
 
-    assert quorum.off_target(members, {1, 2}) == "controller-3-3 should be a spare while silent"
+    assert quorum.critical_domains(members, {i: d.strip("-") for i, d in enumerate(domains, 1)}) == critical

@@ -43,6 +43,7 @@ def commands(store: Store) -> Commands:
         wake=asyncio.Event(),
         status_record=SimpleNamespace(set_state=lambda *_: None),
         become=lambda _: None,
+        publish=lambda: None,
         cluster_view=lambda: cluster_view,
         look=lambda: asyncio.sleep(0, cluster_view),
         view=lambda _: None,
@@ -129,9 +130,11 @@ def test_a_rebuild_whose_start_fails_afterwards_says_that_it_was_done_all_the_sa
     assert ("epoch 2 (b)" in outcome.reason and "controller-1-2" in outcome.reason) is raised
 
 
-@pytest.mark.parametrize(("alive", "heir"), [({1, 2, 3}, "controller-1-2"), ({1, 2}, "")])
+@pytest.mark.parametrize(
+    ("alive", "ailing", "heir"), [({1, 2, 3}, {}, "controller-1-2"), ({1, 2}, {}, ""), ({1, 2, 3}, {3: "full"}, "")]
+)
 def test_leadership_is_given_away_only_where_the_others_can_do_without_this_node_for_a_moment(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, alive: set[int], heir: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, alive: set[int], ailing: dict[int, str], heir: str
 ):
     """It starts anew afterwards, and who leads then would be deposed by that."""
     monkeypatch.setattr(
@@ -139,7 +142,9 @@ def test_leadership_is_given_away_only_where_the_others_can_do_without_this_node
     )
     made = commands(Store(tmp_path))
     members = tuple(Member(i, f"controller-{i - 1}-{i}", Role.VOTER) for i in (1, 2, 3))
-    cast(Any, made._shared).cluster_view = lambda: SimpleNamespace(members=members, alive=frozenset(alive))
+    cast(Any, made._shared).cluster_view = lambda: SimpleNamespace(
+        members=members, alive=frozenset(alive), ailing=ailing
+    )
 
     assert asyncio.run(made.give_leadership_away()) == heir
 

@@ -21,7 +21,7 @@ MEMBERS = (
 )
 
 
-def heirs(alive: frozenset[int], times: int) -> set[int]:
+def heirs(alive: frozenset[int], times: int, ailing=(), retiring=()) -> set[int]:
     """Whom the first member gave leadership to."""
     given: set[int] = set()
 
@@ -38,18 +38,21 @@ def heirs(alive: frozenset[int], times: int) -> set[int]:
     async def connect(seconds: float) -> Connection:
         return Connection()
 
+    running = {i: SimpleNamespace(retiring=i in retiring) for i in alive}
+    view = SimpleNamespace(alive=alive, ailing=ailing, running=running)
     for _ in range(times):
-        asyncio.run(
-            commands.hand_leadership_over(
-                SimpleNamespace(dqlite_id=1), SimpleNamespace(connect=connect), SimpleNamespace(alive=alive)
-            )
-        )
+        asyncio.run(commands.hand_leadership_over(SimpleNamespace(dqlite_id=1), SimpleNamespace(connect=connect), view))
     return given
 
 
 def test_two_that_leave_together_do_not_hand_leadership_to_each_other_for_ever():
     # The other one that leaves is a voter and alive, as any; so nobody may be the choice every time.
     assert heirs(frozenset({1, 2, 3, 5}), 100) == {2, 3}
+
+
+def test_leadership_goes_to_a_sound_voter_that_stays_if_there_is_one():
+    assert heirs(frozenset({1, 2, 3, 4}), 20, ailing={2}, retiring={3}) == {4}
+    assert heirs(frozenset({1, 2, 3}), 20, ailing={2}, retiring={3}) == {3}
 
 
 def test_with_no_other_voter_alive_leadership_is_kept():

@@ -91,7 +91,7 @@ def test_who_is_too_old_for_the_database_says_so_and_what_to_do(
     jumpingloop.run(watched.keep(60))
 
     status_record = StatusRecord(tmp_path)
-    problems = Problems(None, "", None, {}, watched.shared.row_problem)
+    problems = Problems(None, None, None, {}, watched.shared.row_problem)
     status_record.decided(actions.Serve("all is well"), problems, leader=True, running=True, announced=False)
     (wait,) = status_record.section()["waits"]
     assert wait["for"] == "registry"

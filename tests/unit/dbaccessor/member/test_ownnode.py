@@ -24,7 +24,6 @@ from walheader import header
 class NodeThatStops:
     def __init__(self, how) -> None:
         self.running = True
-        self.handover = how
         self._how = how
 
     def stop(self) -> None:
@@ -53,44 +52,6 @@ def test_a_node_that_never_stops_is_left_behind_at_the_limit(tmp_path, caplog):
     assert "it waits for a request that does not end" in caplog.text
     assert "it ends with this process" in caplog.text
     let_go.set()
-
-
-def test_a_handover_that_comes_back_late_is_waited_for_and_the_node_stopped_then(tmp_path):
-    let_go = threading.Event()
-    own = own_node(tmp_path, let_go.wait)
-    node = own._node
-
-    async def story() -> None:
-        handover = await own.hand_over(0.05, possible=lambda: True)
-        assert (handover.result, own.stuck) == ("too-late", True)
-        await own.stop()
-        assert node.running, "nobody touches a node in the middle of a handover"
-        asyncio.get_running_loop().call_later(0.05, let_go.set)
-        await own.finish(limit_seconds=10)
-
-    asyncio.run(story())
-
-    assert (own.stuck, node.running) == (False, False)
-
-
-def test_a_handover_is_given_up_as_soon_as_it_is_not_possible(tmp_path):
-    let_go = threading.Event()
-    own = own_node(tmp_path, let_go.wait)
-
-    answers = iter([True, False])
-
-    handover = asyncio.run(own.hand_over(60, possible=lambda: next(answers)))
-
-    assert (handover.result, own.stuck) == ("too-late", True)
-    let_go.set()
-
-
-def test_a_handover_that_is_not_possible_is_not_begun(tmp_path):
-    own = own_node(tmp_path, lambda: pytest.fail("the library's call might not return"))
-
-    handover = asyncio.run(own.hand_over(60, possible=lambda: False))
-
-    assert (handover.result, own.stuck) == ("kept-vote", False)
 
 
 def test_a_node_that_stops_is_not_stuck(tmp_path):

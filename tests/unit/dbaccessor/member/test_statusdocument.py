@@ -11,11 +11,14 @@ import pytest
 
 from dbaccessor.dqlite.connection import Member, Role
 from dbaccessor.member import statusdocument
+from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.network.dial import AddressBook
+from dbaccessor.network.localnode import Probe
+from dbaccessor.network.preamble import Answer, MemberFact, RolesReport
 from dbaccessor.policy.actions import Wait
 from dbaccessor.policy.decide import decide
 from dbaccessor.policy.situation import View
-from dbaccessor.state.identity import Identity, Known
+from dbaccessor.state.identity import Epoch, Identity, Known
 from dbaccessor.status import Cluster
 from situations import GOOD, LONELY, ME, NAMED, NAMES, conf, silent
 
@@ -99,11 +102,19 @@ def section_of(identity: Identity, view: Any, dropped: Iterable[str] = (), **mor
     return statusdocument.cluster_section(shared, identity, more.get("waits", ()))
 
 
+def view_of(own, members, answering, leader, changes):
+    """The view of controller 0. `changes` has, by controller, what it answers beyond the ordinary."""
+    facts = tuple(MemberFact(m.dqlite_id, m.name, str(m.role)) for m in members)
+    usual = {"accepted": True, "running": True, "cluster_uuid": own.cluster_uuid, "epoch": own.epoch, "leader": leader}
+    answers = {str(n): Answer(**{**usual, "dqlite_id": 100 + n, **changes.get(n, {})}) for n in answering}
+    own_answer = answers.pop("0")
+    return ClusterView(own, Probe(leader, facts), answers, own=own_answer)
+
+
 def told(answering: set[int], leader: str = "", state: str = "member", **more: Any) -> tuple[str, str, str]:
     """The health of controller 0's cluster, what is wrong and what to do, while these controllers' nodes answer."""
-    alive = frozenset(100 + n for n in answering)
     own = msgspec.structs.replace(ME, state=state)
-    view: Any = SimpleNamespace(members=MEMBERS, leader=leader, alive=alive, ailing={})
+    view = view_of(own, MEMBERS, answering, leader, more.get("answers", {}))
     section = section_of(own, view, **more)
     return section.health, section.problem, section.advice
 
@@ -144,6 +155,45 @@ def test_the_advice_names_what_a_person_can_do_now(
     assert told(answering, **more) == expected
 
 
+@pytest.mark.parametrize(
+    ("answers", "cause"),
+    [
+        ({2: {"ailing": "its disk hangs"}}, "its disk hangs"),
+        ({0: {"roles": RolesReport(frozenset({102}))}, 2: {"ailing": "its disk hangs"}}, "its disk hangs"),
+        ({0: {"roles": RolesReport(frozenset({102}))}, 2: {"leader": ""}}, "it does not store new writes"),
+    ],
+)
+def test_a_voter_that_answers_but_stores_nothing_is_named_and_leaves_no_margin(answers, cause):
+    section = section_of(ME, view_of(ME, MEMBERS, {0, 1, 2}, LEADER, answers))
+
+    assert (section.health, section.may_lose, section.ha) == ("degraded", 0, False)
+    assert section.advice.startswith(f"controller 2: {cause}")
+
+
+def test_a_cluster_beside_a_rival_epoch_is_not_healthy():
+    rival = {"epoch": Epoch(ME.epoch.number, "another"), "leader": NAMES[2]}
+
+    section = section_of(ME, view_of(ME, MEMBERS[:1], {0, 2}, LEADER, {2: rival}))
+
+    assert (section.health, section.problem) == ("degraded", "the cluster has split: controller 2 is in a rival epoch")
+
+
+def test_roles_that_are_still_changing_name_what_the_leader_waits_for():
+    members = (*MEMBERS[:2], Member(102, NAMES[2], Role.STANDBY))
+    answers = {0: {"roles": RolesReport(pending=f"waiting for {NAMES[2]} to catch up")}}
+
+    section = section_of(ME, view_of(ME, members, {0, 1, 2}, LEADER, answers))
+
+    assert section.advice == "the roles are still changing: waiting for controller 2 to catch up"
+
+
+@pytest.mark.parametrize(("zones", "advice"), [("abc", ""), ("aba", "losing zone a stops writes: use three zones")])
+def test_a_zone_with_a_majority_of_the_voters_is_named(zones, advice):
+    answers = {n: {"failure_domain": zone} for n, zone in enumerate(zones)}
+
+    assert told({0, 1, 2}, LEADER, answers=answers) == ("healthy", "", advice)
+
+
 def test_a_lost_quorum_has_the_words_of_the_wait_that_follows():
     """The worker decides only after the hold. Until then, the status document speaks for itself."""
     view = View(conf=NAMED, disk=GOOD, running=LONELY, peers=(silent("1"), silent("2")), members=NAMES)
@@ -157,7 +207,7 @@ def test_a_lost_quorum_has_the_words_of_the_wait_that_follows():
 def test_controllers_are_in_the_order_of_their_numbers():
     ids = ["10", "0", "2", "1"]
     members = tuple(Member(100 + int(i), f"controller-{i}-{100 + int(i)}", Role.VOTER) for i in ids)
-    view: Any = SimpleNamespace(members=members, leader="", alive=frozenset({100}), ailing={})
+    view = view_of(ME, members, {0}, "", {})
 
     section = section_of(ME, view, ids)
 

@@ -10,8 +10,9 @@ import pytest
 from dbaccessor.member.waits import LAST_HANDOVER, Handover, Problems, StatusRecord
 from dbaccessor.network.listener import CannotListen
 from dbaccessor.policy import actions
+from dbaccessor.state.diskhealth import Fault
 
-QUIET = Problems(None, "", None, {})
+QUIET = Problems(None, None, None, {})
 
 
 def test_the_time_until_serving_is_told_once_it_serves_and_anew_after_each_break(
@@ -93,7 +94,7 @@ def test_troubles_stand_beside_what_is_waited_for(tmp_path: Path):
     status_record = StatusRecord(tmp_path)
     problems = Problems(
         listen=CannotListen("10.6.6.1", 17666, OSError(errno.EADDRINUSE, "in use")),
-        disk="1 MiB is free",
+        disk=Fault("the disk is full", "free some space"),
         certificate=None,
         distrusted={"2": "its clock is wrong"},
         registry="its row is refused",
@@ -114,7 +115,7 @@ def test_who_cannot_be_reached_does_not_tell_to_revive_the_others(tmp_path: Path
     wait = actions.Wait("leader", "no quorum: controller 1, 2 do not answer", "revive controller 1, 2")
 
     status_record.decided(
-        wait, Problems(listen, "", None, {}, unreachable=unreachable), leader=False, running=True, announced=True
+        wait, Problems(listen, None, None, {}, unreachable=unreachable), leader=False, running=True, announced=True
     )
 
     (told,) = status_record.section()["waits"]

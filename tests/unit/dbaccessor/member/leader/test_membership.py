@@ -13,32 +13,67 @@ import pytest
 from dbaccessor import errors
 from dbaccessor.dqlite import quorum as cluster
 from dbaccessor.dqlite.connection import Member, Role
-from dbaccessor.member.leader.duties import LeaderDuties
-from dbaccessor.member.leader.membership import removal_problem
+from dbaccessor.member.leader.membership import Membership, removal_problem
 from fakeleader import CONF, Leader, failing, named, play, request
 
 
-def test_of_several_that_join_at_once_each_is_added_when_the_roles_of_the_one_before_have_settled():
+def test_several_nodes_that_ask_at_once_are_all_added():
     leader = Leader([named(0)])
 
-    async def work(made: LeaderDuties) -> list[Any]:
-        return await asyncio.gather(*(made._membership.handle(request("join", n)) for n in (1, 2, 3)))
+    async def work(made: Membership) -> list[Any]:
+        return await asyncio.gather(*(made.handle(request("join", n)) for n in (1, 2, 3)))
 
-    outcomes = play(leader, work)
+    assert [o.done for o in play(leader, work)] == [True] * 3
+    assert leader.members == [named(0), *(named(n, Role.SPARE) for n in (1, 2, 3))]
 
-    assert [o.done for o in outcomes] == [True] * 3
-    # The last one's are settled after it was answered.
-    adds = [n for n, what in enumerate(leader.told) if what.startswith("add")]
-    assert len(adds) == 3
-    for first, second in itertools.pairwise(adds):
-        assert [w.split()[0] for w in leader.told[first:second]] == ["add", "settled"]
+
+def test_a_voter_that_leaves_is_replaced_before_it_is_removed():
+    leader = Leader([named(0), named(1), named(2), named(3, Role.STANDBY)])
+    leader.retiring = {101}
+
+    assert play(leader, lambda made: made.handle(request("leave", 1))).done
+
+    assert leader.told == ["assign 103 voter", "assign 101 stand-by", "remove 101"]
+
+
+def test_departed_members_are_removed_one_at_a_time_the_silent_first():
+    leader = Leader([named(n, Role.VOTER if n < 3 else Role.STANDBY) for n in range(5)], alive={0, 1, 3, 4})
+    leader.conf = msgspec.structs.replace(CONF, departed=("1", "2", "4"))
+
+    async def work(made: Membership) -> None:
+        await made.remove_departed()
+        assert leader.told == ["remove 102"]
+        for _ in range(5):
+            await made.remove_departed()
+
+    play(leader, work)
+
+    assert leader.told == ["remove 102", "assign 103 voter", "remove 101", "remove 104"]
+
+
+def test_departed_voters_that_answer_are_all_replaced_before_one_is_removed():
+    """Otherwise one voter would be left in between, and new writes would be on its disk alone."""
+    leader = Leader([named(n, Role.VOTER if n < 3 else Role.STANDBY) for n in range(5)])
+    leader.conf = msgspec.structs.replace(CONF, departed=("1", "2"))
+
+    play(leader, lambda made: made.remove_departed())
+
+    assert leader.members == [named(0), named(2, Role.STANDBY), named(3), named(4)]
+
+
+def test_without_departed_members_the_leader_does_not_connect_to_its_node():
+    leader = Leader([named(0), named(1), named(2)])
+
+    play(leader, lambda made: made.remove_departed())
+
+    assert leader.connected == 0
 
 
 def test_whoever_is_a_member_already_is_told_so_and_added_once():
     leader = Leader([named(0)])
 
-    async def work(made: LeaderDuties) -> list[Any]:
-        return [await made._membership.handle(request("join", 1)) for _ in range(2)]
+    async def work(made: Membership) -> list[Any]:
+        return [await made.handle(request("join", 1)) for _ in range(2)]
 
     assert [o.done for o in play(leader, work)] == [True, True]
     assert [what for what in leader.told if what.startswith("add")] == ["add controller-1-101"]
@@ -47,24 +82,10 @@ def test_whoever_is_a_member_already_is_told_so_and_added_once():
 def test_a_controller_has_one_node_and_its_earlier_one_goes_first(rows: set[str]):
     leader = Leader([named(0), named(1), named(2)], alive={0, 1})
 
-    assert play(leader, lambda made: made._membership.handle(request("join", 2, 999))).done
+    assert play(leader, lambda made: made.handle(request("join", 2, 999))).done
 
     assert leader.told == ["remove 102", "add controller-2-999"]
     assert rows == {"controller-2-999"}
-
-
-def test_a_leader_that_still_tries_to_make_the_replaced_node_a_voter_lets_another_one_lead():
-    class Promoting(Leader):
-        async def remove(self, dqlite_id: int) -> None:
-            raise errors.NotReady("a configuration change is already in progress")
-
-    leader = Promoting([named(0), named(1), named(2, Role.SPARE)], alive={0, 1})
-
-    async def work(made: LeaderDuties) -> list[bool]:
-        return [(await made._membership.handle(request("join", 2, 999))).done for _ in range(2)]
-
-    assert play(leader, work) == [False, False]
-    assert leader.told == ["transfer 101"], "at most once in ten seconds"
 
 
 @pytest.mark.parametrize(
@@ -82,7 +103,7 @@ def test_a_join_that_surely_failed_leaves_no_row_and_one_in_doubt_keeps_it(
     leader = Leader([named(0)])
     leader.refusal = refusal
 
-    outcome = play(leader, lambda made: made._membership.handle(request("join", 1)))
+    outcome = play(leader, lambda made: made.handle(request("join", 1)))
 
     assert not outcome.done
     assert str(refusal) in outcome.reason
@@ -93,11 +114,11 @@ def test_who_departed_or_is_not_named_is_not_let_in_and_who_does_not_lead_lets_n
     leader = Leader([named(0)])
     leader.conf = msgspec.structs.replace(CONF, departed=("1",), db_bind_addresses={"0": "10.0.0.10"})
     for n, reason in ((1, "controller 1 departed"), (2, "has no address of controller 2 yet")):
-        outcome = play(leader, lambda made, n=n: made._membership.handle(request("join", n)))
+        outcome = play(leader, lambda made, n=n: made.handle(request("join", n)))
         assert not outcome.done
         assert reason in outcome.reason
     leader.leads = False
-    assert "does not lead" in play(leader, lambda made: made._membership.handle(request("leave", 1))).reason
+    assert "does not lead" in play(leader, lambda made: made.handle(request("leave", 1))).reason
     assert leader.told == []
 
 
@@ -112,7 +133,7 @@ def test_a_unit_joins_although_the_leaders_configuration_does_not_list_it(change
     leader.conf = msgspec.structs.replace(CONF, **changes)
     asked = msgspec.structs.replace(request("join", 1), address="10.0.0.11")
 
-    assert play(leader, lambda made: made._membership.handle(asked)).done == is_added
+    assert play(leader, lambda made: made.handle(asked)).done == is_added
     assert leader.told[:2] == ["remember 1 at 10.0.0.11, generation 5", "add controller-1-101"] * is_added
 
 
@@ -132,13 +153,13 @@ def test_over_all_small_clusters_no_removal_is_let_through_that_loses_the_quorum
 def test_a_goodbye_that_would_cost_the_quorum_is_refused_and_one_that_does_not_is_not():
     leader = Leader([named(0), named(1), named(2)], alive={0, 1})
 
-    refused = play(leader, lambda made: made._membership.handle(request("leave", 1)))
+    refused = play(leader, lambda made: made.handle(request("leave", 1)))
     assert not refused.done
     assert refused.reason == "of the 2 voters that would remain, 1 can be reached, but 2 are needed"
-    assert play(leader, lambda made: made._membership.handle(request("leave", 2))).done
-    assert play(leader, lambda made: made._membership.handle(request("leave", 1))).done
-    assert play(leader, lambda made: made._membership.handle(request("leave", 1))).reason == "is no member"
-    assert not play(leader, lambda made: made._membership.handle(request("leave", 0))).done, "not the leader itself"
+    assert play(leader, lambda made: made.handle(request("leave", 2))).done
+    assert play(leader, lambda made: made.handle(request("leave", 1))).done
+    assert play(leader, lambda made: made.handle(request("leave", 1))).reason == "is no member"
+    assert not play(leader, lambda made: made.handle(request("leave", 0))).done, "not the leader itself"
     assert leader.told == ["remove 102", "remove 101"]
 
 
@@ -149,9 +170,9 @@ def test_one_of_the_others_that_has_just_died_keeps_a_voter_from_being_removed(d
     leader.died = {102}
     if departed:
         leader.conf = msgspec.structs.replace(CONF, departed=("1",))
-        play(leader, lambda made: made.look())
+        play(leader, lambda made: made.remove_departed())
     else:
-        outcome = play(leader, lambda made: made._membership.handle(request("leave", 1)))
+        outcome = play(leader, lambda made: made.handle(request("leave", 1)))
         assert outcome.reason == "of the 2 voters that would remain, 1 can be reached, but 2 are needed"
 
     assert leader.told == []
@@ -180,30 +201,19 @@ def test_a_goodbye_is_judged_by_who_is_alive_when_the_roles_have_settled(seen: b
 
     leader.happens = happens
 
-    outcome = play(leader, lambda made: made._membership.handle(request("leave", 1)))
+    outcome = play(leader, lambda made: made.handle(request("leave", 1)))
 
     assert outcome.reason == "of the 2 voters that would remain, 1 can be reached, but 2 are needed"
     assert leader.told == []
 
 
-@pytest.mark.parametrize("operation", ["join", "leave"])
-def test_a_leader_that_is_deposed_while_the_roles_settle_changes_nothing(operation: str):
+def test_a_leader_that_is_deposed_while_the_roles_settle_changes_nothing():
     leader = Meanwhile([named(0), named(1), named(2)])
     leader.happens = lambda: setattr(leader, "leads", False)
 
-    outcome = play(leader, lambda made: made._membership.handle(request(operation, 4 if operation == "join" else 1)))
+    outcome = play(leader, lambda made: made.handle(request("leave", 1)))
 
     assert outcome.reason == "this node does not lead now"
-    assert leader.told == []
-
-
-def test_whoever_departs_while_the_roles_settle_is_not_let_in_any_more():
-    leader = Meanwhile([named(0), named(1), named(2)])
-    leader.happens = lambda: setattr(leader, "conf", msgspec.structs.replace(CONF, departed=("4",), generation=6))
-
-    outcome = play(leader, lambda made: made._membership.handle(request("join", 4)))
-
-    assert outcome.reason == "controller 4 departed (generation 6)"
     assert leader.told == []
 
 
@@ -214,10 +224,10 @@ def test_a_row_that_was_not_deleted_with_its_member_goes_when_that_asks_again(
     rows |= {m.name for m in leader.members}
     failing(monkeypatch, "delete", 1)
 
-    async def work(made: LeaderDuties) -> None:
-        assert (await made._membership.handle(request("leave", 2))).done
+    async def work(made: Membership) -> None:
+        assert (await made.handle(request("leave", 2))).done
         assert "controller-2-102" in rows
-        assert (await made._membership.handle(request("leave", 2))).reason == "is no member"
+        assert (await made.handle(request("leave", 2))).reason == "is no member"
 
     play(leader, work)
 
@@ -229,6 +239,6 @@ def test_one_that_is_no_member_cannot_have_the_row_of_a_member_deleted(rows: set
     rows |= {m.name for m in leader.members}
     asks = msgspec.structs.replace(request("leave", 2), name="controller-1-101")
 
-    assert play(leader, lambda made: made._membership.handle(asks)).done
+    assert play(leader, lambda made: made.handle(asks)).done
 
     assert rows == {"controller-0-100", "controller-1-101"}

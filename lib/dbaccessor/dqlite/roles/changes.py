@@ -1,0 +1,150 @@
+"""Chooses the next change of roles from the members' roles, health and failure domains. Pure.
+
+The goal is three voters in different failure domains, and three stand-bys. Two rules hold for every change:
+
+- A voter loses its vote only after its replacement has one. So three members are three voters, whichever of them fail.
+- Only a stand-by that has caught up becomes a voter.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from dbaccessor.dqlite import quorum
+from dbaccessor.dqlite.wire import Member, Role
+
+
+class Health(enum.Enum):
+    SOUND = enum.auto()  # It answers and, unless it is a spare, has caught up with the leader's log.
+    UNSURE = enum.auto()  # It is catching up, or has only just failed. It keeps its role, and gets no higher one.
+    FAILED = enum.auto()  # It has failed for some time, or is about to stop. Another member should take its role.
+
+
+@dataclass(frozen=True)
+class Standing:
+    """One member as the leader sees it. `replicates`: it acknowledges new entries. `domain` is "" if unknown."""
+
+    member: Member
+    health: Health = Health.SOUND
+    replicates: bool = True
+    domain: str = ""
+
+
+@dataclass(frozen=True)
+class Assign:
+    member: Member
+    role: Role
+    reason: str
+
+
+@dataclass(frozen=True)
+class Transfer:
+    """Hand leadership over to `member`."""
+
+    member: Member
+    reason: str
+
+
+@dataclass(frozen=True)
+class Wait:
+    """A change is due, but depends on a member whose health is UNSURE."""
+
+    reason: str
+
+
+Change = Assign | Transfer | Wait
+
+
+def next_change(cluster: Sequence[Standing], leader_id: int) -> Change | None:
+    """Return the one change to make now, or None if the roles are as good as these members allow."""
+    voters = _with_role(cluster, Role.VOTER)
+    if sum(voter.replicates for voter in voters) < quorum.quorum(len(voters)):
+        return None  # The change would not be committed, and raft refuses all further changes until it is.
+    changes = (
+        _relieve_leader(voters, leader_id),
+        _drop_surplus(voters, quorum.VOTERS, leader_id, Role.STANDBY),
+        _fill_voters(cluster),
+        _spread_voters(cluster),
+        _fill_standbys(cluster),
+        _drop_surplus(_with_role(cluster, Role.STANDBY), quorum.STANDBYS, leader_id, Role.SPARE),
+    )
+    due = [change for change in changes if change is not None]
+    return next((change for change in due if not isinstance(change, Wait)), due[0] if due else None)
+
+
+def _relieve_leader(voters: Sequence[Standing], leader_id: int) -> Transfer | None:
+    # The other voters must be a quorum, because a node may restart after it has led (decision 20).
+    sound = _with_health(voters, Health.SOUND)
+    failed = any(voter.member.dqlite_id == leader_id for voter in _with_health(voters, Health.FAILED))
+    if failed and len(sound) >= quorum.quorum(len(voters)):
+        return Transfer(sound[0].member, "the leader has a fault, or is leaving")
+    return None
+
+
+def _drop_surplus(holders: Sequence[Standing], wanted: int, leader_id: int, lower: Role) -> Assign | Wait | None:
+    """Demote one of `holders` if there are more than `wanted`: a failed one, else one from the fullest domain."""
+    if len(holders) <= wanted:
+        return None
+    if unsure := _with_health(holders, Health.UNSURE):
+        return _catching_up(unsure)  # It may be the replacement, which cannot vote before it has stored its promotion.
+    domains = Counter(holder.domain for holder in holders)
+    failed = _with_health(holders, Health.FAILED)
+    candidates = [s for s in failed or holders if s.member.dqlite_id != leader_id]
+    if not candidates:
+        return None
+    chosen = max(reversed(candidates), key=lambda s: (not s.replicates, domains[s.domain]))
+    return Assign(chosen.member, lower, "it has been replaced")
+
+
+def _fill_voters(cluster: Sequence[Standing]) -> Assign | Wait | None:
+    voters, standbys = _with_role(cluster, Role.VOTER), _with_role(cluster, Role.STANDBY)
+    staying = [voter for voter in voters if voter.health is not Health.FAILED]
+    if len(staying) >= quorum.VOTERS or len(voters) > quorum.VOTERS:
+        return None
+    if ready := _with_health(standbys, Health.SOUND):
+        domains = Counter(voter.domain for voter in staying)
+        chosen = min(ready, key=lambda s: domains[s.domain])
+        return Assign(chosen.member, Role.VOTER, f"only {len(staying)} of {quorum.VOTERS} voters are sound")
+    unsure = _with_health(standbys, Health.UNSURE)
+    return _catching_up(unsure) if unsure else None
+
+
+def _spread_voters(cluster: Sequence[Standing]) -> Assign | None:
+    """If two voters share a domain, promote a member of a domain without a voter. `_drop_surplus` does the rest."""
+    voters = _with_role(cluster, Role.VOTER)
+    domains = {voter.domain for voter in voters}
+    settled = len(voters) == len(_with_health(voters, Health.SOUND)) == quorum.VOTERS
+    if not settled or "" in domains or len(domains) == len(voters):
+        return None
+    elsewhere = [s for s in cluster if s.health is not Health.FAILED and s.domain not in {"", *domains}]
+    # While a stand-by of such a domain catches up, no spare is promoted beside it.
+    ready = _with_health(_with_role(elsewhere, Role.STANDBY) or elsewhere, Health.SOUND)
+    if not ready:
+        return None
+    member = ready[0].member
+    role = Role.VOTER if member.role is Role.STANDBY else Role.STANDBY
+    return Assign(member, role, f"no voter is in failure domain {ready[0].domain}")
+
+
+def _fill_standbys(cluster: Sequence[Standing]) -> Assign | None:
+    staying = [s for s in cluster if s.member.role is not Role.SPARE and s.health is not Health.FAILED]
+    spares = _with_health(_with_role(cluster, Role.SPARE), Health.SOUND)
+    if not spares or len(_with_role(staying, Role.STANDBY)) >= quorum.STANDBYS:
+        return None
+    domains = Counter(s.domain for s in staying)
+    return Assign(min(spares, key=lambda s: domains[s.domain]).member, Role.STANDBY, "it gets a copy of the data")
+
+
+def _catching_up(unsure: Sequence[Standing]) -> Wait:
+    return Wait(f"waiting for {', '.join(s.member.name for s in unsure)} to catch up")
+
+
+def _with_role(cluster: Sequence[Standing], role: Role) -> list[Standing]:
+    return [s for s in cluster if s.member.role is role]
+
+
+def _with_health(cluster: Sequence[Standing], health: Health) -> list[Standing]:
+    return [s for s in cluster if s.health is health]

@@ -1,0 +1,104 @@
+"""Judges on the leader whether each member answers and stores new entries. Reads no clock, and does no I/O.
+
+A member's answers alone prove too little. It also answers if its disk hangs, or if only small packets reach it. So the
+leader notes where its log ends, and measures how long each member takes to acknowledge that entry.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from dbaccessor.dqlite.raft.raftprogress import Progress
+from dbaccessor.dqlite.roles.changes import Health, Standing
+from dbaccessor.dqlite.wire import Member, Role
+from dbaccessor.timing import Timing
+
+
+@dataclass(frozen=True)
+class Report:
+    """What a running member says about itself.
+
+    `members` are those in its own log. `ailing`: its disk has a fault. `retiring`: it is about to stop or to leave.
+    """
+
+    members: tuple[Member, ...] = ()
+    domain: str = ""
+    ailing: bool = False
+    retiring: bool = False
+
+
+@dataclass(frozen=True)
+class Survey:
+    """The cluster as its leader sees it. `reports` are by Dqlite id, and lack the members that do not answer.
+
+    `progress` is None if raft's messages cannot be parsed, as with an unknown libdqlite.
+    """
+
+    leader_id: int
+    members: tuple[Member, ...]
+    reports: Mapping[int, Report]
+    progress: Progress | None
+    timing: Timing
+
+
+@dataclass
+class _Record:
+    # The index that the member has to acknowledge next, and since when.
+    due_index: int = 0
+    due_since: float = math.inf
+    # The member has stored everything that the leader's log held at this time.
+    current_at: float = -math.inf
+    faulty_since: float = math.inf
+
+
+class HealthWatch:
+    """Call `judge` about twice a second. `lagging` has the ids of members that answer, but store no new entries."""
+
+    def __init__(self) -> None:
+        self.lagging: frozenset[int] = frozenset()
+        self._records: dict[int, _Record] = {}
+        self._term = 0
+
+    def judge(self, survey: Survey, now: float) -> list[Standing]:
+        """Return the standing of each member at the monotonic time `now`."""
+        term, last_index = survey.progress.sent if survey.progress is not None else (0, 0)
+        earlier, self._term = self._records if term == self._term else {}, term
+        self._records = {m.dqlite_id: earlier.get(m.dqlite_id) or _Record() for m in survey.members}
+        for member in survey.members:
+            self._measure(member, survey, last_index, now)
+        late = (i for i, record in self._records.items() if now - record.due_since >= survey.timing.lag_seconds)
+        self.lagging = frozenset(late)
+        return [self._standing(member, survey, now) for member in survey.members]
+
+    def _measure(self, member: Member, survey: Survey, last_index: int, now: float) -> None:
+        dqlite_id, record = member.dqlite_id, self._records[member.dqlite_id]
+        if dqlite_id not in survey.reports or member.role is Role.SPARE:
+            record.due_since, record.current_at = math.inf, -math.inf
+        elif dqlite_id == survey.leader_id or survey.progress is None:
+            record.due_since, record.current_at = math.inf, now
+        else:
+            # Require a new acknowledgement even if the log has not grown: heartbeats must reach the member too.
+            stored = survey.progress.stored.get(dqlite_id)
+            if stored is not None and stored.at >= record.due_since and stored.last_index >= record.due_index:
+                record.due_since, record.current_at = math.inf, record.due_since
+            if record.due_since == math.inf:
+                record.due_index, record.due_since = last_index, now
+
+    def _standing(self, member: Member, survey: Survey, now: float) -> Standing:
+        record, report = self._records[member.dqlite_id], survey.reports.get(member.dqlite_id)
+        lags = member.dqlite_id in self.lagging
+        # A stand-by that lags may be receiving a large snapshot. Its replacement would have to start from zero.
+        faulty = report is None or report.ailing or (lags and member.role is Role.VOTER)
+        record.faulty_since = min(record.faulty_since, now) if faulty else math.inf
+        if now - record.faulty_since >= survey.timing.hold_seconds or (report is not None and report.retiring):
+            health = Health.FAILED
+        elif report is None or faulty:
+            health = Health.UNSURE
+        elif member.role is Role.SPARE or member.dqlite_id == survey.leader_id:
+            health = Health.SOUND
+        else:
+            is_current = now - record.current_at <= survey.timing.hold_seconds
+            health = Health.SOUND if is_current and set(report.members) == set(survey.members) else Health.UNSURE
+        return Standing(member, health, report is not None and not lags, report.domain if report is not None else "")

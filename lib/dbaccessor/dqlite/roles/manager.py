@@ -1,0 +1,122 @@
+"""Applies changes of roles while the local node leads, one at a time."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import logging
+from contextlib import closing
+from typing import Protocol
+
+from dbaccessor import errors, ticks
+from dbaccessor.dqlite.connection import Connection
+from dbaccessor.dqlite.roles import changes
+from dbaccessor.dqlite.roles.changes import Assign, Change, Transfer, Wait
+from dbaccessor.dqlite.roles.health import HealthWatch, Survey
+
+log = logging.getLogger(__name__)
+
+_CHECK_SECONDS = 0.5
+# One change often allows the next within a heartbeat or two. So check more often for this long.
+_BRISK_SECONDS = 1.0
+_BRISK_PAUSE_SECONDS = 0.05
+
+
+class Leader(Protocol):
+    """The local node, and what it knows of the other members."""
+
+    def survey(self) -> Survey | None:
+        """Return the cluster as last seen, or None if the node does not lead."""
+
+    async def poll(self) -> None:
+        """Ask all members for a new report."""
+
+    async def connect(self) -> Connection:
+        """Return a new connection to the node. Raises DbAccessorError or OSError."""
+
+
+class RoleManager:
+    """Hold `lock` to add or remove a member, because raft accepts only one change of the configuration at a time.
+
+    `pending` says which change is under way or what it waits for, and is "" if there is none.
+    """
+
+    def __init__(self, leader: Leader) -> None:
+        self.lock = asyncio.Lock()
+        self.pending = ""
+        self._leader = leader
+        self._health = HealthWatch()
+        self._urgent = asyncio.Event()
+        self._failure = ""
+
+    @property
+    def lagging(self) -> frozenset[int]:
+        """Return the Dqlite ids of the members that answer, but store no new entries."""
+        return self._health.lagging
+
+    async def run(self) -> None:
+        """Adjust the roles until cancelled."""
+        while True:
+            await ticks.following_tick(_CHECK_SECONDS, self._urgent)
+            urgent = self._urgent.is_set()
+            self._urgent.clear()
+            if isinstance(self._plan(self._leader.survey()), Assign | Transfer) or urgent:
+                async with self.lock:
+                    await self.settle(_BRISK_SECONDS)
+
+    def check_now(self) -> None:
+        """Call this after a member was added or removed."""
+        self._urgent.set()
+
+    async def settle(self, limit_seconds: float) -> None:
+        """Change roles until nothing is left to do, the time is over, or a change fails. Hold `lock` meanwhile."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + limit_seconds
+        try:
+            while await self._step():
+                if loop.time() >= deadline:
+                    return
+                await asyncio.sleep(_BRISK_PAUSE_SECONDS)
+        except (errors.DbAccessorError, OSError) as error:
+            if str(error) != self._failure:
+                log.warning("cannot change the roles now: %s", error)
+            self._failure = str(error)
+
+    async def _step(self) -> bool:
+        """Make the next change, judging by new reports and the node's present members. Return whether to go on."""
+        await self._leader.poll()
+        if (survey := self._leader.survey()) is None:
+            return False
+        with closing(await self._leader.connect()) as connection:
+            change = self._plan(dataclasses.replace(survey, members=await connection.cluster()))
+            if isinstance(change, Assign):
+                await connection.assign(change.member.dqlite_id, change.role)
+                log.info("%s is a %s now: %s", change.member.name, change.role, change.reason)
+            elif isinstance(change, Transfer):
+                await connection.transfer(change.member.dqlite_id)
+                log.warning("handed leadership to %s: %s", change.member.name, change.reason)
+        self._failure = ""
+        return isinstance(change, Assign | Wait)
+
+    def _plan(self, survey: Survey | None) -> Change | None:
+        change = None
+        if survey is None:
+            self._health = HealthWatch()
+        else:
+            standings = self._health.judge(survey, asyncio.get_running_loop().time())
+            change = changes.next_change(standings, survey.leader_id)
+        if change is None:
+            self.pending = self._failure = ""
+        else:
+            self.pending = f"{_describe(change)}: {self._failure}" if self._failure else _describe(change)
+        return change
+
+
+def _describe(change: Change) -> str:
+    match change:
+        case Assign(member, role):
+            return f"making {member.name} a {role}"
+        case Transfer(member):
+            return f"handing leadership to {member.name}"
+        case Wait(reason):
+            return reason

@@ -1,0 +1,65 @@
+"""Shows the local node and its peers' answers to the role manager (`dbaccessor.dqlite.roles.manager.Leader`)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from dbaccessor import errors
+from dbaccessor.conf import ControllerConf
+from dbaccessor.dqlite.connection import Connection, Member
+from dbaccessor.dqlite.roles.health import Report, Survey
+from dbaccessor.member import clusterview
+from dbaccessor.member.clusterview import ClusterView
+from dbaccessor.member.ownnode import OwnNode
+from dbaccessor.member.peerwatch import PeerWatch
+from dbaccessor.network.dial import Dialer
+from dbaccessor.state.identity import controller_of
+
+_CHANGE_SECONDS = 5.0
+
+
+@dataclass(frozen=True)
+class Leading:
+    """The cluster while this node leads. `members` may be 0.25 s old: read them again before changing them."""
+
+    dqlite_id: int
+    conf: ControllerConf
+    members: tuple[Member, ...]
+    alive: frozenset[int]
+
+
+@dataclass(frozen=True)
+class LocalLeader:
+    """`leading` and `view` return the present state. `leading` returns None unless this node leads."""
+
+    own: OwnNode
+    peers: PeerWatch
+    dialer: Dialer
+    leading: Callable[[], Leading | None]
+    view: Callable[[], ClusterView]
+
+    def survey(self) -> Survey | None:
+        if (now := self.leading()) is None:
+            return None
+        departed = {m.dqlite_id for m in now.members if controller_of(m.name) in now.conf.departed}
+        reports = {
+            dqlite_id: Report(
+                clusterview.members_of(answer.members),
+                answer.failure_domain,
+                ailing=bool(answer.ailing),
+                retiring=answer.retiring or dqlite_id in departed,
+            )
+            for dqlite_id, answer in self.view().running.items()
+        }
+        terms = self.own.terms
+        progress = terms.progress if terms is not None and terms.word is not None else None
+        return Survey(now.dqlite_id, now.members, reports, progress, self.dialer.timing)
+
+    async def poll(self) -> None:
+        await self.peers.round()
+
+    async def connect(self) -> Connection:
+        if self.own.local is None:
+            raise errors.NotReady("the node has stopped")
+        return await self.own.local.connect(_CHANGE_SECONDS)

@@ -1,0 +1,125 @@
+"""`HealthWatch`: a member is sound only while it answers and stores the leader's entries."""
+
+from __future__ import annotations
+
+import pytest
+
+import rafttalk
+from dbaccessor import timing
+from dbaccessor.dqlite.raft.raftmessages import Messages
+from dbaccessor.dqlite.raft.raftprogress import Acknowledgement, Progress
+from dbaccessor.dqlite.roles.changes import Health
+from dbaccessor.dqlite.roles.health import HealthWatch, Report, Survey
+from dbaccessor.dqlite.wire import Member, Role
+from dbaccessor.network.raftterms import Listener, Terms
+
+
+class Follower:
+    """Member 2, under leader 1. `stores` and `hears` say what it does with new entries and with heartbeats."""
+
+    def __init__(self, role=Role.VOTER):
+        self.members = (Member(1, "controller-0-1", Role.VOTER), Member(2, "controller-1-2", role))
+        self.report = Report(self.members)
+        self.progress, self.watch = Progress(), HealthWatch()
+        self.stores = self.hears = self.leader_writes = True
+        self._now, self._index, self._stored = 0.0, 0, 0
+
+    def after(self, seconds):
+        for _ in range(int(seconds * 2)):
+            self._now += 0.5
+            self._index += self.leader_writes
+            self._stored = self._index if self.stores else self._stored
+            if self.progress is not None:
+                self.progress.sent = (1, self._index)
+                if self.hears:
+                    self.progress.stored[2] = Acknowledgement(self._stored, self._now)
+            reports = {1: Report(), **({2: self.report} if self.report else {})}
+            survey = Survey(1, self.members, reports, self.progress, timing.for_latency())
+            leader, standing = self.watch.judge(survey, self._now)
+            assert leader.health is Health.SOUND
+        return standing
+
+
+def test_a_member_is_sound_only_after_it_has_acknowledged_the_end_of_the_log():
+    follower = Follower(Role.STANDBY)
+    follower.stores = False
+    assert follower.after(2).health is Health.UNSURE
+
+    follower.stores = True
+    assert follower.after(1).health is Health.SOUND
+
+
+def test_a_member_whose_log_lacks_the_present_configuration_is_not_sound():
+    follower = Follower()
+    follower.report = Report((follower.members[0], Member(2, "controller-1-2", Role.STANDBY)))
+
+    assert follower.after(2).health is Health.UNSURE
+
+
+@pytest.mark.parametrize("report", [None, Report(ailing=True)], ids=["silent", "ailing"])
+def test_a_voter_has_failed_when_its_fault_has_lasted_for_the_hold_time(report):
+    follower = Follower()
+    sound, follower.report = follower.report, report
+    assert follower.after(2).health is Health.UNSURE
+    follower.report = sound
+    assert follower.after(1).health is Health.SOUND
+
+    follower.report = report
+    assert follower.after(2).health is Health.UNSURE
+    assert follower.after(1).health is Health.FAILED
+
+
+def test_a_retiring_member_has_failed_at_once_but_still_replicates():
+    follower = Follower()
+    follower.report = Report(follower.members, retiring=True)
+
+    standing = follower.after(0.5)
+
+    assert (standing.health, standing.replicates) == (Health.FAILED, True)
+
+
+@pytest.mark.parametrize(("fault", "leader_writes"), [("stores", True), ("hears", True), ("hears", False)])
+@pytest.mark.parametrize(("role", "health"), [(Role.VOTER, Health.FAILED), (Role.STANDBY, Health.UNSURE)])
+def test_a_member_that_answers_but_acknowledges_nothing_new_lags(fault, leader_writes, role, health):
+    follower = Follower(role)
+    follower.leader_writes = leader_writes
+    assert follower.after(20).health is Health.SOUND
+
+    setattr(follower, fault, False)
+    assert follower.after(5).replicates
+    assert follower.watch.lagging == set()
+    standing = follower.after(7)
+    assert (standing.health, standing.replicates, follower.watch.lagging) == (health, False, {2})
+
+    setattr(follower, fault, True)
+    assert follower.after(1).health is Health.SOUND
+    assert follower.watch.lagging == set()
+
+
+def test_a_spare_gets_no_entries_and_does_not_lag():
+    follower = Follower(Role.SPARE)
+    follower.hears = False
+
+    assert follower.after(20).health is Health.SOUND
+
+
+def test_with_an_unknown_libdqlite_the_members_own_configuration_is_proof_enough():
+    follower = Follower(Role.STANDBY)
+    follower.progress = None
+
+    assert follower.after(20).health is Health.SOUND
+
+
+def test_progress_reads_the_leaders_last_index_and_accepted_results_from_raft_messages():
+    terms = Terms(1)
+    heartbeat = rafttalk.message(1, rafttalk.words(7, 40, 7, 39, 0))
+    queued = rafttalk.message(1, rafttalk.words(7, 30, 7, 29, 0))
+    for _, message in Messages().feed(memoryview(rafttalk.opening(2) + heartbeat + queued)):
+        if message is not None:
+            terms.progress.record_sent(message)
+    accepted = rafttalk.message(2, rafttalk.words(7, 0, 38))
+    rejected = rafttalk.message(2, rafttalk.words(7, 41, 99))
+
+    Listener(terms, 2)(memoryview(rafttalk.opening(2) + accepted + rejected))
+
+    assert (terms.progress.sent, terms.progress.stored[2].last_index) == ((7, 40), 38)
