@@ -111,7 +111,7 @@ def prepare(file: Path, into: Path, *, put_aside: bool, new_cluster: bool, force
     """
     manifest, _ = archive.unpack(file, None)
     where = _target(into, manifest, new_cluster)
-    if (where.store.has_files() or where.store.identity() is not None) and not put_aside:
+    if where.store.has_files() and not put_aside:
         raise CannotRecover(f"{into} holds data: to move this data to {into / 'aside'}, add --put-aside")
     return manifest, newcluster.ask_other_controllers(where, force=force)
 

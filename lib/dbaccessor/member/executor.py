@@ -9,6 +9,7 @@ change that needs several steps, these files include a journal (`dbaccessor.stat
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import logging
 from collections.abc import Callable
 from typing import ParamSpec, TypeVar
@@ -17,13 +18,14 @@ import msgspec
 
 from dbaccessor import errors
 from dbaccessor.conf import ControllerConf
+from dbaccessor.database.connectors import Connector
 from dbaccessor.dqlite import node as dqlite_node
 from dbaccessor.dqlite import nodedir
 from dbaccessor.dqlite.raft import raftlog
 from dbaccessor.member import leaderproof
 from dbaccessor.member.sharedstate import SharedState
 from dbaccessor.network import datacopy
-from dbaccessor.network.dial import RefusedByPeer
+from dbaccessor.network.dial import Caller, RefusedByPeer
 from dbaccessor.network.preamble import MembershipRequest
 from dbaccessor.policy import actions
 from dbaccessor.state import diskchanges
@@ -89,6 +91,7 @@ class Executor:
             case actions.Join():
                 await self._join(action)
             case actions.Forget():
+                await self._require_proof(action.leader)
                 self._forget_identity()
             case actions.Supersede():
                 await self._supersede(action.epoch)
@@ -147,7 +150,13 @@ class Executor:
         self._shared.become(member)
 
     async def _require_proof(self, leader: str) -> None:
-        await leaderproof.require(self._shared.connector, leader, self._shared.timing.hold_seconds)
+        shared = self._shared
+        answer = next((a for a in shared.peers.answers().values() if a.name == leader), None)
+        if answer is None:
+            raise errors.NotReady(f"this node keeps its data, because {leader} does not answer")
+        # Call as a client of the leader's epoch, because this node's own identity may be missing or wrong.
+        client = dataclasses.replace(shared.dialer, caller=Caller(answer.cluster_uuid, answer.epoch))
+        await leaderproof.require(Connector(client), leader, shared.timing.hold_seconds)
 
     async def _copy_data(self, leader: str, identity: Identity) -> Identity:
         """Replace this node's data by a copy of the leader's data. Return the node's identity.

@@ -161,6 +161,7 @@ class SharedState:
         leader = self.cluster_view().leader if running else ""
         state = Answer(
             accepted=True,
+            holds_data=running or self.store.has_files(),
             running=running,
             leader=leader,
             last_term=end.last.term,
@@ -239,13 +240,15 @@ class SharedState:
         cluster = self.identity or self.conf
         end = self._log_end.of(self.identity, running=False)
         known = {k.name for k in members.known if not k.dropped} | {m.name for m in cluster_view.members}
+        word = cluster_view.leaders_word
+        is_removed = self._loop.time() - self._removed_since >= self.timing.hold_seconds
         running = situation.Running(
             cluster_view.own_role,
             cluster_view.leader,
             self.own.silent_seconds,
             self._log_end.of(self.identity, running=True).last,
             answers=self.own.probe is not None,
-            removed=self._loop.time() - self._removed_since >= self.timing.hold_seconds,
+            removed_by=word.name if word is not None and is_removed else "",
             co_voter=cluster_view.co_voter,
             out_of_reach=self.own.terms is not None and self.own.terms.out_of_reach,
         )

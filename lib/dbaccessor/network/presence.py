@@ -87,7 +87,9 @@ class Presence:
         """From now on, answer other controllers with this state of the local node, and with the present identity."""
         conf, identity = self._conf, self.identity
         if identity is None:
-            state = Answer(accepted=True)
+            # Files without an identity may be this cluster's. Then no other node may continue as if they were gone.
+            held = conf.cluster_uuid if conf is not None and conf.bootstrapped and state.holds_data else ""
+            state = Answer(accepted=True, cluster_uuid=held, holds_data=bool(held))
         else:
             state = msgspec.structs.replace(
                 state,
@@ -95,7 +97,6 @@ class Presence:
                 epoch=identity.epoch,
                 dqlite_id=identity.dqlite_id,
                 name=identity.name,
-                holds_data=True,
                 superseded=identity.superseded,
             )
         if conf is not None:
@@ -103,6 +104,7 @@ class Presence:
                 state, controller_id=conf.controller_id, generation=conf.generation, failure_domain=conf.failure_domain
             )
         self.proxy.facts = state
+        self._update_caller()
 
     def targets(self) -> dict[str, str]:
         """Return the id and IP address of every controller that was ever known, except this one."""
@@ -155,11 +157,14 @@ class Presence:
         return tlscontext.Keyring(self._credentials, conf.controller_id)
 
     def _update_caller(self) -> None:
-        me = self.identity
-        if me is not None:
-            self.dialer.caller = dial.Caller(me.cluster_uuid, me.epoch, me.controller_id, me.dqlite_id)
+        me, configured = self.identity, self._conf.controller_id if self._conf is not None else ""
+        # Beside another controller's data, call under the configured id: the certificate allows no other.
+        if me is None or (configured not in ("", me.controller_id) and not self.proxy.facts.running):
+            caller = dial.Caller(controller_id=configured)
         else:
-            self.dialer.caller = dial.Caller(controller_id=self._conf.controller_id if self._conf is not None else "")
+            caller = dial.Caller(me.cluster_uuid, me.epoch, me.controller_id, me.dqlite_id)
+        if caller != self.dialer.caller:
+            self.dialer.caller = caller
 
     def _sent(self, message: Message) -> None:
         if (terms := self.proxy.terms()) is not None:

@@ -62,9 +62,13 @@ class PutAside:
 
 @dataclass(frozen=True)
 class Forget:
-    """Discard this node's identity, as its data is gone. When it rejoins, its old Dqlite id leaves the cluster."""
+    """Discard this node's identity, as its data is gone. When it rejoins, its old Dqlite id leaves the cluster.
+
+    `leader` must first prove that the cluster does not need this node.
+    """
 
     reason: str
+    leader: str
 
 
 @dataclass(frozen=True)

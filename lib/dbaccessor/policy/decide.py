@@ -11,7 +11,8 @@ Three rules outrank all others:
    pass: the configuration names no other controller that could have data; every other member has been silent for
    `hold_seconds`; nothing shows that this node's log is out of date. There is one exception: if one of two voters
    answers but can never vote again, the other voter also goes on alone.
-3. A node starts only on data that certainly belongs to this controller, cluster and epoch. Other data is put aside.
+3. A node starts only on data that certainly belongs to this controller, cluster and epoch. Other data is put aside,
+   but data that this cluster may need only after a leader has proved that it does not (`member.leaderproof`).
 """
 
 from __future__ import annotations
@@ -44,7 +45,8 @@ def decide(view: View) -> Action:
         if verdict is not None:
             return verdict
     elif view.disk.has_files:
-        return PutAside("data without an identity file: its owner is unknown")
+        reason = "data without an identity file: its owner is unknown"
+        return _put_aside_once_led(view, reason, None) if conf.bootstrapped or view.holders else PutAside(reason)
     if view.running is not None and identity is not None:
         return _running(view, conf, identity, view.running)
     if identity is not None:
@@ -94,17 +96,49 @@ def _whose_data(view: View, conf: ControllerConf, identity: Identity) -> Action 
                 f"if the configuration is right, restart {remedies.of(conf).process}: it then moves its data to aside/",
             )
         return None
-    if identity.controller_id != conf.controller_id:
-        return PutAside(f"data of controller {identity.controller_id}; this is controller {conf.controller_id}")
     if not _same_cluster(identity, conf):
         return PutAside(f"data of cluster {identity.cluster_uuid}; the configuration says {conf.cluster_uuid}")
     if not disk.has_files:
-        return Forget(f"the data of {identity.name} is gone; this controller joins under a new id")
+        return _data_is_gone(view, conf, identity)
+    if identity.controller_id != conf.controller_id:
+        reason = f"data of controller {identity.controller_id}; this is controller {conf.controller_id}"
+        return PutAside(reason) if identity.state == "left" else _put_aside_once_led(view, reason, identity)
     if disk.marked_id not in (None, identity.dqlite_id):
-        return PutAside(
-            f"the data directory belongs to Dqlite id {disk.marked_id}, the identity says {identity.dqlite_id}"
-        )
+        reason = f"the data directory belongs to Dqlite id {disk.marked_id}, the identity says {identity.dqlite_id}"
+        return _put_aside_once_led(view, reason, identity)
     return None
+
+
+def _put_aside_once_led(view: View, reason: str, identity: Identity | None) -> PutAside | Wait:
+    """Decide about data on which this node cannot start, but which may hold the cluster's newest writes."""
+    for peer in _leaders(view):
+        if identity is None or peer.epoch == identity.epoch:
+            return PutAside(reason, peer.name)
+    remedy = f"start the other members, or put the right files back; if both are impossible, use {RECOVER}"
+    return Wait("data", f"{reason}; it stays in place until the others have a leader", remedy)
+
+
+def _data_is_gone(view: View, conf: ControllerConf, identity: Identity) -> Forget | Wait:
+    """Keep the identity until the cluster works without it: the data may return, as when a disk is mounted late."""
+    gone = f"the data of {identity.name} is gone"
+    if leaders := _leaders(view):
+        return Forget(f"{gone}; this controller joins under a new id", leaders[0].name)
+    if not conf.others:
+        return _last_one_without_data(conf, held=True)
+    remedy = f"put the data back, or start one of the others; if all have put their data aside, use {RECOVER}"
+    return Wait("data", f"{gone}, and the others have no leader", remedy)
+
+
+def _leaders(view: View) -> list[Peer]:
+    return [peer for peer in view.holders if peer.leader and peer.leader == peer.name]
+
+
+def _last_one_without_data(conf: ControllerConf, *, held: bool) -> Wait:
+    return Wait(
+        "data",
+        f"cluster {conf.cluster_uuid} exists, but its data is not on this controller, the last one",
+        f"put the data back, or use {RECOVER}{'' if held else remedies.of(conf).found}",
+    )
 
 
 def _same_cluster(identity: Identity, conf: ControllerConf) -> bool:
@@ -162,11 +196,7 @@ def _nothing_here(view: View, conf: ControllerConf) -> Action:
         return Bootstrap(f"the configuration names controller {me} to found cluster {conf.cluster_uuid}")
     if not conf.others:
         if conf.bootstrapped or held:
-            return Wait(
-                "data",
-                f"cluster {conf.cluster_uuid} exists, but its data is not on this controller, the last one",
-                f"put the data back, or use {RECOVER}{'' if held else remedies.of(conf).found}",
-            )
+            return _last_one_without_data(conf, held=held)
         if conf.bootstrap_controller != me:
             return Wait(
                 "join", f"controller {conf.bootstrap_controller} is to found the cluster and has no address yet"
@@ -205,11 +235,11 @@ def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
 def _running(view: View, conf: ControllerConf, identity: Identity, running: Running) -> Action:
     if identity.state == "joining":
         return _join(view, conf, resuming=True)
-    if running.removed:
+    if running.removed_by:
         if conf.controller_id in conf.departed or conf.own_address is None:
             return Wait("removed", f"{identity.name} was removed from the cluster", remedies.of(conf).after_removal)
         named = f"the configuration still names controller {conf.controller_id}"
-        return PutAside(f"{identity.name} was removed from the cluster; {named}")
+        return PutAside(f"{identity.name} was removed from the cluster; {named}", running.removed_by)
     if running.out_of_reach and (led := _led_by_another(view, identity)):
         leader = led[0].leader
         return Join(leader, f"{identity.name} is so far behind that it copies the data of {leader}", anew=True)

@@ -36,7 +36,7 @@ class Running:
     - `answers`: it has just reported its leader and its members
     - `silent_seconds`: for how long it has reported no leader, without a break
     - `last`: where its log ends; known once the node has had no leader for `View.hold_seconds`
-    - `removed`: the leader has been reporting for `View.hold_seconds` that this node is not a member
+    - `removed_by`: the leader that has been reporting for `View.hold_seconds` that this node is not a member, or ""
     - `co_voter`: the raft name of the other voter if this node's log names two voters, this node included; else ""
     - `out_of_reach`: the node lacks more of the leader's data than libdqlite can send
     """
@@ -46,7 +46,7 @@ class Running:
     silent_seconds: float = 0.0
     last: LastEntry = NO_ENTRY
     answers: bool = True
-    removed: bool = False
+    removed_by: str = ""
     co_voter: str = ""
     out_of_reach: bool = False
 

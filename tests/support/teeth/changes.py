@@ -237,6 +237,13 @@ async def changed(connector, leader, limit_seconds):
         "tests/unit/dbaccessor/dqlite/test_salvage.py::test_of_a_damaged_log_everything_that_can_be_read_is_left",
     ),
     Change(
+        "a member puts data aside that no leader has vouched for",
+        "dbaccessor.policy.decide:_put_aside_once_led",
+        "lambda view, reason, identity: PutAside(reason)",
+        "tests/unit/dbaccessor/policy/test_decide.py"
+        "::test_data_or_an_id_that_the_cluster_may_need_is_given_up_only_on_a_leaders_proof",
+    ),
+    Change(
         "a dead voter loses its vote before it is replaced",
         "dbaccessor.dqlite.roles.changes:_drop_surplus",
         "lambda holders, wanted, *rest: original(holders, wanted - bool(_with_health(holders, Health.FAILED)), *rest)",

@@ -74,7 +74,7 @@ def test_bootstrap_waits_until_everybody_was_asked():
 def test_an_identity_or_data_forbids_a_bootstrap():
     c = conf(bootstrapped=False)
     lost = Disk(identity=ME)
-    assert isinstance(decide(View(conf=c, disk=lost)), Forget)
+    assert isinstance(decide(View(conf=c, disk=lost)), Wait)
     assert isinstance(decide(View(conf=c, disk=Disk(has_files=True))), PutAside)
 
 
@@ -106,28 +106,39 @@ def test_a_service_that_was_never_told_to_found_its_cluster_is_told_how(addresse
 # Whose data
 
 
+LEADER = member("1", name=NAMES[1], leader=NAMES[1])
+
+
 @pytest.mark.parametrize(
     ("disk", "sentence"),
     [
-        ({"identity": msgspec.structs.replace(ME, controller_id="7")}, "data of controller 7; this is controller 0"),
         ({"identity": msgspec.structs.replace(ME, cluster_uuid="other")}, "data of cluster other"),
-        ({"marked_id": 99}, "belongs to Dqlite id 99"),
-        ({"identity": None}, "without an identity file"),
         ({"identity": msgspec.structs.replace(ME, superseded=E2)}, "was superseded by epoch 2"),
     ],
 )
-def test_data_that_is_not_surely_ours_is_put_aside_and_never_started(disk, sentence):
+def test_data_of_another_cluster_or_an_old_epoch_is_put_aside_at_once(disk, sentence):
     action = decide(View(conf=conf(), disk=dataclasses.replace(GOOD, **disk)))
     assert isinstance(action, PutAside)
     assert sentence in action.reason
 
 
-def test_a_wiped_directory_means_a_lost_identity_and_then_a_join_under_a_new_id():
-    peers = (member("1", leader="controller-1-101"), member("2"))
-    forgetting = decide(View(conf=conf(), disk=Disk(identity=ME), peers=peers))
-    assert isinstance(forgetting, Forget)
-    assert "joins under a new id" in forgetting.reason
-    assert isinstance(decide(View(conf=conf(), peers=peers)), Join)
+@pytest.mark.parametrize(
+    ("disk", "kind", "sentence"),
+    [
+        ({"identity": msgspec.structs.replace(ME, controller_id="7")}, PutAside, "data of controller 7; this is"),
+        ({"marked_id": 99}, PutAside, "belongs to Dqlite id 99"),
+        ({"identity": None}, PutAside, "without an identity file"),
+        ({"has_files": False, "marked_id": None}, Forget, "is gone"),
+    ],
+)
+def test_data_or_an_id_that_the_cluster_may_need_is_given_up_only_on_a_leaders_proof(disk, kind, sentence):
+    leaderless = View(conf=conf(), disk=dataclasses.replace(GOOD, **disk), peers=(member("1"), silent("2")))
+
+    waiting, giving_up = decide(leaderless), decide(dataclasses.replace(leaderless, peers=(LEADER, member("2"))))
+
+    assert isinstance(waiting, Wait) and sentence in waiting.reason
+    assert isinstance(giving_up, kind) and sentence in giving_up.reason
+    assert giving_up.leader == NAMES[1]
 
 
 def test_a_newer_epoch_is_recorded_before_anything_else_running_or_not():
@@ -250,7 +261,7 @@ def test_a_rival_epoch_is_shown_while_serving():
 
 
 def test_a_removed_member_gives_up_its_data_if_it_is_named_still_and_waits_if_it_departed():
-    removed = Running("voter", "", 10.0, LastEntry(3, 50), removed=True)
+    removed = Running("voter", "", 10.0, LastEntry(3, 50), removed_by=NAMES[1])
     peers = (member("1", leader=NAMES[1]),)
     assert isinstance(decide(View(conf=conf(), disk=GOOD, running=removed, peers=peers)), PutAside)
     gone = conf(db_bind_addresses={"1": "10.0.0.11"}, departed=("0",))
@@ -599,7 +610,7 @@ def test_over_every_combination_the_irreversible_actions_need_all_their_reasons(
         silent("1", None),
         blank("1"),
         member("1"),
-        member("1", leader=NAMES[1]),
+        LEADER,
         member("1", epoch=E2),
         member("1", empty=True),
     )

@@ -75,7 +75,7 @@ RUNS = (
     Running("voter", NAMES[1], 0.0, LAST),
     Running("voter", "", 0.0, answers=False),
     Running("voter", "", 10.0, answers=False),
-    Running("voter", "", 10.0, LAST, removed=True),
+    Running("voter", "", 10.0, LAST, removed_by=NAMES[1]),
     Running("voter", "", 10.0, LAST, co_voter=NAMES[1]),
 )
 
@@ -88,7 +88,7 @@ ONE = (
     Peer("1"),
     Peer("1", answers=True, holds_data=False),
     member("1"),
-    member("1", leader=NAMES[1]),
+    member("1", name=NAMES[1], leader=NAMES[1]),
     member("1", epoch=E1_OTHER),
     member("1", epoch=E1_OTHER, leader=NAMES[1]),
     member("1", epoch=E2),
@@ -170,7 +170,19 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
             and own(v).own_address is not None
         ),
     ),
-    (Wait, "data", "cluster .* exists, but its data is not on this controller, the last one", nothing),
+    (
+        Wait,
+        "data",
+        "cluster .* exists, but its data is not on this controller, the last one",
+        lambda v: not v.disk.has_files and not own(v).others,
+    ),
+    (Wait, "data", "the data of .* is gone, and the others have no leader", lambda v: not v.disk.has_files),
+    (
+        Wait,
+        "data",
+        ".*; it stays in place until the others have a leader",
+        lambda v: v.disk.has_files and not v.running,
+    ),
     (
         Wait,
         "join",
@@ -248,13 +260,13 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
         PutAside,
         "",
         "controller-0-100 was removed from the cluster; the configuration still names controller 0",
-        lambda v: v.running is not None and v.running.removed and own(v).own_address is not None,
+        lambda v: v.running is not None and v.running.removed_by and own(v).own_address is not None,
     ),
     (
         Wait,
         "removed",
         "controller-0-100 was removed from the cluster",
-        lambda v: v.running is not None and v.running.removed,
+        lambda v: v.running is not None and v.running.removed_by,
     ),
     (
         Forget,
