@@ -67,9 +67,8 @@ class Daemon:
     def __init__(self, state_dir: Path, start_permit: Path | None, library: native.Library) -> None:
         loop = asyncio.get_running_loop()
         self._loop = loop
-        self._node = own = Node(state_dir, start_permit)
         notifier = Notifier(shlex.split(os.environ.get("HA_CONTROLLER_NOTIFY", "")))
-        own.worker.charm_hooks.notify = notifier.ask
+        self._node = own = Node(state_dir, start_permit, notifier.ask)
         facts = {
             "code": os.environ.get("HA_CONTROLLER_CODE", ""),
             "version": __version__,

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import logging
 import os
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -34,9 +35,11 @@ class Fatal(Exception):
 class Node:
     """The worker that runs the node. When cancelled, it hands its leader and voter roles to others, then stops."""
 
-    def __init__(self, state_dir: Path, start_permit: Path | None = None) -> None:
+    def __init__(
+        self, state_dir: Path, start_permit: Path | None = None, request_hook: Callable[[], None] = lambda: None
+    ) -> None:
         self.state_dir = state_dir
-        self.worker = dbworker.Worker(state_dir, schema.VERSION, start_permit)
+        self.worker = dbworker.Worker(state_dir, schema.VERSION, start_permit, request_hook)
         self.databases = Databases(self.worker)
         self._started = False
 

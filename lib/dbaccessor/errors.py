@@ -67,7 +67,7 @@ IOERR: Final = 10
 NOT_FOUND: Final = 12
 CONSTRAINT: Final = 19
 RANGE: Final = 25
-TOO_LARGE: Final = CONSTRAINT | 2 << 8  # SQLITE_CONSTRAINT_COMMITHOOK, see `dqlite.guards.commitlimit`.
+TOO_LARGE: Final = CONSTRAINT | 2 << 8  # SQLITE_CONSTRAINT_COMMITHOOK, see `dqlite.workarounds.commitlimit`.
 NOT_LEADER: Final = IOERR | 40 << 8
 LEADERSHIP_LOST: Final = IOERR | 41 << 8
 

@@ -22,9 +22,10 @@ from typing import Any, TypeVar
 import freezing
 import preloaded
 from dbaccessor import errors
-from dbaccessor.dqlite import node, quorum, walguard
+from dbaccessor.dqlite import node, quorum
 from dbaccessor.dqlite.connection import Connection, Member, Role
 from dbaccessor.dqlite.raft import newlog
+from dbaccessor.dqlite.workarounds import walguard
 from dbaccessor.network.raftterms import OwnTerms
 
 LATENCY_MS = 10

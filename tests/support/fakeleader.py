@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -45,7 +44,7 @@ def request(operation: str, n: int, dqlite_id: int | None = None) -> MembershipR
 
 
 class Leader:
-    """Controller 0 leads these members, and stands for the state that the worker's parts share.
+    """Controller 0 leads these members, as the role manager and `Membership` see it.
 
     `told` has the requests to its node. A member stores each change of the configuration after a moment.
     """
@@ -61,8 +60,6 @@ class Leader:
         self.refusal: errors.DbAccessorError | None = None
         self.connected = 0
         self.timing = TIMING
-        self.databases = SimpleNamespace(database=lambda _: None)
-        self.leader = self
         self.roles = RoleManager(cast(Any, self))
         self._stored = tuple(members)
 
@@ -117,7 +114,7 @@ class Leader:
 def play(leader: Leader, work: Callable[[Membership], Awaitable[Any]]) -> Any:
     async def inside() -> Any:
         async with asyncio.timeout(60):
-            return await work(Membership(cast(Any, leader)))
+            return await work(Membership(leader, leader.roles, leader, None))
 
     return jumpingloop.run(inside())
 

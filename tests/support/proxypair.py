@@ -12,9 +12,11 @@ from typing import Any
 import pytest
 
 from dbaccessor import timing
-from dbaccessor.network import localnode, preamble
+from dbaccessor.dqlite import localnode
+from dbaccessor.dqlite.localnode import MemberFact
+from dbaccessor.network import preamble
 from dbaccessor.network.dial import AddressBook, Caller, Dialer
-from dbaccessor.network.preamble import Answer, Hello, MemberFact, MembershipRequest, Outcome
+from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcome
 from dbaccessor.network.proxy import Proxy
 from dbaccessor.network.raftdial import RaftDialer
 from dbaccessor.network.raftterms import Terms
@@ -40,7 +42,10 @@ class Controller:
         self.dqlite_id = secrets.randbelow(1 << 62) + 1
         self.name = node_name(controller_id, self.dqlite_id)
         self.hellos: list[Hello] = []
-        self.proxy = ProxyOfNoNode(self._done, self.hellos.append)
+        self.refused: list[str] = []
+        self.proxy = ProxyOfNoNode(
+            self._done, self.hellos.append, terms=lambda: self.terms, on_refused=self.refused.append
+        )
         self.proxy.facts = Answer(
             accepted=True,
             controller_id=controller_id,
@@ -51,7 +56,6 @@ class Controller:
             running=True,
         )
         self.terms: Terms | None = self.run(1)
-        self.proxy.terms = lambda: self.terms
         self.answers: list[Answer] = []
         caller = Caller("u", EPOCH, controller_id, self.dqlite_id)
         self.dialer = Dialer(caller, AddressBook(), timing.for_latency(50), self.answers.append)

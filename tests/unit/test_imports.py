@@ -161,7 +161,17 @@ def test_no_folder_of_charm_and_libraries_is_too_full_to_know_by_heart():
 def test_c_is_declared_where_the_library_is_loaded_and_guarded_only():
     declaring = {m for m in modules() if {"cffi", "ctypes"} & set(imports(m)) and not m.startswith("localjuju.")}
 
-    assert declaring == {f"dbaccessor.dqlite.{name}" for name in ("native", "walguard", "guards.sqlitehooks")}
+    assert declaring == {
+        f"dbaccessor.dqlite.{name}" for name in ("native", "workarounds.walguard", "workarounds.sqlitehooks")
+    }
+
+
+def test_each_workaround_names_its_versions_its_test_and_its_end():
+    for name in below("dbaccessor.dqlite.workarounds")[1:]:
+        *_, versions, test, end = ast.get_docstring(ast.parse(modules()[name].read_text())).splitlines()
+
+        assert versions.startswith("Versions: ") and end.startswith("Remove when: "), name
+        assert (ROOT / test.split()[1]).is_file(), name
 
 
 # What runs on machines that are no controllers: agents and clients. They have neither libdqlite nor an engine.

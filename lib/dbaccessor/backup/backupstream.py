@@ -22,7 +22,7 @@ from dbaccessor.backup.logcontent import Content
 from dbaccessor.database import retry
 from dbaccessor.database.database import Connector
 from dbaccessor.dqlite.raft import raftlog
-from dbaccessor.network import datacopy
+from dbaccessor.dqlite.workarounds import datacopy
 from dbaccessor.network.dial import Dialer
 from dbaccessor.schema.namespaces import CONTROLLER
 

@@ -11,9 +11,8 @@ from pathlib import Path
 
 from dbaccessor.backup import archive, databaselist
 from dbaccessor.backup.archive import Manifest
-from dbaccessor.dqlite import node
+from dbaccessor.dqlite import localnode, node
 from dbaccessor.dqlite.raft import newlog
-from dbaccessor.network import localnode
 from dbaccessor.recover import newcluster
 from dbaccessor.recover.newcluster import CannotRecover, Target
 from dbaccessor.schema import quoted

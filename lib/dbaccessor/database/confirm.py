@@ -41,7 +41,7 @@ class Confirmer:
     voter can confirm reads of several databases.
     """
 
-    def __init__(self, connector: Connector) -> None:
+    def __init__(self, connector: Connector, on_round: Callable[[str], None] = lambda _: None) -> None:
         self._connector = connector
         self._identity: object = None
         # The last confirmed leader ("" for none), and the voters at that time. Only used to choose the voters to ask.
@@ -55,7 +55,7 @@ class Confirmer:
         self._informants: dict[str, Voter] = {}
         # Called with the result of each confirmation: "beside" if the voters confirmed a read while it ran, "after" if
         # they confirmed it afterwards, and "unconfirmed" if they did not confirm it.
-        self.on_round: Callable[[str], None] = lambda result: None
+        self._on_round = on_round
 
     def ask_beside(self, connection: Connection) -> Round | None:
         """Return a Round that polls the voters while a read runs, or None if the read must be confirmed afterwards."""
@@ -82,7 +82,7 @@ class Confirmer:
         """Return whether the round confirms the read that returned `members`. If not, call `confirm_read` next."""
         confirmed = await self._hear(round_, connection, members)
         if confirmed:
-            self.on_round("beside")
+            self._on_round("beside")
         return confirmed
 
     async def _hear(self, round_: Round | None, connection: Connection, members: tuple[Member, ...]) -> bool:
@@ -114,10 +114,10 @@ class Confirmer:
             if not await self._hear(round_, connection, members):
                 await self._ask_followers(connection, _voters_among(members), deadline)
         except BaseException:
-            self.on_round("unconfirmed")
+            self._on_round("unconfirmed")
             connection.close()
             raise
-        self.on_round("after")
+        self._on_round("after")
 
     async def confirm_read(
         self, connection: Connection, members: tuple[Member, ...] | None = None, *, deadline: float

@@ -15,9 +15,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dbaccessor import errors, timing
 from dbaccessor.database import retry
 from dbaccessor.dqlite.connection import Connection
-from dbaccessor.dqlite.guards import interrupts
+from dbaccessor.dqlite.localnode import LocalNode
+from dbaccessor.dqlite.workarounds import interrupts
 from dbaccessor.network.dial import AddressBook, Caller, Conversation, Dialer, DialError
-from dbaccessor.network.localnode import LocalNode
 from dbaccessor.network.preamble import Answer
 from dbaccessor.network.raftterms import OwnTerms, RemoteTerms, Terms
 from dbaccessor.state.identity import Epoch, dqlite_id_of

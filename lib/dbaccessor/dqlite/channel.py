@@ -13,7 +13,8 @@ from collections.abc import AsyncIterator, Callable
 from typing import TypeVar, cast
 
 from dbaccessor import errors, transports
-from dbaccessor.dqlite import draining, wire
+from dbaccessor.dqlite import wire
+from dbaccessor.dqlite.workarounds import draining
 
 # A response usually takes a millisecond. After this long, the leader may have changed, so `on_slow` is called.
 SLOW_SECONDS = 0.3

@@ -12,9 +12,9 @@ from collections.abc import Callable
 from dbaccessor import errors
 from dbaccessor.dqlite import batch, statements, wire
 from dbaccessor.dqlite.channel import Channel, encode
-from dbaccessor.dqlite.guards import interrupts
 from dbaccessor.dqlite.results import Result, Rows, read_rows
 from dbaccessor.dqlite.wire import Member, Parameters, RequestType, Role, Value
+from dbaccessor.dqlite.workarounds import interrupts
 
 __all__ = ["Connection", "Member", "Role", "Value"]
 
@@ -43,7 +43,7 @@ class Question:
 class Connection(Channel):
     """`name` is the node's raft name. `dialled_as` is the caller's cluster and epoch at the time of connecting.
 
-    `token` is the one in the connection's Hello (`dbaccessor.dqlite.guards.interrupts`), or 0.
+    `token` is the one in the connection's Hello (`dbaccessor.dqlite.workarounds.interrupts`), or 0.
     """
 
     def __init__(

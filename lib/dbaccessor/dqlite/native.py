@@ -12,7 +12,7 @@ from typing import Any
 import cffi
 
 from dbaccessor import errors
-from dbaccessor.dqlite import walguard
+from dbaccessor.dqlite.workarounds import walguard
 
 OLDEST = (1, 18, 0)
 # Versions on which the functional tests have passed. Debian 13's package 1.18.1 reports 1.18.0; `scripts/debian13` runs
@@ -67,7 +67,7 @@ class Library:
     """The loaded library. `ffi` and `c` are cffi's own objects.
 
     `proven` says that the functional tests have passed on this version, and that the node survives write-ahead logs of
-    any length (`dbaccessor.dqlite.walguard`). `load` sets it.
+    any length (`dbaccessor.dqlite.workarounds.walguard`). `load` sets it.
     """
 
     def __init__(self, ffi: Any, c: Any) -> None:

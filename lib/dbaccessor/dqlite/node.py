@@ -17,10 +17,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from dbaccessor import errors, timing
-from dbaccessor.dqlite import native, nodehandle
+from dbaccessor.dqlite import native
 from dbaccessor.dqlite.raft import raftfiles, raftlog, snapshotfile
 from dbaccessor.dqlite.raft.raftfiles import Listing
 from dbaccessor.dqlite.raft.raftlog import LastEntry
+from dbaccessor.dqlite.workarounds import nodehandle
 
 log = logging.getLogger(__name__)
 

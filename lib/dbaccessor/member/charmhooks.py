@@ -12,6 +12,8 @@ import logging
 import math
 import time
 from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
 
 import msgspec
 
@@ -20,11 +22,13 @@ from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite.connection import Member, Role
 from dbaccessor.dqlite.raft import raftlog
 from dbaccessor.dqlite.raft.raftlog import NO_ENTRY
-from dbaccessor.member import statusdocument
 from dbaccessor.member.clusterview import ClusterView
-from dbaccessor.member.sharedstate import SharedState
+from dbaccessor.member.memberrecords import MemberRecords
+from dbaccessor.member.roster import Roster
 from dbaccessor.policy import headline
+from dbaccessor.state.diskhealth import Disk
 from dbaccessor.state.identity import DbState, Identity, controller_of
+from dbaccessor.state.store import Store
 from dbaccessor.status import Headline, Line
 
 log = logging.getLogger(__name__)
@@ -50,11 +54,19 @@ class Shown(msgspec.Struct, frozen=True):
     clients: str | None = None  # A digest of what the hook has told related applications, "" if nothing yet.
 
 
+@dataclass(kw_only=True)
 class CharmHooks:
     """Watches for changes that the charm has to act on, and then calls `notify`, which requests a hook."""
 
-    def __init__(self, shared: SharedState) -> None:
-        self._shared = shared
+    store: Store
+    disk: Disk
+    roster: Roster
+    records: MemberRecords
+    cluster_view: Callable[[], ClusterView]
+    status: Callable[[], dict[str, Any]]
+    notify: Callable[[], None]
+
+    def __post_init__(self) -> None:
         self._pause = _FIRST_PAUSE_SECONDS
         self._due: float | None = None
         self._hook_due = 0.0
@@ -62,12 +74,11 @@ class CharmHooks:
         self._shown = Shown()
         # A digest of what related applications should know now. The API server sets this.
         self.present_clients: str | None = None
-        self.notify: Callable[[], None] = lambda: None
 
     @property
     def db_state(self) -> DbState | None:
         """Return what the charm has to publish about this node, None while the node is no member."""
-        return self._shared.db_state
+        return self.store.db_state() if self.cluster_view().identity is not None else None
 
     @property
     def clients(self) -> str | None:
@@ -79,30 +90,30 @@ class CharmHooks:
         self.notify = lambda: None
 
     async def run(self) -> None:
-        shared = self._shared
         while True:
             await ticks.following_tick(_LOOK_SECONDS)
-            identity, cluster_view = shared.identity, shared.cluster_view()
-            if identity is not None and cluster_view.leader and shared.announced:
+            cluster_view = self.cluster_view()
+            identity = cluster_view.identity
+            if identity is not None and cluster_view.leader and self.records.announced:
                 try:
                     await self.update(identity, cluster_view)
                 except OSError as error:
-                    log.log(logging.DEBUG if shared.disk.problem else logging.WARNING, "db-state: %s", error)
-            self.compare(headline.of(statusdocument.of(shared)))
-            self.ask_for_a_newer_map(shared.conf, cluster_view)
+                    log.log(logging.DEBUG if self.disk.problem else logging.WARNING, "db-state: %s", error)
+            self.compare(headline.of(self.status()))
+            self.ask_for_a_newer_map(self.roster.conf, cluster_view)
 
     async def update(self, identity: Identity, cluster_view: ClusterView) -> None:
         """Save a new db-state if the role or the voters have changed, with a log index at or after that change."""
-        fresh = db_state(identity, cluster_view.members, self._shared.db_state)
-        if fresh is None or fresh == self._shared.db_state:
+        before = self.store.db_state()
+        fresh = db_state(identity, cluster_view.members, before)
+        if fresh is None or fresh == before:
             return
         await asyncio.sleep(_WRITTEN_SECONDS)
-        if self._shared.identity != identity:
+        if self.cluster_view().identity != identity:
             return
-        last = raftlog.last_entry_on_disk(self._shared.store.data_dir) or NO_ENTRY
+        last = raftlog.last_entry_on_disk(self.store.data_dir) or NO_ENTRY
         fresh = msgspec.structs.replace(fresh, last_index=last.index, last_term=last.term)
-        self._shared.store.save_db_state(fresh)
-        self._shared.db_state = fresh
+        self.store.save_db_state(fresh)
         log.info("new db-state: role %s, voters %s, index %d", fresh.role, ", ".join(fresh.voters), last.index)
         self.notify()
 

@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 from dbaccessor.dqlite.connection import Member, Role
-from dbaccessor.network.localnode import Probe
-from dbaccessor.network.preamble import Answer, MemberFact, RolesReport
+from dbaccessor.dqlite.localnode import MemberFact, Probe
+from dbaccessor.network.preamble import Answer, RolesReport
 from dbaccessor.policy import epochs
 from dbaccessor.state.identity import Identity
 
@@ -79,10 +79,16 @@ class ClusterView:
         """Return why members that answer cannot do their part, by Dqlite id. A member's own report comes first."""
         told = {a.dqlite_id: _ASTRAY for a in self.answers.values() if a.dqlite_id in self.alive and self._is_astray(a)}
         told |= dict.fromkeys(self.roles.lagging & self.alive, _LAGGING)
-        told |= {dqlite_id: answer.ailing for dqlite_id, answer in self.running.items() if answer.ailing}
-        if self.identity is not None and self.own.ailing:
-            told[self.identity.dqlite_id] = self.own.ailing
+        if (me := self.identity) is not None:
+            # A faulty disk may have stopped a member's node. Its controller still reports the cause.
+            told |= {a.dqlite_id: a.ailing for a in self.answers.values() if a.ailing and a.epoch == me.epoch}
+            told |= {me.dqlite_id: self.own.ailing} if self.own.ailing else {}
         return told
+
+    @property
+    def domains(self) -> dict[int, str]:
+        """Return the failure domains of the nodes that run, by Dqlite id."""
+        return {dqlite_id: answer.failure_domain for dqlite_id, answer in self.running.items()}
 
     @property
     def rivals(self) -> list[str]:

@@ -1,6 +1,6 @@
 """Carries out commands from outside: stop, leave for good, be the only member, hand leadership over, restart.
 
-Commands come at any moment from the service manager, the charm, an operator, or `dbaccessor.member.walwatch`.
+Commands come at any moment from the service manager, the charm, an operator, or the watch on the write-ahead log.
 They stop or change the node under the lock `acting`, which each step of the worker needs too. While `leaving` or
 `stopping` is set, the worker decides nothing.
 """
@@ -11,25 +11,33 @@ import asyncio
 import logging
 import random
 import time
+from collections.abc import Callable
 from contextlib import closing
+from dataclasses import dataclass
 
 import msgspec
 
 from dbaccessor import errors, naturalorder
 from dbaccessor.dqlite import quorum
 from dbaccessor.dqlite.connection import Role
+from dbaccessor.dqlite.localnode import LocalNode
 from dbaccessor.dqlite.raft import raftlog
 from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.member.executor import Executor
-from dbaccessor.member.sharedstate import SharedState
-from dbaccessor.member.waits import Handover
-from dbaccessor.network.dial import DialError
-from dbaccessor.network.localnode import LocalNode
+from dbaccessor.member.monitor import Monitor
+from dbaccessor.member.ownnode import OwnNode
+from dbaccessor.member.peerwatch import PeerWatch
+from dbaccessor.member.roster import Roster
+from dbaccessor.member.waits import Departure, Handover, StatusRecord
+from dbaccessor.network.dial import Dialer, DialError
 from dbaccessor.network.preamble import MembershipRequest, Outcome
+from dbaccessor.network.presence import Presence
 from dbaccessor.policy import forcedrebuild
 from dbaccessor.policy.actions import Reconfigure
 from dbaccessor.policy.decide import restart_problem
+from dbaccessor.schema.namespaces import Databases
 from dbaccessor.state.identity import Identity
+from dbaccessor.state.store import Store
 
 log = logging.getLogger(__name__)
 
@@ -40,58 +48,69 @@ _PATIENCE_SECONDS = 2.0
 _FINISH_SECONDS = 30.0
 
 
+@dataclass(kw_only=True)
 class Commands:
-    """Carries out one command at a time. Use this on the worker's loop."""
+    """Carries out one command at a time. Use this on the worker's loop. `wake` makes the worker decide at once."""
 
-    def __init__(self, shared: SharedState, executor: Executor) -> None:
-        self._shared = shared
-        self._executor = executor
+    store: Store
+    roster: Roster
+    presence: Presence
+    own: OwnNode
+    peers: PeerWatch
+    databases: Databases
+    monitor: Monitor
+    executor: Executor
+    status_record: StatusRecord
+    departure: Departure
+    wake: asyncio.Event
+
+    def __post_init__(self) -> None:
         self.acting = asyncio.Lock()
         # The error after which only a new process can continue, else None. A command sets it, and the worker raises it.
         self.failure: RuntimeError | None = None
 
     async def stop(self) -> None:
         """Hand leadership and vote to other members, and stop the node. The caller then cancels `Worker.run`."""
-        self._shared.stopping = True
+        self.departure.stopping = True
         async with self.acting:
-            self._shared.status_record.set_state("stopped", "it was told to stop")
-            self._shared.databases.close()
-            cluster_view = self._shared.cluster_view()
+            self.status_record.set_state("stopped", "it was told to stop")
+            self.databases.close()
+            cluster_view = self.monitor.cluster_view()
             if cluster_view.leader and len(cluster_view.members) > 1:
                 await self._hand_over(cluster_view)
-            self._shared.raft_dialer.stop()  # Retries of failed connections would delay the node's stop.
-            ran = self._shared.own.running
-            await self._shared.own.stop()
+            self.presence.raft_dialer.stop()  # Retries of failed connections would delay the node's stop.
+            ran = self.own.running
+            await self.own.stop()
             if ran:
                 # Record where the closed segments of the log end, so that the next start notices a missing segment.
-                self._shared.known.save(closed=raftlog.closed_until(self._shared.store.data_dir))
-            self._shared.publish()
+                self.roster.known.save(closed=raftlog.closed_until(self.store.data_dir))
+            self.monitor.publish()
 
     async def finish(self) -> None:
         """Wait for a node that was stuck when `stop` returned. Call this if the process keeps running afterwards."""
-        self._shared.raft_dialer.stop()
-        await self._shared.own.finish(_FINISH_SECONDS)
+        self.presence.raft_dialer.stop()
+        await self.own.finish(_FINISH_SECONDS)
 
     async def leave(self) -> Outcome:
         """Ask the leader to remove this node for good. Idempotent. After a failure, the outcome says why."""
-        identity, local = self._shared.identity, self._shared.own.local
+        identity, local = self.monitor.identity, self.own.local
         if identity is not None and identity.state == "left":
             return self._have_left(identity, Outcome(True, "left already"))
         if identity is None or local is None:
             return Outcome(False, "this node is no member, or does not run")
-        if len(self._shared.cluster_view().members) < 2:
+        if len(self.monitor.cluster_view().members) < 2:
             return Outcome(False, "this is the last controller")
-        self._shared.leaving = True
-        self._shared.publish()
+        self.departure.leaving = True
+        self.monitor.publish()
         outcome = Outcome(False, "it was not done")
         try:
-            self._shared.status_record.set_state("leaving", "asking the leader to remove this node")
-            outcome = await request_removal(self._shared, identity, local)
+            self.status_record.set_state("leaving", "asking the leader to remove this node")
+            outcome = await request_removal(self.presence.dialer, self.monitor.cluster_view, identity, local)
             async with self.acting:
-                identity = self._shared.identity
+                identity = self.monitor.identity
                 if outcome.done and identity is not None:
                     outcome = self._have_left(msgspec.structs.replace(identity, state="left"), outcome)
-                    await self._executor.stop_node()
+                    await self.executor.stop_node()
         except TimeoutError:
             outcome = Outcome(False, f"no leader removed this node within {_LEAVE_SECONDS:g} s")
         except (errors.DbAccessorError, OSError) as error:
@@ -99,15 +118,15 @@ class Commands:
         except RuntimeError as error:
             self.failure = error  # The node has left, and `outcome` says so. But it did not stop, so the process ends.
         finally:
-            self._shared.leaving = False
+            self.departure.leaving = False
         log.info("leaving: %s", outcome.reason)
         return outcome
 
     def _have_left(self, left: Identity, outcome: Outcome) -> Outcome:
         """Record that this node has left, and return `outcome`. If the record cannot be saved, return a failure."""
-        self._shared.become(left)
+        self.monitor.become(left)
         try:
-            self._shared.store.save_identity(left)
+            self.store.save_identity(left)
         except OSError as error:
             return Outcome(
                 False,
@@ -119,8 +138,8 @@ class Commands:
     async def rebuild(self, force: bool) -> Outcome:
         """Make this node the only member, because an operator asks for it. The others join again."""
         async with self.acting:
-            cluster_view = await self._shared.look()
-            problem, remedy = self._shared.connection_problem()
+            cluster_view = await self.monitor.look()
+            problem, remedy = self.monitor.connection_problem()
             if problem and not force:
                 # A local connection problem can make running controllers seem down. So always require force here.
                 outcome = Outcome(
@@ -130,14 +149,14 @@ class Commands:
                 )
             else:
                 voters = frozenset(m.name for m in cluster_view.members if m.role == Role.VOTER)
-                plan = forcedrebuild.plan(self._shared.view(cluster_view), voters, force=force)
+                plan = forcedrebuild.plan(self.monitor.view(cluster_view, self.executor.damage), voters, force=force)
                 outcome = Outcome(False, plan) if isinstance(plan, str) else await self._go_on_alone(plan, problem)
         log.warning("rebuild-cluster%s: %s", " with force" if force else "", outcome.reason)
-        self._shared.wake.set()
+        self.wake.set()
         return outcome
 
     async def _go_on_alone(self, planned: Reconfigure, connection_problem: str) -> Outcome:
-        before = self._shared.identity
+        before = self.monitor.identity
         left_behind = ", ".join(naturalorder.sort(planned.dropping)) or "none"
         done = f"this node is the only member now, left behind: {left_behind}"
         if planned.gives_up:
@@ -145,13 +164,13 @@ class Commands:
         if connection_problem:
             done += f"; perhaps they ran, and only this controller could not reach them: {connection_problem}"
         try:
-            await self._executor.go_on_alone(planned)
+            await self.executor.go_on_alone(planned)
         except RuntimeError as error:
             self.failure = error
             return Outcome(False, f"{error}; this process ends, and the next one goes on")
         except (errors.DbAccessorError, OSError) as error:
             problem = f"{type(error).__name__}: {error}"
-            now = self._shared.identity
+            now = self.monitor.identity
             if before is None or now is None or now.epoch == before.epoch:
                 return Outcome(False, problem)
             # Report success despite the error: the new epoch is saved for good, and the worker will start the node.
@@ -168,8 +187,8 @@ class Commands:
 
     async def give_leadership_away(self) -> str:
         """Hand leadership over. Return the new leader, "" if none could keep it. Raises DbAccessorError or OSError."""
-        identity, local, cluster_view = self._shared.identity, self._shared.own.local, self._shared.cluster_view()
-        if identity is None or local is None or self._shared.stopping:
+        identity, local, cluster_view = self.monitor.identity, self.own.local, self.monitor.cluster_view()
+        if identity is None or local is None or self.departure.stopping:
             return ""
         if not quorum.has_quorum(cluster_view.members, cluster_view.alive - {identity.dqlite_id, *cluster_view.ailing}):
             # The others have no quorum without this node, which may restart after a handover. The new leader would then
@@ -182,42 +201,42 @@ class Commands:
         async with self.acting:
             # Do nothing during a stop or a leave: the worker would not start the node again, and a leaving node must
             # run until the leader has removed it.
-            if self._shared.stopping or self._shared.leaving:
+            if self.departure.stopping or self.departure.leaving:
                 return
-            view = self._shared.view(await self._shared.look())
-            problem = self._shared.connection_problem()[0] or restart_problem(view)
+            view = self.monitor.view(await self.monitor.look(), self.executor.damage)
+            problem = self.monitor.connection_problem()[0] or restart_problem(view)
             if problem:
                 raise errors.NotReady(f"the node would not be started again: {problem}")
-            await self._executor.stop_node()
-        self._shared.wake.set()
+            await self.executor.stop_node()
+        self.wake.set()
 
     async def _hand_over(self, cluster_view: ClusterView) -> None:
         """Hand over leadership, then the vote. After the first step, the other members can already write again."""
-        identity, local = self._shared.identity, self._shared.own.local
+        identity, local = self.monitor.identity, self.own.local
         if cluster_view.own_role != "voter":
             log.info("nothing to hand over: this node has no vote")
             return
-        self._shared.publish()
+        self.monitor.publish()
         began = time.monotonic()
         if cluster_view.leading and identity is not None and local is not None:
             try:
                 await hand_leadership_over(identity, local, cluster_view)
             except (errors.DbAccessorError, OSError) as error:
                 log.warning("leadership could not be handed over: %s", error)
-        result = await self._await_replacement(began + self._shared.timing.handover_seconds)
+        result = await self._await_replacement(began + self.presence.dialer.timing.handover_seconds)
         log.info("handover: %s", result)
-        self._shared.status_record.handed_over(Handover(result, round(time.monotonic() - began, 3)))
+        self.status_record.handed_over(Handover(result, round(time.monotonic() - began, 3)))
 
     async def _await_replacement(self, deadline: float) -> str:
         """Wait until the leader has given this retiring node's vote to another member. Return a Handover's result."""
-        while (view := self._shared.cluster_view()).own_role == "voter":
+        while (view := self.monitor.cluster_view()).own_role == "voter":
             if not _can_be_replaced(view):
                 return "kept-vote"
             if time.monotonic() >= deadline:
                 return "too-late"
             await asyncio.sleep(_PAUSE_SECONDS)
-            await self._shared.peers.round()
-            await self._shared.own.look()
+            await self.peers.round()
+            await self.own.look()
         return "done"
 
 
@@ -229,7 +248,9 @@ def _can_be_replaced(view: ClusterView) -> bool:
     return len(staying) >= quorum.VOTERS and quorum.has_quorum(view.members, view.alive) and not earlier_version
 
 
-async def request_removal(shared: SharedState, identity: Identity, local: LocalNode) -> Outcome:
+async def request_removal(
+    dialer: Dialer, cluster_view: Callable[[], ClusterView], identity: Identity, local: LocalNode
+) -> Outcome:
     """Ask the leader again and again, until this node is removed, or until no other member is left.
 
     The node votes until then, so the cluster keeps its quorum. Raises TimeoutError, DbAccessorError or OSError.
@@ -240,7 +261,7 @@ async def request_removal(shared: SharedState, identity: Identity, local: LocalN
     patience_seconds = 0.0
     async with asyncio.timeout(_LEAVE_SECONDS):
         while True:
-            view = shared.cluster_view()
+            view = cluster_view()
             if view.removed:
                 return Outcome(True, "removed; the answer to the request was lost")
             if [m.dqlite_id for m in view.members] == [identity.dqlite_id]:
@@ -253,12 +274,12 @@ async def request_removal(shared: SharedState, identity: Identity, local: LocalN
                 await asyncio.sleep(random.uniform(0, patience_seconds))
                 patience_seconds = _PATIENCE_SECONDS
                 try:
-                    await hand_leadership_over(identity, local, shared.cluster_view())
+                    await hand_leadership_over(identity, local, cluster_view())
                 except (errors.DbAccessorError, OSError) as error:
                     log.info("leadership was not handed over: %s", error)  # It may have moved already, so go on.
             elif leader:
                 try:
-                    outcome = await shared.dialer.membership(leader, request, _LEAVE_SECONDS)
+                    outcome = await dialer.membership(leader, request, _LEAVE_SECONDS)
                 except DialError as error:
                     outcome = Outcome(False, str(error))
                 if outcome.done:

@@ -9,27 +9,33 @@ change that needs several steps, these files include a journal (`dbaccessor.stat
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import logging
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import ParamSpec, TypeVar
 
 import msgspec
 
 from dbaccessor import errors
 from dbaccessor.conf import ControllerConf
-from dbaccessor.database.connectors import Connector
 from dbaccessor.dqlite import node as dqlite_node
 from dbaccessor.dqlite import nodedir
 from dbaccessor.dqlite.raft import raftlog
-from dbaccessor.member import leaderproof
-from dbaccessor.member.sharedstate import SharedState
-from dbaccessor.network import datacopy
-from dbaccessor.network.dial import Caller, RefusedByPeer
+from dbaccessor.dqlite.workarounds import datacopy, newterm
+from dbaccessor.member.leaderproof import LeaderProof
+from dbaccessor.member.memberrecords import MemberRecords
+from dbaccessor.member.monitor import Monitor
+from dbaccessor.member.ownnode import OwnNode
+from dbaccessor.member.roster import Roster
+from dbaccessor.member.waits import Departure, StatusRecord
+from dbaccessor.network.dial import RefusedByPeer
 from dbaccessor.network.preamble import MembershipRequest
+from dbaccessor.network.presence import Presence
 from dbaccessor.policy import actions
 from dbaccessor.state import diskchanges
+from dbaccessor.state.diskhealth import Disk
 from dbaccessor.state.identity import Epoch, Identity
+from dbaccessor.state.store import Store
 
 log = logging.getLogger(__name__)
 
@@ -41,9 +47,23 @@ _P = ParamSpec("_P")
 _T = TypeVar("_T")
 
 
+@dataclass(kw_only=True)
 class Executor:
-    def __init__(self, shared: SharedState) -> None:
-        self._shared = shared
+    """`damage` is why libdqlite refused to start the node on its data, or "" if it has not refused."""
+
+    store: Store
+    disk: Disk
+    roster: Roster
+    presence: Presence
+    own: OwnNode
+    monitor: Monitor
+    proof: LeaderProof
+    records: MemberRecords
+    status_record: StatusRecord
+    departure: Departure
+
+    def __post_init__(self) -> None:
+        self.damage = ""
         # Why libdqlite refused to start the node while the disk was full, or "". This does not count as damaged data.
         self._refused_without_room = ""
         # The error that leaves an interrupted change on disk to a new process, or "". If set, exit at `_ends_at`.
@@ -58,7 +78,7 @@ class Executor:
         clock = asyncio.get_running_loop()
         if not self._needs_new_process:
             try:
-                log.warning("%s", diskchanges.finish(self._shared.store))
+                log.warning("%s", diskchanges.finish(self.store))
                 return
             except errors.Refused as error:
                 # libdqlite now keeps the directory locked, so this process has to end. Pause first, so that an operator
@@ -67,7 +87,7 @@ class Executor:
             except (errors.DbAccessorError, OSError) as error:
                 raise errors.NotReady(f"{_INTERRUPTED}: {str(error) or type(error).__name__}") from error
             finally:
-                self._shared.load()
+                self.monitor.load()
         if clock.time() < self._ends_at:
             raise errors.NotReady(
                 f"{_INTERRUPTED}: {self._needs_new_process}; this process ends soon, and the next one tries again"
@@ -76,7 +96,7 @@ class Executor:
 
     @property
     def _conf(self) -> ControllerConf:
-        conf = self._shared.conf
+        conf = self.roster.conf
         assert conf is not None, "decide acts only with a configuration"
         return conf
 
@@ -86,20 +106,20 @@ class Executor:
             case actions.Bootstrap():
                 await self._bootstrap(action)
             case actions.Start():
-                self._shared.status_record.set_state("starting", action.reason)
+                self.status_record.set_state("starting", action.reason)
                 await self._start_node()
             case actions.Join():
                 await self._join(action)
             case actions.Forget():
-                await self._require_proof(action.leader)
+                await self.proof.require(action.leader)
                 self._forget_identity()
             case actions.Supersede():
                 await self._supersede(action.epoch)
             case actions.PutAside():
                 await self.stop_node()
                 if action.leader:
-                    await self._require_proof(action.leader)
-                where = await _finish_in_thread(self._shared.store.put_aside, action.reason)
+                    await self.proof.require(action.leader)
+                where = await _finish_in_thread(self.store.put_aside, action.reason)
                 self._forget_identity()
                 log.warning("data put aside in %s: %s", where, action.reason)
             case actions.Reconfigure():
@@ -107,30 +127,30 @@ class Executor:
 
     async def _bootstrap(self, action: actions.Bootstrap) -> None:
         conf = self._conf
-        self._shared.status_record.set_state("bootstrapping", action.reason)
+        self.status_record.set_state("bootstrapping", action.reason)
         try:
             identity = await _finish_in_thread(
                 diskchanges.bootstrap,
-                self._shared.store,
+                self.store,
                 cluster_uuid=conf.cluster_uuid,
                 controller_id=conf.controller_id,
             )
         except OSError:
             # The identity may be on disk in spite of the error. Use it: otherwise the data would seem to have no owner.
-            self._shared.become(self._shared.store.identity())
+            self.monitor.become(self.store.identity())
             raise
-        self._shared.founded_at_generation = conf.generation
-        self._shared.become(identity)
+        self.records.founded(conf.generation)
+        self.monitor.become(identity)
 
     async def _join(self, action: actions.Join) -> None:
         conf = self._conf
-        self._shared.status_record.set_state("joining", action.reason)
-        identity = self._shared.identity or await self._new_identity(conf, action.leader)
+        self.status_record.set_state("joining", action.reason)
+        identity = self.monitor.identity or await self._new_identity(conf, action.leader)
         if action.anew:
             await self.stop_node()
-            await self._require_proof(action.leader)
-        if not self._shared.own.running:
-            if action.anew or not nodedir.has_data(self._shared.store.data_dir):
+            await self.proof.require(action.leader)
+        if not self.own.running:
+            if action.anew or not nodedir.has_data(self.store.data_dir):
                 identity = await self._copy_data(action.leader, identity)
             await self._start_node()
         request = MembershipRequest(
@@ -141,22 +161,14 @@ class Executor:
             address=conf.own_address or "",
             generation=conf.generation,
         )
-        outcome = await self._shared.dialer.membership(action.leader, request, self._shared.timing.join_seconds)
+        dialer = self.presence.dialer
+        outcome = await dialer.membership(action.leader, request, dialer.timing.join_seconds)
         if not outcome.done:
             raise errors.NotReady(f"{action.leader} says: {outcome.reason}")
         log.info("joined: %s", outcome.reason)
         member = msgspec.structs.replace(identity, state="member")
-        self._shared.store.save_identity(member)
-        self._shared.become(member)
-
-    async def _require_proof(self, leader: str) -> None:
-        shared = self._shared
-        answer = next((a for a in shared.peers.answers().values() if a.name == leader), None)
-        if answer is None:
-            raise errors.NotReady(f"this node keeps its data, because {leader} does not answer")
-        # Call as a client of the leader's epoch, because this node's own identity may be missing or wrong.
-        client = dataclasses.replace(shared.dialer, caller=Caller(answer.cluster_uuid, answer.epoch))
-        await leaderproof.require(Connector(client), leader, shared.timing.hold_seconds)
+        self.store.save_identity(member)
+        self.monitor.become(member)
 
     async def _copy_data(self, leader: str, identity: Identity) -> Identity:
         """Replace this node's data by a copy of the leader's data. Return the node's identity.
@@ -164,16 +176,16 @@ class Executor:
         If the leader has little data, copy nothing: libdqlite itself can send it. The old data stays until the copy is
         checked. The node then gets a new Dqlite id, because under the old id the leader would expect the old log.
         """
-        shared, store = self._shared, self._shared.store
+        store = self.store
 
         def show(done: int, total: int) -> None:
-            if shared.stopping:
+            if self.departure.stopping:
                 raise errors.NotReady("this controller was told to stop")
-            shared.status_record.set_state("joining", f"copies {leader}'s data: {done >> 20} of {total >> 20} MiB")
+            self.status_record.set_state("joining", f"copies {leader}'s data: {done >> 20} of {total >> 20} MiB")
 
         staging = await _finish_in_thread(store.make_staging)
         try:
-            reader, writer = await shared.dialer.open_stream(leader, "copy")
+            reader, writer = await self.presence.dialer.open_stream(leader, "copy")
             try:
                 if not await datacopy.fetch(reader, staging, show, least_bytes=datacopy.LEAST_BYTES):
                     return identity
@@ -184,7 +196,7 @@ class Executor:
                 raise errors.NotReady(f"the copy of {leader}'s data is not complete: {copied.damage}")
             renewed = msgspec.structs.replace(identity, dqlite_id=dqlite_node.new_id(), state="joining")
             identity = await _finish_in_thread(store.replace_with_staging, renewed)
-            shared.become(identity)
+            self.monitor.become(identity)
             log.info("copied %s's data up to index %d", leader, copied.index)
             return identity
         except RefusedByPeer as error:
@@ -195,7 +207,8 @@ class Executor:
 
     async def _new_identity(self, conf: ControllerConf, leader: str) -> Identity:
         """Create an empty data directory, and an identity in the epoch of the nodes that follow `leader`."""
-        epochs = [a.epoch for a in self._shared.peers.answers().values() if a.leader == leader and a.epoch is not None]
+        answers = self.monitor.cluster_view().answers.values()
+        epochs = [a.epoch for a in answers if a.leader == leader and a.epoch is not None]
         if not epochs:
             raise errors.NotReady(f"no controller follows {leader} any more")
         dqlite_id = dqlite_node.new_id()
@@ -204,111 +217,110 @@ class Executor:
             controller_id=conf.controller_id,
             dqlite_id=dqlite_id,
             epoch=max(epochs, key=lambda e: e.number),
-            fingerprint=await _finish_in_thread(self._shared.store.make_data_dir, dqlite_id),
+            fingerprint=await _finish_in_thread(self.store.make_data_dir, dqlite_id),
         )
-        self._shared.store.save_identity(identity)
-        self._shared.become(identity)
+        self.store.save_identity(identity)
+        self.monitor.become(identity)
         return identity
 
     async def _supersede(self, epoch: Epoch) -> None:
         """Record that `epoch` has replaced this node's epoch. Stop the node, even if the record is not saved."""
-        identity = self._shared.identity
+        identity = self.monitor.identity
         assert identity is not None
         marked = msgspec.structs.replace(identity, superseded=epoch)
         try:
-            self._shared.store.save_identity(marked)
+            self.store.save_identity(marked)
         finally:
-            self._shared.become(marked)
-            await self._shared.proxy.drop_connections()
+            self.monitor.become(marked)
+            await self.presence.proxy.drop_connections()
             await self.stop_node()
 
     async def go_on_alone(self, action: actions.Reconfigure) -> None:
         """Make this node the only member, in a new epoch. Raises RuntimeError if only a new process can continue."""
-        identity = self._shared.identity
+        identity = self.monitor.identity
         assert identity is not None
-        self._shared.status_record.set_state("reconfiguring", action.reason)
+        self.status_record.set_state("reconfiguring", action.reason)
         log.warning("this node becomes the only member: %s", action.reason)
         await self.stop_node()
-        await self._shared.proxy.drop_connections()
+        await self.presence.proxy.drop_connections()
         # Save the members in case an earlier save failed, because `diskchanges.go_on_alone` reads them from disk.
-        self._shared.known.save()
+        self.roster.known.save()
         try:
-            await _finish_in_thread(diskchanges.go_on_alone, self._shared.store, identity, action.dropping)
+            await _finish_in_thread(diskchanges.go_on_alone, self.store, identity, action.dropping)
         except (errors.DbAccessorError, OSError) as error:
-            if self._shared.store.identity() != identity:
+            if self.store.identity() != identity:
                 raise RuntimeError(
                     f"the change to one member stopped halfway; a new process has to complete it: {error}"
                 ) from error
             if isinstance(error, errors.Refused):
-                self._shared.damage = str(error)
+                self.damage = str(error)
             raise
         finally:
-            self._shared.become(self._shared.store.identity())
-        self._shared.known.load()
+            self.monitor.become(self.store.identity())
+        self.roster.known.load()
         await self._start_node()
 
     async def _start_node(self) -> None:
-        identity = self._shared.identity
+        identity = self.monitor.identity
         assert identity is not None
-        if self._shared.store.journal() is not None:
+        if self.store.journal() is not None:
             raise errors.NotReady(f"{_INTERRUPTED}; the log says why")
         if self._refused_without_room:
             self._wait_for_room()
-        self._shared.announced_as = None
+        self.records.announce_again()
         latency_ms = self._conf.network_latency_ms
-        self._shared.use_latency(latency_ms)
-        if problem := await self._shared.log_problem(identity):
-            self._shared.damage = problem
+        self.presence.use_latency(latency_ms)
+        if problem := await self.proof.log_problem(identity):
+            self.damage = problem
             raise errors.Refused(problem)
         try:
-            if missing := self._shared.store.missing_entries():
+            if missing := self.store.missing_entries():
                 raise errors.Refused(missing)
-            await self._shared.own.start(identity, latency_ms)
-            self._shared.damage = self._refused_without_room = ""
+            await self.own.start(identity, latency_ms, self.presence.raft_dialer.connect)
+            self.damage = self._refused_without_room = ""
             await self._skip_terms()
         except errors.Refused as error:
             self._refused_without_room = str(error)
             self._wait_for_room()
-            self._shared.damage = str(error)
+            self.damage = str(error)
             raise
         finally:
-            self._shared.publish()
+            self.monitor.publish()
 
     async def _skip_terms(self) -> None:
         """Bring the node into a new term, if this is its first start in this process and no other node runs.
 
-        `Succession.skip_terms` says why. Later starts must not do this: a node in a newer term deposes the leader, and
+        `newterm.skip_terms` says why. Later starts must not do this: a node in a newer term deposes the leader, and
         a deposed leader may restart its node. So two nodes could depose each other for ever.
         """
         first, self._has_started = not self._has_started, True
-        heir, node = self._shared.proxy.succession, self._shared.own.local
-        alone = not any(answer.running for answer in self._shared.peers.answers().values())
-        if heir is not None and node is not None and first and alone:
-            await heir.skip_terms(node)
+        alone = not any(answer.running for answer in self.monitor.cluster_view().answers.values())
+        if self.own.local is not None and first and alone:
+            await newterm.skip_terms(self.own.local, self.presence.dialer.timing)
 
     def _wait_for_room(self) -> None:
         """Raise NotReady while the disk is too full to retry a start: libdqlite leaks descriptors at each failure."""
-        self._shared.disk.look()
-        if self._shared.disk.problem:
-            raise errors.NotReady(f"{self._refused_without_room}; {self._shared.disk.problem}")
+        self.disk.look()
+        if self.disk.problem:
+            raise errors.NotReady(f"{self._refused_without_room}; {self.disk.problem}")
         self._refused_without_room = ""
 
     def _forget_identity(self) -> None:
-        self._shared.store.forget_identity(self._conf.cluster_uuid)
-        self._shared.known.load()
-        self._shared.damage = self._refused_without_room = ""
-        self._shared.become(None)
+        self.store.forget_identity(self._conf.cluster_uuid)
+        self.roster.known.load()
+        self.damage = self._refused_without_room = ""
+        self.monitor.become(None)
 
     async def stop_node(self) -> None:
         """Stop the node if it runs. Its data stays as it is. Raises RuntimeError if only a new process can continue."""
         # Turn off the dialer's retries: a stopping node waits for its attempts to connect, which could take seconds.
-        self._shared.raft_dialer.stop()
+        self.presence.raft_dialer.stop()
         try:
-            await self._shared.own.stop()
+            await self.own.stop()
         finally:
-            self._shared.raft_dialer.go_on()
-        self._shared.publish()
-        if self._shared.own.stuck:
+            self.presence.raft_dialer.go_on()
+        self.monitor.publish()
+        if self.own.stuck:
             raise RuntimeError("the node did not stop, so its data must not be changed: a new process has to continue")
 
 

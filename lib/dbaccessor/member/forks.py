@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from dbaccessor.network import localnode
+from dbaccessor.dqlite import localnode
 
 _DESCRIPTORS: Final = Path("/proc/self/fd")
 # Unlike getpeername, this option also works while a socket is still connecting.

@@ -8,11 +8,59 @@ voters without this node.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
+from collections.abc import Callable
+from pathlib import Path
 
 from dbaccessor import errors
 from dbaccessor.database import retry
 from dbaccessor.database.connectors import Connector
+from dbaccessor.dqlite.raft import logcomparison, raftmembers
+from dbaccessor.member.clusterview import ClusterView
+from dbaccessor.member.peerwatch import PeerWatch
+from dbaccessor.network.dial import Caller, Dialer
 from dbaccessor.schema.namespaces import CONTROLLER
+from dbaccessor.state.identity import Identity
+
+
+@dataclasses.dataclass(frozen=True)
+class LeaderProof:
+    """Use this only while the local node is stopped."""
+
+    dialer: Dialer
+    peers: PeerWatch
+    cluster_view: Callable[[], ClusterView]
+    data_dir: Path
+
+    async def require(self, leader: str) -> None:
+        """Raise NotReady unless the node `leader` commits a write now."""
+        answer = next((a for a in self.peers.answers().values() if a.name == leader), None)
+        if answer is None:
+            raise errors.NotReady(f"this node keeps its data, because {leader} does not answer")
+        # Call as a client of the leader's epoch, because this node's own identity may be missing or wrong.
+        client = dataclasses.replace(self.dialer, caller=Caller(answer.cluster_uuid, answer.epoch))
+        await require(Connector(client), leader, self.dialer.timing.hold_seconds)
+
+    async def log_problem(self, identity: Identity) -> str:
+        """Return why the node must not start with its log, or "". Raises NotReady or DialError if it cannot tell."""
+        leader, directory = self.cluster_view().leaders_word, self.data_dir
+        if leader is not None and (ip := self.dialer.book.addresses.get(leader.controller_id)) is not None:
+
+            async def ask(index: int) -> logcomparison.Entry | None:
+                return (await self.dialer.ask(ip, index)).entry
+
+            if not await logcomparison.contradiction(directory, identity.name, ask):
+                return ""
+            # A leader that was replaced has an old log. After the proof its log is current, so compare once more.
+            await self.require(leader.name)
+            return await logcomparison.contradiction(directory, identity.name, ask)
+        hold_seconds, peers = self.dialer.timing.hold_seconds, self.peers.peers(identity.cluster_uuid)
+        unclear = [p.controller_id for p in peers if not p.answers and (p.silent_seconds or 0.0) < hold_seconds]
+        if unclear and await asyncio.to_thread(raftmembers.voters, directory) == (identity.name,):
+            # The node's log lists it as the only voter, so it would lead at once. But if its disk was rolled back, the
+            # cluster may have other voters by now, and they may have a leader.
+            raise errors.NotReady(f"this node can lead alone, but controller {', '.join(unclear)} has not answered yet")
+        return ""
 
 
 async def require(connector: Connector, leader: str, limit_seconds: float) -> None:

@@ -7,15 +7,18 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from pathlib import Path
 
 from dbaccessor import errors, ticks
 from dbaccessor.conf import ControllerConf
+from dbaccessor.database.database import Database
 from dbaccessor.dqlite.raft import raftlog
 from dbaccessor.member.clusterview import ClusterView
-from dbaccessor.member.sharedstate import SharedState
+from dbaccessor.member.roster import Roster
+from dbaccessor.member.waits import Departure
 from dbaccessor.schema import noderows
-from dbaccessor.schema.namespaces import CONTROLLER
 from dbaccessor.state.identity import Identity, Known, controller_of, merge_known
 
 log = logging.getLogger(__name__)
@@ -27,69 +30,95 @@ _UNANNOUNCED_SECONDS = 0.25
 _QUIET_SECONDS = 5.0
 
 
+@dataclass(kw_only=True)
 class MemberRecords:
-    """Writes this node's row when the node starts or its address changes, and members.json when any row changes."""
+    """Writes this node's row when the node starts or its address changes, and members.json when any row changes.
 
-    def __init__(self, shared: SharedState) -> None:
-        self._shared = shared
-        self._database = shared.databases.database(CONTROLLER)
+    `application` is the version of the program that embeds this package. `on_announced` is called when the row is
+    written. `problem` says why it cannot be written, or is "".
+    """
+
+    database: Database
+    roster: Roster
+    data_dir: Path
+    departure: Departure
+    application: int
+    cluster_view: Callable[[], ClusterView]
+    on_announced: Callable[[], None]
+
+    def __post_init__(self) -> None:
+        self.problem = ""
+        self._announced_as: Identity | None = None
+        # If this process has founded the cluster, the generation of its configuration at that time. Otherwise 0.
+        self._founded_at_generation = 0
         # The time since which writing this node's row has been failing, or None after a success.
         self._failing_since: float | None = None
         self._announced_address: str | None = None
 
+    @property
+    def announced(self) -> bool:
+        """Return whether the row has this node's current identity."""
+        return self._announced_as is not None and self._announced_as == self.cluster_view().identity
+
+    def announce_again(self) -> None:
+        self._announced_as = None
+
+    def founded(self, generation: int) -> None:
+        self._founded_at_generation = generation
+
     async def run(self) -> None:
         """Keep both records until cancelled. A failure is logged, and the next round tries again."""
-        shared = self._shared
         failure: Exception | None = None
         while True:
-            soon = not shared.announced and not _is_final(failure)
+            soon = not self.announced and not _is_final(failure)
             await ticks.following_tick(_UNANNOUNCED_SECONDS if soon else _PAUSE_SECONDS)
-            identity, conf, cluster_view = shared.identity, shared.conf, shared.cluster_view()
-            writable = cluster_view.leader and not shared.stopping
+            cluster_view = self.cluster_view()
+            identity, conf = cluster_view.identity, self.roster.conf
+            writable = cluster_view.leader and not self.departure.stopping
             if identity is None or conf is None or identity.state != "member" or not writable:
-                # The row cannot be written now. That is not a `row_problem`: the status already reports the cause.
-                shared.row_problem, self._failing_since = "", None
+                # The row cannot be written now. That is not a `problem`: the status already reports the cause.
+                self.problem, self._failing_since = "", None
                 continue
             try:
-                if not shared.announced or conf.own_address != self._announced_address:
+                if not self.announced or conf.own_address != self._announced_address:
                     await self._announce(identity, conf)
                 await self.remember(identity, cluster_view, conf)
                 failure = None
-                shared.update_addresses()
+                self.roster.update_addresses()
             except (errors.DbAccessorError, OSError) as error:
                 if str(error) != str(failure):
                     log.info("registry: %s", error)
                 failure = error
 
     async def _announce(self, identity: Identity, conf: ControllerConf) -> None:
-        """Write this node's row. If the database refuses it, or if this fails for long, set `row_problem`."""
-        shared, loop = self._shared, asyncio.get_running_loop()
+        """Write this node's row. If the database refuses it, or if this fails for long, set `problem`."""
+        loop = asyncio.get_running_loop()
         began = loop.time()
         try:
             await noderows.announce(
-                self._database,
+                self.database,
                 identity,
                 conf.own_address or "",
-                shared.founded_at_generation,
-                shared.known.dropped,
-                shared.application,
+                self._founded_at_generation,
+                self.roster.known.dropped,
+                self.application,
             )
         except (errors.DbAccessorError, OSError) as error:
             since = self._failing_since = began if self._failing_since is None else self._failing_since
             if _is_final(error) or loop.time() - since >= _QUIET_SECONDS:
-                shared.row_problem = f"its row cannot be written into the database: {error}"
+                self.problem = f"its row cannot be written into the database: {error}"
             raise
-        shared.row_problem, self._failing_since = "", None
-        shared.announced_as, self._announced_address = identity, conf.own_address
-        shared.wake.set()
+        self.problem, self._failing_since = "", None
+        self._announced_as, self._announced_address = identity, conf.own_address
+        self.on_announced()
 
     async def remember(self, identity: Identity, cluster_view: ClusterView, conf: ControllerConf) -> None:
         """Write the cluster's current members into members.json. Raises DbAccessorError."""
-        known = self._shared.known
+        known = self.roster.known
         loads = known.loads
         if refused := _refused(known.dropped, cluster_view, identity):
-            await noderows.forget_dropped(self._database, refused)
-        rows, left_behind = await noderows.rows(self._database)
+            await noderows.forget_dropped(self.database, refused)
+        rows, left_behind = await noderows.rows(self.database)
         if known.loads != loads:
             return  # Meanwhile this node was reconfigured, or lost its identity. So the rows are outdated.
         if conf.generation < known.members.generation:
@@ -97,7 +126,7 @@ class MemberRecords:
         # A member that controller.conf has never listed is reached at the address in its row.
         names = {m.name for m in cluster_view.members}
         in_rows = {r.controller_id: r.address for r in rows if r.name in names and r.address}
-        addresses = {**in_rows, **self._shared.dialer.book.addresses}
+        addresses = {**in_rows, **self.roster.addresses}
         now = {
             m.name: Known(controller_of(m.name), m.name, addresses.get(controller_of(m.name), ""), str(m.role))
             for m in cluster_view.members
@@ -118,14 +147,14 @@ class MemberRecords:
             recorded_by=tuple(r.controller_id for r in others if r.generation == recorded),
             known=merge_known(unclear, [*left_behind, *now.values()]),
             role=now[identity.name].role if identity.name in now else known.members.role,
-            closed=raftlog.closed_until(self._shared.store.data_dir),
+            closed=raftlog.closed_until(self.data_dir),
             addresses={i: a for i, a in addresses.items() if i in listed or i not in conf.departed},
         )
         # A leader may have removed a member, and died before it deleted the member's row. So delete such rows here.
         # They would block each schema patch that needs a newer version, and clients would still get the old address.
         for row in rows if cluster_view.leading else ():
             if row.controller_id in conf.departed and row.name not in now:
-                await noderows.delete(self._database, row.name)
+                await noderows.delete(self.database, row.name)
                 log.info("deleted the row that departed member %s left behind", row.name)
 
 

@@ -13,13 +13,13 @@ from pathlib import Path
 from typing import Any
 
 from dbaccessor import timing
-from dbaccessor.dqlite.guards import commitlimit
+from dbaccessor.dqlite import localnode
+from dbaccessor.dqlite.localnode import LocalNode, Probe
 from dbaccessor.dqlite.node import Node
 from dbaccessor.dqlite.raft import raftlog
-from dbaccessor.dqlite.wallength import WalIndexes
-from dbaccessor.member.deposedleader import GivenUp
-from dbaccessor.network import localnode
-from dbaccessor.network.localnode import LocalNode, Probe
+from dbaccessor.dqlite.workarounds import commitlimit
+from dbaccessor.dqlite.workarounds.deposedleader import GivenUp
+from dbaccessor.dqlite.workarounds.wallength import WalIndexes
 from dbaccessor.network.raftterms import Terms
 from dbaccessor.state.identity import Identity
 
@@ -42,9 +42,8 @@ _ABANDONED: list[Node] = []
 class OwnNode:
     """Runs at most one node. `probe` is the node's last answer, or None. Any thread may read `terms`."""
 
-    def __init__(self, directory: Path, connect: Callable[[str], int]) -> None:
+    def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self._connect = connect
         self._node: Node | None = None
         # A call into libdqlite that has not returned yet, and its node, which libdqlite's threads still use.
         self._late: asyncio.Future[Any] | None = None
@@ -76,6 +75,12 @@ class OwnNode:
     def running(self) -> bool:
         return self._node is not None
 
+    def leads(self) -> bool | None:
+        """Return whether the node led at the last look. None if it runs, but did not answer."""
+        if self.probe is None:
+            return None if self.running else False
+        return self.probe.leader == self._name
+
     @property
     def silent_seconds(self) -> float:
         """Return for how long the node has reported, without a break, that it knows no leader."""
@@ -86,7 +91,7 @@ class OwnNode:
         """Return whether a call into libdqlite hangs. If so, do not touch the node or its data before `finish`."""
         return self._late is not None and not self._late.done()
 
-    async def start(self, identity: Identity, latency_ms: int) -> None:
+    async def start(self, identity: Identity, latency_ms: int, connect: Callable[[str], int]) -> None:
         """Start the node. Raises DbAccessorError if it did not start, RuntimeError if a new process is needed."""
         assert self._node is None
         node = Node(
@@ -94,7 +99,7 @@ class OwnNode:
             identity.name,
             self._directory,
             bind_address=localnode.new_bind_address(identity.dqlite_id),
-            connect=self._connect,
+            connect=connect,
             latency_ms=latency_ms,
         )
         # Create `Terms` before the node listens, because it has to see every raft message to the node.

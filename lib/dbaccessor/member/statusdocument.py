@@ -6,86 +6,110 @@ uses Juju's names where Juju has one (docs/reference/engine-report.md).
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
 from typing import Any
 
 import msgspec
 
 from dbaccessor import naturalorder
+from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite import quorum
 from dbaccessor.dqlite.connection import Role
-from dbaccessor.member.sharedstate import SharedState
+from dbaccessor.dqlite.workarounds.walwatch import WalWatch
+from dbaccessor.member.clusterview import ClusterView
+from dbaccessor.member.ownnode import OwnNode
+from dbaccessor.member.roster import Roster
+from dbaccessor.member.waits import StatusRecord
+from dbaccessor.network.dial import AddressBook, Dialer
 from dbaccessor.policy import remedies
-from dbaccessor.state.identity import Identity, controller_of
+from dbaccessor.state.diskhealth import Disk
+from dbaccessor.state.identity import Identity, Known, controller_of
 from dbaccessor.status import NOT_HA, Cluster, Conf, Health, without_node_ids
 from dbaccessor.status import Member as ShownMember
 
 
-def of(shared: SharedState) -> dict[str, Any]:
-    """Return the worker's part of the status document. Call this on the worker's loop."""
-    conf, status_record = shared.conf, shared.status_record.section()
-    keyring = shared.dialer.keyring
-    expiry = keyring.expiry() if keyring is not None else None
-    identity = shared.identity
-    section = cluster_section(shared, identity, status_record["waits"]) if identity is not None else None
-    in_force = Conf(problem=shared.reader.problem)
-    if conf is not None:
-        in_force = Conf(
-            generation=conf.generation,
-            problem=shared.reader.problem,
-            db_bind_addresses=conf.db_bind_addresses,
-            db_unresolved=list(conf.db_unresolved),
-            departed=list(conf.departed),
-        )
-    return {
-        "controller-id": conf.controller_id if conf is not None else "",
-        **status_record,
-        "log-frames": shared.log_frames,
-        "disk-free-bytes": shared.disk.free_bytes,
-        "certificate-expiry": expiry.isoformat() if expiry is not None else None,
-        "conf": msgspec.to_builtins(in_force),
-        "cluster": msgspec.to_builtins(section),
-    }
+@dataclass(frozen=True, kw_only=True)
+class StatusDocument:
+    roster: Roster
+    dialer: Dialer
+    own: OwnNode
+    disk: Disk
+    wal: WalWatch
+    status_record: StatusRecord
+    cluster_view: Callable[[], ClusterView]
+
+    def build(self) -> dict[str, Any]:
+        """Return the worker's part of the status document. Call this on the worker's loop."""
+        conf, status_record, view = self.roster.conf, self.status_record.section(), self.cluster_view()
+        expiry = self.dialer.keyring.expiry() if self.dialer.keyring is not None else None
+        section = None
+        if view.identity is not None:
+            verdict = _verdict(view, view.identity, conf, status_record["waits"], running=self.own.running)
+            section = _section(view, view.identity, verdict, self.dialer.book, self.roster.known.dropped)
+        in_force = Conf(problem=self.roster.conf_problem)
+        if conf is not None:
+            in_force = Conf(
+                generation=conf.generation,
+                problem=self.roster.conf_problem,
+                db_bind_addresses=conf.db_bind_addresses,
+                db_unresolved=list(conf.db_unresolved),
+                departed=list(conf.departed),
+            )
+        return {
+            "controller-id": conf.controller_id if conf is not None else "",
+            **status_record,
+            "log-frames": self.wal.frames,
+            "disk-free-bytes": self.disk.free_bytes,
+            "certificate-expiry": expiry.isoformat() if expiry is not None else None,
+            "conf": msgspec.to_builtins(in_force),
+            "cluster": msgspec.to_builtins(section),
+        }
 
 
-def cluster_section(shared: SharedState, identity: Identity, waits: Iterable[Mapping[str, Any]]) -> Cluster:
-    """Return the `cluster` part. With no leader, `problem` is the first of `waits` with a remedy or topic "leader"."""
-    conf, view, book = shared.conf, shared.cluster_view(), shared.dialer.book
-    members = tuple(sorted(view.members, key=lambda m: naturalorder.key(m.name)))
-    leader, ailing, addresses = view.leader, view.ailing, book.addresses
-    ids = view.alive & {m.dqlite_id for m in members}
-    silent = [controller_of(m.name) for m in members if m.dqlite_id not in ids]
-    domains = {dqlite_id: answer.failure_domain for dqlite_id, answer in view.running.items()}
-    health: Health
-    problem = ""
-    if not shared.own.running:
-        health, advice = "down", "the database node of this controller does not run; see `waits` for the reason"
-    elif identity.state == "joining":
-        health, advice = "degraded", ""
-    elif not leader:
-        health, advice = "no-quorum", ""
+def _verdict(
+    view: ClusterView,
+    identity: Identity,
+    conf: ControllerConf | None,
+    waits: Iterable[Mapping[str, Any]],
+    *,
+    running: bool,
+) -> tuple[Health, str, str]:
+    """Return the cluster's health, its problem, and the advice."""
+    members, ailing = sorted(view.members, key=lambda m: naturalorder.key(m.name)), view.ailing
+    absent = [m for m in members if m.dqlite_id not in view.alive]
+    if not running:
+        return "down", "", "the database node of this controller does not run; see `waits` for the reason"
+    if identity.state == "joining":
+        return "degraded", "", ""
+    if not view.leader:
         if wait := next((w for w in waits if w["remedy"] or w["for"] == "leader"), None):
-            problem, advice = wait["reason"], wait["remedy"]
-        elif silent and not quorum.has_quorum(members, ids):  # With a quorum, an election needs no help.
-            problem, advice = remedies.no_quorum(conf, silent, silent)
-    elif rivals := naturalorder.sort(view.rivals):
-        health, (problem, advice) = "degraded", remedies.split(rivals)
-    elif silent:
-        health, (problem, advice) = "degraded", remedies.silence(conf, silent)
-    elif ailing:
-        ailments = [
-            f"controller {controller_of(m.name)}: {ailing[m.dqlite_id]}" for m in members if m.dqlite_id in ailing
-        ]
-        health, advice = "degraded", "; ".join(ailments)
-    elif off_target := quorum.off_target(members):
-        health, advice = (
-            "degraded",
-            f"the roles are still changing: {without_node_ids(view.roles.pending) or off_target}",
-        )
-    elif len(members) <= 2:
-        health, advice = "healthy", f"{NOT_HA}; {remedies.of(conf).grow}"
-    else:
-        health, advice = "healthy", remedies.critical_domains(conf, quorum.critical_domains(members, domains))
+            return "no-quorum", wait["reason"], wait["remedy"]
+        if absent and not quorum.has_quorum(members, view.alive):
+            missing = [controller_of(m.name) for m in absent]
+            return "no-quorum", *remedies.no_quorum(conf, missing, missing)
+        return "no-quorum", "", ""  # With a quorum, an election needs no help.
+    if rivals := naturalorder.sort(view.rivals):
+        return "degraded", *remedies.split(rivals)
+    ailments = [f"controller {controller_of(m.name)}: {ailing[m.dqlite_id]}" for m in members if m.dqlite_id in ailing]
+    if silent := [controller_of(m.name) for m in absent if m.dqlite_id not in ailing]:
+        problem, remedy = remedies.silence(conf, silent)
+        return "degraded", problem, "; ".join(filter(None, [remedy, *ailments]))
+    if ailments:
+        return "degraded", "", "; ".join(ailments)
+    if off_target := quorum.off_target(members):
+        return "degraded", "", f"the roles are still changing: {without_node_ids(view.roles.pending) or off_target}"
+    if len(members) <= 2:
+        return "healthy", "", f"{NOT_HA}; {remedies.of(conf).grow}"
+    return "healthy", "", remedies.critical_domains(conf, quorum.critical_domains(members, view.domains))
+
+
+def _section(
+    view: ClusterView, identity: Identity, verdict: tuple[Health, str, str], book: AddressBook, dropped: Iterable[Known]
+) -> Cluster:
+    members = sorted(view.members, key=lambda m: naturalorder.key(m.name))
+    health, problem, advice = verdict
+    leader, ailing, ids, domains, addresses = view.leader, view.ailing, view.alive, view.domains, book.addresses
     may_lose = quorum.may_lose(members, ids - ailing.keys()) if leader else 0
     return Cluster(
         uuid=identity.cluster_uuid,
@@ -96,7 +120,7 @@ def cluster_section(shared: SharedState, identity: Identity, waits: Iterable[Map
         may_lose=may_lose,
         problem=problem,
         advice=advice,
-        dropped=naturalorder.sort({controller_of(known.name) for known in shared.known.dropped}),
+        dropped=naturalorder.sort({controller_of(known.name) for known in dropped}),
         log_ended_at=identity.log_ended_at,
         members=[
             ShownMember(

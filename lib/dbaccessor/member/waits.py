@@ -32,6 +32,14 @@ class Handover(msgspec.Struct, frozen=True):
     at: str = ""
 
 
+@dataclass
+class Departure:
+    """Whether the node is leaving its cluster, or stopping. `Commands` sets these, and the worker then pauses."""
+
+    leaving: bool = False
+    stopping: bool = False
+
+
 class StatusRecord:
     """The worker's state, what it waits for, how often the leader has changed, and the last handover."""
 

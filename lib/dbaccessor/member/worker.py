@@ -1,6 +1,6 @@
 """Flow 1, hop 5 to 6: the worker that owns this controller's Dqlite node. It looks, decides, acts, and looks again.
 
-One loop makes all changes to the node. It reads controller.conf, looks (`dbaccessor.member.sharedstate`), asks `decide`
+One loop makes all changes to the node. It reads controller.conf, looks (`dbaccessor.member.monitor`), asks `decide`
 (`dbaccessor.policy.decide`), and carries out the one Action that `decide` returns (`dbaccessor.member.executor`).
 Commands from outside run between two steps of the loop (`dbaccessor.member.commands`).
 
@@ -17,28 +17,46 @@ import asyncio
 import dataclasses
 import datetime
 import logging
-from collections.abc import AsyncIterator, Collection, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from pathlib import Path
 from typing import Any
 
 from dbaccessor import errors, ticks
 from dbaccessor.backup import backupstream
 from dbaccessor.backup.archive import Manifest
-from dbaccessor.conf import ControllerConf
-from dbaccessor.dqlite.raft.snapshotwriting import SnapshotWriting
+from dbaccessor.conf import FILE_NAME, ControllerConf
+from dbaccessor.database.confirm import Confirmer
+from dbaccessor.database.connectors import MemberConnector
+from dbaccessor.dqlite.roles.manager import RoleManager
+from dbaccessor.dqlite.workarounds.snapshotwriting import SnapshotWriting
+from dbaccessor.dqlite.workarounds.walwatch import WalWatch
 from dbaccessor.member import forks, statusdocument
 from dbaccessor.member.charmhooks import CharmHooks
+from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.member.commands import Commands
 from dbaccessor.member.executor import Executor
+from dbaccessor.member.knownmembers import KnownMembers
 from dbaccessor.member.leader.duties import LeaderDuties
+from dbaccessor.member.leader.localleader import LocalLeader
 from dbaccessor.member.leader.membership import Membership
+from dbaccessor.member.leaderproof import LeaderProof
+from dbaccessor.member.membermetrics import Metrics
 from dbaccessor.member.memberrecords import MemberRecords
-from dbaccessor.member.sharedstate import SharedState
-from dbaccessor.member.walwatch import WalWatch
+from dbaccessor.member.monitor import Monitor
+from dbaccessor.member.ownnode import OwnNode
+from dbaccessor.member.peerwatch import PeerWatch
+from dbaccessor.member.roster import Roster
+from dbaccessor.member.waits import Departure, Problems, StatusRecord
 from dbaccessor.network.preamble import MembershipRequest, Outcome
+from dbaccessor.network.presence import Presence
 from dbaccessor.policy import actions, decide
+from dbaccessor.schema.namespaces import CONTROLLER, Databases
 from dbaccessor.state import directorylock
+from dbaccessor.state.diskhealth import Disk
 from dbaccessor.state.identity import Identity
+from dbaccessor.state.startpermit import StartPermit
+from dbaccessor.state.store import Store
+from dbaccessor.tls import tlsfiles
 
 log = logging.getLogger(__name__)
 
@@ -53,50 +71,162 @@ class Worker:
     `application` is the version of the program that embeds this package. Each controller writes its version into the
     database, where the others read it. The attribute `databases` holds the cluster's databases, and `commands` carries
     out what operators and the service manager want. For `start_permit` see `dbaccessor.state.startpermit`.
+    `request_hook` asks the charm to run a hook.
     """
 
-    def __init__(self, state_dir: Path, application: int = 0, start_permit: Path | None = None) -> None:
+    def __init__(
+        self,
+        state_dir: Path,
+        application: int = 0,
+        start_permit: Path | None = None,
+        request_hook: Callable[[], None] = lambda: None,
+    ) -> None:
         self._loop = asyncio.get_running_loop()
-        self._shared = shared = SharedState(state_dir, application, self._on_request, start_permit)
-        self._executor = Executor(shared)
-        self.commands = Commands(shared, self._executor)
-        self._membership = Membership(shared)
-        self.charm_hooks = CharmHooks(shared)
-        self._beside = (
-            shared.peers,
-            shared.roles,
-            MemberRecords(shared),
-            LeaderDuties(shared, self._membership),
-            self.charm_hooks,
-            WalWatch(shared, self.commands),
-            SnapshotWriting(shared.store.data_dir),
-        )
-        self.databases, self.metrics = shared.databases, shared.metrics
-        self._own_paths = (state_dir / directorylock.LOCK, shared.store.data_dir)
         self._conf_due = self._retry_at = 0.0
+        self._wake = wake = asyncio.Event()  # Makes the worker decide at once.
+        self._store = store = Store(state_dir)
+        self._departure = departure = Departure()
+        self._status_record = status_record = StatusRecord(state_dir)
+        self._own = own = OwnNode(store.data_dir)
+        self.metrics = metrics = Metrics()
+        disk, view = Disk(state_dir), self._cluster_view
+
+        # The other controllers.
+        self._presence = presence = Presence(
+            self._on_request,
+            self._on_call,
+            wake.set,
+            state_dir / tlsfiles.DIRECTORY,
+            terms=lambda: own.terms,
+            data_dir=store.data_dir,
+            on_refused=metrics.refused,
+        )
+        dialer = presence.dialer
+        self._peers = peers = PeerWatch(dialer, presence.targets, wake.set)
+        self._roster = roster = Roster(state_dir / FILE_NAME, KnownMembers(store), presence)
+
+        # The databases.
+        self._connector = connector = MemberConnector(dialer, lambda: own.local, lambda: own.terms)
+        self._confirmer = Confirmer(connector, metrics.confirmed)
+        self.databases = Databases(
+            connector,
+            self._confirmer,
+            metrics.databases,
+            application,
+            epoch=lambda: presence.identity and presence.identity.epoch,
+        )
+        database = self.databases.database(CONTROLLER)
+        self._records = records = MemberRecords(
+            database=database,
+            roster=roster,
+            data_dir=store.data_dir,
+            departure=departure,
+            application=application,
+            cluster_view=view,
+            on_announced=wake.set,
+        )
+
+        # What a leader does.
+        leader = LocalLeader(own=own, peers=peers, dialer=dialer, roster=roster, departure=departure, cluster_view=view)
+        roles = RoleManager(leader)
+        self._membership = Membership(leader, roles, roster, database)
+        duties = LeaderDuties(self._membership, roster, connector, disk, view)
+
+        # The steps of the loop, and the commands between them.
+        self._monitor = monitor = Monitor(
+            store=store,
+            disk=disk,
+            roster=roster,
+            presence=presence,
+            own=own,
+            peers=peers,
+            roles=roles,
+            departure=departure,
+            start_permit=StartPermit(start_permit, store.data_dir),
+            cluster_view=view,
+        )
+        self._executor = Executor(
+            store=store,
+            disk=disk,
+            roster=roster,
+            presence=presence,
+            own=own,
+            monitor=monitor,
+            proof=LeaderProof(dialer, peers, view, store.data_dir),
+            records=records,
+            status_record=status_record,
+            departure=departure,
+        )
+        self.commands = commands = Commands(
+            store=store,
+            roster=roster,
+            presence=presence,
+            own=own,
+            peers=peers,
+            databases=self.databases,
+            monitor=monitor,
+            executor=self._executor,
+            status_record=status_record,
+            departure=departure,
+            wake=wake,
+        )
+        wal = WalWatch(
+            own.wal_indexes, own.leads, commands.give_leadership_away, commands.restart_node, metrics.relieved
+        )
+
+        # What others are told.
+        self._document = statusdocument.StatusDocument(
+            roster=roster, dialer=dialer, own=own, disk=disk, wal=wal, status_record=status_record, cluster_view=view
+        )
+        self.charm_hooks = CharmHooks(
+            store=store,
+            disk=disk,
+            roster=roster,
+            records=records,
+            cluster_view=view,
+            status=self._document.build,
+            notify=request_hook,
+        )
+        self._beside = (peers, roles, records, duties, self.charm_hooks, wal, SnapshotWriting(store.data_dir))
 
     async def run(self) -> None:
         """Run the node until cancelled. Raises only errors that need an operator or a new process."""
-        shared = self._shared
-        with forks.withholding(lambda: forks.Possessions(self._own_paths, shared.dialer.book.port)):
-            shared.load()
-            shared.proxy.start()
+        presence, own_paths = self._presence, (self._store.state_dir / directorylock.LOCK, self._store.data_dir)
+        with forks.withholding(lambda: forks.Possessions(own_paths, presence.dialer.book.port)):
+            self._monitor.load()
+            presence.proxy.start()
             try:
                 async with asyncio.TaskGroup() as group:
                     for part in self._beside:
                         group.create_task(part.run())
                     await self._keep_deciding()
             finally:
-                await shared.close()
+                self.databases.close()
+                self._confirmer.close()
+                presence.raft_dialer.stop()
+                await self._own.stop()
+                await presence.proxy.stop()
+
+    def _cluster_view(self) -> ClusterView:
+        presence, role = self._presence, self._roster.known.members.role
+        return ClusterView(presence.identity, self._own.probe, self._peers.answers(), role, presence.proxy.facts)
+
+    async def _look(self) -> ClusterView:
+        cluster_view = await self._monitor.look()
+        self._status_record.record_leader(cluster_view.leader)
+        return cluster_view
+
+    def _problems(self, restart: str = "") -> Problems:
+        return dataclasses.replace(self._monitor.problems(), registry=self._records.problem, restart=restart)
 
     async def _keep_deciding(self) -> None:
-        wake = self._shared.wake
+        wake = self._wake
         while True:
             wake.clear()
             async with self.commands.acting:
                 if self.commands.failure is not None:
                     raise self.commands.failure
-                if not self._shared.stopping:
+                if not self._departure.stopping:
                     await self._step_guarded()
             await ticks.following_tick(_TICK_SECONDS, wake)
 
@@ -105,75 +235,65 @@ class Worker:
         waiting = self._loop.time() < self._retry_at
         try:
             if waiting:
-                await self._shared.look()
+                await self._look()
             else:
                 await self._step()
         except (errors.DbAccessorError, OSError, TimeoutError) as error:
             if not waiting:  # Only a failed step postpones the retry; a failed `look` does not.
                 self._retry_at = self._loop.time() + _RETRY_SECONDS
-            record = self._shared.status_record
+            record = self._status_record
             sentence = f"{record.state}: {str(error) or type(error).__name__}"
             # Show the known problems too: one of them, such as a full disk, may be the cause.
             retry = ("retry", sentence, f"it is tried again every {_RETRY_SECONDS:g} s")
-            record.show([*self._shared.problems().waits(), retry])
+            record.show([*self._problems().waits(), retry])
 
     async def _step(self) -> None:
-        shared = self._shared
-        if not shared.own.running and shared.store.journal() is not None:
+        if not self._own.running and self._store.journal() is not None:
             self._executor.complete_change()
         self._read_conf()
-        await shared.presence.listen()
-        cluster_view = await shared.look()
-        if shared.leaving:
+        await self._presence.listen()
+        cluster_view = await self._look()
+        if self._departure.leaving:
             return
-        view, kept_from_restart = shared.view(cluster_view), ""
-        if shared.own.deposed and not shared.presence.unreachable:
+        view, kept_from_restart = self._monitor.view(cluster_view, self._executor.damage), ""
+        if self._own.deposed and not self._presence.unreachable:
             # Restart the node if possible: its databases may hold a transaction that raft has dropped
             # (docs/reference/libdqlite-wal.md).
             kept_from_restart = decide.restart_problem(view)
             if not kept_from_restart:
                 reason = "this node has lost the leadership or its leader; it restarts from its log"
                 log.warning("%s", reason)
-                shared.status_record.set_state("starting", reason)
+                self._status_record.set_state("starting", reason)
                 await self._executor.stop_node()
-                shared.wake.set()
+                self._wake.set()
                 return
         action = decide.decide(view)
-        shared.status_record.decided(
+        self._status_record.decided(
             action,
-            dataclasses.replace(shared.problems(), restart=kept_from_restart),
+            self._problems(kept_from_restart),
             leader=bool(cluster_view.leader),
-            running=shared.own.running,
-            announced=shared.announced,
+            running=self._own.running,
+            announced=self._records.announced,
         )
         if isinstance(action, actions.Wait | actions.Serve):
             return
-        if shared.presence.unreachable and not isinstance(action, actions.PutAside | actions.Supersede):
+        if self._presence.unreachable and not isinstance(action, actions.PutAside | actions.Supersede):
             return
         log.info("%s: %s", type(action).__name__.lower(), action.reason)
         with self.metrics.action(type(action).__name__):
             await self._executor.carry_out(action)
-        shared.publish()
-        shared.wake.set()
+        self._monitor.publish()
+        self._wake.set()
 
     def _read_conf(self) -> None:
         """Read the configuration file if a read is due. If the file has changed, use the new configuration."""
-        shared, now = self._shared, self._loop.time()
-        if now < self._conf_due:
-            return
-        self._conf_due = now + _CONF_SECONDS
-        if not shared.reader.read():
-            return
-        if shared.reader.problem is not None:
-            log.error("%s", shared.reader.problem)
-        conf = shared.conf
-        if conf is None:
-            return
-        log.info("configuration generation %d: %s", conf.generation, conf.db_bind_addresses)
-        earlier = shared.known.members.addresses
-        shared.known.save(generation=conf.generation, addresses={**earlier, **conf.db_bind_addresses})
-        shared.update_addresses()
-        shared.peers.ask_now()
+        if (now := self._loop.time()) >= self._conf_due:
+            self._conf_due = now + _CONF_SECONDS
+            if self._roster.read_conf():
+                self._peers.ask_now()
+
+    def _on_call(self, controller_id: str) -> None:
+        self._peers.record_call(controller_id)
 
     async def _on_request(self, request: MembershipRequest) -> Outcome:
         """Carry out a membership request on the worker's loop. The proxy calls this on its own loop."""
@@ -183,13 +303,13 @@ class Worker:
     def nudge(self) -> None:
         """Read the configuration file now. Any thread may call this."""
         self._conf_due = 0.0
-        self._loop.call_soon_threadsafe(self._shared.wake.set)
+        self._loop.call_soon_threadsafe(self._wake.set)
 
     def backup(
         self, wanted: Sequence[str], listed: Collection[str], version: str, dqlite_version: str
     ) -> AsyncIterator[bytes]:
         """Stream an archive of the `wanted` databases. `listed` names all the cluster's databases. Raises NotReady."""
-        identity, shared = self.identity, self._shared
+        identity = self.identity
         if identity is None:
             raise errors.NotReady("this controller is in no cluster")
         manifest = Manifest(
@@ -200,36 +320,37 @@ class Worker:
             cluster_uuid=identity.cluster_uuid,
             epoch=identity.epoch,
         )
-        return backupstream.stream(shared.connector, shared.dialer, shared.store.data_dir, wanted, listed, manifest)
+        dialer, data_dir = self._presence.dialer, self._store.data_dir
+        return backupstream.stream(self._connector, dialer, data_dir, wanted, listed, manifest)
 
     @property
     def conf(self) -> ControllerConf | None:
-        return self._shared.conf
+        return self._roster.conf
 
     @property
     def identity(self) -> Identity | None:
-        return self._shared.identity
+        return self._presence.identity
 
     @property
     def is_member(self) -> bool:
         """Return whether this node is a member of its cluster, as far as it knows."""
         now = self.identity
         member = now is not None and now.state == "member" and now.superseded is None
-        return member and not self._shared.cluster_view().removed
+        return member and not self._cluster_view().removed
 
     @property
     def state(self) -> str:
         """Return the state that the status document names: "serving" when the databases can be used."""
-        return self._shared.status_record.state
+        return self._status_record.state
 
     @property
     def stuck(self) -> bool:
         """Return whether a call into libdqlite hangs. If so, the program should exit without waiting for it."""
-        return self._shared.own.stuck
+        return self._own.stuck
 
     def status(self) -> dict[str, Any]:
         """Return the worker's part of the status document (docs/reference/status.md). Call it on the worker's loop."""
-        return statusdocument.of(self._shared)
+        return self._document.build()
 
     def report(self) -> dict[str, Any]:
         """Return the worker's part of an engine report. Call this on the worker's loop."""

@@ -11,7 +11,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from dbaccessor import transports
-from dbaccessor.network import localnode, preamble
+from dbaccessor.dqlite import localnode
+from dbaccessor.network import preamble
 from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcome, Purpose, newer_epoch
 from dbaccessor.state.identity import Epoch, controller_of, node_name
 from dbaccessor.timing import Timing

@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
-from dbaccessor.dqlite import draining
+from dbaccessor.dqlite.workarounds import draining
 
 # Any thread may copy this set without a lock, because Python copies a set in one step.
 writers: set[OwnWriter] = set()

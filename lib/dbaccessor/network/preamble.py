@@ -10,7 +10,7 @@ connection (`dbaccessor.tls.tlscontext`). The controller id in the Hello must be
 | identity | another Hello, or nothing. Every controller may ask, even if it is no longer a member |
 | raft, client | Dqlite's wire protocol, if the cluster UUID, the epoch and the dialled name agree |
 | terms | questions of one byte, and an answer to each (`dbaccessor.network.raftterms`), under the same conditions |
-| copy | the node's snapshot and log (`dbaccessor.network.datacopy`), under the same conditions |
+| copy | the node's snapshot and log (`dbaccessor.dqlite.workarounds.datacopy`), under the same conditions |
 | membership | one Outcome, when the MembershipRequest in the Hello is done |
 
 Any other purpose is refused (`dbaccessor.network.admission`). So a newer version must still work if an older version
@@ -25,6 +25,7 @@ from typing import Final, Literal, TypeVar, get_args
 import msgspec
 
 from dbaccessor import decoding
+from dbaccessor.dqlite.localnode import MemberFact
 from dbaccessor.dqlite.raft.logcomparison import Entry
 from dbaccessor.dqlite.raft.raftlog import LastEntry
 from dbaccessor.state.identity import Epoch
@@ -65,7 +66,7 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
     A caller of another version may send a `purpose` that this version does not know. `entry` is the index of the log
     entry that the Answer must describe, or 0. `token` names a client's connection, so that the proxy can interrupt its
-    query when the connection ends (`dbaccessor.dqlite.guards.interrupts`).
+    query when the connection ends (`dbaccessor.dqlite.workarounds.interrupts`).
     """
 
     purpose: str
@@ -77,14 +78,6 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     request: MembershipRequest | None = None
     entry: int = 0
     token: int = 0
-
-
-class MemberFact(msgspec.Struct, frozen=True, rename="kebab"):
-    """One member, as the raft log of the answering node lists it. `role` is "voter", "stand-by" or "spare"."""
-
-    dqlite_id: int
-    name: str
-    role: str
 
 
 class RolesReport(msgspec.Struct, frozen=True, rename="kebab"):

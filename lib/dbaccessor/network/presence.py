@@ -13,16 +13,18 @@ from pathlib import Path
 
 import msgspec
 
+from dbaccessor import timing
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.raft.raftmessages import Message
+from dbaccessor.dqlite.workarounds import newterm
 from dbaccessor.network import dial, succession
 from dbaccessor.network.listener import CannotListen
 from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcome, newer_epoch
 from dbaccessor.network.proxy import Proxy
 from dbaccessor.network.raftdial import RaftDialer
+from dbaccessor.network.raftterms import Terms
 from dbaccessor.state.identity import Epoch, Identity
-from dbaccessor.timing import Timing
 from dbaccessor.tls import tlscontext
 from dbaccessor.tls.tlsfiles import BadCredentials
 
@@ -34,15 +36,19 @@ class Presence:
 
     The proxy's loop calls `on_request` to carry out a membership request, and `on_member` with the id of each
     known controller that connects and is in this node's epoch. `wake` is called when the worker has to decide again.
+    `Proxy` describes the keyword arguments.
     """
 
     def __init__(
         self,
-        timing: Timing,
         on_request: Callable[[MembershipRequest], Awaitable[Outcome]],
         on_member: Callable[[str], None],
         wake: Callable[[], None],
         credentials: Path,
+        *,
+        terms: Callable[[], Terms | None] = lambda: None,
+        data_dir: Path = Path(),
+        on_refused: Callable[[str], None] = lambda _: None,
     ) -> None:
         self.identity: Identity | None = None
         # The newest epoch of this cluster that any controller has reported, if it is newer than this node's own.
@@ -51,15 +57,16 @@ class Presence:
         self.strangers: frozenset[str] = frozenset()
         # Why the proxy does not listen on the configured address; None if it does.
         self.listen_problem: CannotListen | None = None
-        self.dialer = dial.Dialer(dial.Caller(), dial.AddressBook(), timing, self._heard)
-        self.proxy = Proxy(on_request, self._hello)
+        self.dialer = dial.Dialer(dial.Caller(), dial.AddressBook(), timing.for_latency(), self._heard)
+        early = succession.of_proven_library(self.dialer, native.load().version)
+        self.proxy = Proxy(
+            on_request, self._hello, terms=terms, data_dir=data_dir, on_refused=on_refused, succession=early
+        )
         self.raft_dialer = RaftDialer(self.dialer, self.proxy.thread, self._sent)
-        self.proxy.succession = heir = succession.of_proven_library(self.dialer, native.load().version)
-        if heir is not None:
-            self.proxy.thread.background += [
-                lambda: heir.watch(lambda: self.proxy.terms()),
-                lambda: heir.catch_up(lambda: self.proxy.terms()),
-            ]
+        self.proxy.thread.background.append(lambda: newterm.catch_up(self._asked, lambda: self.dialer.timing))
+        if early is not None:
+            self.proxy.thread.background.append(lambda: early.watch(terms))
+        self._terms = terms
         self._credentials = credentials
         self._conf: ControllerConf | None = None
         self._on_member = on_member
@@ -82,6 +89,10 @@ class Presence:
         else:
             self.dialer.book = dial.AddressBook(conf.dqlite_port, {**earlier, **conf.db_bind_addresses})
         self._update_caller()
+
+    def use_latency(self, latency_ms: int) -> None:
+        self.dialer.timing = timing.for_latency(latency_ms)
+        self.proxy.admitted.stretch = timing.stretch(latency_ms)
 
     def publish(self, state: Answer) -> None:
         """From now on, answer other controllers with this state of the local node, and with the present identity."""
@@ -166,8 +177,12 @@ class Presence:
         if caller != self.dialer.caller:
             self.dialer.caller = caller
 
+    def _asked(self) -> tuple[int, int] | None:
+        terms = self._terms()
+        return (terms.dqlite_id, terms.asked_in) if terms is not None and terms.asked_in else None
+
     def _sent(self, message: Message) -> None:
-        if (terms := self.proxy.terms()) is not None:
+        if (terms := self._terms()) is not None:
             terms.progress.record_sent(message)
 
     def _heard(self, answer: Answer) -> None:

@@ -18,14 +18,15 @@ from typing import Any
 
 import msgspec
 
-from dbaccessor.dqlite.guards import interrupts
+from dbaccessor.dqlite import localnode
+from dbaccessor.dqlite.localnode import LocalNode
 from dbaccessor.dqlite.raft import logcomparison
-from dbaccessor.dqlite.raft.raftaliases import Aliases
 from dbaccessor.dqlite.unanswered import Owed
-from dbaccessor.network import admission, datacopy, listener, localnode, preamble, succession
+from dbaccessor.dqlite.workarounds import datacopy, interrupts
+from dbaccessor.dqlite.workarounds.raftaliases import Aliases
+from dbaccessor.network import admission, listener, preamble, succession
 from dbaccessor.network.admission import Refusal
 from dbaccessor.network.dial import prepare
-from dbaccessor.network.localnode import LocalNode
 from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcome
 from dbaccessor.network.proxythread import ProxyThread
 from dbaccessor.network.pump import Pump
@@ -60,27 +61,34 @@ _LOG_SECONDS = 60.0
 class Proxy:
     """Listens on one address at a time, and serves the connections that pass the preamble.
 
-    `on_request` carries out a membership request. `on_hello` gets each Hello that agrees with the caller's certificate.
+    - `on_request` carries out a membership request.
+    - `on_hello` gets each Hello that agrees with the caller's certificate.
+    - `terms` returns the local node's raft terms, or None while the node is stopped. `data_dir` is its data directory.
+    - `on_refused` gets one word for each connection that is refused or cut off, on the proxy's thread.
+    - `succession` starts an election as soon as the leader is gone. Without it, raft waits for its election timeout.
 
-    The worker replaces these attributes, each as a whole:
+    `Presence` replaces these attributes, each as a whole:
     - `facts`: what this node answers about itself
     - `departed`: the ids of controllers that left for good
     - `keyring`: the certificates; None switches TLS off
-    - `terms`: returns the local node's raft terms, or None while the node is stopped
-    - `data_dir`: the data directory of the local node
     """
 
     def __init__(
-        self, on_request: Callable[[MembershipRequest], Awaitable[Outcome]], on_hello: Callable[[Hello], None]
+        self,
+        on_request: Callable[[MembershipRequest], Awaitable[Outcome]],
+        on_hello: Callable[[Hello], None],
+        *,
+        terms: Callable[[], Terms | None] = lambda: None,
+        data_dir: Path = Path(),
+        on_refused: Callable[[str], None] = lambda _: None,
+        succession: Succession | None = None,
     ) -> None:
         self.facts = Answer(accepted=True)
         self.departed: frozenset[str] = frozenset()
         self.keyring: tlscontext.Keyring | None = None
-        self.terms: Callable[[], Terms | None] = lambda: None
-        self.data_dir = Path()
         self.listening: tuple[str, int] | None = None
-        # Starts an election as soon as the leader is gone. If this is None, raft waits for its election timeout.
-        self.succession: Succession | None = None
+        self._terms, self._data_dir, self._succession = terms, data_dir, succession
+        self._on_refused = on_refused
         self._on_request = on_request
         self._on_hello = on_hello
         self.thread = ProxyThread()
@@ -92,8 +100,6 @@ class Proxy:
         # Asks the local node for its leader. `_current_facts` replaces this object when a node with another id runs.
         self._local = LocalNode(0)
         self._told: dict[tuple[str, str], float] = {}
-        # Called on the proxy's thread for each connection that is refused or cut off, with the reason in one word.
-        self.on_refused: Callable[[str], None] = lambda word: None
 
     def start(self) -> None:
         self.thread.start()
@@ -213,10 +219,10 @@ class Proxy:
             return
         if hello.purpose == "terms":
             if (terms := self._terms_of(dqlite_id)) is not None:
-                await Informant(stream, terms, self.terms).run()
+                await Informant(stream, terms, self._terms).run()
             return
         if hello.purpose == "copy":
-            await datacopy.send(stream, self.data_dir)
+            await datacopy.send(stream.write, self._data_dir)
             await stream.close_gracefully()
             return
         inner = await localnode.open_socket(dqlite_id)
@@ -236,12 +242,12 @@ class Proxy:
             await guest.pump.run()
         finally:
             interrupts.abandon(hello.token, self.thread.loop)
-        if terms is not None and hearing is not None and hearing.end() and self.succession is not None:
-            await self.succession.arrange(terms)
+        if terms is not None and hearing is not None and hearing.end() and self._succession is not None:
+            await self._succession.arrange(terms)
 
     def _terms_of(self, dqlite_id: int) -> Terms | None:
         """Return the raft terms of the local node. None if it is stopping, or no longer has this Dqlite id."""
-        terms = self.terms()
+        terms = self._terms()
         return terms if terms is not None and terms.dqlite_id == dqlite_id else None
 
     async def _greet(self, stream: Stream, ip: str) -> tlscontext.Peer | None:
@@ -280,7 +286,7 @@ class Proxy:
         if peer is None or admission.is_credible(hello, own, peer):
             self._on_hello(hello)
         if hello.entry and own.running:
-            entry = await asyncio.to_thread(logcomparison.find, self.data_dir, hello.entry)
+            entry = await asyncio.to_thread(logcomparison.find, self._data_dir, hello.entry)
             own = msgspec.structs.replace(own, entry=entry)
         reason = "" if refusal is None else refusal.reason
         await stream.write(preamble.encode(msgspec.structs.replace(own, accepted=refusal is None, reason=reason)))
@@ -291,7 +297,7 @@ class Proxy:
 
     def _count_and_log(self, ip: str, word: str, sentence: str) -> None:
         """Count `word` in the metrics. Log each `sentence` at most once a minute per `ip`, to spare the disk."""
-        self.on_refused(word)
+        self._on_refused(word)
         now = time.monotonic()
         if now - self._told.get((ip, sentence), float("-inf")) < _LOG_SECONDS:
             return
@@ -311,7 +317,7 @@ class Proxy:
         probe = await self._local.probe(_PROBE_SECONDS)
         if probe is None:
             return facts
-        terms = self._terms_of(facts.dqlite_id) if self.succession is not None else None
+        terms = self._terms_of(facts.dqlite_id) if self._succession is not None else None
         return msgspec.structs.replace(
             facts,
             leader=probe.leader or facts.leader,

@@ -14,8 +14,8 @@ import ssl
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
 
-from dbaccessor.dqlite import draining
 from dbaccessor.dqlite.unanswered import Owed
+from dbaccessor.dqlite.workarounds import draining
 from dbaccessor.network.tlsstream import NOT_NOW, Socket, Stream, forget_failure
 
 _CHUNK = 64 * 1024
@@ -33,7 +33,7 @@ Filter = Callable[[memoryview], memoryview]
 class Pump:
     """Copies bytes both ways between a connection to another controller and a local socket, until one of them ends.
 
-    - `node`: true if the local socket leads to a Dqlite node, and must be closed by `dbaccessor.dqlite.draining`.
+    - `node`: true if the local socket leads to a Dqlite node, and must be closed by `workarounds.draining`.
     - `listener` receives the other controller's bytes, each before the local socket gets it.
     - `stale_seconds`: if the local side accepts nothing for this long, and then accepts data again, the pump ends. The
       sender then opens a new connection, and repeats only what is still needed.

@@ -2,31 +2,23 @@
 
 Dqlite calls `connect`, and cannot speak TLS. So it gets one end of a socket pair, and the proxy's thread copies the
 bytes between the other end and the network.
-
-While the network is cut, the kernel retransmits lost data after longer and longer pauses. So after a cut of two
-seconds, a connection can stay silent for two more. If the leader loses another voter in this time, it has no majority,
-and steps down. So `DeadLinks` ends a silent connection early. Raft then connects again at once, and retries until it
-succeeds. The kernel's TCP_USER_TIMEOUT cannot do this job: such a short timeout would also end the connection to a live
-peer that reads nothing, and an idle connection after a single lost keepalive probe.
 """
 
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import socket
-import struct
-import termios
 import threading
 import time
 from collections.abc import Callable
 from typing import Final
 
-from dbaccessor import ticks
-from dbaccessor.dqlite.raft.raftaliases import Aliases
+from dbaccessor.dqlite import localnode
 from dbaccessor.dqlite.raft.raftmessages import Message
-from dbaccessor.dqlite.raft.raftrepeats import Repeats
-from dbaccessor.network import dial, localnode, preamble
+from dbaccessor.dqlite.workarounds.deadlinks import DeadLinks
+from dbaccessor.dqlite.workarounds.raftaliases import Aliases
+from dbaccessor.dqlite.workarounds.raftrepeats import Repeats
+from dbaccessor.network import dial, preamble
 from dbaccessor.network.dial import Dialer, DialError, RefusedByPeer
 from dbaccessor.network.listener import family
 from dbaccessor.network.proxythread import ProxyThread
@@ -43,16 +35,6 @@ _STARTING_PAUSE_SECONDS: Final = 0.1
 # Drop a leader's repeats of a large message for this fraction of the longest election timeout. That equals half of the
 # shortest election timeout, so the follower still hears from its leader in time.
 _REPEAT_PAUSE: Final = 1 / 4
-_LOOK_SECONDS: Final = 0.25
-# End a connection after this many unanswered TCP retransmissions in a row. The kernel first retransmits after 0.2 s
-# (later on a slow network), and then doubles the pause each time.
-_ATTEMPTS: Final = 2
-# `DeadLinks` leaves a connection with this much unacknowledged data to the kernel's timeout. So much data is a snapshot
-# (many seconds of heartbeats are smaller), and on a new connection a snapshot would start again from its first byte.
-_MUCH_BYTES: Final = 256 * 1024
-# The beginning of struct tcp_info (linux/tcp.h). The third byte counts retransmissions. The fourth counts probes, which
-# the kernel sends if it has no data, or if the peer's buffer is full. A living peer always answers them.
-_INFO_BYTES: Final = 8
 
 
 class RaftDialer:
@@ -143,35 +125,3 @@ class RaftDialer:
         task = self._thread.own(pump.run(), pump.close)
         self.dead_links.add(stream.socket, task.cancel)
         return theirs
-
-
-class DeadLinks:
-    """Ends connections whose peer has gone silent. Only the proxy's thread uses it."""
-
-    def __init__(self) -> None:
-        self._connections: dict[socket.socket, Callable[[], object]] = {}
-
-    def add(self, connection: socket.socket, end: Callable[[], object]) -> None:
-        """Watch this connection until it is closed. `end` ends it."""
-        self._connections[connection] = end
-
-    async def watch(self) -> None:
-        """Check the connections four times a second. Runs until cancelled."""
-        while True:
-            await ticks.following_tick(_LOOK_SECONDS)
-            self.look()
-
-    def look(self) -> None:
-        """End each connection that has unacknowledged data and a silent peer."""
-        self._connections = {c: end for c, end in self._connections.items() if c.fileno() >= 0}
-        for connection, end in self._connections.items():
-            attempts = max(connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _INFO_BYTES)[2:4])
-            if attempts >= _ATTEMPTS and 0 < _waiting_bytes(connection) < _MUCH_BYTES:
-                # Make the kernel discard the queued data, so that it cannot arrive after data on the next connection.
-                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 1)
-                end()
-
-
-def _waiting_bytes(connection: socket.socket) -> int:
-    """Return how many bytes the peer has not acknowledged. Some may not have been sent yet."""
-    return int(struct.unpack("i", fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)))[0])

@@ -14,10 +14,10 @@ import pytest
 from dbaccessor import errors, schema
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.dqlite import native
-from dbaccessor.dqlite.guards import commitlimit
 from dbaccessor.dqlite.node import Node
+from dbaccessor.dqlite.workarounds import commitlimit
+from dbaccessor.dqlite.workarounds.walwatch import WalWatch
 from dbaccessor.member.commands import Commands
-from dbaccessor.member.walwatch import WalWatch
 from dbaccessor.member.worker import Worker
 from dbaccessor.state import directorylock
 from embedded import FIRST, insert

@@ -11,7 +11,7 @@ import pytest
 from loopback import Cluster
 from rows import database, read, surely, write
 
-LEAST = "dbaccessor.network.datacopy.LEAST_BYTES"
+LEAST = "dbaccessor.dqlite.workarounds.datacopy.LEAST_BYTES"
 LARGEST = "dbaccessor.dqlite.raft.raftmessages.LARGEST_PAYLOAD"
 
 

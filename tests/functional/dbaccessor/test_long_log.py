@@ -12,7 +12,7 @@ import pytest
 
 from dbaccessor import errors, unixhttp
 from dbaccessor.database.database import Database
-from dbaccessor.member import walwatch
+from dbaccessor.dqlite.workarounds import walwatch
 from loopback import Cluster
 from rows import surely
 
@@ -81,9 +81,9 @@ def test_readers_that_never_pause_cost_a_change_of_leader_and_no_controller(
     cluster: Cluster, count: int, how: str, length: int
 ):
     everybody = range(count)
-    cluster.constants["dbaccessor.member.walwatch.LONG_FRAMES"] = min(length, walwatch.LONG_FRAMES)
+    cluster.constants["dbaccessor.dqlite.workarounds.walwatch.LONG_FRAMES"] = min(length, walwatch.LONG_FRAMES)
     # A new log is looked for so often; until then it grows.
-    cluster.constants["dbaccessor.dqlite.wallength._LIST_SECONDS"] = 0.5
+    cluster.constants["dbaccessor.dqlite.workarounds.wallength._LIST_SECONDS"] = 0.5
     cluster.form(count)
     seen = {0.0}
 

@@ -14,7 +14,7 @@ from dbaccessor.backup import archive, logcontent
 from dbaccessor.dqlite import wire
 from dbaccessor.dqlite.connection import Connection
 from dbaccessor.dqlite.raft import newlog, raftlog
-from dbaccessor.network import datacopy
+from dbaccessor.dqlite.workarounds import datacopy
 from dqlitenodes import InProcess
 
 MARK = 0x1234567

@@ -11,9 +11,9 @@ import struct
 
 import rafttalk
 from dbaccessor import errors
-from dbaccessor.dqlite.nodehandle import LARGEST_ID
-from dbaccessor.dqlite.raft.raftaliases import Aliases
-from dbaccessor.network import succession
+from dbaccessor.dqlite.raft import raftrequests
+from dbaccessor.dqlite.workarounds.nodehandle import LARGEST_ID
+from dbaccessor.dqlite.workarounds.raftaliases import Aliases
 from dqlitenodes import DEADLINE_SECONDS, Processes, until
 
 # A handover stays open for 15 latencies.
@@ -22,7 +22,7 @@ LATENCY_MS = 200
 
 def say(nodes: Processes, to: int, speaker: int, message: bytes, *, aliases: bool) -> None:
     """Return when the node has handled the message: it closes the connection only then."""
-    said = memoryview(succession.introduction(nodes.ids[speaker], nodes.name(speaker)) + message)
+    said = memoryview(raftrequests.introduction(nodes.ids[speaker], nodes.name(speaker)) + message)
     with socket.create_connection(("127.0.0.1", nodes.ports[to]), DEADLINE_SECONDS) as stream:
         stream.sendall(Aliases().rewrite(said) if aliases else said)
         stream.shutdown(socket.SHUT_WR)

@@ -13,8 +13,8 @@ from dbaccessor import errors
 from dbaccessor.database.database import Database, Transaction
 from dbaccessor.database.groupcommit import Batch
 from dbaccessor.dqlite.connection import Connection
-from dbaccessor.dqlite.guards import commitlimit, interrupts
 from dbaccessor.dqlite.raft import raftlog
+from dbaccessor.dqlite.workarounds import commitlimit, interrupts
 from dqlitenodes import Cluster, InProcess, Processes, until
 
 TABLE = "CREATE TABLE t (n INTEGER NOT NULL PRIMARY KEY, b BLOB)"

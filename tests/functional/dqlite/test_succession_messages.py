@@ -10,8 +10,7 @@ import time
 import rafttalk
 from dbaccessor import timing
 from dbaccessor.dqlite.connection import Role
-from dbaccessor.dqlite.raft import raftlog
-from dbaccessor.network import succession
+from dbaccessor.dqlite.raft import raftlog, raftrequests
 from dqlitenodes import Processes, until
 
 LATENCY_MS = 20
@@ -20,7 +19,7 @@ LONGEST_ELECTION_SECONDS = timing.for_latency(LATENCY_MS).election_seconds
 
 def say(nodes: Processes, to: int, speaker: int, message: bytes) -> None:
     with socket.create_connection(("127.0.0.1", nodes.ports[to])) as stream:
-        stream.sendall(succession.introduction(nodes.ids[speaker], nodes.name(speaker)) + message)
+        stream.sendall(raftrequests.introduction(nodes.ids[speaker], nodes.name(speaker)) + message)
 
 
 def term(nodes: Processes, index: int) -> int:
@@ -54,13 +53,13 @@ def test_a_node_that_is_to_lead_asks_for_votes_until_it_is_talked_out_of_it(thre
         late, other, left = await lose_all_but_one(three)
         first, last = term(three, left), raftlog.last_entry_on_disk(three.directory(left))
 
-        say(three, left, late, succession.lead_now(first, last))
+        say(three, left, late, raftrequests.lead_now(first, last))
 
         async def asks_on() -> bool:
             return term(three, left) > first + 3
 
         await until(asks_on, "one election after the other")
-        say(three, left, other, succession.losing_vote_request(three.ids[other], first + 100))
+        say(three, left, other, raftrequests.losing_vote_request(three.ids[other], first + 100))
 
         async def has_given_up() -> bool:
             return term(three, left) == first + 100
@@ -79,9 +78,9 @@ def test_a_node_that_follows_another_one_or_has_another_log_does_not_listen(thre
         late, other, left = await lose_all_but_one(three)
         first, last = term(three, left), raftlog.last_entry_on_disk(three.directory(left))
 
-        say(three, left, other, succession.lead_now(first, last))
-        say(three, left, late, succession.lead_now(first, raftlog.LastEntry(last.term, last.index + 1)))
-        say(three, left, late, succession.connection_probe(three.ids[late]))
+        say(three, left, other, raftrequests.lead_now(first, last))
+        say(three, left, late, raftrequests.lead_now(first, raftlog.LastEntry(last.term, last.index + 1)))
+        say(three, left, late, raftrequests.connection_probe(three.ids[late]))
 
         end = time.monotonic() + 2 * LONGEST_ELECTION_SECONDS
         while time.monotonic() < end:

@@ -166,7 +166,7 @@ def changed(hello, own, *rest):
     ),
     Change(
         "the library drops a damaged part of the log by itself",
-        "dbaccessor.dqlite.nodehandle:create",
+        "dbaccessor.dqlite.workarounds.nodehandle:create",
         """
 def changed(library, *rest):
     from types import SimpleNamespace
@@ -209,7 +209,7 @@ def changed(library, *rest):
     ),
     Change(
         "a leader that hands over votes twice in one term",
-        "dbaccessor.dqlite.raft.raftaliases:Aliases.rewrite",
+        "dbaccessor.dqlite.workarounds.raftaliases:Aliases.rewrite",
         "lambda self, data: data",
         "tests/unit/dbaccessor/dqlite/test_election_model.py::test_no_term_has_two_leaders",
     ),
@@ -339,13 +339,13 @@ async def changed(self, round_, connection, members):
     ),
     Change(
         "a commit after a large partial rollback is acknowledged and lost",
-        "dbaccessor.dqlite.guards.sqlitehooks:_PRAGMAS",
+        "dbaccessor.dqlite.workarounds.sqlitehooks:_PRAGMAS",
         'original.replace(b"cache_spill = OFF", b"cache_spill = ON")',
         "tests/functional/dqlite/test_sqlitehooks.py::test_a_commit_after_a_large_partial_rollback_is_in_the_log",
     ),
     Change(
         "a transaction that cannot be replicated is written into the log",
-        "dbaccessor.dqlite.guards.sqlitehooks:Hooks._is_too_large",
+        "dbaccessor.dqlite.workarounds.sqlitehooks:Hooks._is_too_large",
         "lambda self, db: False",
         "tests/functional/dqlite/test_sqlitehooks.py"
         "::test_a_transaction_that_is_too_large_is_refused_and_never_reaches_the_log",

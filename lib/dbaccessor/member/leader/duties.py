@@ -5,11 +5,16 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+from collections.abc import Callable
 from contextlib import closing
+from dataclasses import dataclass
 
 from dbaccessor import errors, ticks
+from dbaccessor.database.connectors import Connector
+from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.member.leader.membership import Membership
-from dbaccessor.member.sharedstate import SharedState
+from dbaccessor.member.roster import Roster
+from dbaccessor.state.diskhealth import Disk
 from dbaccessor.state.identity import controller_of
 
 log = logging.getLogger(__name__)
@@ -21,12 +26,17 @@ _DEPOSE_SECONDS = 2.0
 _OUTDATED_SECONDS = 5.0
 
 
+@dataclass
 class LeaderDuties:
     """Checks the members and the leader in rounds."""
 
-    def __init__(self, shared: SharedState, membership: Membership) -> None:
-        self._shared = shared
-        self._membership = membership
+    membership: Membership
+    roster: Roster
+    connector: Connector
+    disk: Disk
+    cluster_view: Callable[[], ClusterView]
+
+    def __post_init__(self) -> None:
         self._deposed_at = float("-inf")
         # The time since which the leader's outdated configuration has kept a new node out. Infinity if it does not.
         self._kept_out_since = math.inf
@@ -36,10 +46,10 @@ class LeaderDuties:
         while True:
             await ticks.following_tick(_PAUSE_SECONDS)
             try:
-                await self._membership.remove_departed()
+                await self.membership.remove_departed()
                 await self._take_leadership_over()
             except (errors.DbAccessorError, OSError, TimeoutError) as error:
-                log.log(logging.DEBUG if self._shared.disk.problem else logging.WARNING, "duties: %s", error)
+                log.log(logging.DEBUG if self.disk.problem else logging.WARNING, "duties: %s", error)
 
     async def _take_leadership_over(self) -> None:
         """Take leadership from a leader that refuses new nodes, because its controller.conf is no longer updated.
@@ -48,8 +58,8 @@ class LeaderDuties:
         of the leader's unit is down, take over after a new node has waited for some seconds.
         Only a voter with a newer configuration takes leadership, so two voters cannot take it from each other in turn.
         """
-        shared, clock = self._shared, asyncio.get_running_loop().time()
-        identity, conf, view = shared.identity, shared.conf, shared.cluster_view()
+        view, clock = self.cluster_view(), asyncio.get_running_loop().time()
+        identity, conf = view.identity, self.roster.conf
         if identity is None or conf is None or view.leader in ("", identity.name) or view.own_role != "voter":
             return
         word, waiting = view.leaders_word, view.alive - {m.dqlite_id for m in view.members}
@@ -65,6 +75,6 @@ class LeaderDuties:
         if identity.controller_id in conf.departed or clock < self._deposed_at + _DEPOSE_SECONDS:
             return
         self._deposed_at = clock
-        with closing(await shared.connector.to_member(view.leader, deadline=clock + _DEPOSE_SECONDS)) as connection:
+        with closing(await self.connector.to_member(view.leader, deadline=clock + _DEPOSE_SECONDS)) as connection:
             log.warning("taking over leadership from %s: %s", view.leader, why)
             await connection.transfer(identity.dqlite_id)

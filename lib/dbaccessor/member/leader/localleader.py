@@ -13,8 +13,11 @@ from dbaccessor.member import clusterview
 from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.member.ownnode import OwnNode
 from dbaccessor.member.peerwatch import PeerWatch
+from dbaccessor.member.roster import Roster
+from dbaccessor.member.waits import Departure
 from dbaccessor.network.dial import Dialer
 from dbaccessor.state.identity import controller_of
+from dbaccessor.timing import Timing
 
 _CHANGE_SECONDS = 5.0
 
@@ -29,15 +32,25 @@ class Leading:
     alive: frozenset[int]
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class LocalLeader:
-    """`leading` and `view` return the present state. `leading` returns None unless this node leads."""
-
     own: OwnNode
     peers: PeerWatch
     dialer: Dialer
-    leading: Callable[[], Leading | None]
-    view: Callable[[], ClusterView]
+    roster: Roster
+    departure: Departure
+    cluster_view: Callable[[], ClusterView]
+
+    @property
+    def timing(self) -> Timing:
+        return self.dialer.timing
+
+    def leading(self) -> Leading | None:
+        """Return None if this node does not lead, or is about to stop."""
+        view, conf = self.cluster_view(), self.roster.conf
+        if self.departure.stopping or view.identity is None or conf is None or not view.leading:
+            return None
+        return Leading(view.identity.dqlite_id, conf, view.members, view.alive)
 
     def survey(self) -> Survey | None:
         if (now := self.leading()) is None:
@@ -50,11 +63,11 @@ class LocalLeader:
                 ailing=bool(answer.ailing),
                 retiring=answer.retiring or dqlite_id in departed,
             )
-            for dqlite_id, answer in self.view().running.items()
+            for dqlite_id, answer in self.cluster_view().running.items()
         }
         terms = self.own.terms
         progress = terms.progress if terms is not None and terms.word is not None else None
-        return Survey(now.dqlite_id, now.members, reports, progress, self.dialer.timing)
+        return Survey(now.dqlite_id, now.members, reports, progress, self.timing)
 
     async def poll(self) -> None:
         await self.peers.round()

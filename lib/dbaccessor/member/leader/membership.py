@@ -14,13 +14,14 @@ from collections.abc import Iterable
 from contextlib import closing
 
 from dbaccessor import errors
+from dbaccessor.database.database import Database
 from dbaccessor.dqlite import quorum
 from dbaccessor.dqlite.connection import Connection, Member, Role
-from dbaccessor.member.leader.localleader import Leading
-from dbaccessor.member.sharedstate import SharedState
+from dbaccessor.dqlite.roles.manager import RoleManager
+from dbaccessor.member.leader.localleader import Leading, LocalLeader
+from dbaccessor.member.roster import Roster
 from dbaccessor.network.preamble import MembershipRequest, Outcome
 from dbaccessor.schema import noderows
-from dbaccessor.schema.namespaces import CONTROLLER
 from dbaccessor.state.identity import controller_of
 
 log = logging.getLogger(__name__)
@@ -28,20 +29,22 @@ log = logging.getLogger(__name__)
 _CHANGE_SECONDS = 5.0
 
 
+@dataclasses.dataclass(frozen=True)
 class Membership:
     """Carries out requests, and removes departed members, while this node leads."""
 
-    def __init__(self, shared: SharedState) -> None:
-        self._shared = shared
-        self._database = shared.databases.database(CONTROLLER)
+    leader: LocalLeader
+    roles: RoleManager
+    roster: Roster
+    database: Database
 
     async def handle(self, request: MembershipRequest) -> Outcome:
         """Carry out one request to join or leave. If that is not possible, the outcome contains the reason."""
         log.info("%s requested by %s", request.operation, request.name)
-        limit = self._shared.timing.join_seconds
+        limit = self.leader.timing.join_seconds
         until = asyncio.get_running_loop().time() + limit
         try:
-            async with asyncio.timeout_at(until), self._shared.roles.lock:
+            async with asyncio.timeout_at(until), self.roles.lock:
                 outcome = await self._carry_out(request, until - _CHANGE_SECONDS)
         except TimeoutError:
             outcome = Outcome(False, f"this and earlier changes took more than {limit:g} s in total; ask again")
@@ -53,16 +56,15 @@ class Membership:
 
     async def remove_departed(self) -> None:
         """Remove one member that controller.conf lists as departed, if it can go. Raises DbAccessorError or OSError."""
-        shared = self._shared
-        if not _departed(shared.leading()):
+        if not _departed(self.leader.leading()):
             return
-        async with shared.roles.lock:
-            now = shared.leading()
+        async with self.roles.lock:
+            now = self.leader.leading()
             if now is not None and all(member.dqlite_id in now.alive for member in _departed(now)):
-                await shared.roles.settle(shared.timing.settle_seconds)
-            if (now := shared.leading()) is None:
+                await self.roles.settle(self.leader.timing.settle_seconds)
+            if (now := self.leader.leading()) is None:
                 return
-            with closing(await shared.leader.connect()) as connection:
+            with closing(await self.leader.connect()) as connection:
                 now = dataclasses.replace(now, members=await connection.cluster())
                 for member in _departed(now):
                     if (problem := await self._remove(now, connection, member)) is None:
@@ -71,14 +73,13 @@ class Membership:
                     log.warning("departed member %s stays for now: %s", member.name, problem)
 
     async def _carry_out(self, request: MembershipRequest, settled_by: float) -> Outcome:
-        shared = self._shared
         if request.operation == "leave":
             left_seconds = settled_by - asyncio.get_running_loop().time()
-            await shared.roles.settle(min(left_seconds, shared.timing.settle_seconds))
+            await self.roles.settle(min(left_seconds, self.leader.timing.settle_seconds))
         now = self._present(request)
         if isinstance(now, Outcome):
             return now
-        with closing(await shared.leader.connect()) as connection:
+        with closing(await self.leader.connect()) as connection:
             now = dataclasses.replace(now, members=await connection.cluster())
             if request.operation == "join":
                 return await self._join(now, connection, request)
@@ -86,7 +87,7 @@ class Membership:
 
     def _present(self, request: MembershipRequest) -> Leading | Outcome:
         """Return the current state, or the reason why the request cannot be carried out now."""
-        now = self._shared.leading()
+        now = self.leader.leading()
         if now is None:
             return Outcome(False, "this node does not lead now")
         conf, controller_id = now.conf, request.controller_id
@@ -109,16 +110,16 @@ class Membership:
                 await connection.remove(old.dqlite_id)
                 log.info("removed %s, which %s replaces", old.name, request.name)
         generation = max(now.conf.generation, request.generation)
-        await noderows.record_joining(self._database, request, generation)
+        await noderows.record_joining(self.database, request, generation)
         if request.controller_id not in now.conf.db_bind_addresses:
-            self._shared.remember_unlisted(request.controller_id, request.address, generation)
+            self.roster.remember_unlisted(request.controller_id, request.address, generation)
         try:
             await connection.add(request.dqlite_id, request.name)
         except (errors.NotReady, errors.NotLeader, errors.Refused):
             # The node was certainly not added. After any other error it may be a member, and its row must stay.
-            await noderows.delete(self._database, request.name)
+            await noderows.delete(self.database, request.name)
             raise
-        self._shared.roles.check_now()
+        self.roles.check_now()
         return Outcome(True, f"added at generation {generation}")
 
     async def _leave(self, now: Leading, connection: Connection, request: MembershipRequest) -> Outcome:
@@ -138,21 +139,21 @@ class Membership:
         problem = removal_problem(now.members, leaving, now.alive)
         if problem is None and leaving.role == Role.VOTER:
             # Ask all members again: if another voter has died since, the quorum may need the voter that wants to leave.
-            await self._shared.leader.poll()
-            present = self._shared.leading()
+            await self.leader.poll()
+            present = self.leader.leading()
             if present is None:
                 return "this node does not lead now"
             problem = removal_problem(now.members, leaving, present.alive)
         if problem is None:
             await connection.remove(leaving.dqlite_id)
-            self._shared.roles.check_now()
+            self.roles.check_now()
             await self._delete_row(leaving.name)
         return problem
 
     async def _delete_row(self, name: str) -> None:
         """Delete a removed node's row. A failure is only logged, because raft, not the row, defines the members."""
         try:
-            await noderows.delete(self._database, name)
+            await noderows.delete(self.database, name)
         except errors.DbAccessorError as error:
             log.warning("the row of removed member %s stays for now: %s", name, error)
 

@@ -62,8 +62,8 @@ def test_the_reason_on_the_health_page_is_one_line():
 
 def test_a_unit_on_its_way_out_is_asked_for_no_more_hooks(loop: asyncio.AbstractEventLoop):
     none: Any = None
-    news, asked = CharmHooks(none), list[str]()
-    news.notify = lambda: asked.append("a hook")
+    asked, unused = [], dict.fromkeys(("store", "disk", "roster", "records", "cluster_view", "status"))
+    news = CharmHooks(notify=lambda: asked.append("a hook"), **unused)
     routes = NodeRoutes(cast(Any, SimpleNamespace(charm_hooks=news)), loop, {}, none, none, none, none)
     news.notify()
 

@@ -564,8 +564,7 @@ def test_a_question_that_was_under_way_when_the_read_began_does_not_count():
 def test_a_metric_hears_of_each_read_once():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         heard: list[str] = []
-        confirmer = Confirmer(node)
-        confirmer.on_round = heard.append
+        confirmer = Confirmer(node, heard.append)
         shared = Database(node, "data", confirmer)
         for _ in range(4):
             await shared.read(SQL)

@@ -11,9 +11,9 @@ import pytest
 import jumpingloop
 from dbaccessor import errors, timing
 from dbaccessor.database.connectors import MemberConnector, OutsideConnector
+from dbaccessor.dqlite.localnode import Probe
 from dbaccessor.network import preamble
 from dbaccessor.network.dial import AddressBook, Caller, Conversation, Dialer, DialError
-from dbaccessor.network.localnode import Probe
 from dbaccessor.network.preamble import Answer
 from dbaccessor.state.identity import Epoch
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.dqlite.guards import commitlimit
 from dbaccessor.dqlite.raft import raftmessages
+from dbaccessor.dqlite.workarounds import commitlimit
 
 
 @pytest.mark.parametrize(("latency_ms", "mib"), [(1, 120), (60, 120), (61, 122), (240, 480), (1000, 480)])

@@ -12,9 +12,10 @@ import pytest
 
 import fakenode
 from dbaccessor import errors
-from dbaccessor.dqlite import draining, wire
+from dbaccessor.dqlite import wire
 from dbaccessor.dqlite.connection import Connection, Member, Role
 from dbaccessor.dqlite.results import Result, Rows
+from dbaccessor.dqlite.workarounds import draining
 from fakenode import END, SILENCE, Asked, FakeNode, always, failure, hold, message, rows, text, words
 
 # How to ask each kind of request, and whether it can change anything.

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import rafttalk
-from dbaccessor.dqlite.raft.raftaliases import Aliases
+from dbaccessor.dqlite.workarounds.raftaliases import Aliases
 
 MODEL = Path(rafttalk.__file__).with_name("elections.pml")
 IDS = (1, 2, 3)

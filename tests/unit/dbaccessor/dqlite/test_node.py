@@ -9,7 +9,8 @@ import cffi
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.dqlite import native, node, nodehandle
+from dbaccessor.dqlite import native, node
+from dbaccessor.dqlite.workarounds import nodehandle
 
 
 def test_new_ids_are_positive_and_never_found_a_cluster(monkeypatch: pytest.MonkeyPatch):
@@ -56,7 +57,7 @@ def test_a_directory_that_takes_no_file_is_not_ready_and_the_library_is_not_aske
     def full(*_: object) -> None:
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr("dbaccessor.dqlite.nodehandle.os.posix_fallocate", full)
+    monkeypatch.setattr("dbaccessor.dqlite.workarounds.nodehandle.os.posix_fallocate", full)
     for _ in range(2):
         with pytest.raises(errors.NotReady, match="No space left"):
             node.last_entry(tmp_path, 100, "controller-0-100")

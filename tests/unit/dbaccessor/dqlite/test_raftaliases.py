@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import rafttalk
-from dbaccessor.dqlite.nodehandle import LARGEST_ID
-from dbaccessor.dqlite.raft.raftaliases import Aliases
+from dbaccessor.dqlite.workarounds.nodehandle import LARGEST_ID
+from dbaccessor.dqlite.workarounds.raftaliases import Aliases
 
 OPENING = rafttalk.opening(8)
 # A row may contain any bytes, also those of a vote request.

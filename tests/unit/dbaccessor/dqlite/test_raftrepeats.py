@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import rafttalk
-from dbaccessor.dqlite.raft.raftrepeats import Repeats
+from dbaccessor.dqlite.workarounds.raftrepeats import Repeats
 
 PAUSE = 0.1
 LOG = rafttalk.append_entries(3, 40_000, 40_000)

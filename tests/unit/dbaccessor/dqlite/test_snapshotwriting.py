@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dbaccessor import files
-from dbaccessor.dqlite.raft.snapshotwriting import SnapshotWriting
+from dbaccessor.dqlite.workarounds.snapshotwriting import SnapshotWriting
 
 
 def test_a_large_unfinished_snapshot_is_written_to_the_disk_while_it_grows(

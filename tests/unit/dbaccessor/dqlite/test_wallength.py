@@ -10,8 +10,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from dbaccessor.dqlite import wallength
-from dbaccessor.dqlite.wallength import WalIndexes
+from dbaccessor.dqlite.workarounds import wallength
+from dbaccessor.dqlite.workarounds.wallength import WalIndexes
 from walheader import header
 
 

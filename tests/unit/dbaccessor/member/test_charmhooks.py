@@ -13,7 +13,9 @@ from dbaccessor.member import charmhooks
 from dbaccessor.member.charmhooks import CharmHooks, Shown
 from dbaccessor.policy.headline import Headline, Line
 
-NOTHING: Any = None
+
+def hooks() -> CharmHooks:
+    return CharmHooks(**dict.fromkeys(("store", "disk", "roster", "records", "cluster_view", "status", "notify")))
 
 
 @pytest.fixture
@@ -38,7 +40,7 @@ def asked(
     shows: Callable[[str], Shown] = shown,
 ) -> list[float]:
     """When a hook is asked for within a minute. `texts` says what is true from when on. No hook comes for None."""
-    news, moments = CharmHooks(NOTHING), list[float]()
+    news, moments = hooks(), list[float]()
     news.notify = lambda: moments.append(clock[0])
     news.has_shown(shown(texts[0]))
     for step in range(1, 120):
@@ -82,7 +84,7 @@ def test_only_the_unit_that_leads_the_application_shows_the_cluster(clock: list[
 
 def test_a_hook_that_got_no_answer_is_followed_by_another_one(clock: list[float]):
     """It has reported that controllerd does not answer. Its message waits until a frozen controllerd goes on."""
-    news, moments = CharmHooks(NOTHING), list[float]()
+    news, moments = hooks(), list[float]()
     news.notify = lambda: moments.append(clock[0])
     news.has_shown(shown("voter"))
     news.has_shown(Shown())
@@ -94,7 +96,7 @@ def test_a_hook_that_got_no_answer_is_followed_by_another_one(clock: list[float]
 
 
 def test_a_hook_is_asked_for_while_related_applications_know_something_else(clock: list[float]):
-    news, moments = CharmHooks(NOTHING), list[float]()
+    news, moments = hooks(), list[float]()
     news.notify = lambda: moments.append(clock[0])
     said = shown("voter")
     for clients, present in ((None, "new"), ("old", None), ("new", "new"), ("", "new"), ("old", "new")):
@@ -137,7 +139,7 @@ def test_a_hook_is_asked_for_while_a_removed_unit_may_be_gone_by_now(
 ):
     now = [0.0]
     monkeypatch.setattr(charmhooks.time, "monotonic", lambda: now[0])
-    news, told = CharmHooks(NOTHING), list[float]()
+    news, told = hooks(), list[float]()
     news.notify = lambda: told.append(now[0])
     addresses = {"0": "10.0.0.10", "1": "10.0.0.11", "2": "10.0.0.12"}
     conf = ControllerConf(
@@ -158,7 +160,7 @@ def test_a_hook_is_asked_for_while_a_removed_unit_may_be_gone_by_now(
 def test_a_lost_leader_brings_the_next_request_forward(monkeypatch: pytest.MonkeyPatch):
     now = [0.0]
     monkeypatch.setattr(charmhooks.time, "monotonic", lambda: now[0])
-    news, told = CharmHooks(NOTHING), list[float]()
+    news, told = hooks(), list[float]()
     news.notify = lambda: told.append(now[0])
     conf = ControllerConf(controller_id="0", generation=1, bootstrapped=True, db_bind_addresses={"1": "10.0.0.11"})
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import msgspec
 
+from dbaccessor.dqlite.localnode import MemberFact, Probe
 from dbaccessor.member.clusterview import ClusterView
-from dbaccessor.network.localnode import Probe
-from dbaccessor.network.preamble import Answer, MemberFact
+from dbaccessor.network.preamble import Answer
 from situations import ME
 
 NAMES = [f"controller-{n}-{100 + n}" for n in range(4)]

@@ -6,7 +6,7 @@ import asyncio
 import errno
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, cast
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -14,6 +14,7 @@ import pytest
 from dbaccessor import errors
 from dbaccessor.dqlite.connection import Member, Role
 from dbaccessor.member.commands import Commands
+from dbaccessor.member.waits import Departure
 from dbaccessor.member.worker import Worker
 from dbaccessor.network.preamble import Outcome
 from dbaccessor.policy import forcedrebuild
@@ -33,24 +34,24 @@ async def never(*_: object) -> None:
 def commands(store: Store) -> Commands:
     """Of a member whose node does not stop."""
     cluster_view = SimpleNamespace(members=(SimpleNamespace(name="x", role=""),) * 2)
-    shared = SimpleNamespace(
+    monitor = SimpleNamespace(
         identity=ME,
-        store=store,
-        own=SimpleNamespace(local=SimpleNamespace()),
-        dialer=None,
-        stopping=False,
-        leaving=False,
-        wake=asyncio.Event(),
-        status_record=SimpleNamespace(set_state=lambda *_: None),
         become=lambda _: None,
         publish=lambda: None,
         cluster_view=lambda: cluster_view,
         look=lambda: asyncio.sleep(0, cluster_view),
-        view=lambda _: None,
+        view=lambda *_: None,
         connection_problem=lambda: ("", ""),
     )
-    executor = SimpleNamespace(stop_node=never, go_on_alone=never)
-    return Commands(cast(Any, shared), cast(Any, executor))
+    return Commands(
+        store=store,
+        own=SimpleNamespace(local=SimpleNamespace()),
+        monitor=monitor,
+        executor=SimpleNamespace(stop_node=never, go_on_alone=never, damage=""),
+        departure=Departure(),
+        wake=asyncio.Event(),
+        **{unused: Mock() for unused in ("roster", "presence", "peers", "databases", "status_record")},
+    )
 
 
 def test_a_rebuild_that_stops_halfway_is_answered_and_is_the_workers_end(
@@ -71,7 +72,7 @@ def test_what_else_a_rebuild_gives_up_is_told(tmp_path: Path, monkeypatch: pytes
     planned = Reconfigure(("controller-1-2",), "on a word", "epoch 2 was begun elsewhere")
     monkeypatch.setattr(forcedrebuild, "plan", lambda *_, force: planned)
     made = commands(Store(tmp_path))
-    cast(Any, made._executor).go_on_alone = lambda _: asyncio.sleep(0)
+    made.executor.go_on_alone = lambda _: asyncio.sleep(0)
 
     outcome = asyncio.run(made.rebuild(force=True))
 
@@ -94,8 +95,8 @@ def test_who_cannot_hear_the_others_rebuilds_nothing_without_force_which_says_so
 
     monkeypatch.setattr(forcedrebuild, "plan", plan)
     made = commands(Store(tmp_path))
-    cast(Any, made._shared).connection_problem = lambda: (EXPIRED, RENEW)
-    cast(Any, made._executor).go_on_alone = lambda _: asyncio.sleep(0)
+    made.monitor.connection_problem = lambda: (EXPIRED, RENEW)
+    made.executor.go_on_alone = lambda _: asyncio.sleep(0)
 
     refused = asyncio.run(made.rebuild(force=False))
 
@@ -118,10 +119,10 @@ def test_a_rebuild_whose_start_fails_afterwards_says_that_it_was_done_all_the_sa
 
     async def go_on_alone(_: Reconfigure) -> None:
         if raised:
-            cast(Any, made._shared).identity = msgspec.structs.replace(ME, epoch=Epoch(2, "b"))
+            made.monitor.identity = msgspec.structs.replace(ME, epoch=Epoch(2, "b"))
         raise errors.NotReady("the disk is full")
 
-    cast(Any, made._executor).go_on_alone = go_on_alone
+    made.executor.go_on_alone = go_on_alone
 
     outcome = asyncio.run(made.rebuild(force=False))
 
@@ -142,9 +143,7 @@ def test_leadership_is_given_away_only_where_the_others_can_do_without_this_node
     )
     made = commands(Store(tmp_path))
     members = tuple(Member(i, f"controller-{i - 1}-{i}", Role.VOTER) for i in (1, 2, 3))
-    cast(Any, made._shared).cluster_view = lambda: SimpleNamespace(
-        members=members, alive=frozenset(alive), ailing=ailing
-    )
+    made.monitor.cluster_view = lambda: SimpleNamespace(members=members, alive=frozenset(alive), ailing=ailing)
 
     assert asyncio.run(made.give_leadership_away()) == heir
 
@@ -180,15 +179,15 @@ def test_one_that_left_with_a_full_disk_joins_no_more_and_saves_it_when_it_leave
     store = Store(tmp_path)
     store.save_identity(ME)
     made, stopped = commands(store), []
-    cast(Any, made._shared).become = lambda identity: setattr(made._shared, "identity", identity)
-    cast(Any, made._executor).stop_node = lambda: asyncio.sleep(0, stopped.append(True))
+    made.monitor.become = lambda identity: setattr(made.monitor, "identity", identity)
+    made.executor.stop_node = lambda: asyncio.sleep(0, stopped.append(True))
 
     with monkeypatch.context() as refusing:
         refusing.setattr(store, "save_identity", full)
         for _ in range(2):
             unsaved = asyncio.run(made.leave())
             assert (unsaved.done, "No space left" in unsaved.reason) == (False, True)
-            assert made._shared.identity == LEFT
+            assert made.monitor.identity == LEFT
     saved = asyncio.run(made.leave())
 
     assert (saved.done, store.identity(), stopped) == (True, LEFT, [True])

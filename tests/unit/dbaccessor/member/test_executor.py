@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, cast
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from dbaccessor import errors, timing
+from dbaccessor import errors
+from dbaccessor.dqlite.workarounds import newterm
+from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.member.executor import Executor
+from dbaccessor.member.waits import Departure
 from dbaccessor.network.preamble import Answer
 from dbaccessor.policy import actions
 from dbaccessor.state.identity import Epoch, Identity
@@ -39,7 +41,7 @@ class RefusedNode:
         self.local = "the local node"
         self.error: errors.DbAccessorError | None = None
 
-    async def start(self, _identity: Identity, _latency_ms: int) -> None:
+    async def start(self, _identity: Identity, _latency_ms: int, _connect: object) -> None:
         self.starts += 1
         if self.error is not None:
             raise self.error
@@ -56,33 +58,31 @@ def own() -> RefusedNode:
 
 
 @pytest.fixture
-def executor(tmp_path: Path, disk: DiskOf, own: RefusedNode) -> Executor:
-    shared = SimpleNamespace(
+def executor(tmp_path: Path, disk: DiskOf, own: RefusedNode, monkeypatch: pytest.MonkeyPatch) -> Executor:
+    monkeypatch.setattr(newterm, "skip_terms", AsyncMock())
+    return Executor(
         store=Store(tmp_path),
         disk=disk,
         own=own,
-        identity=ME,
-        conf=SimpleNamespace(network_latency_ms=10),
-        status_record=SimpleNamespace(set_state=lambda *_: None),
-        damage="",
-        use_latency=lambda _: None,
-        log_problem=AsyncMock(return_value=""),
-        publish=lambda: None,
-        peers=SimpleNamespace(answers=dict),
-        proxy=SimpleNamespace(succession=AsyncMock()),
+        roster=SimpleNamespace(conf=SimpleNamespace(network_latency_ms=10)),
+        presence=Mock(),
+        monitor=SimpleNamespace(identity=ME, publish=lambda: None, cluster_view=ClusterView),
+        proof=SimpleNamespace(log_problem=AsyncMock(return_value="")),
+        records=Mock(),
+        status_record=Mock(),
+        departure=Departure(),
     )
-    return Executor(cast(Any, shared))
 
 
 def test_data_that_the_library_refuses_is_damaged_until_it_starts(executor, own):
     own.error = errors.Refused("load closed segment: bad checksum")
     with pytest.raises(errors.Refused):
         asyncio.run(executor.carry_out(START))
-    assert executor._shared.damage == "load closed segment: bad checksum"
+    assert executor.damage == "load closed segment: bad checksum"
 
     own.error = None
     asyncio.run(executor.carry_out(START))
-    assert executor._shared.damage == ""
+    assert executor.damage == ""
 
 
 def test_a_start_that_is_refused_without_room_says_nothing_of_the_data(executor, disk, own):
@@ -92,12 +92,12 @@ def test_a_start_that_is_refused_without_room_says_nothing_of_the_data(executor,
         with pytest.raises(errors.NotReady, match="no space.*0 MiB are free"):
             asyncio.run(executor.carry_out(START))
 
-    assert executor._shared.damage == ""
+    assert executor.damage == ""
     assert own.starts == 1, "not asked again before there is room"
 
     disk.free, own.error = "", None
     asyncio.run(executor.carry_out(START))
-    assert (executor._shared.damage, own.starts) == ("", 2)
+    assert (executor.damage, own.starts) == ("", 2)
 
 
 def test_data_that_is_refused_with_room_as_well_is_damaged(executor, disk, own):
@@ -109,7 +109,7 @@ def test_data_that_is_refused_with_room_as_well_is_damaged(executor, disk, own):
     with pytest.raises(errors.Refused):
         asyncio.run(executor.carry_out(START))
 
-    assert executor._shared.damage == "bad checksum"
+    assert executor.damage == "bad checksum"
 
 
 def test_a_start_that_is_not_ready_says_nothing_of_the_data(executor, own):
@@ -119,37 +119,39 @@ def test_a_start_that_is_not_ready_says_nothing_of_the_data(executor, own):
         with pytest.raises(errors.NotReady):
             asyncio.run(executor.carry_out(START))
 
-    assert (executor._shared.damage, own.starts) == ("", 2)
+    assert (executor.damage, own.starts) == ("", 2)
 
 
 @pytest.mark.parametrize(("running", "skips"), [(False, 1), (True, 0)])
 def test_only_the_first_start_beside_no_running_node_skips_terms_as_a_later_term_deposes_a_leader(
     executor, running, skips
 ):
-    shared = executor._shared
-    shared.peers.answers = lambda: {"1": Answer(accepted=True, running=running)}
+    executor.monitor.cluster_view = lambda: ClusterView(answers={"1": Answer(accepted=True, running=running)})
 
     asyncio.run(executor.carry_out(START))
     asyncio.run(executor.carry_out(START))
 
-    assert shared.proxy.succession.skip_terms.await_count == skips
+    assert newterm.skip_terms.await_count == skips
 
 
 @pytest.mark.parametrize(
-    "repair", [actions.PutAside("damaged", "controller-1-7"), actions.Join("controller-1-7", "behind", anew=True)]
+    "repair",
+    [
+        actions.PutAside("damaged", "controller-1-7"),
+        actions.Join("controller-1-7", "behind", anew=True),
+        actions.Forget("gone", "controller-1-7"),
+    ],
 )
-def test_a_repair_stops_the_node_and_then_changes_nothing_without_the_leader_s_proof(executor, own, repair):
-    shared, steps = executor._shared, AsyncMock()
-    steps.ask.side_effect = ConnectionRefusedError("it has ended")
+def test_a_repair_changes_nothing_without_the_leader_s_proof_which_it_asks_for_while_stopped(executor, own, repair):
+    store, steps = executor.store, AsyncMock()
+    steps.prove.side_effect = errors.NotReady("no commit")
     own.stop, own.stuck, own.running = steps.stop, False, False
-    shared.raft_dialer, shared.timing = Mock(), timing.for_latency()
-    shared.connector = SimpleNamespace(to_member=steps.ask)
-    shared.dialer = SimpleNamespace(open_stream=AsyncMock(side_effect=AssertionError("it copies")))
-    shared.store.make_data_dir(ME.dqlite_id)
-    shared.store.save_identity(ME)
+    executor.proof.require = steps.prove
+    store.make_data_dir(ME.dqlite_id)
+    store.save_identity(ME)
 
-    with pytest.raises(errors.NotReady, match="keeps its data, because controller-1-7 has not committed"):
+    with pytest.raises(errors.NotReady, match="no commit"):
         asyncio.run(executor.carry_out(repair))
 
-    assert [name for name, _, _ in steps.mock_calls] == ["stop", "ask"]
-    assert (shared.store.identity(), shared.store.marked_id()) == (ME, ME.dqlite_id)
+    assert [name for name, _, _ in steps.mock_calls] == ["stop"] * (not isinstance(repair, actions.Forget)) + ["prove"]
+    assert (store.identity(), store.marked_id()) == (ME, ME.dqlite_id)

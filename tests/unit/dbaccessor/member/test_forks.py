@@ -13,7 +13,7 @@ PROGRAM = """
 import json, os, socket, sys
 from pathlib import Path
 from dbaccessor.member import forks
-from dbaccessor.network import localnode
+from dbaccessor.dqlite import localnode
 
 def connections(family, address):
     listener = socket.socket(family)

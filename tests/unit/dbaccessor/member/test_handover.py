@@ -75,9 +75,11 @@ def test_a_goodbye_is_said_until_a_leader_has_removed_the_node():
 
     me = SimpleNamespace(dqlite_id=1, name="controller-0-1", controller_id="0")
     view = SimpleNamespace(removed=False, leader="", members=())
-    shared: Any = SimpleNamespace(cluster_view=lambda: view, dialer=SimpleNamespace(membership=membership))
+    dialer: Any = SimpleNamespace(membership=membership)
 
-    outcome = jumpingloop.run(commands.request_removal(shared, cast(Any, me), cast(Any, SimpleNamespace(probe=probe))))
+    outcome = jumpingloop.run(
+        commands.request_removal(dialer, lambda: view, cast(Any, me), cast(Any, SimpleNamespace(probe=probe)))
+    )
 
     assert outcome == Outcome(True, "removed")
     assert asked == [("controller-1-2", "leave", 1)] * 3
@@ -90,8 +92,7 @@ def test_a_member_whose_others_have_left_meanwhile_is_the_last_one_and_stays():
     me = cast(Any, SimpleNamespace(dqlite_id=1, name="controller-0-1", controller_id="0"))
     local = cast(Any, SimpleNamespace(probe=probe))
     view = SimpleNamespace(removed=False, leader="controller-0-1", members=MEMBERS[:1])
-    shared: Any = SimpleNamespace(cluster_view=lambda: view)
 
-    outcome = jumpingloop.run(commands.request_removal(shared, me, local))
+    outcome = jumpingloop.run(commands.request_removal(None, lambda: view, me, local))
 
     assert outcome == Outcome(False, "this is the last controller")

@@ -13,14 +13,14 @@ import pytest
 import jumpingloop
 from dbaccessor import errors, schema
 from dbaccessor.conf import ControllerConf
+from dbaccessor.dqlite.localnode import MemberFact, Probe
 from dbaccessor.member import memberrecords
 from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.member.knownmembers import KnownMembers
 from dbaccessor.member.memberrecords import MemberRecords
-from dbaccessor.member.waits import Problems, StatusRecord
+from dbaccessor.member.waits import Departure, Problems, StatusRecord
 from dbaccessor.network.dial import AddressBook
-from dbaccessor.network.localnode import Probe
-from dbaccessor.network.preamble import Answer, MemberFact
+from dbaccessor.network.preamble import Answer
 from dbaccessor.policy import actions
 from dbaccessor.schema import noderows
 from dbaccessor.state.identity import Epoch, Identity, Known, Members, controller_of
@@ -29,28 +29,21 @@ from dbaccessor.state.store import Store
 ME = Identity(cluster_uuid="u", controller_id="0", dqlite_id=1, epoch=Epoch(1, "a"), state="member", fingerprint="")
 
 
-def shared_state(store: Store | None = None, addresses: AddressBook | None = None) -> Any:
-    """What the records read and write of a worker's state."""
-
-    class Shared(SimpleNamespace):
-        @property
-        def announced(self) -> bool:
-            return bool(self.announced_as == self.identity)
-
-    return Shared(
-        identity=ME,
-        announced_as=None,
-        row_problem="",
+def records_of(store: Store | None = None, addresses: AddressBook | None = None) -> Any:
+    roster = SimpleNamespace(
         conf=SimpleNamespace(own_address="10.0.0.10"),
         known=SimpleNamespace(dropped=()) if store is None else KnownMembers(store),
-        databases=SimpleNamespace(database=lambda _: None),
-        dialer=SimpleNamespace(book=addresses),
-        store=store,
-        founded_at_generation=0,
-        application=0,
-        stopping=False,
-        wake=SimpleNamespace(set=lambda: None),
+        addresses=addresses and addresses.addresses,
         update_addresses=lambda: None,
+    )
+    return MemberRecords(
+        database=None,
+        roster=roster,
+        data_dir=store and store.data_dir,
+        departure=Departure(),
+        application=0,
+        cluster_view=ClusterView,
+        on_announced=lambda: None,
     )
 
 
@@ -63,11 +56,10 @@ class Watched:
     def __init__(self, monkeypatch: pytest.MonkeyPatch, *failures: Exception | None) -> None:
         self.failures = list(failures)
         self.asked_at: list[float] = []
-        self.shared = shared_state()
-        self.shared.cluster_view = lambda: SimpleNamespace(leader=self.leader)
+        self.records = records_of()
+        self.records.cluster_view = lambda: SimpleNamespace(identity=ME, leader=self.leader)
         self.leader = "controller-0-1"
         monkeypatch.setattr(noderows, "announce", self._announce)
-        self.records = MemberRecords(self.shared)
         self.records.remember = lambda *_: asyncio.sleep(0)  # type: ignore[method-assign,assignment]
 
     async def _announce(self, *_: object) -> None:
@@ -91,7 +83,7 @@ def test_who_is_too_old_for_the_database_says_so_and_what_to_do(
     jumpingloop.run(watched.keep(60))
 
     status_record = StatusRecord(tmp_path)
-    problems = Problems(None, None, None, {}, watched.shared.row_problem)
+    problems = Problems(None, None, None, {}, watched.records.problem)
     status_record.decided(actions.Serve("all is well"), problems, leader=True, running=True, announced=False)
     (wait,) = status_record.section()["waits"]
     assert wait["for"] == "registry"
@@ -115,7 +107,7 @@ def test_a_failure_that_passes_is_no_wait_and_one_that_stays_is(monkeypatch: pyt
             watched.failures = [failure]
             for _ in range(40):
                 await asyncio.sleep(0.1)
-                shown.append((loop.time(), watched.shared.row_problem))
+                shown.append((loop.time(), watched.records.problem))
         keeping.cancel()
         await asyncio.gather(keeping, return_exceptions=True)
 
@@ -124,7 +116,7 @@ def test_a_failure_that_passes_is_no_wait_and_one_that_stays_is(monkeypatch: pyt
     assert {problem for at, problem in shown if at < 5} == {""}
     assert "no leader" in dict(shown)[max(at for at, _ in shown if at < 8)]
     assert shown[-1][1] == ""
-    assert watched.shared.announced
+    assert watched.records.announced
 
 
 def test_without_a_leader_nothing_is_said_of_the_row(monkeypatch: pytest.MonkeyPatch):
@@ -132,13 +124,13 @@ def test_without_a_leader_nothing_is_said_of_the_row(monkeypatch: pytest.MonkeyP
 
     async def play() -> None:
         await watched.keep(3)
-        assert watched.shared.row_problem
+        assert watched.records.problem
         watched.leader = ""
         await watched.keep(3)
 
     jumpingloop.run(play())
 
-    assert watched.shared.row_problem == ""
+    assert watched.records.problem == ""
 
 
 def test_what_was_seen_before_going_on_alone_does_not_forget_who_was_left_behind(
@@ -151,19 +143,19 @@ def test_what_was_seen_before_going_on_alone_does_not_forget_who_was_left_behind
     left = Known("1", "controller-1-2", "10.0.0.11", dropped=True)
     store = Store(tmp_path)
     store.save_members(Members())
-    shared = shared_state(store, AddressBook())
-    shared.known.load()
+    records = records_of(store, AddressBook())
+    records.roster.known.load()
 
     async def rows(_: object) -> tuple[tuple[noderows.NodeRow, ...], tuple[Known, ...]]:
         store.save_members(Members(known=(left,)))
-        shared.known.load()
+        records.roster.known.load()
         return (), ()
 
     monkeypatch.setattr(noderows, "rows", rows)
     conf = ControllerConf(controller_id="0", generation=5, db_bind_addresses={})
-    asyncio.run(MemberRecords(shared).remember(me, cluster_view, conf))
+    asyncio.run(records.remember(me, cluster_view, conf))
 
-    assert shared.known.dropped == (left,)
+    assert records.roster.known.dropped == (left,)
     assert store.members().known == (left,)
 
 
@@ -172,16 +164,16 @@ def test_a_node_is_forgotten_when_its_controller_has_joined_with_another_one(
 ):
     """Else `hactl recover` would ask for the data of nodes that no longer exist. Controller 2 is joining."""
     facts = (MemberFact(1, ME.name, "voter"), MemberFact(9, "controller-1-9", "voter"))
-    shared = shared_state(Store(tmp_path), AddressBook())
+    records = records_of(Store(tmp_path), AddressBook())
     earlier = [Known("1", "controller-1-2"), Known("1", "controller-1-9", "10.0.0.11"), Known("3", "controller-3-4")]
-    shared.known.save(known=tuple(earlier))
+    records.roster.known.save(known=tuple(earlier))
 
     async def rows(_: object) -> tuple[tuple[noderows.NodeRow, ...], tuple[Known, ...]]:
         return (noderows.NodeRow("2", "controller-2-3", "", 5),), ()
 
     monkeypatch.setattr(noderows, "rows", rows)
     conf = ControllerConf(controller_id="0", generation=5, db_bind_addresses={})
-    asyncio.run(MemberRecords(shared).remember(ME, ClusterView(ME, Probe(ME.name, facts)), conf))
+    asyncio.run(records.remember(ME, ClusterView(ME, Probe(ME.name, facts)), conf))
 
     found = {k.name: k.address for k in Store(tmp_path).members().known}
     assert found == {ME.name: "", "controller-1-9": "10.0.0.11", "controller-2-3": "", "controller-3-4": ""}
@@ -195,16 +187,16 @@ def test_addresses_of_a_configuration_that_comes_while_the_database_is_asked_are
     cluster_view = ClusterView(me, Probe(me.name, (MemberFact(1, me.name, "voter"),)))
     store = Store(tmp_path)
     first = ControllerConf(controller_id="0", generation=1, db_bind_addresses={"0": "10.0.0.10"})
-    shared = shared_state(store, AddressBook(addresses=first.db_bind_addresses))
-    shared.known.save(generation=1, addresses=first.db_bind_addresses)
+    records = records_of(store, AddressBook(addresses=first.db_bind_addresses))
+    records.roster.known.save(generation=1, addresses=first.db_bind_addresses)
     both = {"0": "10.0.0.10", "1": "10.0.0.11"}
 
     async def rows(_: object) -> tuple[tuple[noderows.NodeRow, ...], tuple[Known, ...]]:
-        shared.known.save(generation=2, addresses=both)
+        records.roster.known.save(generation=2, addresses=both)
         return (), ()
 
     monkeypatch.setattr(noderows, "rows", rows)
-    asyncio.run(MemberRecords(shared).remember(me, cluster_view, first))
+    asyncio.run(records.remember(me, cluster_view, first))
 
     assert store.members().addresses == both
 
@@ -225,9 +217,9 @@ def test_the_leader_deletes_the_rows_that_departed_members_left_behind_and_no_ot
 
     monkeypatch.setattr(noderows, "rows", rows)
     monkeypatch.setattr(noderows, "delete", delete)
-    shared = shared_state(Store(tmp_path), AddressBook())
+    records = records_of(Store(tmp_path), AddressBook())
     conf = ControllerConf(controller_id="0", generation=5, departed=("1", "2", "3"))
-    asyncio.run(MemberRecords(shared).remember(ME, ClusterView(ME, Probe(leader, members)), conf))
+    asyncio.run(records.remember(ME, ClusterView(ME, Probe(leader, members)), conf))
 
     assert there.keys() == left
 
@@ -256,7 +248,7 @@ def test_a_member_that_the_configuration_omits_is_remembered_at_the_address_in_i
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     facts = (MemberFact(1, ME.name, "voter"), MemberFact(2, "controller-1-2", "voter"))
-    shared = shared_state(Store(tmp_path), AddressBook(addresses={"0": "10.0.0.10"}))
+    records = records_of(Store(tmp_path), AddressBook(addresses={"0": "10.0.0.10"}))
 
     async def rows(_: object) -> tuple[tuple[noderows.NodeRow, ...], tuple[Known, ...]]:
         found = [
@@ -268,6 +260,6 @@ def test_a_member_that_the_configuration_omits_is_remembered_at_the_address_in_i
 
     monkeypatch.setattr(noderows, "rows", rows)
     conf = ControllerConf(controller_id="0", generation=5, db_bind_addresses={"0": "10.0.0.10"})
-    asyncio.run(MemberRecords(shared).remember(ME, ClusterView(ME, Probe(ME.name, facts)), conf))
+    asyncio.run(records.remember(ME, ClusterView(ME, Probe(ME.name, facts)), conf))
 
     assert Store(tmp_path).members().addresses == {"0": "10.0.0.10", "1": "10.0.0.11"}

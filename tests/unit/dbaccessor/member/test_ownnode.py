@@ -11,11 +11,10 @@ from pathlib import Path
 import pytest
 
 from dbaccessor import errors
+from dbaccessor.dqlite.localnode import MemberFact, Probe
 from dbaccessor.dqlite.raft import raftfiles
 from dbaccessor.member import ownnode
 from dbaccessor.member.ownnode import OwnNode
-from dbaccessor.network.localnode import Probe
-from dbaccessor.network.preamble import MemberFact
 from dbaccessor.network.raftterms import Listener, Terms
 from rafttalk import append_entries_result, opening
 from walheader import header
@@ -32,7 +31,7 @@ class NodeThatStops:
 
 
 def own_node(tmp_path, how) -> OwnNode:
-    own = OwnNode(tmp_path, connect=lambda name: -1)
+    own = OwnNode(tmp_path)
     own._node = NodeThatStops(how)
     return own
 
@@ -75,7 +74,7 @@ def test_a_stop_that_fails_says_so_and_came_back(tmp_path):
 
 @pytest.mark.parametrize(("leader", "spoken", "restarts"), [("", 50, True), ("", 0, False), ("other", 50, False)])
 def test_a_voter_that_ignores_its_leader_restarts(tmp_path, monkeypatch, leader: str, spoken: int, restarts: bool):
-    own, node = OwnNode(tmp_path, connect=lambda name: -1), NodeThatSays()
+    own, node = OwnNode(tmp_path), NodeThatSays()
     own.local, own.terms, own._name = node, Terms(7), "me"
     node.probed = Probe(leader, (MemberFact(7, "me", "voter"),))
     asyncio.run(own.look())

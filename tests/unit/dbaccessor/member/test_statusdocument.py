@@ -10,15 +10,15 @@ import msgspec
 import pytest
 
 from dbaccessor.dqlite.connection import Member, Role
+from dbaccessor.dqlite.localnode import MemberFact, Probe
 from dbaccessor.member import statusdocument
 from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.network.dial import AddressBook
-from dbaccessor.network.localnode import Probe
-from dbaccessor.network.preamble import Answer, MemberFact, RolesReport
+from dbaccessor.network.preamble import Answer, RolesReport
 from dbaccessor.policy.actions import Wait
 from dbaccessor.policy.decide import decide
 from dbaccessor.policy.situation import View
-from dbaccessor.state.identity import Epoch, Identity, Known
+from dbaccessor.state.identity import Epoch, Known
 from dbaccessor.status import Cluster
 from situations import GOOD, LONELY, ME, NAMED, NAMES, conf, silent
 
@@ -91,15 +91,18 @@ MEMBERS = tuple(Member(100 + n, name, Role.VOTER) for n, name in enumerate(NAMES
 LEADER = NAMES[0]
 
 
-def section_of(identity: Identity, view: Any, dropped: Iterable[str] = (), **more: Any) -> Cluster:
-    shared: Any = SimpleNamespace(
-        conf=more.get("conf"),
+def section_of(view: Any, dropped: Iterable[str] = (), **more: Any) -> Cluster:
+    left_behind = [Known(i, f"controller-{i}-1", "") for i in dropped]
+    document = statusdocument.StatusDocument(
+        roster=SimpleNamespace(conf=more.get("conf"), conf_problem=None, known=SimpleNamespace(dropped=left_behind)),
+        dialer=SimpleNamespace(book=AddressBook(), keyring=None),
+        own=SimpleNamespace(running=True),
+        disk=SimpleNamespace(free_bytes=None),
+        wal=SimpleNamespace(frames=None),
+        status_record=SimpleNamespace(section=lambda: {"waits": more.get("waits", ())}),
         cluster_view=lambda: view,
-        dialer=SimpleNamespace(book=AddressBook()),
-        own=SimpleNamespace(running=more.get("running", True)),
-        known=SimpleNamespace(dropped=[Known(i, f"controller-{i}-1", "") for i in dropped]),
     )
-    return statusdocument.cluster_section(shared, identity, more.get("waits", ()))
+    return msgspec.convert(document.build()["cluster"], Cluster)
 
 
 def view_of(own, members, answering, leader, changes):
@@ -115,7 +118,7 @@ def told(answering: set[int], leader: str = "", state: str = "member", **more: A
     """The health of controller 0's cluster, what is wrong and what to do, while these controllers' nodes answer."""
     own = msgspec.structs.replace(ME, state=state)
     view = view_of(own, MEMBERS, answering, leader, more.get("answers", {}))
-    section = section_of(own, view, **more)
+    section = section_of(view, **more)
     return section.health, section.problem, section.advice
 
 
@@ -159,12 +162,13 @@ def test_the_advice_names_what_a_person_can_do_now(
     ("answers", "cause"),
     [
         ({2: {"ailing": "its disk hangs"}}, "its disk hangs"),
+        ({2: {"ailing": "its disk takes no writes", "running": False}}, "its disk takes no writes"),
         ({0: {"roles": RolesReport(frozenset({102}))}, 2: {"ailing": "its disk hangs"}}, "its disk hangs"),
         ({0: {"roles": RolesReport(frozenset({102}))}, 2: {"leader": ""}}, "it does not store new writes"),
     ],
 )
 def test_a_voter_that_answers_but_stores_nothing_is_named_and_leaves_no_margin(answers, cause):
-    section = section_of(ME, view_of(ME, MEMBERS, {0, 1, 2}, LEADER, answers))
+    section = section_of(view_of(ME, MEMBERS, {0, 1, 2}, LEADER, answers))
 
     assert (section.health, section.may_lose, section.ha) == ("degraded", 0, False)
     assert section.advice.startswith(f"controller 2: {cause}")
@@ -173,7 +177,7 @@ def test_a_voter_that_answers_but_stores_nothing_is_named_and_leaves_no_margin(a
 def test_a_cluster_beside_a_rival_epoch_is_not_healthy():
     rival = {"epoch": Epoch(ME.epoch.number, "another"), "leader": NAMES[2]}
 
-    section = section_of(ME, view_of(ME, MEMBERS[:1], {0, 2}, LEADER, {2: rival}))
+    section = section_of(view_of(ME, MEMBERS[:1], {0, 2}, LEADER, {2: rival}))
 
     assert (section.health, section.problem) == ("degraded", "the cluster has split: controller 2 is in a rival epoch")
 
@@ -182,7 +186,7 @@ def test_roles_that_are_still_changing_name_what_the_leader_waits_for():
     members = (*MEMBERS[:2], Member(102, NAMES[2], Role.STANDBY))
     answers = {0: {"roles": RolesReport(pending=f"waiting for {NAMES[2]} to catch up")}}
 
-    section = section_of(ME, view_of(ME, members, {0, 1, 2}, LEADER, answers))
+    section = section_of(view_of(ME, members, {0, 1, 2}, LEADER, answers))
 
     assert section.advice == "the roles are still changing: waiting for controller 2 to catch up"
 
@@ -209,7 +213,7 @@ def test_controllers_are_in_the_order_of_their_numbers():
     members = tuple(Member(100 + int(i), f"controller-{i}-{100 + int(i)}", Role.VOTER) for i in ids)
     view = view_of(ME, members, {0}, "", {})
 
-    section = section_of(ME, view, ids)
+    section = section_of(view, ids)
 
     assert list(section.dropped) == [m.controller_id for m in section.members] == ["0", "1", "2", "10"]
     assert section.problem == "no quorum: controller 1, 2, 10 do not answer"

@@ -38,8 +38,8 @@ def play(state_dir: Path, look: Callable[[Worker], Any], steps: Callable[[Worker
             await steps(worker)
             done.set()
 
-        worker._shared.look = looks  # type: ignore[method-assign,assignment]
-        worker._shared.presence.listen = listen  # type: ignore[method-assign]
+        worker._monitor.look = looks  # type: ignore[method-assign,assignment]
+        worker._presence.listen = listen  # type: ignore[method-assign]
         worker._keep_deciding = loop  # type: ignore[method-assign]
         task = asyncio.create_task(worker.run())
         async with asyncio.timeout(10):
@@ -67,7 +67,7 @@ def test_what_the_disk_refuses_is_shown_and_tried_again_also_while_it_waits(tmp_
     async def two_steps(worker: Worker) -> None:
         for _ in refusals:
             await worker._step_guarded()
-            (wait,) = worker._shared.status_record.section()["waits"]
+            (wait,) = worker._status_record.section()["waits"]
             seen.append((wait["for"], wait["reason"], worker._retry_at))
 
     play(tmp_path, look, two_steps)
@@ -91,9 +91,9 @@ def test_what_this_process_left_half_done_is_finished_before_a_node_starts(tmp_p
         store.save_identity(me)
         store.save_journal(Journal(operation="reconfigure", dqlite_id=100, epoch=Epoch(2, "bb")))
         with monkeypatch.context() as refusing:
-            refusing.setattr(worker._shared.store, "clear_journal", refuse)
+            refusing.setattr(worker._store, "clear_journal", refuse)
             await worker._step_guarded()
-        (wait,) = worker._shared.status_record.section()["waits"]
+        (wait,) = worker._status_record.section()["waits"]
         said.append(wait["reason"])
         worker._retry_at = 0.0
         await worker._step_guarded()
@@ -120,15 +120,15 @@ def test_a_cluster_whose_founding_is_refused_by_the_disk_at_its_very_end_is_foun
         done.append(type(action))
 
     async def steps(worker: Worker) -> None:
-        worker._shared.peers.asked = lambda _: True  # type: ignore[method-assign]
+        worker._peers.asked = lambda _: True  # type: ignore[method-assign]
         with monkeypatch.context() as refusing:
             refusing.setattr(Store, "save_identity", save_and_refuse)
             await worker._step_guarded()
-        assert "Input/output error" in worker._shared.status_record.section()["waits"][0]["reason"]
+        assert "Input/output error" in worker._status_record.section()["waits"][0]["reason"]
         worker._retry_at, worker._executor.carry_out = 0.0, carry_out  # type: ignore[method-assign]
         await worker._step_guarded()
 
-    play(tmp_path, lambda worker: worker._shared.cluster_view(), steps)
+    play(tmp_path, lambda worker: worker._cluster_view(), steps)
 
     assert done == [actions.Start]
 
@@ -154,8 +154,8 @@ class NodeThatRuns:
 
     def stop(self) -> None:
         """Write down as what the worker shows itself meanwhile, and whether it still persists in reaching others."""
-        hurried = self._worker._shared.raft_dialer._closing.is_set()
-        self._stops.append(f"{self._worker._shared.status_record.state}{', hurried' if hurried else ''}")
+        hurried = self._worker._presence.raft_dialer._closing.is_set()
+        self._stops.append(f"{self._worker._status_record.state}{', hurried' if hurried else ''}")
 
 
 # A configuration, what is done by it once the node is stopped, and what keeps that from being its start.
@@ -172,10 +172,10 @@ def test_an_orderly_stop_does_not_wait_for_attempts_to_reach_others(tmp_path: Pa
     stops: list[str] = []
 
     async def steps(worker: Worker) -> None:
-        worker._shared.own._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
+        worker._own._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
         await worker.commands.stop()
 
-    play(tmp_path, lambda worker: worker._shared.cluster_view(), steps)
+    play(tmp_path, lambda worker: worker._cluster_view(), steps)
 
     assert stops == ["stopped, hurried"]
 
@@ -197,18 +197,18 @@ def test_a_deposed_leader_is_stopped_only_where_it_would_be_started_again(
 
     async def steps(worker: Worker) -> None:
         worker._executor.carry_out = carry_out  # type: ignore[method-assign]
-        worker._shared.peers.asked = lambda _: True  # type: ignore[method-assign]
-        worker._shared.own._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
-        worker._shared.own.deposed = True
-        worker._shared.status_record.set_state("serving", "")
+        worker._peers.asked = lambda _: True  # type: ignore[method-assign]
+        worker._own._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
+        worker._own.deposed = True
+        worker._status_record.set_state("serving", "")
         await worker._step()
         if not kept_by:
             await worker._step()
-        waits.extend(worker._shared.status_record.section()["waits"])
+        waits.extend(worker._status_record.section()["waits"])
         assert stops == ([] if kept_by else ["starting, hurried"])  # Before the worker's own end stops it.
-        assert not worker._shared.raft_dialer._closing.is_set()
+        assert not worker._presence.raft_dialer._closing.is_set()
 
-    play(tmp_path, lambda worker: worker._shared.cluster_view(), steps)
+    play(tmp_path, lambda worker: worker._cluster_view(), steps)
 
     assert done == does
     assert [kept_by in w["reason"] for w in waits if w["for"] == "restart"] == ([True] if kept_by else [])
@@ -227,9 +227,9 @@ def test_a_leader_whose_log_is_huge_is_stopped_only_where_it_would_be_started_ag
     stops: list[str] = []
 
     async def steps(worker: Worker) -> None:
-        worker._shared.peers.asked = lambda _: True  # type: ignore[method-assign]
-        worker._shared.own._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
-        worker._shared.presence.listen_problem = listen_problem
+        worker._peers.asked = lambda _: True  # type: ignore[method-assign]
+        worker._own._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
+        worker._presence.listen_problem = listen_problem
         worker._read_conf()
         if kept_by:
             with pytest.raises(errors.NotReady, match=f"would not be started again: .*{kept_by}"):
@@ -238,7 +238,7 @@ def test_a_leader_whose_log_is_huge_is_stopped_only_where_it_would_be_started_ag
             await worker.commands.restart_node()
         assert len(stops) == (0 if kept_by else 1)  # Before the worker's own end stops it.
 
-    play(tmp_path, lambda worker: worker._shared.cluster_view(), steps)
+    play(tmp_path, lambda worker: worker._cluster_view(), steps)
 
 
 def test_a_recovery_that_is_refused_is_left_to_a_new_process_and_the_reason_is_said_until_then(
@@ -260,7 +260,7 @@ def test_a_recovery_that_is_refused_is_left_to_a_new_process_and_the_reason_is_s
         for _ in range(2):
             worker._retry_at = 0.0
             await worker._step_guarded()
-            (wait,) = worker._shared.status_record.section()["waits"]
+            (wait,) = worker._status_record.section()["waits"]
             said.append(wait["reason"])
         worker._retry_at = worker._executor._ends_at = 0.0
         with pytest.raises(RuntimeError, match="no space left on device; a new process has to try again"):
@@ -278,11 +278,11 @@ def test_a_controller_without_a_certificate_or_an_address_to_listen_on_is_deaf_a
     said = []
 
     async def steps(worker: Worker) -> None:
-        said.append(worker._shared.connection_problem())
-        worker._shared.presence.listen_problem = IN_USE
-        said.append(worker._shared.connection_problem())
-        worker._shared.presence.use_configuration(ControllerConf(controller_id="0", generation=1), {})
-        said.append(worker._shared.connection_problem())
+        said.append(worker._monitor.connection_problem())
+        worker._presence.listen_problem = IN_USE
+        said.append(worker._monitor.connection_problem())
+        worker._presence.use_configuration(ControllerConf(controller_id="0", generation=1), {})
+        said.append(worker._monitor.connection_problem())
 
     play(tmp_path, lambda _: None, steps)
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from dbaccessor.dqlite.localnode import MemberFact
 from dbaccessor.network import admission
-from dbaccessor.network.preamble import Answer, Hello, MemberFact
+from dbaccessor.network.preamble import Answer, Hello
 from dbaccessor.state.identity import Epoch
 from dbaccessor.tls.tlscontext import Peer
 

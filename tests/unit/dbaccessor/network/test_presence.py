@@ -10,7 +10,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from dbaccessor import timing
 from dbaccessor.conf import ControllerConf
 from dbaccessor.network.preamble import Answer, Hello
 from dbaccessor.network.presence import Presence
@@ -30,7 +29,7 @@ class Heard:
         self.members: list[str] = []
         self.woken = self.hops = 0
         self._loop = asyncio.get_running_loop()
-        self.presence = Presence(timing.for_latency(), self._request, self.members.append, self._wake, tmp_path)
+        self.presence = Presence(self._request, self.members.append, self._wake, tmp_path)
         self.presence._loop = self  # type: ignore[assignment]
         self.presence.become(ME)
         self.presence.use_configuration(CONF, {})

@@ -18,10 +18,11 @@ import fakenode
 import jumpingloop
 import rafttalk
 from dbaccessor import timing
-from dbaccessor.dqlite import native
+from dbaccessor.dqlite import localnode, native
 from dbaccessor.dqlite.raft.logcomparison import TERMS_OF_A_START
 from dbaccessor.dqlite.raft.raftlog import LastEntry
-from dbaccessor.network import localnode, preamble, succession
+from dbaccessor.dqlite.workarounds import newterm
+from dbaccessor.network import preamble, succession
 from dbaccessor.network.dial import DialError
 from dbaccessor.network.preamble import Answer
 from dbaccessor.network.raftterms import Listener, Terms
@@ -245,7 +246,7 @@ def test_a_node_that_starts_without_a_leader_begins_in_a_term_of_the_present(lea
         node = Node(leader)
         async with await asyncio.start_unix_server(node.serve, "\0" + localnode.bind_address(node.dqlite_id)[1:]):
             with closing(localnode.LocalNode(node.dqlite_id)) as local:
-                await Succession(cast(Any, SimpleNamespace(timing=timing.for_latency()))).skip_terms(local)
+                await newterm.skip_terms(local, timing.for_latency())
             await asyncio.gather(*(task for task in node.serving if task is not None))
         return node.told
 

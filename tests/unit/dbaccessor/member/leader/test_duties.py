@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any
 
 import msgspec
 import pytest
@@ -21,10 +21,11 @@ class Follower:
 
     def __init__(self, leader: str = "controller-1-101", role: str = "voter") -> None:
         self.told: list[object] = []
-        self.identity = SimpleNamespace(dqlite_id=102, name="controller-2-102", controller_id="2")
+        identity = SimpleNamespace(dqlite_id=102, name="controller-2-102", controller_id="2")
         self.conf = msgspec.structs.replace(CONF, generation=9)
         joins = Answer(accepted=True, dqlite_id=103)
         self.view = SimpleNamespace(
+            identity=identity,
             leader=leader,
             own_role=role,
             leaders_word=Answer(accepted=True, generation=8),
@@ -32,7 +33,6 @@ class Follower:
             alive={101, 102, 103},
             answers={"1": Answer(accepted=True, dqlite_id=101), "3": joins},
         )
-        self.connector = self.databases = self
         self.refuses = False
 
     def cluster_view(self) -> Any:
@@ -58,7 +58,7 @@ def looks(follower: Follower, seconds: float) -> list[object]:
     """Return what the leader was told while the follower looked twice a second."""
 
     async def work() -> None:
-        duties = LeaderDuties(cast(Any, follower), cast(Any, None))
+        duties = LeaderDuties(None, follower, follower, None, follower.cluster_view)
         end = asyncio.get_running_loop().time() + seconds
         while asyncio.get_running_loop().time() < end:
             await duties._take_leadership_over()

@@ -85,8 +85,7 @@ def test_a_handshake_without_a_hello_has_to_go_too(pair, monkeypatch, caplog):
 
 def test_who_begins_tls_and_is_gone_at_once_costs_a_count_and_no_traceback(pair, caplog):
     zero, one = pair
-    words: list[str] = []
-    one.proxy.on_refused = words.append
+    words = one.refused
     held = threading.Event()
     one.proxy.thread.loop.call_soon_threadsafe(held.wait, 5)  # It looks when all of them have been and gone.
     for _ in range(10):

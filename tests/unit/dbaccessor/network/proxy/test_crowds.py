@@ -97,8 +97,7 @@ def test_a_crowd_of_clients_keeps_no_raft_out(start, monkeypatch, caplog, tls):
     monkeypatch.setattr(proxy, "_MAX_CLIENTS", 3)
     zero, one = start("0", tls=tls), start("1", tls=tls)
     zero.meet(one)
-    words: list[str] = []
-    one.proxy.on_refused = words.append
+    words = one.refused
 
     async def crowd() -> None:
         writers = [(await zero.dialer.open_client(one.name))[1] for _ in range(2)]

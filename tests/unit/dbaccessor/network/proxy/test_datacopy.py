@@ -9,7 +9,7 @@ import pytest
 
 import raftlogs
 from dbaccessor.dqlite.raft import raftlog
-from dbaccessor.network import datacopy
+from dbaccessor.dqlite.workarounds import datacopy
 from proxypair import Controller
 
 
@@ -30,7 +30,7 @@ def fetch(pair: tuple[Controller, Controller], into: Path, least_bytes: int = 0)
 @pytest.fixture
 def source(tmp_path: Path, pair: tuple[Controller, Controller]) -> Path:
     """The data directory of controller 1: a snapshot up to entry 3, and segments from before and after it."""
-    directory = pair[1].proxy.data_dir = tmp_path / "source"
+    directory = pair[1].proxy._data_dir = tmp_path / "source"
     directory.mkdir()
     raftlogs.closed(directory, 1, 1, 1)
     raftlogs.closed(directory, 3, 1, 2)

@@ -2,6 +2,10 @@
 
 See docs/decisions/19-parts-of-the-index-in-order.md. Our callbacks run on the node's threads, which must first acquire
 the GIL. They keep the GIL while they call SQLite (ctypes.PyDLL), because these calls are quick and never block.
+
+Versions: from 1.18.2 on
+Test: tests/functional/dqlite/test_long_log.py
+Remove when: the library maps the parts of a wal-index in any order. `sqlitehooks` then needs its own entry point
 """
 
 from __future__ import annotations
@@ -13,7 +17,7 @@ from typing import Any, Final
 
 import cffi
 
-from dbaccessor.dqlite.guards import sqlitehooks
+from dbaccessor.dqlite.workarounds import sqlitehooks
 
 log = logging.getLogger(__name__)
 

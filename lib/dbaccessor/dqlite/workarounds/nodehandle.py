@@ -1,4 +1,9 @@
-"""Creates the library's node objects, but first checks for faults that would make the library crash or leak."""
+"""Creates the library's node objects, but first checks for faults that would make the library crash or leak.
+
+Versions: seen with 1.18.7
+Test: tests/unit/dbaccessor/dqlite/test_node.py
+Remove when: a failed `dqlite_node_create` leaves the process intact, and unlocks the directory
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,10 @@
 docs/reference/libdqlite-partitions.md says why. A connection either delivers all bytes in order or ends, so one copy is
 enough. But after `pause_seconds`, the next copy is forwarded, because the acknowledgement may be lost, and because the
 follower must hear from its leader.
+
+Versions: seen with 1.18.7
+Test: tests/unit/dbaccessor/dqlite/test_raftrepeats.py
+Remove when: the library does not send entries again while their first copy is on its way
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@
 A transaction is one message to each member, and the member answers the leader only when it has stored all of it. If
 that takes longer than an election timeout, the leader steps down, and the outcome is unknown. libdqlite never delivers
 a message of more than 500 MiB, so such a transaction would block all later ones.
+
+Versions: seen with 1.18.7
+Test: tests/functional/dqlite/test_sqlitehooks.py
+Remove when: the library splits a large transaction into several messages
 """
 
 from __future__ import annotations

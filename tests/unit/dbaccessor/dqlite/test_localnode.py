@@ -6,10 +6,9 @@ import asyncio
 
 import pytest
 
+from dbaccessor.dqlite import localnode
 from dbaccessor.dqlite.connection import Connection
-from dbaccessor.network import localnode
-from dbaccessor.network.localnode import LocalNode, Probe
-from dbaccessor.network.preamble import MemberFact
+from dbaccessor.dqlite.localnode import LocalNode, MemberFact, Probe
 from fakenode import END, SILENCE, Asked, FakeNode, failure, leader, obliging
 
 # The types of the two requests on the wire.

@@ -1,6 +1,10 @@
 """Closes a connection safely in the middle of an answer, by reading and discarding the rest of the answer.
 
 Otherwise the node would keep the query's read lock for ever (docs/explanation/dangerous-requests.md).
+
+Versions: seen with 1.18.7
+Test: tests/functional/dqlite/test_connection.py
+Remove when: the library ends a query whose connection closes between two parts of the result
 """
 
 from __future__ import annotations

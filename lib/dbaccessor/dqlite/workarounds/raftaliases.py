@@ -6,6 +6,10 @@ member, so the node applies raft's ordinary rule to every candidate. The node us
 remember its vote: it sends the answer to the member that opened the connection.
 
 See "A second vote in one term" in docs/reference/libdqlite-elections.md.
+
+Versions: seen with 1.18.7
+Test: tests/functional/dqlite/test_second_vote.py
+Remove when: that test fails, because a node no longer votes twice without aliases
 """
 
 from __future__ import annotations

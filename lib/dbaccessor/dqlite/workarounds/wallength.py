@@ -4,6 +4,10 @@ From 1.18.2 on, libdqlite keeps SQLite's wal-index of each database in a memory 
 file begins with two copies of SQLite's documented header (walformat.html), in the machine's byte order. One word of the
 header is the length of the log in frames. Reading this word takes no lock. The length is unknown on a follower, which
 does not update the header, and with an older library, which keeps the index on its heap.
+
+Versions: from 1.18.2 on
+Test: tests/unit/dbaccessor/dqlite/test_wallength.py
+Remove when: `walwatch` and `deposedleader` are gone
 """
 
 from __future__ import annotations

@@ -4,6 +4,10 @@ If the write-ahead log has 1,000 frames when a node loses leadership, libdqlite 
 the database (docs/decisions/20-who-led-starts-anew.md). Afterwards, the log no longer shows how long it was. So while
 the node leads, this module regularly records the length of the longest log, and how many bytes this process has written
 to disk. The number of bytes reveals a large transaction between two records.
+
+Versions: seen with 1.18.7
+Test: tests/functional/dbaccessor/test_given_up.py
+Remove when: that test passes without the restart
 """
 
 from __future__ import annotations
@@ -12,7 +16,7 @@ import collections
 import time
 from collections.abc import Mapping
 
-from dbaccessor.dqlite.wallength import WalIndexes
+from dbaccessor.dqlite.workarounds.wallength import WalIndexes
 
 # A log this long counts as a risk. A shorter one must grow by over 500 frames to reach libdqlite's bug at 1,000.
 _LONG_FRAMES = 500

@@ -6,16 +6,27 @@ import asyncio
 import secrets
 import socket
 from collections import Counter
+from contextlib import closing
 from dataclasses import dataclass
+
+import msgspec
 
 from dbaccessor import errors
 from dbaccessor.dqlite import connection as dqlite_connection
-from dbaccessor.network.preamble import MemberFact
+from dbaccessor.dqlite.raft import raftrequests
 
 # If no answer comes for this long, ask again on another connection.
 _ANSWER_SECONDS = 3.0
 # The names of all abstract sockets of a node begin with this.
 _PREFIX = "ha-controller-"
+
+
+class MemberFact(msgspec.Struct, frozen=True, rename="kebab"):
+    """One member, as the raft log of the answering node lists it. `role` is "voter", "stand-by" or "spare"."""
+
+    dqlite_id: int
+    name: str
+    role: str
 
 
 @dataclass(frozen=True)
@@ -99,6 +110,12 @@ class LocalNode:
         """Return a new connection to the local node. The caller has to close it."""
         reader, writer = await asyncio.open_unix_connection("\0" + bind_address(self.dqlite_id)[1:])
         return dqlite_connection.Connection(reader, writer, deadline_seconds=deadline_seconds)
+
+    async def send_as(self, member: MemberFact, message: bytes) -> None:
+        """Send a raft message to the node, in the name of another member. Raises OSError."""
+        with closing(await open_socket(self.dqlite_id)) as stream:
+            greeting = raftrequests.introduction(member.dqlite_id, member.name)
+            await asyncio.get_running_loop().sock_sendall(stream, greeting + message)
 
     def close(self) -> None:
         if self._question is not None:

@@ -1,4 +1,9 @@
-"""Makes the kernel write a new snapshot to the disk early (docs/reference/libdqlite-large-data.md)."""
+"""Makes the kernel write a new snapshot to the disk early (docs/reference/libdqlite-large-data.md).
+
+Versions: seen with 1.18.7
+Test: tests/unit/dbaccessor/dqlite/test_snapshotwriting.py
+Remove when: the library syncs a snapshot in parts while it writes it
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,10 @@
 
 docs/explanation/dangerous-requests.md says what happens without this. As in `walguard`, the callbacks run on the node's
 threads, and the calls into SQLite keep the GIL, because they are quick and never block.
+
+Versions: seen with 1.18.7
+Test: tests/functional/dqlite/test_sqlitehooks.py
+Remove when: a transaction that spills its cache can be rolled back, and `commitlimit` and `interrupts` are gone
 """
 
 from __future__ import annotations
@@ -10,7 +14,7 @@ import ctypes
 from ctypes import CFUNCTYPE, POINTER, c_char_p, c_int, c_int64, c_uint, c_void_p
 from typing import Any, Final
 
-from dbaccessor.dqlite.guards import commitlimit, interrupts
+from dbaccessor.dqlite.workarounds import commitlimit, interrupts
 
 _PRAGMAS: Final = (
     # Keep all changed pages in memory until COMMIT. If SQLite writes some of them to the log earlier, and a failed

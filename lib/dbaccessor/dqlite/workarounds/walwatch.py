@@ -4,16 +4,20 @@ While reads overlap all the time, the log only grows. Then every node needs more
 (docs/reference/libdqlite-wal.md). But a node that stops leading has no more readers, and its log is soon empty. So a
 leader whose log stays long hands leadership to another voter. In a cluster of one or two controllers, often no other
 voter can lead. Then this module restarts the node instead, but only once the log reaches `HUGE_FRAMES`.
+
+Versions: seen with 1.18.7; before 1.18.2, the length of the log cannot be read
+Test: tests/functional/dbaccessor/test_long_log.py
+Remove when: the library completes a checkpoint although reads overlap
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Awaitable, Callable
 
 from dbaccessor import errors, ticks
-from dbaccessor.member.commands import Commands
-from dbaccessor.member.sharedstate import SharedState
+from dbaccessor.dqlite.workarounds.wallength import WalIndexes
 
 log = logging.getLogger(__name__)
 
@@ -30,11 +34,24 @@ _AGAIN_SECONDS = 1.0
 
 
 class WalWatch:
-    """Watches the write-ahead logs of this node, and sets `SharedState.log_frames` to the length of the longest one."""
+    """Watches the write-ahead logs of this node. `frames` is the longest one's length, None unless the node leads.
 
-    def __init__(self, shared: SharedState, commands: Commands) -> None:
-        self._shared = shared
-        self._commands = commands
+    - `leads` returns None while a running node does not answer.
+    - `hand_over` returns the new leader, "" for none. It and `restart` may raise DbAccessorError or OSError.
+    - `on_relief` gets "handover" or "restart".
+    """
+
+    def __init__(
+        self,
+        indexes: WalIndexes,
+        leads: Callable[[], bool | None],
+        hand_over: Callable[[], Awaitable[str]],
+        restart: Callable[[], Awaitable[None]],
+        on_relief: Callable[[str], None],
+    ) -> None:
+        self.frames: int | None = None
+        self._indexes, self._leads = indexes, leads
+        self._hand_over, self._restart, self._on_relief = hand_over, restart, on_relief
         self._led = False
         self._long_looks = 0
         self._not_before = float("-inf")
@@ -47,25 +64,24 @@ class WalWatch:
 
     async def look(self) -> None:
         """Check the log's length, and hand over or restart if needed. Logs node and cluster errors, without raising."""
-        shared = self._shared
         # Keep the previous `_led` while a running node does not answer: it may only be busy with writes.
-        if shared.own.probe is not None or not shared.own.running:
-            self._led = shared.cluster_view().leading
-        shared.log_frames = shared.own.wal_indexes.frames() if self._led else None
-        frames = shared.log_frames or 0
+        if (leads := self._leads()) is not None:
+            self._led = leads
+        self.frames = self._indexes.frames() if self._led else None
+        frames = self.frames or 0
         self._long_looks = self._long_looks + 1 if frames >= LONG_FRAMES else 0
         now = asyncio.get_running_loop().time()
         if self._long_looks < _LOOKS or now < self._not_before:
             return
         try:
-            heir = await self._commands.give_leadership_away()
+            heir = await self._hand_over()
             if heir:
                 log.warning("the write-ahead log has %d frames, because reads never pause: %s leads now", frames, heir)
-                shared.metrics.relieved("handover")
+                self._on_relief("handover")
             elif frames >= HUGE_FRAMES:
-                await self._commands.restart_node()
+                await self._restart()
                 log.warning("the write-ahead log had %d frames, and no other node can lead: this node restarts", frames)
-                shared.metrics.relieved("restart")
+                self._on_relief("restart")
             else:
                 return
             self._not_before, self._trouble = asyncio.get_running_loop().time() + _PAUSE_SECONDS, ""

@@ -9,9 +9,9 @@ from typing import cast
 
 import pytest
 
-from dbaccessor.dqlite.wallength import WalIndexes
-from dbaccessor.member import deposedleader
-from dbaccessor.member.deposedleader import GivenUp
+from dbaccessor.dqlite.workarounds import deposedleader
+from dbaccessor.dqlite.workarounds.deposedleader import GivenUp
+from dbaccessor.dqlite.workarounds.wallength import WalIndexes
 from walheader import header
 
 

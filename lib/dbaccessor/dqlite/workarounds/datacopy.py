@@ -8,6 +8,10 @@ MiB. So a joining node first copies the leader's files. Then libdqlite sends onl
 | a line with a number | about how many bytes follow |
 | for each file, a line with its size and name, and its bytes | the newest snapshot, then the segments after it |
 | an empty line | the end. Without it, the copy is not complete |
+
+Versions: seen with 1.18.7
+Test: tests/functional/dbaccessor/test_joining_by_copy.py
+Remove when: the library sends snapshots and logs in parts, and Dump does not block the node
 """
 
 from __future__ import annotations
@@ -23,8 +27,6 @@ from typing import IO, TypeVar
 from dbaccessor import files
 from dbaccessor.dqlite.raft import raftfiles, snapshotfile
 from dbaccessor.dqlite.raft.raftfiles import Listing
-from dbaccessor.network.preamble import BadFrame
-from dbaccessor.network.tlsstream import Stream
 
 # Copy the files only if they total at least this size, and leave smaller amounts to libdqlite's own replication. That
 # may be too slow for larger amounts, because libdqlite gives up promoting a node to voter after 50 s.
@@ -44,17 +46,17 @@ def copy(directory: Path, into: Path) -> None:
             file.write(part)
 
 
-async def send(stream: Stream, directory: Path) -> None:
+async def send(write: Callable[[bytes], Awaitable[None]], directory: Path) -> None:
     """Send the files of the node that runs in `directory`. Raises OSError."""
-    await stream.write(b"%d\n" % _total_bytes(directory))
+    await write(b"%d\n" % _total_bytes(directory))
     parts, current = read(directory), ""
     while (found := await asyncio.to_thread(next, parts, None)) is not None:
         name, size, part = found
         if name != current:
-            await stream.write(f"{size} {name}\n".encode())
-        await stream.write(part)
+            await write(f"{size} {name}\n".encode())
+        await write(part)
         current = name
-    await stream.write(b"\n")
+    await write(b"\n")
 
 
 def _total_bytes(directory: Path) -> int:
@@ -125,7 +127,7 @@ async def fetch(
     while line := await _read_line(reader):
         size, _, name = line.partition(" ")
         if not raftfiles.is_raft_file(name):
-            raise BadFrame(f"{name!r} is no file of a node's data")
+            raise ConnectionError(f"{name!r} is no file of a node's data")
         with (directory / name).open("xb", buffering=0) as file:
             for left in range(_number(size), 0, -_PART_BYTES):
                 part = await _in_time(reader.readexactly(min(left, _PART_BYTES)))
@@ -146,7 +148,7 @@ async def _read_line(reader: asyncio.StreamReader) -> str:
 
 def _number(text: str) -> int:
     if not text.isdecimal():
-        raise BadFrame(f"{text!r} is no size")
+        raise ConnectionError(f"{text!r} is no size")
     return int(text)
 
 

@@ -13,8 +13,7 @@ import pytest
 from dbaccessor import errors, timing
 from dbaccessor.dqlite.raft import logcomparison
 from dbaccessor.member import leaderproof
-from dbaccessor.member.sharedstate import SharedState
-from dbaccessor.network.dial import AddressBook
+from dbaccessor.network.dial import AddressBook, Caller, Dialer
 from dbaccessor.network.preamble import Answer
 from dbaccessor.state.identity import Epoch, Identity
 
@@ -26,14 +25,10 @@ def log_problem(monkeypatch: pytest.MonkeyPatch, comparisons: list[str], proof: 
     monkeypatch.setattr(logcomparison, "contradiction", AsyncMock(side_effect=comparisons))
     monkeypatch.setattr(leaderproof, "require", AsyncMock(side_effect=proof))
     leader = Answer(accepted=True, controller_id="1", name="controller-1-7")
-    shared: Any = SimpleNamespace(
-        cluster_view=lambda: SimpleNamespace(leaders_word=leader),
-        store=SimpleNamespace(data_dir=Path()),
-        dialer=SimpleNamespace(book=AddressBook(addresses={"1": "127.0.0.1"})),
-        connector=None,
-        timing=timing.for_latency(),
-    )
-    return asyncio.run(SharedState.log_problem(shared, ME))
+    dialer = Dialer(Caller(), AddressBook(addresses={"1": "127.0.0.1"}), timing.for_latency())
+    peers: Any = SimpleNamespace(answers=lambda: {"1": leader})
+    view: Any = SimpleNamespace(leaders_word=leader)
+    return asyncio.run(leaderproof.LeaderProof(dialer, peers, lambda: view, Path()).log_problem(ME))
 
 
 def test_a_node_whose_log_agrees_starts_without_a_proof(monkeypatch: pytest.MonkeyPatch):

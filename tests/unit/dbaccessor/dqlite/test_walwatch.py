@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 import jumpingloop
 from dbaccessor import errors
-from dbaccessor.dqlite.wallength import WalIndexes
-from dbaccessor.member.walwatch import HUGE_FRAMES, LONG_FRAMES, WalWatch
+from dbaccessor.dqlite.workarounds.wallength import WalIndexes
+from dbaccessor.dqlite.workarounds.walwatch import HUGE_FRAMES, LONG_FRAMES, WalWatch
 
 
 class Told(WalIndexes):
@@ -43,21 +42,15 @@ def watched(
     async def restart_node() -> None:
         done.append("stopped")
 
-    commands: Any = SimpleNamespace(give_leadership_away=give_leadership_away, restart_node=restart_node)
-    own = SimpleNamespace(wal_indexes=Told(*lengths), running=True)
-    shared: Any = SimpleNamespace(own=own, metrics=SimpleNamespace(relieved=done.append))
-    watch = WalWatch(shared, commands)
+    watch = WalWatch(Told(*lengths), leads, give_leadership_away, restart_node, done.append)
 
     async def story() -> None:
         for _ in range(looks):
-            leading = leads()
-            own.probe = None if leading is None else "answers"
-            shared.cluster_view = lambda leading=leading: SimpleNamespace(leading=leading)
             await watch.look()
             await asyncio.sleep(pause)
 
     jumpingloop.run(story())
-    return done, shared
+    return done, watch
 
 
 @pytest.mark.parametrize("lengths", [(None,), (0, 900, 1500), (LONG_FRAMES - 1,)])
@@ -70,9 +63,9 @@ def test_a_log_that_is_long_for_a_moment_is_left_alone():
 
 
 def test_a_leader_whose_log_stays_long_gives_leadership_away_once():
-    done, shared = watched(LONG_FRAMES)
+    done, watch = watched(LONG_FRAMES)
     assert done == ["handover"]
-    assert shared.log_frames == LONG_FRAMES
+    assert watch.frames == LONG_FRAMES
 
 
 def test_with_nobody_to_lead_the_node_is_restarted_but_only_when_its_log_is_huge():
@@ -98,9 +91,9 @@ def test_what_was_done_is_given_time():
 
 
 def test_a_node_that_does_not_lead_is_not_watched():
-    done, shared = watched(HUGE_FRAMES, leads=lambda: False)
+    done, watch = watched(HUGE_FRAMES, leads=lambda: False)
     assert done == []
-    assert shared.log_frames is None
+    assert watch.frames is None
 
 
 def test_a_leader_that_is_too_busy_to_answer_is_watched_all_the_same():

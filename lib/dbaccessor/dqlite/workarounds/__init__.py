@@ -1,0 +1,8 @@
+"""Works around faults and gaps of libdqlite. Each module's docstring names the fault, and ends with three lines:
+
+- Versions: the versions of libdqlite that are known to have the fault
+- Test: the test that shows the fault, or that the module mends it
+- Remove when: what the library must do before the module can go
+
+docs/reference/libdqlite.md links the pages that explain each fault.
+"""

@@ -1,0 +1,160 @@
+"""Flow 1, hop 4: checks this controller's disk and node, tells the peers, and collects the input of `decide`."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from dbaccessor import naturalorder
+from dbaccessor.dqlite.roles.manager import RoleManager
+from dbaccessor.member.clusterview import ClusterView
+from dbaccessor.member.ownnode import OwnNode
+from dbaccessor.member.peerwatch import PeerWatch
+from dbaccessor.member.raftlogend import LogEnd
+from dbaccessor.member.roster import Roster
+from dbaccessor.member.waits import Departure, Problems
+from dbaccessor.network.preamble import Answer, RolesReport
+from dbaccessor.network.presence import Presence
+from dbaccessor.policy import situation
+from dbaccessor.state.diskhealth import Disk
+from dbaccessor.state.identity import Identity
+from dbaccessor.state.startpermit import StartPermit
+from dbaccessor.state.store import Store
+
+
+@dataclass(kw_only=True)
+class Monitor:
+    """Use this on the worker's loop."""
+
+    store: Store
+    disk: Disk
+    roster: Roster
+    presence: Presence
+    own: OwnNode
+    peers: PeerWatch
+    roles: RoleManager
+    departure: Departure
+    start_permit: StartPermit
+    cluster_view: Callable[[], ClusterView]
+
+    def __post_init__(self) -> None:
+        self._log_end = LogEnd(self.store.data_dir)
+        # The monotonic time since which a leader has reported that this node is not a member. Otherwise infinity.
+        self._removed_since = math.inf
+
+    @property
+    def identity(self) -> Identity | None:
+        return self.presence.identity
+
+    def load(self) -> None:
+        """Read the identity and the members from the disk."""
+        self.roster.load()
+        self.become(self.store.identity())
+
+    def become(self, identity: Identity | None) -> None:
+        """Use this identity from now on, and show it to all other controllers."""
+        self.presence.become(identity)
+        self.publish()
+
+    def publish(self) -> None:
+        """Update what this controller tells other controllers about itself."""
+        running, end = self.own.running, self._log_end.of(self.identity, running=self.own.running)
+        leader = self.cluster_view().leader if running else ""
+        state = Answer(
+            accepted=True,
+            holds_data=running or self.store.has_files(),
+            running=running,
+            leader=leader,
+            last_term=end.last.term,
+            last_index=end.last.index,
+            empty=end.empty,
+            ailing=self.disk.problem,
+            retiring=self.departure.stopping or self.departure.leaving,
+            roles=RolesReport(self.roles.lagging, self.roles.pending),
+            copied=self._copied(),
+        )
+        self.presence.publish(state)
+
+    async def look(self) -> ClusterView:
+        """Check the disk, probe the local node, and update what peers are told. Return how the cluster looks now."""
+        self.disk.look()
+        await self.own.look()
+        await self.start_permit.look(self.identity, running=self.own.running)
+        cluster_view = self.cluster_view()
+        self.own.record_leader(cluster_view.leader)
+        removed = cluster_view.removed and self.identity is not None and self.identity.state == "member"
+        self._removed_since = min(self._removed_since, time.monotonic()) if removed else math.inf
+        await self._log_end.look(
+            self.identity,
+            cluster_view.own_role,
+            silent_seconds=self.own.silent_seconds if self.own.running else None,
+            hold_seconds=self.presence.dialer.timing.hold_seconds,
+            closed=self.roster.known.members.closed,
+        )
+        self.publish()
+        return cluster_view
+
+    def view(self, cluster_view: ClusterView, damage: str) -> situation.View:
+        """Return everything that `decide` needs to know. `damage` is why the node could not start on its data."""
+        members, marked_id, copied = self.roster.known.members, self.store.marked_id(), self._copied()
+        cluster = self.identity or self.roster.conf
+        end = self._log_end.of(self.identity, running=False)
+        known = {k.name for k in members.known if not k.dropped} | {m.name for m in cluster_view.members}
+        word = cluster_view.leaders_word
+        is_removed = time.monotonic() - self._removed_since >= self.presence.dialer.timing.hold_seconds
+        running = situation.Running(
+            cluster_view.own_role,
+            cluster_view.leader,
+            self.own.silent_seconds,
+            self._log_end.of(self.identity, running=True).last,
+            answers=self.own.probe is not None,
+            removed_by=word.name if word is not None and is_removed else "",
+            co_voter=cluster_view.co_voter,
+            out_of_reach=self.own.terms is not None and self.own.terms.out_of_reach,
+        )
+        return situation.View(
+            conf=self.roster.conf,
+            conf_problem=self.roster.conf_problem,
+            disk=situation.Disk(
+                identity=self.identity,
+                marked_id=marked_id,
+                has_files=marked_id is not None or self.store.has_files(),
+                copied=copied,
+                last=end.last,
+                damage=damage or (end.damage if copied else ""),
+                held=members.held,
+            ),
+            running=running if self.own.running else None,
+            peers=self.peers.peers(cluster.cluster_uuid if cluster is not None else ""),
+            members=tuple(naturalorder.sort(known)),
+            strangers=self.presence.strangers,
+            heard_epoch=self.presence.heard_epoch,
+            recorded_generation=members.recorded,
+            recorded_by=members.recorded_by,
+            peers_asked=self.peers.asked(self.presence.targets()),
+            may_start=self.start_permit.given,
+            last_members=tuple(m.name for m in cluster_view.members) or self.start_permit.logged_members,
+            hold_seconds=self.presence.dialer.timing.hold_seconds,
+        )
+
+    def _copied(self) -> bool:
+        """Return whether the node is stopped, and its data directory is a copy (`Store.is_copied`)."""
+        return self.identity is not None and not self.own.running and self.store.is_copied(self.identity)
+
+    def problems(self) -> Problems:
+        """Return the problems of this controller that `decide` does not report."""
+        keyring = self.presence.dialer.keyring
+        return Problems(
+            self.presence.listen_problem,
+            self.disk.fault,
+            keyring.problem() if keyring is not None else None,
+            self.peers.distrusted(),
+            unreachable=self.presence.unreachable,
+        )
+
+    def connection_problem(self) -> tuple[str, str]:
+        """Return (problem, remedy) if this controller cannot use its address or its certificate; else ("", "")."""
+        own = self.problems().own()
+        return "; ".join(reason for _, reason, _ in own), "; ".join(remedy for _, _, remedy in own)

@@ -1,0 +1,72 @@
+"""Keeps what this controller knows about all controllers: controller.conf, members.json, and their addresses."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from pathlib import Path
+
+from dbaccessor.conf import ConfReader, ControllerConf
+from dbaccessor.member.knownmembers import KnownMembers
+from dbaccessor.network.presence import Presence
+
+log = logging.getLogger(__name__)
+
+
+class Roster:
+    """Gives `presence` the configuration and the addresses whenever they change."""
+
+    def __init__(self, conf_file: Path, known: KnownMembers, presence: Presence) -> None:
+        self.known = known
+        self._reader = ConfReader(conf_file)
+        self._presence = presence
+
+    @property
+    def conf(self) -> ControllerConf | None:
+        """Return the last good configuration."""
+        return self._reader.conf
+
+    @property
+    def conf_problem(self) -> str | None:
+        return self._reader.problem
+
+    @property
+    def addresses(self) -> Mapping[str, str]:
+        """Return the newest known IP address of each controller, by id."""
+        return self._presence.dialer.book.addresses
+
+    def load(self) -> None:
+        """Read members.json, and forget the configuration until the next `read_conf`."""
+        self.known.load()
+        self._reader = ConfReader(self._reader.path, floor=self.known.members.generation)
+        self.update_addresses()
+
+    def read_conf(self) -> bool:
+        """Read controller.conf. Return whether it has changed, and a good configuration is in force."""
+        if not self._reader.read():
+            return False
+        if self._reader.problem is not None:
+            log.error("%s", self._reader.problem)
+        if (conf := self.conf) is None:
+            return False
+        log.info("configuration generation %d: %s", conf.generation, conf.db_bind_addresses)
+        self.known.save(
+            generation=conf.generation, addresses={**self.known.members.addresses, **conf.db_bind_addresses}
+        )
+        self.update_addresses()
+        return True
+
+    def update_addresses(self) -> None:
+        members = self.known.members
+        earlier = {k.controller_id: k.address for k in members.known if k.address}
+        self._presence.use_configuration(self.conf, {**earlier, **members.addresses})
+
+    def remember_unlisted(self, controller_id: str, address: str, generation: int) -> None:
+        """Remember a controller that joins at this generation, although controller.conf does not list it.
+
+        Call this before the node is added. Raft must be able to dial it. And from then on, the outdated file must not
+        count as proof that this node is the last one.
+        """
+        addresses = {**self.known.members.addresses, controller_id: address}
+        self.known.save(recorded=generation, recorded_by=(controller_id,), addresses=addresses)
+        self.update_addresses()
