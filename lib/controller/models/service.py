@@ -54,14 +54,17 @@ class Models:
     async def add(self, name: str, uuid: str = "", owner: str = "", *, deadline_seconds: float = 15) -> Model:
         """Create a model with an empty database of its own. Raises Refused if the name is taken or not allowed.
 
-        If the outcome is unknown, repeat the call with the same uuid: this never creates a second model. After
-        NotReady, the model may have a row and no database. Then the model-worker-managers create the database.
+        After Indefinite, repeat the call with the same uuid: this never creates a second model. The model may then have
+        a row and no database yet. The model-worker-managers create that database too.
         """
         check_name(name)
         uuid = check_uuid(uuid) if uuid else new_uuid()
         deadline = asyncio.get_running_loop().time() + deadline_seconds
         model = await run_idempotent(self._database, lambda tx: store.add(tx, uuid, name, owner), deadline_seconds)
-        await self.make_database(model, deadline_seconds=retry.left(deadline))
+        try:
+            await self.make_database(model, deadline_seconds=retry.left(deadline))
+        except errors.LATER as error:  # These errors would say that nothing was done.
+            raise errors.Indefinite(f"model {name} was added, but its database is not ready yet: {error}") from error
         return model
 
     async def destroy(self, model: str) -> Model:

@@ -6,10 +6,11 @@ import asyncio
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import AsyncMock
 
 import pytest
 
-from controller.models import model, store
+from controller.models import model, service, store
 from controller.models.service import Models
 from dbaccessor import errors
 from sqlitedatabase import SqliteDatabase
@@ -56,3 +57,12 @@ def test_a_model_is_found_by_its_uuid_alone_and_without_one_the_controllers_own(
         assert await names("web", "controller", "other") == ["", "", ""]
 
     asyncio.run(play())
+
+
+def test_add_is_indefinite_if_the_row_is_committed_and_the_database_is_not_ready(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(service, "run_idempotent", AsyncMock())
+    models = Models(cast(Any, SimpleNamespace(database=lambda _: None)))
+    models.make_database = AsyncMock(side_effect=errors.NotReady("no leader"))
+
+    with pytest.raises(errors.Indefinite, match="model web was added, but its database is not ready yet: no leader"):
+        asyncio.run(models.add("web"))
