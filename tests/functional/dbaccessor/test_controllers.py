@@ -302,10 +302,25 @@ def test_controllers_that_all_stop_at_once_wait_for_nobody(three):
         three.signal(n, signal.SIGTERM)
     three.wait(lambda: not any(three.alive(n) for n in range(3)), "all have ended", 15)
 
-    late = [n for n in range(3) if "no handover within 5" in (three.root / f"{n}.log").read_text()]
+    late = [n for n in range(3) if "handover: too-late" in (three.root / f"{n}.log").read_text()]
     assert late == [], "nobody waits for the limit"
     three.start(0, 1, 2)
     three.wait(lambda: three.serving(0, 1, 2), "all serve again", 30)
+
+
+def test_a_data_directory_that_is_missing_at_the_start_can_be_put_back(cluster):
+    cluster.form(1)
+    write(cluster, 0, value=1)
+    cluster.kill(0)
+    data, away = cluster.state_dir(0) / "dqlite", cluster.state_dir(0) / "not-mounted"
+    data.rename(away)
+    cluster.start(0)
+    cluster.wait(lambda: "its data is not on this controller" in cluster.status(0).get("reason", ""), "it waits")
+
+    away.rename(data)
+
+    assert read(cluster, 0) == [1]
+    assert cluster.epoch(0) == 1
 
 
 @pytest.mark.long
@@ -321,7 +336,7 @@ def test_a_wiped_founder_founds_nothing_while_its_peers_are_down(three):
         taken = three.generation
         three.wait(lambda taken=taken: three.status(0).get("conf", {}).get("generation") == taken, "it is taken")
         three.wait(lambda: three.state(0) == "waiting", "it waits")
-        assert three.status(0)["cluster"] is None
+        assert three.leader(0) is None
         time.sleep(1)  # It decides four times a second: it had every chance to do the wrong thing.
         assert three.state(0) == "waiting"
 
