@@ -242,8 +242,8 @@ class Commands:
 
 def _can_be_replaced(view: ClusterView) -> bool:
     """Return whether enough sound members stay to be the voters, and whether their leader promotes on request."""
-    ailing, running = view.ailing, view.running
-    staying = [i for m in view.members if (i := m.dqlite_id) in running and not running[i].retiring and i not in ailing]
+    answers = (view.running.get(member.dqlite_id) for member in view.members)
+    staying = [answer for answer in answers if answer is not None and not (answer.retiring or answer.ailing)]
     earlier_version = view.leaders_word is not None and view.leaders_word.roles is None
     return len(staying) >= quorum.VOTERS and quorum.has_quorum(view.members, view.alive) and not earlier_version
 

@@ -18,7 +18,8 @@ from dbaccessor.database.connectors import Connector
 from dbaccessor.dqlite.raft import logcomparison, raftmembers
 from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.member.peerwatch import PeerWatch
-from dbaccessor.network.dial import Caller, Dialer
+from dbaccessor.network import admission
+from dbaccessor.network.dial import Caller, Dialer, RefusedByPeer
 from dbaccessor.schema.namespaces import CONTROLLER
 from dbaccessor.state.identity import Identity
 
@@ -33,13 +34,18 @@ class LeaderProof:
     data_dir: Path
 
     async def require(self, leader: str) -> None:
-        """Raise NotReady unless the node `leader` commits a write now."""
+        """Raise NotReady unless the node `leader` commits a write now, or an operator has expelled this controller."""
         answer = next((a for a in self.peers.answers().values() if a.name == leader), None)
         if answer is None:
             raise errors.NotReady(f"this node keeps its data, because {leader} does not answer")
         # Call as a client of the leader's epoch, because this node's own identity may be missing or wrong.
         client = dataclasses.replace(self.dialer, caller=Caller(answer.cluster_uuid, answer.epoch))
-        await require(Connector(client), leader, self.dialer.timing.hold_seconds)
+        try:
+            await require(Connector(client), leader, self.dialer.timing.hold_seconds)
+        except errors.NotReady as error:
+            refusal, me = error.__cause__, self.dialer.caller.controller_id
+            if not (isinstance(refusal, RefusedByPeer) and admission.is_expelled(me, refusal.answer)):
+                raise
 
     async def log_problem(self, identity: Identity) -> str:
         """Return why the node must not start with its log, or "". Raises NotReady or DialError if it cannot tell."""

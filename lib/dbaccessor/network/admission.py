@@ -12,6 +12,9 @@ from dbaccessor.network.preamble import PURPOSES, Answer, Hello, newer_epoch
 from dbaccessor.state.identity import controller_of
 from dbaccessor.tls.tlscontext import Peer
 
+_DEPARTED = "has departed for good"
+_RETIRED = "the authority that signed the certificate of"
+
 
 class Refusal(NamedTuple):
     """Says why a caller is refused: in one word for the metrics, and in a sentence."""
@@ -64,8 +67,14 @@ def departure(hello: Hello, own: Answer, peer: Peer, departed: Collection[str]) 
     if member and not joins:
         return None
     if peer.controller_id in departed:
-        return Refusal("lost", f"controller {peer.controller_id} has departed for good")
-    return Refusal("lost", f"the authority that signed the certificate of {peer} was replaced")
+        return Refusal("lost", f"controller {peer.controller_id} {_DEPARTED}")
+    return Refusal("lost", f"{_RETIRED} {peer} was replaced")
+
+
+def is_expelled(controller_id: str, answer: Answer) -> bool:
+    """Return whether `answer` is a leader's refusal of a controller that has left for good, and is no member."""
+    left = answer.reason.endswith(_DEPARTED) or answer.reason.startswith(_RETIRED)
+    return left and answer.leading and all(controller_of(m.name) != controller_id for m in answer.members)
 
 
 def is_credible(hello: Hello, own: Answer, peer: Peer) -> bool:

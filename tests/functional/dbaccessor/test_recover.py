@@ -141,8 +141,7 @@ def test_recovering_the_one_behind_says_what_is_lost_and_loses_no_more(cluster):
     assert rows(cluster, [behind]) == list(range(5))
 
 
-def test_data_put_aside_is_put_back_into_the_state_directory(cluster):
-    """decide: "the cluster exists, but its data is not on this controller, the last one: put the data back"."""
+def test_data_without_an_identity_stays_in_place_and_is_recovered(cluster):
     cluster.form(1)
     insert(cluster, [0], range(7))
     cluster.kill(0)
@@ -150,9 +149,9 @@ def test_data_put_aside_is_put_back_into_the_state_directory(cluster):
         (cluster.state_dir(0) / name).unlink(missing_ok=True)
     cluster.configure([0])
     cluster.start(0)
-    cluster.wait(lambda: "its data is not on this controller" in reason(cluster, 0), "it waits for its data")
+    cluster.wait(lambda: "without an identity file" in reason(cluster, 0), "it waits")
     assert "hactl recover" in cluster.status(0)["waits"][0]["remedy"]
-    (aside,) = (cluster.state_dir(0) / "aside").iterdir()
+    aside = cluster.state_dir(0) / "dqlite"
 
     running = hactl("recover", aside, "--into", cluster.state_dir(0), "--apply")
     assert running.returncode == 1
