@@ -139,7 +139,7 @@ class Bench:
             cluster.ask(holder, do="give_up")
 
     def frozen(self, cluster: Cluster, seconds: float) -> None:
-        """Measure a writer before and while a voter is frozen, without the first seconds, when the voter is demoted."""
+        """Measure a writer before and while a voter is frozen, without the first two seconds of the fault."""
         leader = cluster.leader()
         normal = cluster.ask(leader, do="single", seconds=min(seconds, 5))
         victim = (leader + 1) % 3

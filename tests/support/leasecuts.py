@@ -47,8 +47,7 @@ TIMING = timings.for_latency()
 # For what was on its way when the cut came, and for looking.
 SOON_SECONDS = 0.3
 SLACK_SECONDS = 30.0
-# Dqlite's own role management may be stuck until the leader changes, which the watchdog brings about once a minute.
-ROLES_SECONDS = 150.0
+ROLES_SECONDS = 60.0
 
 
 class Acts:

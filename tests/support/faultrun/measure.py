@@ -33,7 +33,7 @@ from cutcluster import CutCluster
 from faultrun.writer import Writer
 from loopback import Cluster
 
-_FROZEN_SECONDS = 25.0  # Role management queues a question a second on a pool of four: it shows after sixteen.
+_FROZEN_SECONDS = 25.0
 _NORMAL_SECONDS = 5.0
 
 
