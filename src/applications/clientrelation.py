@@ -51,7 +51,7 @@ def follow(charm: ops.CharmBase, node: controlsocket.Status | None, status: Hook
     """
     if not charm.unit.is_leader():
         return None
-    relations = charm.model.relations[ENDPOINT]
+    relations = [relation for relation in charm.model.relations[ENDPOINT] if _exists(charm, relation)]
     if node is None or not node.serves:
         return "" if relations else None  # When the node serves again, controllerd requests a hook.
     told: str | None = ""
@@ -65,6 +65,22 @@ def follow(charm: ops.CharmBase, node: controlsocket.Status | None, status: Hook
         logger.warning("cannot update the users of related applications: %s", problem)
         status.say(ops.WaitingStatus(f"related applications wait for access to the API: {problem}"))
     return told
+
+
+def _exists(charm: ops.CharmBase, relation: ops.Relation) -> bool:
+    """Return False for a relation that Juju 4.0.12 still lists after the other model was destroyed by force.
+
+    Its databag reads as empty, and only a write shows that it is gone. If a secret were granted to it, Juju would fail
+    the hook afterwards, and every retry too.
+    """
+    bag = relation.data[charm.app]
+    try:
+        if not bag:
+            bag["schema"] = str(SCHEMA)
+            del bag["schema"]
+    except ops.RelationNotFoundError:
+        return False
+    return True
 
 
 def _settle(charm: ops.CharmBase, relations: Sequence[ops.Relation], users: set[str]) -> str | None:

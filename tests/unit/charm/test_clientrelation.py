@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+import ops
 import pytest
 from ops import testing
 
@@ -96,6 +97,26 @@ def test_the_user_of_an_application_that_vanished_while_the_unit_was_down_is_rem
     assert users(machine) == set()
     assert {secret.id for secret in out.secrets} == {SECRET.id}
     assert [user["name"] for user in machine.controllerd.users] == ["admin"], "no user of an operator is touched"
+
+
+def test_a_relation_that_is_listed_but_gone_loses_its_user_and_is_granted_nothing(machine: Machine, monkeypatch):
+    out = machine.run(machine.context.on.relation_created(BLOG), related(BLOG))
+    emptied = dataclasses.replace(out.get_relation(BLOG.id), local_app_data={})
+    update = ops.RelationDataContent.update
+
+    def refuse(bag, *values):
+        if bag.relation.id == BLOG.id:
+            raise ops.RelationNotFoundError
+        update(bag, *values)
+
+    monkeypatch.setattr(ops.RelationDataContent, "update", refuse)
+    given = dataclasses.replace(out, relations={*out.get_relations("db-cluster"), emptied})
+
+    out = machine.run(machine.context.on.config_changed(), given)
+
+    assert users(machine) == set()
+    assert {secret.id for secret in out.secrets} == {SECRET.id}
+    assert "related applications" not in out.unit_status.message
 
 
 def test_a_user_that_is_missing_in_the_database_comes_back_with_the_same_password(machine: Machine):
