@@ -11,7 +11,7 @@ import asyncio
 import logging
 import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import Any
 
@@ -105,7 +105,7 @@ class CharmHooks:
     async def update(self, identity: Identity, cluster_view: ClusterView) -> None:
         """Save a new db-state if the role or the voters have changed, with a log index at or after that change."""
         before = self.store.db_state()
-        fresh = db_state(identity, cluster_view.members, before)
+        fresh = db_state(identity, cluster_view.members, before, cluster_view.roles.left_behind)
         if fresh is None or fresh == before:
             return
         await asyncio.sleep(_WRITTEN_SECONDS)
@@ -165,21 +165,25 @@ class CharmHooks:
         self.notify()
 
 
-def db_state(identity: Identity, members: tuple[Member, ...], before: DbState | None) -> DbState | None:
+def db_state(
+    identity: Identity, members: tuple[Member, ...], before: DbState | None, left_behind: Collection[int] = ()
+) -> DbState | None:
     """Return what the charm publishes about this node, with `last_index` left at 0. Return None for a non-member.
 
     If nothing but the log index has changed, return `before`. Every hook raises the index, so publishing each new index
-    would cause an endless chain of hooks.
+    would cause an endless chain of hooks. A voter in `left_behind` is omitted, although it keeps its vote: the report
+    then forbids it to go on alone with its old log.
     """
     own = next((m for m in members if m.dqlite_id == identity.dqlite_id), None)
     if own is None or identity.state != "member":
         return None
+    voters = (m for m in members if m.role == Role.VOTER and m.dqlite_id not in left_behind)
     new = DbState(
         cluster_uuid=identity.cluster_uuid,
         epoch=identity.epoch,
         controller_id=identity.controller_id,
         role=str(own.role),
-        voters=tuple(sorted(controller_of(m.name) for m in members if m.role == Role.VOTER)),
+        voters=tuple(sorted(controller_of(m.name) for m in voters)),
         last_index=0,
     )
     return before if before is not None and new.same_cluster_shape(before) else new

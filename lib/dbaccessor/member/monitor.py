@@ -72,7 +72,7 @@ class Monitor:
             empty=end.empty,
             ailing=self.disk.problem,
             retiring=self.departure.stopping or self.departure.leaving,
-            roles=RolesReport(self.roles.lagging, self.roles.pending),
+            roles=RolesReport(self.roles.health.lagging, self.roles.pending, self.roles.health.left_behind),
             copied=self._copied(),
         )
         self.presence.publish(state)

@@ -81,10 +81,11 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
 
 class RolesReport(msgspec.Struct, frozen=True, rename="kebab"):
-    """What only the leader knows. See `lagging` and `pending` of `dbaccessor.dqlite.roles.manager.RoleManager`."""
+    """What only the leader knows. `RoleManager` and `HealthWatch` in `dbaccessor.dqlite.roles` describe it."""
 
     lagging: frozenset[int] = frozenset()
     pending: str = ""
+    left_behind: frozenset[int] = frozenset()
 
 
 class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):

@@ -142,7 +142,6 @@ def test_a_survivor_that_became_a_voter_when_nobody_was_left_to_tell_goes_on(clu
     assert read(cluster, 0) == [0, 1, 2, 3]
 
 
-@pytest.mark.long
 def test_a_survivor_whose_log_is_behind_waits_and_names_the_tool(cluster):
     """The newest index that the members told the charm is later than where its log ends."""
     cluster.form(3)

@@ -251,6 +251,12 @@ async def changed(connector, leader, limit_seconds):
         "::test_no_change_costs_a_vote_or_the_quorum_and_only_a_sound_standby_gets_a_vote",
     ),
     Change(
+        "a voter that was down for long goes on alone with its old log",
+        "dbaccessor.member.charmhooks:db_state",
+        "lambda identity, members, before, left_behind=(): original(identity, members, before)",
+        "tests/unit/dbaccessor/member/test_charmhooks.py::test_db_state_omits_a_voter_that_the_leader_has_left_behind",
+    ),
+    Change(
         "a member counts as sound because it answers, though it stores nothing",
         "dbaccessor.dqlite.roles.health:HealthWatch.judge",
         "lambda self, s, now: original(self, Survey(s.leader_id, s.members, s.reports, None, s.timing), now)",

@@ -54,10 +54,15 @@ class _Record:
 
 
 class HealthWatch:
-    """Call `judge` about twice a second. `lagging` has the ids of members that answer, but store no new entries."""
+    """Call `judge` about twice a second. It updates two sets of Dqlite ids:
+
+    - `lagging`: the members that answer, but store no new entries
+    - `left_behind`: the failed members without which the leader commits
+    """
 
     def __init__(self) -> None:
         self.lagging: frozenset[int] = frozenset()
+        self.left_behind: frozenset[int] = frozenset()
         self._records: dict[int, _Record] = {}
         self._term = 0
 
@@ -70,7 +75,11 @@ class HealthWatch:
             self._measure(member, survey, last_index, now)
         late = (i for i, record in self._records.items() if now - record.due_since >= survey.timing.lag_seconds)
         self.lagging = frozenset(late)
-        return [self._standing(member, survey, now) for member in survey.members]
+        cluster = [self._standing(member, survey, now) for member in survey.members]
+        self.left_behind = frozenset(
+            s.member.dqlite_id for s in cluster if s.health is Health.FAILED and not s.replicates
+        )
+        return cluster
 
     def _measure(self, member: Member, survey: Survey, last_index: int, now: float) -> None:
         dqlite_id, record = member.dqlite_id, self._records[member.dqlite_id]

@@ -38,21 +38,17 @@ class Leader(Protocol):
 class RoleManager:
     """Hold `lock` to add or remove a member, because raft accepts only one change of the configuration at a time.
 
-    `pending` says which change is under way or what it waits for, and is "" if there is none.
+    `pending` says which change is under way or what it waits for, and is "" if there is none. `health` has the
+    latest judgement of the members, and is empty while the node does not lead.
     """
 
     def __init__(self, leader: Leader) -> None:
         self.lock = asyncio.Lock()
         self.pending = ""
         self._leader = leader
-        self._health = HealthWatch()
+        self.health = HealthWatch()
         self._urgent = asyncio.Event()
         self._failure = ""
-
-    @property
-    def lagging(self) -> frozenset[int]:
-        """Return the Dqlite ids of the members that answer, but store no new entries."""
-        return self._health.lagging
 
     async def run(self) -> None:
         """Adjust the roles until cancelled."""
@@ -101,9 +97,9 @@ class RoleManager:
     def _plan(self, survey: Survey | None) -> Change | None:
         change = None
         if survey is None:
-            self._health = HealthWatch()
+            self.health = HealthWatch()
         else:
-            standings = self._health.judge(survey, asyncio.get_running_loop().time())
+            standings = self.health.judge(survey, asyncio.get_running_loop().time())
             change = changes.next_change(standings, survey.leader_id)
         if change is None:
             self.pending = self._failure = ""

@@ -8,7 +8,9 @@ from typing import Any
 
 import pytest
 
+import situations
 from dbaccessor.conf import ControllerConf
+from dbaccessor.dqlite.connection import Member, Role
 from dbaccessor.member import charmhooks
 from dbaccessor.member.charmhooks import CharmHooks, Shown
 from dbaccessor.policy.headline import Headline, Line
@@ -169,3 +171,12 @@ def test_a_lost_leader_brings_the_next_request_forward(monkeypatch: pytest.Monke
         news.ask_for_a_newer_map(conf, cluster_view)
 
     assert [moment for moment in told if moment >= 500][:2] == [508, 516]
+
+
+def test_db_state_omits_a_voter_that_the_leader_has_left_behind():
+    members = tuple(Member(100 + n, name, Role.VOTER) for n, name in enumerate(situations.NAMES))
+    before = charmhooks.db_state(situations.ME, members, None)
+
+    after = charmhooks.db_state(situations.ME, members, before, {102})
+
+    assert (before.voters, after.voters) == (("0", "1", "2"), ("0", "1"))

@@ -69,6 +69,19 @@ def test_a_voter_has_failed_when_its_fault_has_lasted_for_the_hold_time(report):
     assert follower.after(1).health is Health.FAILED
 
 
+def test_a_silent_voter_is_left_behind_after_the_hold_time_and_until_it_answers():
+    follower = Follower()
+    sound, follower.report = follower.report, None
+    follower.after(2)
+    assert follower.watch.left_behind == set()
+    follower.after(1)
+    assert follower.watch.left_behind == {2}
+
+    follower.report = sound
+    follower.after(0.5)
+    assert follower.watch.left_behind == set()
+
+
 def test_a_retiring_member_has_failed_at_once_but_still_replicates():
     follower = Follower()
     follower.report = Report(follower.members, retiring=True)
