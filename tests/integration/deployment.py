@@ -72,9 +72,11 @@ class Deployment:
         return self.juju.run(unit, name, params, wait=WAIT_SECONDS).results
 
     def started_at(self) -> set[tuple[str, str]]:
-        """Return each unit with the time since which its controllerd serves. Leave out those that do not answer."""
-        found = {unit: self.try_on(unit, "hactl", "status", "--format", "json").stdout for unit in self.units()}
-        return {(unit, json.loads(text)["since"]) for unit, text in found.items() if text}
+        """Return each unit with the start time of its controllerd's process. Leave out those on which none runs."""
+        # Not the pid: a machine that reboots often gives the same one again.
+        ticks = 'cut -d" " -f22 /proc/$(systemctl show ha-controller -p MainPID --value)/stat'
+        found = {unit: self.try_on(unit, "sh", "-c", ticks).stdout for unit in self.units()}
+        return {(unit, text) for unit, text in found.items() if text}
 
     def try_on(self, unit: str, *words: str) -> subprocess.CompletedProcess[str]:
         line = self.machines.command(unit, words)
