@@ -40,6 +40,7 @@ for chatty in ("ops", "charmlibs.systemd"):
 logging.getLogger().addFilter(lambda record: record.levelno > logging.DEBUG)
 
 _LAST_HOOKS = ("hooks/stop", "hooks/remove")
+_STORAGE_HOOKS = ("hooks/data-storage-attached", "hooks/data-storage-detaching")
 
 
 class ControllerEvents(ops.CharmEvents):
@@ -170,12 +171,14 @@ def main() -> None:
     ops writes a file in the charm's folder before it calls a handler. If that disk is full, show this in the unit's
     status, and leave the work to the next hook. An action, or a hook that is the unit's last one, fails instead.
     """
+    event = os.environ.get("JUJU_DISPATCH_PATH", "")
+    if event in _STORAGE_HOOKS and not os.environ.get("JUJU_STORAGE_ID"):
+        return  # Juju has not mounted the storage, so it has no open file. ops would fail on the missing id for good.
     try:
         ops.main(ControllerCharm)
     except handover.Unfinished as error:
         sys.exit(f"{error}. This hook fails, so that Juju runs it again")
     except sqlite3.OperationalError as error:
-        event = os.environ.get("JUJU_DISPATCH_PATH", "")
         if error.sqlite_errorcode != sqlite3.SQLITE_FULL or not event.startswith("hooks/") or event in _LAST_HOOKS:
             raise
         hookcmds.status_set("blocked", unitstatus.full_disk(Path.cwd()))

@@ -127,6 +127,20 @@ def test_where_ops_itself_has_no_room_the_unit_says_so(
     assert said == ([("blocked", FULL.format(Path.cwd()))] if ends_well else [])
 
 
+@pytest.mark.parametrize("hook", ["data-storage-attached", "data-storage-detaching"])
+@pytest.mark.parametrize("storage_id", ["data/0", None])
+def test_a_storage_hook_reaches_ops_only_if_juju_has_mounted_the_storage(monkeypatch, hook, storage_id):
+    ran = []
+    monkeypatch.setattr(ops, "main", ran.append)
+    monkeypatch.setenv("JUJU_DISPATCH_PATH", f"hooks/{hook}")
+    if storage_id:
+        monkeypatch.setenv("JUJU_STORAGE_ID", storage_id)
+
+    charm.main()
+
+    assert ran == ([charm.ControllerCharm] if storage_id else [])
+
+
 # The secret.
 
 
