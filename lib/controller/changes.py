@@ -25,4 +25,4 @@ async def bump(tx: Transaction, subject: str) -> None:
 async def count(read: Callable[[str, Parameters], Awaitable[Rows]], subject: str) -> int:
     """Return the counter of `subject`. `read` may return an old answer, which only delays the watcher."""
     rows = (await read(_COUNT, (subject,))).rows
-    return int(str(rows[0][0])) if rows else 0
+    return int(rows[0][0]) if rows else 0

@@ -40,9 +40,9 @@ async def bring_up_to_date(databases: Databases) -> tuple[Patch, ...]:
 
     async def apply(tx: Transaction) -> tuple[Patch, ...]:
         # The lowest version that any controller runs. This controller is included: its node has written its row by now.
-        (lowest,) = (await tx.query("SELECT coalesce(min(application), 0) FROM controller_node")).rows[0]
+        lowest = (await tx.query("SELECT coalesce(min(application), 0) FROM controller_node")).scalar()
         waiting = await patching.apply(
-            tx, patches, own_version=schema.VERSION, lowest_version=int(str(lowest)), ledger=schema.LEDGER
+            tx, patches, own_version=schema.VERSION, lowest_version=lowest, ledger=schema.LEDGER
         )
         await store.make_controller_model(tx)
         return waiting

@@ -40,6 +40,10 @@ class ConstraintFailed(Refused):
     """Nothing was done: a row would break a constraint, such as UNIQUE, NOT NULL, CHECK or a foreign key."""
 
 
+class ChangesMissed(Refused):
+    """A watch cannot deliver every change. Start a new watch, and then read the table again."""
+
+
 class Overloaded(Refused):
     """Nothing was done: too many callers wait already, so another one would only wait in vain. Try again later."""
 

@@ -87,7 +87,7 @@ class Bystander:
                 continue
             self._answers.append(time.monotonic())
             if rows:
-                holder, renewals = str(rows[0][0]), int(str(rows[0][1]))
+                holder, renewals = str(rows[0][0]), int(rows[0][1])
                 if not self._changes or (self._changes[-1].holder, self._changes[-1].renewals) != (holder, renewals):
                     self._changes.append(Change(self._answers[-1], holder, renewals))
             await asyncio.sleep(LOOK_SECONDS)

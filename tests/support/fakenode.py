@@ -179,6 +179,9 @@ class FakeNode:
                 count, kind, _schema, _extra = struct.unpack("<IBBH", await reader.readexactly(8))
                 body = await reader.readexactly(8 * count)
                 asked = Asked(kind, _text_of(kind, body))
+                if asked.text == "PRAGMA cache_spill = OFF":  # Part of opening a connection, and no test's subject.
+                    writer.write(result())
+                    continue
                 self.asked.append(asked)
                 answer = self.script(asked)
                 if inspect.iscoroutine(answer):

@@ -223,7 +223,7 @@ async def written(connector: OutsideConnector) -> list[Act]:
     database = Database(connector, DATABASE)
     rows = (await database.read("SELECT id, epoch, count, holder FROM act ORDER BY id", deadline_seconds=30)).rows
     database.close()
-    return [Act(float(str(i)), str(h), Token(int(str(e)), int(str(c)))) for i, e, c, h in rows]
+    return [Act(float(str(i)), str(h), Token(int(e), int(c))) for i, e, c, h in rows]
 
 
 def main(folder: Path, plan: dict[str, Any]) -> None:

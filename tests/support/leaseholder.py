@@ -238,7 +238,7 @@ async def written(nodes: Processes) -> list[Act]:
     database = Database(nodes, MODEL)
     rows = (await database.read("SELECT id, epoch, count, holder FROM act ORDER BY id", deadline_seconds=30)).rows
     database.close()
-    return [Act(float(str(i)), str(h), Token(int(str(e)), int(str(c)))) for i, e, c, h in rows]
+    return [Act(float(str(i)), str(h), Token(int(e), int(c))) for i, e, c, h in rows]
 
 
 def play(three: Processes, count: int, story: Callable[[Holders], None], seconds: float) -> None:

@@ -69,6 +69,9 @@ class SqliteConnection:
     async def allow_interrupts(self, *, deadline_seconds: float | None = None) -> None:
         self.interruptible = True
 
+    async def allow_partial_rollback(self, *, deadline_seconds: float | None = None) -> None:
+        pass
+
     async def cluster(self, *, deadline_seconds: float | None = None) -> tuple[Member, ...]:
         return (Member(7, NAME, Role.VOTER),)
 

@@ -65,7 +65,7 @@ async def report(tx: Transaction, controller_id: str, addresses: Iterable[str], 
     if not wanted or not (await tx.query(_IS_MEMBER, (controller_id,))).rows:
         return False
     found = await tx.query("SELECT address, port FROM controller_api_address WHERE controller_id = ?", (controller_id,))
-    if {(str(address), int(str(number))) for address, number in found.rows} == wanted:
+    if set(found.rows) == wanted:
         return False
     await tx.execute("DELETE FROM controller_api_address WHERE controller_id = ?", (controller_id,))
     for address, number in sorted(wanted):
@@ -87,7 +87,7 @@ async def controllers(tx: Transaction, default_port: int) -> tuple[Controller, .
     ports: dict[str, int] = {}
     for controller_id, address, port in rows.rows:
         reported.setdefault(str(controller_id), []).append(str(address))
-        ports[str(controller_id)] = int(str(port))
+        ports[str(controller_id)] = port
     return tuple(
         Controller(str(i), tuple(sorted(reported.get(str(i), ()))), str(bind), ports.get(str(i), default_port))
         for i, bind in nodes.rows
@@ -123,7 +123,7 @@ def as_published(found: Rows) -> Published | None:
     text, revision, notes_column = found.rows[0]
     pairs = decoding.from_json(str(text), tuple[tuple[str, tuple[str, ...]], ...])
     servers = {controller_id: tuple(map(scopes.hostport, addresses)) for controller_id, addresses in pairs}
-    return Published(servers, int(str(revision)), notes(notes_column))
+    return Published(servers, revision, notes(notes_column))
 
 
 def notes(column: object) -> tuple[str, ...]:

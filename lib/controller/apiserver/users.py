@@ -159,7 +159,7 @@ class UserStore:
             if user.password_hash == password_hash:
                 return True
             found = await tx.query("SELECT secret_hash, expires FROM api_registration WHERE name = ?", (name,))
-            if not found.rows or found.rows[0][0] != secret_hash or int(str(found.rows[0][1])) <= time.time():
+            if not found or found[0]["secret_hash"] != secret_hash or found[0]["expires"] <= time.time():
                 return False
             await tx.execute("DELETE FROM api_registration WHERE name = ?", (name,))
             await _set(tx, name, password_hash)

@@ -168,7 +168,7 @@ def _refuse_unlisted(names: Sequence[str], known: Sequence[str]) -> None:
 async def _counters(transaction: Transaction) -> tuple[int, int]:
     """Return SQLite's counters: rows changed by this connection, and changes of the database's schema."""
     found = await transaction.query("SELECT total_changes(), (SELECT schema_version FROM pragma_schema_version)")
-    changes, version = (int(str(value)) for value in found.rows[0])
+    changes, version = found.one()
     return changes, version
 
 
@@ -180,7 +180,7 @@ async def _rows_dropped(transaction: Transaction, sql: str) -> int:
     there = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name = ? COLLATE NOCASE"
     if not (await transaction.query(there, (name,))).rows:
         return 0
-    return int(str((await transaction.query(f"SELECT count(*) FROM {quoted(name)}")).rows[0][0]))
+    return int((await transaction.query(f"SELECT count(*) FROM {quoted(name)}")).scalar())
 
 
 class _RollBack(Exception):

@@ -18,8 +18,8 @@ from controller.leases.lease import Fenced, Token
 from dbaccessor import errors
 from dbaccessor.database import retry
 from dbaccessor.database.database import Consistency, Database, Transaction
+from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.results import Rows
-from dbaccessor.dqlite.wire import Parameters
 
 if TYPE_CHECKING:
     from controller.leases.responsible import Responsibility
@@ -150,4 +150,4 @@ async def _found(tx: Transaction, name: str) -> tuple[str, Token, str] | None:
     if not rows:
         return None
     holder, incarnation, epoch, count = rows[0]
-    return str(incarnation), Token(int(str(epoch)), int(str(count))), str(holder)
+    return incarnation, Token(epoch, count), holder

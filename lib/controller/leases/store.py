@@ -23,7 +23,7 @@ import functools
 from collections.abc import Collection
 from dataclasses import dataclass, field
 from importlib import resources
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -174,7 +174,7 @@ class LeaseStore:
         The number is 0 if there is no heartbeat row. Raises the same errors as `move`.
         """
         row = await self._beats.submit(new.incarnation, seen, new.beats, new.late, deadline_seconds=deadline_seconds)
-        return 0 if row is None else int(str(row[0]))
+        return 0 if row is None else int(row[0])
 
     async def free_all(self, incarnation: str, since: int, but: Collection[Key], *, deadline_seconds: float) -> int:
         """Free all leases of this process, except those in `but`. Return how many. Raises the errors of `move`."""
@@ -189,11 +189,11 @@ class LeaseStore:
         """Return the leases that changed after `mark`, an earlier `Changes.mark`, or all for 0. Raises NotReady."""
         answer = await self._database.read(CHANGES, (mark,), deadline_seconds=deadline_seconds)
         now, heartbeats, leases = answer.rows[0]
-        if int(str(now)) < mark:  # The mark has fallen, so a backup was restored. Read all leases again.
+        if now < mark:  # The mark has fallen, so a backup was restored. Read all leases again.
             return await self.changes(0, deadline_seconds=deadline_seconds)
         rows = tuple(_row(Key(*row[:3]), row[3:]) for row in decoding.from_json(str(leases), list[_LeaseValues]))
         beats = tuple(decoding.from_json(str(heartbeats), list[Heartbeat]))
-        return Changes(rows, int(str(now)), complete=not mark, heartbeats=beats)
+        return Changes(rows, now, complete=not mark, heartbeats=beats)
 
 
 def request(seen: Row | None, new: Row) -> tuple[int | str | None, ...]:
@@ -212,6 +212,6 @@ def patches() -> tuple[schema.Patch, ...]:
     return schema.load(resources.files("controller.leases") / "schema")
 
 
-def _row(key: Key, values: tuple[object, ...]) -> Row:
-    epoch, count, renewals, duration_ms, since, late, *beats = (int(str(value)) for value in values[2:])
+def _row(key: Key, values: tuple[Any, ...]) -> Row:
+    epoch, count, renewals, duration_ms, since, late, *beats = values[2:]
     return Row(key, str(values[0]), str(values[1]), Token(epoch, count), renewals, duration_ms, since, late, *beats)

@@ -49,7 +49,7 @@ async def provided(tx: Transaction) -> dict[str, Machine]:
 async def counted(tx: Transaction) -> dict[State, int]:
     """Return the number of machines in each state, 0 for a state without machines."""
     found = (await tx.query("SELECT state, count(*) FROM machine GROUP BY state")).rows
-    return dict.fromkeys(State, 0) | {State(str(state)): int(str(count)) for state, count in found}
+    return dict.fromkeys(State, 0) | {State(state): count for state, count in found}
 
 
 async def forget_stopped(tx: Transaction, keep: int) -> None:
@@ -67,7 +67,7 @@ async def swept_epoch(tx: Transaction, provider: str) -> int:
     An unknown instance has no row in the table `machine`. `UnknownInstances` does not stop it during the grace period.
     """
     rows = (await tx.query("SELECT epoch FROM machine_sweep WHERE provider = ?", (provider,))).rows
-    return int(str(rows[0][0])) if rows else 1
+    return int(rows[0][0]) if rows else 1
 
 
 async def note_swept(tx: Transaction, provider: str, epoch: int) -> None:
@@ -83,8 +83,7 @@ async def add(tx: Transaction, uuids: Sequence[str], *, manual: bool = False) ->
     """Return the machines with these uuids, and add those that do not exist. This may be repeated."""
     found = [await of_uuid(tx, uuid) for uuid in uuids]
     missing = [uuid for uuid, machine in zip(uuids, found, strict=True) if machine is None]
-    (used,) = (await tx.query("SELECT numbers_used FROM machine_count WHERE id = 1")).rows[0]
-    first = int(str(used))
+    (first,) = (await tx.query("SELECT numbers_used FROM machine_count WHERE id = 1")).one()
     added = {uuid: machines.new(uuid, first + i, manual=manual) for i, uuid in enumerate(missing)}
     for machine in added.values():
         values = (*msgspec.to_builtins(machine).values(),)

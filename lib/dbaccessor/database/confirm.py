@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from typing import NamedTuple, Protocol
 
 from dbaccessor import errors, naturalorder
 from dbaccessor.database import retry
@@ -28,10 +29,26 @@ from dbaccessor.network.raftterms import Word
 from dbaccessor.state.identity import dqlite_id_of
 
 # How long to wait for the voters' terms after the node has answered.
-_BESIDE_SECONDS = 0.05
+BESIDE_SECONDS = 0.05
 # Raft terms can confirm a leader only with at least this many voters. If one of two voters is removed, the other leads
 # alone and needs no acknowledgements, so no other node learns its new term.
 _FEWEST_VOTERS = 3
+
+
+class LeaderLink(Protocol):
+    """A connection to the leader, asynchronous or blocking."""
+
+    name: str
+    dialled_as: object
+
+
+class Known(NamedTuple):
+    """What a Confirmer has learned under one `Connector.identity`, as one value that other threads may read."""
+
+    identity: object
+    leader: str
+    term: int  # A term in which the leader has led, 0 for none.
+    voters: frozenset[str]
 
 
 class Confirmer:
@@ -49,6 +66,7 @@ class Confirmer:
         self._voters: frozenset[str] = frozenset()
         # A raft term in which `_leader` has led, and so a lower bound for its current term. 0 if none is known.
         self._led = 0
+        self.known = Known(None, "", 0, frozenset())
         # The connections to the other voters. A `Follower` asks a voter which leader it follows, and a `Voter` asks a
         # voter for its terms.
         self._followers: dict[str, Follower] = {}
@@ -57,7 +75,7 @@ class Confirmer:
         # they confirmed it afterwards, and "unconfirmed" if they did not confirm it.
         self._on_round = on_round
 
-    def ask_beside(self, connection: Connection) -> Round | None:
+    def ask_beside(self, connection: LeaderLink) -> Round | None:
         """Return a Round that polls the voters while a read runs, or None if the read must be confirmed afterwards."""
         identity = self._check_identity()
         known = self._led if len(self._voters) >= _FEWEST_VOTERS and connection.name == self._leader else 0
@@ -72,11 +90,12 @@ class Confirmer:
         def judge(word: Word) -> bool:
             if word.led > self._led and leader == self._leader and word.leader == dqlite_id_of(leader):
                 self._led = word.led  # For later reads. This read is still judged by `known`.
+                self._publish()
             return known > 0 and word.newest <= known
 
         # This controller's own node comes first, because it needs no network. Voters that answered late come last.
         order = sorted(self._informants.values(), key=lambda v: (v.late_until > now, v.name != own, v.name))
-        return Round(order, _needed(self._voters, leader), judge)
+        return Round(order, voters_needed(self._voters, leader), judge)
 
     async def is_confirmed(self, round_: Round | None, connection: Connection, members: tuple[Member, ...]) -> bool:
         """Return whether the round confirms the read that returned `members`. If not, call `confirm_read` next."""
@@ -85,17 +104,15 @@ class Confirmer:
             self._on_round("beside")
         return confirmed
 
-    async def _hear(self, round_: Round | None, connection: Connection, members: tuple[Member, ...]) -> bool:
-        voters, leader = _voters_among(members), connection.name
-        if needed := _needed(voters, leader):
-            if round_ is None or len(voters) < _FEWEST_VOTERS:
-                return False
-            await round_.outcome(_BESIDE_SECONDS)
-            if len(round_.confirmed_by & voters - {leader}) < needed:
-                return False
-        if not voters or connection.dialled_as != self._connector.identity:
+    async def _hear(self, round_: Round | None, connection: LeaderLink, members: tuple[Member, ...]) -> bool:
+        voters = _voters_among(members)
+        if round_ is not None and len(voters) >= _FEWEST_VOTERS:
+            await round_.outcome(BESIDE_SECONDS)
+        if not is_majority(connection.name, round_.confirmed_by if round_ is not None else set(), members):
             return False
-        self._remember(leader, voters)
+        if connection.dialled_as != self._connector.identity:
+            return False
+        self._remember(connection.name, voters)
         return True
 
     async def confirm(
@@ -109,15 +126,19 @@ class Confirmer:
         try:
             if members is None:
                 members = await connection.cluster(deadline_seconds=retry.left(deadline))
-            if (round_ := self.ask_beside(connection)) is not None:
-                round_.begin()
-            if not await self._hear(round_, connection, members):
-                await self._ask_followers(connection, _voters_among(members), deadline)
+            await self.ask_voters(connection, members, deadline)
         except BaseException:
             self._on_round("unconfirmed")
             connection.close()
             raise
         self._on_round("after")
+
+    async def ask_voters(self, connection: LeaderLink, members: tuple[Member, ...], deadline: float) -> None:
+        """Do the part of `confirm` that sends nothing on `connection`. Raises NotReady."""
+        if (round_ := self.ask_beside(connection)) is not None:
+            round_.begin()
+        if not await self._hear(round_, connection, members):
+            await self._ask_followers(connection, _voters_among(members), deadline)
 
     async def confirm_read(
         self, connection: Connection, members: tuple[Member, ...] | None = None, *, deadline: float
@@ -130,13 +151,13 @@ class Confirmer:
             connection.close()
             raise
 
-    async def _ask_followers(self, connection: Connection, voters: frozenset[str], deadline: float) -> None:
+    async def _ask_followers(self, connection: LeaderLink, voters: frozenset[str], deadline: float) -> None:
         leader = connection.name
         if connection.dialled_as != self._check_identity():
             raise errors.NotReady("the cluster's epoch changed while this was read")
         if not voters:
             raise errors.NotReady(f"{leader} lists no voters")
-        needed = _needed(voters, leader)  # 0 if the leader is the only voter: only its own vote could depose it.
+        needed = voters_needed(voters, leader)  # 0 if the leader is the only voter: only its own vote could depose it.
         problems: list[str] = []
         asked: dict[asyncio.Task[str], str] = {}
         for name in voters - {leader} if needed else ():
@@ -163,6 +184,10 @@ class Confirmer:
         """Close the connections to the voters. Confirmations that have not ended fail."""
         self._keep_only(frozenset())
         self._leader, self._led = "", 0
+        self._publish()
+
+    def _publish(self) -> None:
+        self.known = Known(self._identity, self._leader, self._led, self._voters)
 
     def _check_identity(self) -> object:
         """Return `Connector.identity`. If it has changed (a new epoch), forget the leader and close connections."""
@@ -178,6 +203,7 @@ class Confirmer:
         if leader != self._leader:
             self._led = 0
         self._leader, self._voters = leader, voters
+        self._publish()
         others = voters - {leader}
         self._keep_only(others)
         for name in others - self._informants.keys():
@@ -189,10 +215,17 @@ class Confirmer:
                 known.pop(gone).close()
 
 
+def is_majority(leader: str, confirmed_by: set[str], members: tuple[Member, ...]) -> bool:
+    """Return whether a read is confirmed if these nodes have seen no term after one in which `leader` has led."""
+    voters = _voters_among(members)
+    needed = voters_needed(voters, leader)
+    return not needed or (len(voters) >= _FEWEST_VOTERS and len(confirmed_by & voters - {leader}) >= needed)
+
+
 def _voters_among(members: tuple[Member, ...]) -> frozenset[str]:
     return frozenset(member.name for member in members if member.role is Role.VOTER)
 
 
-def _needed(voters: frozenset[str], leader: str) -> int:
+def voters_needed(voters: frozenset[str], leader: str) -> int:
     """Return how many other voters make a majority with the leader. The leader itself may no longer be a voter."""
     return len(voters) // 2 + (leader not in voters)

@@ -68,10 +68,20 @@ class Connector:
                     return await self._reach(name, deadline)
                 except (OSError, errors.DbAccessorError) as error:
                     reason = str(error)
-            if not reason:
-                problems = "; ".join(sorted(filter(None, self._problems.values())))
-                reason = "no controller is the leader" + (f" ({problems})" if problems else "")
-            raise errors.NotReady(f"no leader could be reached: {reason}")
+            raise self._no_leader(reason)
+
+    async def find_leader(self, *, deadline: float) -> str:
+        """Do what `leader_name` does, but raise NotReady with the reasons at the deadline."""
+        with self._searching():
+            if name := await self._next_leader(deadline):
+                return name
+            raise self._no_leader()
+
+    def _no_leader(self, reason: str = "") -> errors.NotReady:
+        if not reason:
+            problems = "; ".join(sorted(filter(None, self._problems.values())))
+            reason = "no controller is the leader" + (f" ({problems})" if problems else "")
+        return errors.NotReady(f"no leader could be reached: {reason}")
 
     async def leader_name(self, *, deadline: float) -> str:
         """Return the leader's raft name as soon as any controller reports it, or "" if none does by the deadline."""
@@ -157,6 +167,10 @@ class Connector:
     def identity(self) -> object:
         """Return the cluster, epoch and ids that this process dials with. If they change, discard older connections."""
         return self._dialer.caller
+
+    @property
+    def dialer(self) -> Dialer:
+        return self._dialer
 
     @property
     def known_controllers(self) -> int:

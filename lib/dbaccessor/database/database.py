@@ -13,9 +13,10 @@ Each Database has its own connections and queues, so a stuck database does not b
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Literal, TypeVar
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from typing import Any, Literal, TypeVar
 
 from dbaccessor import errors
 from dbaccessor.database import pool, retry
@@ -24,10 +25,13 @@ from dbaccessor.database.connectors import Connector
 from dbaccessor.database.crowd import Crowd
 from dbaccessor.database.dbmetrics import Namespace, Request
 from dbaccessor.database.groupcommit import Batch, GroupCommit
+from dbaccessor.database.spool import Spool
 from dbaccessor.database.transaction import Transaction, before_commit
+from dbaccessor.database.watch import Watch
 from dbaccessor.dqlite.connection import Connection, Question
-from dbaccessor.dqlite.results import Rows
-from dbaccessor.dqlite.wire import Parameters
+from dbaccessor.dqlite.parameters import Parameters
+from dbaccessor.dqlite.results import Result
+from dbaccessor.dqlite.rows import Row, Rows
 from dbaccessor.network import ownwriters
 
 __all__ = ["Connector", "Consistency", "Database", "Transaction"]
@@ -70,6 +74,12 @@ class Database:
         self._measured = self._writers.measured
         self.waiting_patches: dict[int, str] = {}
         """Number and name of the schema patches that could not run yet when this program called `create_database`."""
+
+    async def __aenter__(self) -> Database:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
 
     def measure(self, namespace: Namespace) -> Database:
         """Export this database's metrics through the counters in `namespace`. Return the database."""
@@ -161,6 +171,55 @@ class Database:
                 await self._name_patch(error)
                 raise
 
+    async def execute(self, sql: str, params: Parameters = (), *, deadline_seconds: float = 10) -> Result:
+        """Run one statement that writes, in a transaction of its own."""
+        return await self.run(lambda tx: tx.execute(sql, params), deadline_seconds=deadline_seconds)
+
+    async def executemany(self, sql: str, many: Iterable[Parameters], *, deadline_seconds: float = 10) -> Result:
+        """Run one statement once for each set of values, all in one transaction."""
+        kept = list(many)  # A retry needs them again.
+        return await self.run(lambda tx: tx.executemany(sql, kept), deadline_seconds=deadline_seconds)
+
+    async def executescript(self, script: str, *, deadline_seconds: float = 10) -> None:
+        """Run several statements in one transaction."""
+        await self.run(lambda tx: tx.executescript(script), deadline_seconds=deadline_seconds)
+
+    async def one(self, sql: str, params: Parameters = (), *, deadline_seconds: float = 10) -> Row:
+        """Return the only row of a query. Raises LookupError if there is none, or more than one."""
+        return (await self.read(sql, params, deadline_seconds=deadline_seconds)).one()
+
+    async def scalar(self, sql: str, params: Parameters = (), *, deadline_seconds: float = 10) -> Any:
+        """Return the first value of a query's first row, or None if there is no row."""
+        return (await self.read(sql, params, deadline_seconds=deadline_seconds)).scalar()
+
+    async def stream(self, sql: str, params: Parameters = (), *, deadline_seconds: float = 300) -> AsyncIterator[Row]:
+        """Yield the rows of a query, however many they are. They wait in a temporary file until all have arrived.
+
+        The deadline does not count the time in which you take the rows.
+        """
+        deadline, question = self._writers.deadline(deadline_seconds), Question(sql, params)
+
+        async def fetch(connection: Connection) -> tuple[str, ...]:
+            request.attempt()
+            spool.clear()
+            try:
+                columns = await connection.stream(question, spool.add, deadline_seconds=retry.left(deadline))
+            except errors.Refused:
+                if connection.usable:
+                    await self._confirmer.confirm_read(connection, deadline=deadline)
+                raise
+            await self._confirmer.confirm_read(connection, deadline=deadline)
+            request.answered()
+            return columns
+
+        with contextlib.closing(Spool()) as spool:
+            with Request(self._measured) as request:
+                columns = await retry.until_done(lambda: self._readers.use(deadline, fetch), deadline, self._is_closed)
+            for part in spool.parts(columns):
+                for row in part:
+                    yield row
+                await asyncio.sleep(0)  # The caller may never wait, and other tasks renew leases.
+
     async def read(
         self,
         sql: str,
@@ -218,6 +277,13 @@ class Database:
                 " use the new tables",
                 code=error.code,
             ) from error
+
+    def watch(self, table: str, *, after: str | None = None, deadline_seconds: float = 60) -> Watch:
+        """Return the changes to a table from now on, or from behind the position `after`.
+
+        Waiting for a change has no deadline. `deadline_seconds` is how long the cluster may be without a leader.
+        """
+        return Watch(self, table, after, deadline_seconds)
 
     def group_commit(self, batch: Batch) -> GroupCommit:
         """Return a committer that combines many small writes in one transaction (`dbaccessor.database.groupcommit`)."""

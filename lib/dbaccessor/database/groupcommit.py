@@ -19,6 +19,7 @@ import asyncio
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Any
 
 import msgspec
 
@@ -27,8 +28,8 @@ from dbaccessor.database import retry
 from dbaccessor.database.confirm import Confirmer
 from dbaccessor.database.dbmetrics import Request
 from dbaccessor.database.pool import Pool
-from dbaccessor.dqlite import statements
-from dbaccessor.dqlite.connection import Connection, Value
+from dbaccessor.dqlite import parameters, statements
+from dbaccessor.dqlite.connection import Connection
 
 Given = int | str | None
 
@@ -62,8 +63,8 @@ class Batch:
     def __post_init__(self) -> None:
         for sql, kind in ((self.write, statements.Kind.WRITE), (self.ask, statements.Kind.READ)):
             found = statements.check(sql, ("[]",))
-            if found.kind is not kind:
-                raise errors.Refused(f"{found.verb} cannot be the {kind.value} statement of a batch")
+            if found.kind is not kind or found.returning:
+                raise errors.Refused(f"this {found.verb} cannot be the {kind.value} statement of a batch")
         if statements.fails_in_part(self.write):
             # OR FAIL keeps the rows written before an error, and the COMMIT that is already sent would commit them.
             raise errors.Refused("OR FAIL is not allowed in a batch: a batch is atomic")
@@ -74,7 +75,7 @@ class _Request:
     key: tuple[Given, ...]
     json: bytes
     deadline: float
-    outcome: asyncio.Future[tuple[Value, ...] | None]
+    outcome: asyncio.Future[tuple[Any, ...] | None]
     sent: bool = False
 
 
@@ -90,7 +91,7 @@ class GroupCommit:
         self._task: asyncio.Task[None] | None = None
         self._problem = "it was not tried yet"
 
-    async def submit(self, *values: Given, deadline_seconds: float = 10) -> tuple[Value, ...] | None:
+    async def submit(self, *values: Given, deadline_seconds: float = 10) -> tuple[Any, ...] | None:
         """Write one request.
 
         Return the row that `ask` finds for it in the same transaction, without the ordinal. Return None if there is no
@@ -207,11 +208,11 @@ class GroupCommit:
                 if not request.outcome.done():
                     request.outcome.set_result(found.get(ordinal))
 
-    async def _write(self, requests: Sequence[_Request]) -> tuple[Sequence[_Request], Sequence[tuple[Value, ...]]]:
+    async def _write(self, requests: Sequence[_Request]) -> tuple[Sequence[_Request], Sequence[tuple[Any, ...]]]:
         """Write the requests whose callers still wait. Return these requests, and the rows that `ask` returned."""
         deadline = max(request.deadline for request in requests)
 
-        async def commit(connection: Connection) -> tuple[Sequence[_Request], Sequence[tuple[Value, ...]]]:
+        async def commit(connection: Connection) -> tuple[Sequence[_Request], Sequence[tuple[Any, ...]]]:
             # It may have taken long to find the leader. If a caller's deadline has passed, the caller already knows
             # that nothing was done. So its request must not be written any more.
             waiting = [request for request in requests if not request.outcome.done()]
@@ -249,7 +250,7 @@ def _encode(values: tuple[Given, ...]) -> bytes:
         if value is not None and not isinstance(value, (int, str)):
             # Refuse bytes, because JSON has no blobs, and floats, because SQLite can misread their last digit in JSON.
             raise errors.Refused(f"value {position}: a {type(value).__name__} cannot be in a batch; give int or text")
-        problem = statements.value_problem(value)
+        problem = parameters.value_problem(value)
         if problem:
             raise errors.Refused(f"value {position}: {problem}")
     encoded = msgspec.json.encode([int(value) if isinstance(value, bool) else value for value in values])

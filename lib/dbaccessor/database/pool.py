@@ -126,6 +126,8 @@ class Pool:
             await connection.open_database(self._name, deadline_seconds=retry.left(deadline))
             if self._read_only:
                 await connection.allow_interrupts(deadline_seconds=retry.left(deadline))
+            else:
+                await connection.allow_partial_rollback(deadline_seconds=retry.left(deadline))
         except BaseException:
             connection.close()
             raise

@@ -9,14 +9,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 
 from dbaccessor import errors
 from dbaccessor.database import confirm, retry
 from dbaccessor.dqlite import statements
 from dbaccessor.dqlite.connection import Connection
+from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.results import Result, Rows
-from dbaccessor.dqlite.wire import Parameters
+from dbaccessor.dqlite.statements import Kind
 from dbaccessor.network.ownwriters import OwnWriter
 
 _ROLLBACK_SECONDS = 1.0
@@ -26,19 +27,20 @@ _TOO_LARGE = (
     "if the transaction changed many megabytes, they did not reach the other members within 15 times"
     " network-latency-ms: write less at a time, or raise that option"
 )
+NO_VACUUM = "VACUUM is not possible: it would replicate the whole database at once. Free pages are used again"
 _TOO_LATE = "nothing was committed: the transaction was rolled back at its deadline"
 # An open transaction sends the leader a heartbeat at this interval. If other clients wait to write, the leader ends a
 # transaction that sends nothing for three such intervals (`dbaccessor.network.revocation`).
-_PULSE_SECONDS = 0.2
+PULSE_SECONDS = 0.2
 # If the event loop was blocked for longer than this, the leader may have missed heartbeats and ended the transaction.
-_PAUSE_SECONDS = 2 * _PULSE_SECONDS
+_PAUSE_SECONDS = 2 * PULSE_SECONDS
 
 
 class Transaction:
     """Runs the statements of one transaction's block. Valid until the block ends.
 
-    The first error from a node ends the transaction: SQLite may have rolled back by itself, and a later statement would
-    then run outside any transaction. If a statement is Refused before it is sent, the transaction can go on.
+    After a statement is Refused, the transaction can go on, unless SQLite has rolled it back (OR ROLLBACK). After that,
+    or after any other error, every statement fails, and so does the commit.
 
     `Database` creates this object after BEGIN. Only `Database` calls `commit` or `roll_back`, and then `end`.
     """
@@ -64,27 +66,71 @@ class Transaction:
         self._late = False
         self._asked = False  # Whether a statement was sent. If so, its result must be confirmed by the voters.
         self._wrote = False  # Whether a statement was sent that may have changed something.
+        self._temporary = False  # Whether the connection may have temporary tables.
+        # No statement may be sent between another one's error and the check that the transaction still exists.
+        self._turn = asyncio.Lock()
         self._still_seconds = 0.0  # The longest time for which the event loop was blocked.
         self._loop = asyncio.get_running_loop()
         self._writer.beat()
         self._set_timer()
 
     async def execute(self, sql: str, params: Parameters = ()) -> Result:
-        """Run one statement that returns no rows."""
-        statement = self._check(sql, params, statements.Kind.WRITE)
-        if self._read_only:
-            raise errors.Refused(f"{statement.verb} is not possible in a read-only transaction")
-        async with self._statement():
-            self._wrote = True
-            return await self._connection.execute(sql, params, deadline_seconds=self._left())
+        """Run one statement that writes, or a savepoint's statement."""
+        async with self._turn:
+            statement = self._check(sql, params)
+            if statement.kind is Kind.READ:
+                raise errors.Refused(f"run {statement.verb} with query()")
+            if self._read_only and statement.kind is Kind.WRITE:
+                raise errors.Refused(f"{statement.verb} is not possible in a read-only transaction")
+            run = self._connection.execute_returning if statement.returning else self._connection.execute
+            async with self._statement():
+                self._wrote |= statement.kind is Kind.WRITE
+                self._temporary |= statement.temporary
+                return await run(sql, params, deadline_seconds=self._left())
+
+    async def executemany(self, sql: str, many: Iterable[Parameters]) -> Result:
+        """Run one statement once for each set of values. The result has the sum of the affected rows."""
+        if statements.read(sql).returning:
+            raise errors.Refused("executemany() returns no rows: run a statement with RETURNING with execute()")
+        return Result(None, sum([(await self.execute(sql, params)).rows_affected for params in many]))
+
+    async def executescript(self, script: str) -> None:
+        """Run several statements, and discard their rows. None runs unless all pass the client's checks."""
+        for sql in statements.read_script(script):
+            await (self.query if statements.read(sql).kind is Kind.READ else self.execute)(sql)
 
     async def query(self, sql: str, params: Parameters = ()) -> Rows:
-        """Run one statement that only reads. It sees what this transaction has written."""
-        self._check(sql, params, statements.Kind.READ)
-        async with self._statement():
-            return await self._connection.query(sql, params, deadline_seconds=self._left())
+        """Run a query, or a write with RETURNING. It sees what this transaction has written."""
+        if statements.read(sql).returning:
+            return (await self.execute(sql, params)).returned
+        async with self._turn:
+            statement = self._check(sql, params)
+            if statement.kind is not Kind.READ:
+                raise errors.Refused(f"run {statement.verb} with execute()")
+            async with self._statement():
+                return await self._connection.query(sql, params, deadline_seconds=self._left())
 
-    def _check(self, sql: str, params: Parameters, kind: statements.Kind) -> statements.Statement:
+    @contextlib.asynccontextmanager
+    async def savepoint(self) -> AsyncIterator[None]:
+        """Take back what the block has written if it raises. The transaction can then go on. Blocks may be nested."""
+        await self.execute("SAVEPOINT block")
+        try:
+            yield
+        except BaseException:
+            with contextlib.suppress(errors.DbAccessorError):  # Then the whole transaction has failed.
+                await self._undo_block()
+            raise
+        await self.execute("RELEASE block")
+
+    async def _undo_block(self) -> None:
+        try:
+            await self.execute("ROLLBACK TO block")
+        except BaseException:
+            self._connection.close()  # What the block wrote must not be committed.
+            raise
+        await self.execute("RELEASE block")
+
+    def _check(self, sql: str, params: Parameters) -> statements.Statement:
         if self._over:
             raise errors.Refused("the transaction is over")
         if self._late:
@@ -92,13 +138,10 @@ class Transaction:
         if self._failure is not None:
             raise errors.Refused(f"the transaction has failed already: {self._failure}", code=self._failure.code)
         statement = statements.check(sql, params)
-        if statement.kind is statements.Kind.CONTROL:
+        if statement.kind is Kind.CONTROL:
             raise errors.Refused(f"{statement.verb} is not allowed inside a transaction; leave the block to end it")
-        if statement.kind is not kind:
-            other = "query" if kind is statements.Kind.WRITE else "execute"
-            raise errors.Refused(f"run {statement.verb} with {other}()")
         if statement.verb == "VACUUM":
-            raise errors.Refused("VACUUM is not possible in a transaction, and not needed: free pages are used again")
+            raise errors.Refused(NO_VACUUM)
         return statement
 
     @contextlib.asynccontextmanager
@@ -108,6 +151,9 @@ class Transaction:
             yield
         except errors.Refused as error:
             self._failure = error
+            with contextlib.suppress(errors.DbAccessorError):
+                if await self._connection.is_in_transaction(deadline_seconds=self._left()):
+                    self._failure = None
             raise
         except errors.DbAccessorError as error:
             if isinstance(error, errors.Indefinite):
@@ -124,7 +170,7 @@ class Transaction:
         return retry.left(self._deadline)
 
     def _set_timer(self) -> None:
-        self._timer = self._loop.call_at(min(self._loop.time() + _PULSE_SECONDS, self._deadline), self._pulse)
+        self._timer = self._loop.call_at(min(self._loop.time() + PULSE_SECONDS, self._deadline), self._pulse)
 
     def _pulse(self) -> None:
         """Send the leader a heartbeat. At the deadline, end the transaction instead, as it blocks other writers."""
@@ -146,7 +192,8 @@ class Transaction:
 
     async def commit(self) -> None:
         """Confirm what the transaction has read, if anything, and commit."""
-        self._over = True
+        async with self._turn:
+            self._over = True
         if self._late or self._left() <= 0:
             raise errors.NotReady(_TOO_LATE)
         if self._failure is not None:
@@ -206,6 +253,8 @@ class Transaction:
         """Stop the timer. `Database` calls this when the connection can go to the next user."""
         self._over = True
         self._timer.cancel()
+        if self._temporary:
+            self._connection.close()
 
 
 async def check_references(query: Callable[[str], Awaitable[Rows]]) -> None:

@@ -12,16 +12,23 @@ from collections.abc import Callable
 from dbaccessor import errors
 from dbaccessor.dqlite import batch, statements, wire
 from dbaccessor.dqlite.channel import Channel, encode
-from dbaccessor.dqlite.results import Result, Rows, read_rows
-from dbaccessor.dqlite.wire import Member, Parameters, RequestType, Role, Value
-from dbaccessor.dqlite.workarounds import interrupts
+from dbaccessor.dqlite.parameters import Parameters
+from dbaccessor.dqlite.results import Result, Rows, Sink, read_rows
+from dbaccessor.dqlite.statements import Statement
+from dbaccessor.dqlite.wire import Member, RequestType, Role, Value
+from dbaccessor.dqlite.workarounds import interrupts, widerows
+from dbaccessor.dqlite.workarounds.widerows import Width
 
 __all__ = ["Connection", "Member", "Role", "Value"]
 
-_LEADER = wire.Request(RequestType.LEADER, (0,))
-_MEMBERS = wire.Request(RequestType.CLUSTER, (1,))
+LEADER = wire.Request(RequestType.LEADER, (0,))
+MEMBERS = wire.Request(RequestType.CLUSTER, (1,))
 # An empty statement that tests leadership: it needs an open database, and a node that steps down closes its databases.
-_STILL_LEADS = wire.Request(RequestType.EXEC_SQL, (0, ""))
+STILL_LEADS = wire.Request(RequestType.EXEC_SQL, (0, ""))
+KEEP_PAGES = wire.Request(RequestType.EXEC_SQL, (0, "PRAGMA cache_spill = OFF"))
+# The protocol does not say whether a transaction is open. But if one is, BEGIN fails with these words.
+PROBE_TRANSACTION = wire.Request(RequestType.EXEC_SQL, (0, "BEGIN"))
+IN_TRANSACTION = "within a transaction"
 _MARKS = {"BEGIN IMMEDIATE": wire.LOCKS, "COMMIT": wire.UNLOCKS, "ROLLBACK": wire.UNLOCKS}
 
 
@@ -32,12 +39,12 @@ class Question:
     """
 
     def __init__(self, sql: str, params: Parameters = ()) -> None:
-        statement = statements.check(sql, params)
-        if statement.kind is not statements.Kind.READ:
-            raise errors.Refused(f"{statement.verb} yields no rows: run it with execute(), not query()")
+        self.statement = statements.read(sql)
+        if self.statement.kind is not statements.Kind.READ:
+            raise errors.Refused(f"{self.statement.verb} is not a query: run it with execute()")
         self.sql = sql
-        self.params = params
-        self.request = encode(wire.Request(RequestType.QUERY_SQL, (0, sql), params))
+        self.params = self.statement.bind(params)
+        self.request = _encode_query(sql, self.params)
 
 
 class Connection(Channel):
@@ -78,20 +85,24 @@ class Connection(Channel):
         """Let the node interrupt a running query when this connection ends. Never write on it afterwards."""
         if self._token:
             with contextlib.suppress(errors.Refused):  # A node of an earlier version lacks the function.
-                await self.query(f"SELECT {interrupts.FUNCTION}(?)", (self._token,), deadline_seconds=deadline_seconds)
+                await self._rows(_encode_query(interrupts.QUERY, (self._token,)), deadline_seconds)
+
+    async def allow_partial_rollback(self, *, deadline_seconds: float | None = None) -> None:
+        """Make it safe to go on after ROLLBACK TO or a failed statement, also on a node without `sqlitehooks`."""
+        await self.ask(KEEP_PAGES, wire.Result, deadline_seconds)
 
     async def leader(self, *, deadline_seconds: float | None = None) -> tuple[int, str] | None:
         """Return the id and name of the leader that this node knows, or None. Only voters know the leader."""
-        answer = await self.ask(_LEADER, wire.Server, deadline_seconds)
+        answer = await self.ask(LEADER, wire.Server, deadline_seconds)
         return (answer.dqlite_id, answer.name) if answer.dqlite_id and answer.name else None
 
     async def cluster(self, *, deadline_seconds: float | None = None) -> tuple[Member, ...]:
         """Return the members in this node's log. A node that does not lead may be behind."""
-        return (await self.ask(_MEMBERS, wire.Members, deadline_seconds)).members
+        return (await self.ask(MEMBERS, wire.Members, deadline_seconds)).members
 
     async def leader_and_members(self) -> tuple[tuple[int, str] | None, tuple[Member, ...]]:
         async with self.conversation(False, None):
-            self.send(encode(_LEADER) + encode(_MEMBERS))
+            self.send(encode(LEADER) + encode(MEMBERS))
             first, second = await self.receive(), await self.receive()
             leader = self.expect(first, wire.Server, changes=False)
             members = self.expect(second, wire.Members, changes=False).members
@@ -128,14 +139,28 @@ class Connection(Channel):
 
     async def execute(self, sql: str, params: Parameters = (), *, deadline_seconds: float | None = None) -> Result:
         """Run one statement that yields no rows. Raises Refused, before anything is sent, for any other statement."""
-        statement = statements.check(sql, params)
-        if statement.kind is statements.Kind.READ:
+        statement = statements.read(sql)
+        if statement.kind is statements.Kind.READ or statement.returning:
             raise errors.Refused(f"{statement.verb} yields rows: run it with query(), not execute()")
-        request = wire.Request(RequestType.EXEC_SQL, (0, sql), params, _MARKS.get(sql, 0))
-        answer = await self.ask(request, wire.Result, deadline_seconds, changes=True)
-        # The node repeats an earlier row count or insert id if this statement sets none. Discard such stale values.
-        affected = answer.rows_affected if statement.counts_rows else 0
-        return Result(answer.last_insert_id if statement.inserts and affected else None, affected)
+        request = wire.Request(RequestType.EXEC_SQL, (0, statement.sql), statement.bind(params), _MARKS.get(sql, 0))
+        return Result.of(statement, await self.ask(request, wire.Result, deadline_seconds, changes=True))
+
+    async def execute_returning(self, sql: str, params: Parameters, *, deadline_seconds: float | None = None) -> Result:
+        """Run a write that has RETURNING. Call this only in a transaction: an error says that nothing was committed."""
+        statement = statements.read(sql)
+        values = statement.bind(params)
+        await self._narrow(statement, deadline_seconds)
+        # It goes as a query, because as EXEC_SQL it would abort the node. An empty statement then reports the counts.
+        rows = await self._rows(_encode_query(sql, values), deadline_seconds)
+        return Result.of(statement, await self.ask(STILL_LEADS, wire.Result, deadline_seconds), rows)
+
+    async def is_in_transaction(self, *, deadline_seconds: float | None = None) -> bool:
+        """Return whether SQLite has kept the transaction after an error. If not, this begins an empty one."""
+        try:
+            await self.ask(PROBE_TRANSACTION, wire.Result, deadline_seconds)
+        except errors.Refused as error:
+            return IN_TRANSACTION in str(error)
+        return False
 
     async def disable_foreign_keys(self, *, deadline_seconds: float | None = None) -> None:
         """Switch foreign keys off for this connection. SQLite ignores this inside a transaction."""
@@ -153,9 +178,36 @@ class Connection(Channel):
 
     async def answer(self, question: Question, *, deadline_seconds: float | None = None) -> Rows:
         """Send a prepared question, and return its rows as `query` does."""
+        request, columns = await self._request_for(question, deadline_seconds)
+        rows = await self._rows(request, deadline_seconds)
+        return rows if columns is None else Rows(columns, rows.rows)
+
+    async def stream(self, question: Question, sink: Sink, *, deadline_seconds: float) -> tuple[str, ...]:
+        """Pass the rows to `sink` as they arrive, and return the column names. Until then, the query can fail."""
+        request, columns = await self._request_for(question, deadline_seconds)
+        rows = await self._rows(request, deadline_seconds, sink)
+        return columns or rows.columns
+
+    async def _rows(self, request: bytes, deadline_seconds: float | None, sink: Sink | None = None) -> Rows:
         async with self.conversation(False, deadline_seconds):
-            self.send(question.request)
-            return await read_rows(self)
+            self.send(request)
+            return await read_rows(self, sink)
+
+    async def _request_for(self, question: Question, seconds: float | None) -> tuple[bytes, tuple[str, ...] | None]:
+        sql, columns = await self._narrow(question.statement, seconds)
+        return question.request if columns is None else _encode_query(sql, question.params), columns
+
+    async def _narrow(self, statement: Statement, seconds: float | None) -> tuple[str, tuple[str, ...] | None]:
+        """Return what `widerows.narrow` returns. Ask the node for the column names only if they may be too long."""
+        if statement.width is Width.FITS:
+            return statement.sql, None
+        try:
+            described = (await self._rows(_encode_query(widerows.QUERY, (statement.sql,)), seconds)).scalar()
+        except errors.Refused as error:  # A node of an earlier version lacks the function.
+            if statement.width is Width.EXCEEDS:
+                raise widerows.too_long() from error
+            return statement.sql, None
+        return widerows.narrow(statement.sql, described, is_query=not statement.returning)
 
     async def answer_as_leader(
         self, question: Question, sent: Callable[[], None], *, deadline_seconds: float | None = None
@@ -165,9 +217,10 @@ class Connection(Channel):
         This takes one round trip. `sent` is called as soon as the requests are sent. If the node refuses the statement,
         return the Refused error in place of the rows. Raises what `still_leads` raises.
         """
+        request, columns = await self._request_for(question, deadline_seconds)
         async with self.conversation(False, deadline_seconds):
             # The node lists the members first, and then runs the query, which fails if the node has stepped down.
-            self.send(encode(_MEMBERS) + question.request)
+            self.send(encode(MEMBERS) + request)
             sent()
             self.querying = True
             members = await self.receive()
@@ -175,7 +228,8 @@ class Connection(Channel):
                 self.close()
             told = self.expect(members, wire.Members, changes=False).members
             try:
-                return await read_rows(self), told
+                rows = await read_rows(self)
+                return rows if columns is None else Rows(columns, rows.rows), told
             except errors.Refused as refused:
                 if not self.usable:
                     raise
@@ -186,10 +240,14 @@ class Connection(Channel):
 
         This is only the node's own view: a node that was paused or cut off may not know yet that another node leads.
         """
-        await self.ask(_STILL_LEADS, wire.Result, deadline_seconds)
+        await self.ask(STILL_LEADS, wire.Result, deadline_seconds)
 
     async def group(
         self, write: str, ask: str, argument: str, *, deadline_seconds: float | None = None
     ) -> tuple[Result, Rows]:
         """Commit `write` and the query `ask` in one transaction. Return the results of both. See `batch.commit`."""
         return await batch.commit(self, write, ask, argument, deadline_seconds)
+
+
+def _encode_query(sql: str, values: tuple[Value, ...]) -> bytes:
+    return encode(wire.Request(RequestType.QUERY_SQL, (0, sql), values))

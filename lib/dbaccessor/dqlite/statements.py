@@ -1,7 +1,6 @@
 """Checks every SQL statement and database name before it is sent, because some would end the node's process.
 
-docs/explanation/dangerous-requests.md lists what is refused. The checks also find mistakes that libdqlite does
-not report: it ignores surplus parameters, reads missing parameters as NULL, and cuts text at NUL.
+docs/reference/sql.md lists what is refused.
 """
 
 from __future__ import annotations
@@ -9,27 +8,30 @@ from __future__ import annotations
 import enum
 import functools
 import itertools
-import math
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.dqlite.tokens import Token, split
+from dbaccessor.dqlite import parameters
+from dbaccessor.dqlite.parameters import Parameters
+from dbaccessor.dqlite.tokens import Token, split, split_script
+from dbaccessor.dqlite.values import Value
+from dbaccessor.dqlite.workarounds import columntypes, interrupts, widerows
+from dbaccessor.dqlite.workarounds.widerows import Width
 
 # The allowed database names. "" and ":memory:" would end the node's process; "X-wal" and "X-journal" would open X.
 _DATABASE: Final = re.compile(r"(?!.*-(?:journal|shm|wal)$)[A-Za-z0-9][A-Za-z0-9._-]{0,127}", re.IGNORECASE)
-# SQLite's own limits (SQLITE_MAX_VARIABLE_NUMBER, SQLITE_MAX_SQL_LENGTH).
-MAX_PARAMETERS = 32766
-MAX_SQL_BYTES = 1_000_000
+MAX_SQL_BYTES = 1_000_000  # SQLITE_MAX_SQL_LENGTH
 # Programs repeat their statements. The result of `_read` is cached for statements of up to this many characters.
 _LONGEST_KNOWN = 2000
 
 
 class Kind(enum.Enum):
-    READ = "read"  # Yields rows and changes nothing: it goes through `query`.
-    WRITE = "write"  # Yields no rows: it goes through `execute`.
+    READ = "read"  # Yields rows and changes nothing.
+    WRITE = "write"  # Yields no rows, unless it has RETURNING.
+    SAVEPOINT = "savepoint"  # SAVEPOINT, RELEASE or ROLLBACK TO.
     CONTROL = "control"  # Begins or ends a transaction: only the transaction API sends it.
 
 
@@ -37,21 +39,31 @@ class Kind(enum.Enum):
 class Statement:
     verb: str
     kind: Kind
-    parameters: int
-    inserts: bool = field(default=False, compare=False)
+    sql: str
+    """The text to send."""
+    parameters: tuple[str | None, ...] = field(kw_only=True)
+    inserts: bool = field(kw_only=True)
     """True if all rows that the statement affects are new. False for an upsert, which can also update old rows."""
+    returning: bool = field(kw_only=True)
+    temporary: bool = field(kw_only=True)
+    """True if the statement may create something that lasts as long as its connection."""
+    width: Width = field(kw_only=True)
 
     @property
     def counts_rows(self) -> bool:
         """Return whether the node counts the rows that this statement changes. If not, it reports a stale count."""
         return self.verb in _COUNTED
 
+    def bind(self, params: Parameters) -> tuple[Value, ...]:
+        return parameters.bind(self.parameters, params)
+
 
 _KINDS: Final = {
     **dict.fromkeys(("SELECT", "VALUES", "EXPLAIN", "PRAGMA"), Kind.READ),
     **dict.fromkeys(("INSERT", "REPLACE", "UPDATE", "DELETE", "CREATE", "ALTER", "DROP"), Kind.WRITE),
     **dict.fromkeys(("REINDEX", "ANALYZE", "VACUUM"), Kind.WRITE),
-    **dict.fromkeys(("BEGIN", "COMMIT", "END", "ROLLBACK", "SAVEPOINT", "RELEASE"), Kind.CONTROL),
+    **dict.fromkeys(("SAVEPOINT", "RELEASE"), Kind.SAVEPOINT),
+    **dict.fromkeys(("BEGIN", "COMMIT", "END", "ROLLBACK"), Kind.CONTROL),
 }
 _COUNTED = frozenset({"INSERT", "REPLACE", "UPDATE", "DELETE"})
 # The only pragmas that are accepted. Other pragmas can change how a node stores data or takes locks. A pragma of the
@@ -68,13 +80,7 @@ _PRAGMAS_ALONE = frozenset(
 # Pragmas that list what SQLite supports. They are accepted only as tables, such as `pragma_function_list`.
 _LISTS = frozenset({"COLLATION_LIST", "FUNCTION_LIST", "MODULE_LIST", "PRAGMA_LIST"})
 _PRAGMA_TABLE: Final = re.compile("pragma_(.*)", re.IGNORECASE | re.DOTALL)
-# Refused column types: Dqlite sends their values in a special form, and aborts if a value does not fit that form.
-_DEADLY_TYPES = frozenset({"BOOLEAN", "DATE", "DATETIME", "TIMESTAMP"})
-# All column names of a result must fit into one page of 4 KiB, together with a header and one row.
-_MAX_NAMES_BYTES = 3600
-_AFTER_COLUMNS = frozenset(
-    {"FROM", "WHERE", "GROUP", "HAVING", "WINDOW", "ORDER", "LIMIT", "UNION", "EXCEPT", "INTERSECT"}
-)
+_OWN_FUNCTIONS: Final = frozenset({interrupts.FUNCTION.upper(), widerows.FUNCTION.upper()})
 _AFTER_WITH = frozenset({"SELECT", "VALUES", "INSERT", "REPLACE", "UPDATE", "DELETE"})
 
 
@@ -82,17 +88,28 @@ def is_database_name(name: str) -> bool:
     return _DATABASE.fullmatch(name) is not None
 
 
-def check(sql: str, params: Sequence[object] = ()) -> Statement:
-    """Check the statement and its parameters, and return its description. Raises Refused with the reason."""
-    statement = _read_known(sql) if len(sql) <= _LONGEST_KNOWN else _read(sql)
-    if isinstance(params, Mapping) or not hasattr(params, "__getitem__"):
-        raise errors.Refused(f"the values are in a {type(params).__name__}, which has no order: give a tuple or a list")
-    if len(params) != statement.parameters:
-        raise errors.Refused(f"the statement has {statement.parameters} parameters, and {len(params)} values are given")
-    for position, value in enumerate(params, 1):
-        if problem := value_problem(value):
-            raise errors.Refused(f"value {position}: {problem}")
+def read(sql: str) -> Statement:
+    """Check the statement, and return its description. Raises Refused with the reason."""
+    return _read_known(sql) if len(sql) <= _LONGEST_KNOWN else _read(sql)
+
+
+def check(sql: str, params: Parameters = ()) -> Statement:
+    """Do what `read` does, and check the values too."""
+    statement = read(sql)
+    statement.bind(params)
     return statement
+
+
+def read_script(text: str) -> list[str]:
+    """Check all statements of a script, and return them without the BEGIN and COMMIT around them. Raises Refused."""
+    script = list(split_script(text))
+    verbs = []
+    for number, sql in enumerate(script, 1):
+        try:
+            verbs.append(check(sql).verb)
+        except errors.Refused as error:
+            raise errors.Refused(f"statement {number}: {error}") from error
+    return script[1:-1] if verbs[:1] == ["BEGIN"] and verbs[-1] in ("COMMIT", "END") else script
 
 
 def fails_in_part(sql: str) -> bool:
@@ -114,7 +131,7 @@ def dropped_table(sql: str) -> str | None:
 
 
 def _read(sql: str) -> Statement:
-    if problem := _text_problem(sql):
+    if problem := parameters.text_problem(sql):
         raise errors.Refused(f"the statement {problem}")
     if len(sql.encode()) > MAX_SQL_BYTES:
         raise errors.Refused(f"the statement is longer than {MAX_SQL_BYTES} bytes")
@@ -124,31 +141,30 @@ def _read(sql: str) -> Statement:
         raise errors.Refused("the statement is empty")
     if tokens[0].kind != "word":
         raise errors.Refused(f"a statement begins with a verb such as SELECT, not with {tokens[0].text}")
-    if any(token.text == "RETURNING" for token in words):
-        raise errors.Refused(
-            "RETURNING is not possible, because it can kill a node; query in the same transaction instead "
-            '(a column of that name must be quoted: "returning")'
-        )
     verb = _verb(words)
     if verb not in _KINDS:
         raise errors.Refused(f"{verb} is not a statement that can be sent")
-    if verb in ("SELECT", "VALUES"):
-        _check_names(sql, verb, tokens)
+    kind = _KINDS[verb]
     if verb == "PRAGMA":
-        _check_pragma(tokens, alone=len(words) == len(tokens))
+        kind = _check_pragma(tokens)
+    if verb == "ROLLBACK" and any(word.text == "TO" for word in words):
+        kind = Kind.SAVEPOINT
     if verb == "EXPLAIN" and re.match("EXPLAIN (QUERY PLAN )?PRAGMA", " ".join(word.text for word in words[:4])):
         raise errors.Refused("EXPLAIN PRAGMA is not possible: SQLite executes many pragmas while it compiles them")
     _check_hidden_writes(tokens)
-    if verb in ("CREATE", "ALTER"):
-        _check_columns(tokens)
-    if verb == "CREATE":
-        _check_not_temporary(tokens)
-    parameters = sum(token.kind == "mark" for token in tokens)
-    if parameters > MAX_PARAMETERS:
-        raise errors.Refused(f"{parameters} parameters are more than the {MAX_PARAMETERS} that are possible")
+    returning = verb in _COUNTED and any(word.text == "RETURNING" for word in words)
     updates = any(a.text == "DO" and b.text == "UPDATE" for a, b in itertools.pairwise(words))
-    inserts = verb in ("INSERT", "REPLACE") and not updates
-    return Statement(verb, _KINDS[verb], parameters, inserts)
+    has_columns = returning or verb in ("SELECT", "VALUES")
+    return Statement(
+        verb,
+        kind,
+        columntypes.rewrite(sql, tokens) if verb in ("CREATE", "ALTER") else sql,
+        parameters=parameters.find(tokens),
+        inserts=verb in ("INSERT", "REPLACE") and not updates,
+        returning=returning,
+        temporary=verb == "CREATE" and _is_temporary(tokens),
+        width=widerows.estimate(sql, "RETURNING" if returning else verb, tokens) if has_columns else Width.FITS,
+    )
 
 
 _read_known = functools.lru_cache(maxsize=256)(_read)
@@ -165,51 +181,19 @@ def _verb(words: Sequence[Token]) -> str:
     raise errors.Refused("the statement begins with WITH, but no SELECT, INSERT, UPDATE or other verb follows")
 
 
-def _check_names(sql: str, verb: str, tokens: Sequence[Token]) -> None:
-    """Refuse column names that do not fit into a page. The columns that `*` stands for are not counted."""
-    size = 0
-    for column in _result_columns(verb, tokens):
-        if verb == "VALUES":
-            name = "column0000"
-        elif len(column) > 2 and column[-2].text == "AS":
-            name = column[-1].text
-        else:
-            name = sql[column[0].start : column[-1].end] if column else ""
-        size += len(name.encode()) // 8 * 8 + 8
-    if size > _MAX_NAMES_BYTES:
-        raise errors.Refused(f"the column names take {size} bytes, and at most {_MAX_NAMES_BYTES} are possible; use AS")
+def _is_temporary(tokens: Sequence[Token]) -> bool:
+    names = [token.text.upper() for token in tokens]
+    return bool({"TEMP", "TEMPORARY"} & {*names[1:2]}) or ("TEMP", ".") in itertools.pairwise(names)
 
 
-def _result_columns(verb: str, tokens: Sequence[Token]) -> list[list[Token]]:
-    """Return the tokens of each result column of the outermost SELECT, or of the first row of VALUES."""
-    begin = next(i for i, t in enumerate(tokens) if t.kind == "word" and t.text == verb and t.depth == 0)
-    depth = 0 if verb == "SELECT" else 1
-    columns: list[list[Token]] = [[]]
-    before = tokens[begin]
-    for token in tokens[begin + 1 :]:
-        if token.depth < depth or (
-            token.depth == 0 and token.kind == "word" and token.text in _AFTER_COLUMNS and before.text != "DISTINCT"
-        ):
-            break
-        if token.text == "," and token.depth == depth and token.kind == "other":
-            columns.append([])
-        else:
-            columns[-1].append(token)
-        before = token
-    return columns
-
-
-def _check_not_temporary(tokens: Sequence[Token]) -> None:
-    """Refuse temporary tables, because they exist on one connection only, and the next call may use another."""
-    names = [t.text.upper() for t in tokens]
-    if names[1] in ("TEMP", "TEMPORARY") or any(a == "TEMP" and b == "." for a, b in itertools.pairwise(names)):
-        raise errors.Refused("temporary tables are not possible: connections are shared, and change with the leader")
-
-
-def _check_pragma(tokens: Sequence[Token], *, alone: bool) -> None:
-    name = tokens[1].text if len(tokens) > 1 and tokens[1].kind == "word" else "without a plain name"
-    if name not in _PRAGMAS_OF_A_NAME and not (name in _PRAGMAS_ALONE and alone):
-        raise errors.Refused(f"PRAGMA {name.lower()} is not possible here, or not with a value")
+def _check_pragma(tokens: Sequence[Token]) -> Kind:
+    rest = tokens[3:] if len(tokens) > 2 and (tokens[2].kind, tokens[2].text) == ("other", ".") else tokens[1:]
+    name = rest[0].text if rest and rest[0].kind == "word" else "without a plain name"
+    if name in _PRAGMAS_OF_A_NAME or (name in _PRAGMAS_ALONE and len(rest) == 1):
+        return Kind.READ
+    if name == "USER_VERSION":
+        return Kind.WRITE
+    raise errors.Refused(f"PRAGMA {name.lower()} is not possible here, or not with a value")
 
 
 def _check_hidden_writes(tokens: Sequence[Token]) -> None:
@@ -219,52 +203,6 @@ def _check_hidden_writes(tokens: Sequence[Token]) -> None:
             continue
         pragma = _PRAGMA_TABLE.fullmatch(token.text)
         if (pragma and pragma[1].upper() not in _PRAGMAS_OF_A_NAME | _PRAGMAS_ALONE | _LISTS) or (
-            token.text.upper() == "OPTIMIZE" and after is not None and after.text == "("
+            token.text.upper() in ("OPTIMIZE", *_OWN_FUNCTIONS) and after is not None and after.text == "("
         ):
             raise errors.Refused(f"{token.text.lower()} is not possible here; if it is only text, give it as a value")
-
-
-def _check_columns(tokens: Sequence[Token]) -> None:
-    """Refuse column types that make a node abort when a value of another type is read from the column.
-
-    A column's definition follows "(", ",", ADD or COLUMN. Its first word is the column's name, the second is the type.
-    """
-    if not {"TABLE", "ALTER"} & {token.text for token in tokens[:3] if token.kind == "word"}:
-        return
-    for before, column, declared in zip(tokens, tokens[1:], tokens[2:], strict=False):
-        if (
-            before.text in ("(", ",", "ADD", "COLUMN")
-            and column.kind in ("word", "quoted")
-            and declared.kind in ("word", "quoted")
-            and declared.text.upper() in _DEADLY_TYPES
-        ):
-            raise errors.Refused(
-                f"column {column.text.lower()}: the type {declared.text.upper()} is not possible: reading a value of "
-                "another type from it kills the node, and NULL arrives as 0 or ''; declare INTEGER or TEXT"
-            )
-
-
-def _text_problem(text: str) -> str | None:
-    if "\0" in text:
-        return "contains NUL, and would be cut there silently"
-    try:
-        text.encode()
-    except UnicodeEncodeError:
-        return "is not valid Unicode"
-    return None
-
-
-def value_problem(value: object) -> str | None:
-    """Return why this value cannot be stored, None if it can."""
-    match value:
-        case None | bytes():
-            return None
-        case int():
-            return None if -(2**63) <= value < 2**63 else f"{value} does not fit into 64 bits"
-        case float():
-            return "NaN would be stored as NULL" if math.isnan(value) else None
-        case str():
-            problem = _text_problem(value)
-            return f"the text {problem}" if problem else None
-        case _:
-            return f"a {type(value).__name__} cannot be stored; give int, float, str, bytes or None"

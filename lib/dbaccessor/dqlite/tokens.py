@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -11,21 +11,23 @@ from dbaccessor import errors
 
 # The part of SQLite's token grammar that matters here. A quote inside quotes is doubled. An unterminated comment ends
 # with the text; an unterminated quote is an error. Every non-ASCII character is part of a name, except that a byte
-# order mark before a token is whitespace. A vertical tab is whitespace only after other whitespace.
+# order mark before a token is whitespace. A vertical tab is whitespace only after other whitespace. A word may follow a
+# hexadecimal number without a space.
 _TOKEN: Final = re.compile(
     r"""
       (?P<space>   [\ \t\r\n\f][\ \t\r\n\f\v]* | \ufeff | --[^\n]* | /\*.*?(?:\*/|\Z) )
     | (?P<quoted>  '(?:[^']|'')*' | "(?:[^"]|"")*" | `(?:[^`]|``)*` | \[[^\]]*\] )
     | (?P<open>    ['"`\[] )
-    | (?P<number>  (?:[0-9]|\.[0-9])[A-Za-z0-9_.$\x80-\U0010ffff]* )
+    | (?P<number>  0[xX][0-9A-Fa-f]+ | (?:[0-9]|\.[0-9])[A-Za-z0-9_.$\x80-\U0010ffff]* )
     | (?P<word>    [A-Za-z_\x80-\U0010ffff][A-Za-z0-9_$\x80-\U0010ffff]* )
-    | (?P<named>   [:@\#$][A-Za-z0-9_:$\x80-\U0010ffff]* )
+    | (?P<named>   [:@\#$](?:[A-Za-z0-9_$\x80-\U0010ffff]|::)*\(? )
     | (?P<mark>    \?[0-9]* )
     | (?P<end>     ; )
     | (?P<other>   . )
     """,
     re.VERBOSE | re.DOTALL,
 )
+_TRIGGER: Final = re.compile("(EXPLAIN )?CREATE (TEMP |TEMPORARY )?TRIGGER( |$)")
 
 
 @dataclass(frozen=True)
@@ -38,26 +40,24 @@ class Token:
     start: int
     end: int
 
+    def is_word(self, *words: str) -> bool:
+        return self.kind == "word" and self.text in words
+
 
 def split(sql: str) -> list[Token]:
-    """Return the tokens of the only statement in `sql`, without space, comments and the final semicolon."""
+    """Return the tokens of the only statement in `sql`, without space, comments and semicolons."""
     tokens: list[Token] = []
     depth = 0
     ended = False
-    for match in _TOKEN.finditer(sql):
+    for match, ends in _scan(sql):
         kind, text = match.lastgroup or "", match[0]
-        if kind == "space":
-            continue
         if kind == "end":
-            # Between BEGIN and END of a CREATE TRIGGER, semicolons separate the trigger's own statements.
-            ended = not _inside_trigger(tokens)
+            ended = ends
             continue
         if ended:
-            raise errors.Refused("several statements in one text; send them one by one")
+            raise errors.Refused("several statements in one text; send them one by one, or as a script")
         if kind == "open":
             raise errors.Refused(f"the statement ends inside {text} quotes")
-        if kind == "named" or (kind == "mark" and text != "?"):
-            raise errors.Refused(f"the parameter {text} has a name or a number; write a plain ? for each value")
         if kind == "word" and text.isascii():
             text = text.upper()  # Only ASCII: upper() would turn the name "ſelect", with a long s, into SELECT.
         elif kind == "quoted":
@@ -67,6 +67,42 @@ def split(sql: str) -> list[Token]:
     return tokens
 
 
+def split_script(text: str) -> Iterator[str]:
+    """Yield the statements without their semicolons. A semicolon in quotes, a comment or a trigger does not end one."""
+    start, is_empty = 0, True
+    for match, ends in _scan(text):
+        if not ends:
+            is_empty = False
+            continue
+        if not is_empty:
+            yield text[start : match.start()].strip()
+        start, is_empty = match.end(), True
+    if not is_empty:
+        yield text[start:].strip()
+
+
+def _scan(text: str) -> Iterator[tuple[re.Match[str], bool]]:
+    """Yield each token that is not space, and whether it is a semicolon that ends a statement."""
+    head: list[str] = []
+    before = last = ""
+    for match in _TOKEN.finditer(text):
+        if match.lastgroup == "space":
+            continue
+        token = match[0].upper() if match.lastgroup == "word" and match[0].isascii() else match[0]
+        # A trigger's own statements end with semicolons too. Only "; END ;" ends the trigger.
+        ends = token == ";" and ((before, last) == (";", "END") or not _TRIGGER.match(" ".join(head)))
+        if ends:
+            head.clear()
+        elif len(head) < 4:
+            head.append(token)
+        before, last = last, token
+        yield match, ends
+
+
+def quoted(name: str) -> str:
+    return '"' + name.replace('"', '""') + '"'
+
+
 def comments(text: str) -> tuple[str, ...]:
     return tuple(m[0] for m in _TOKEN.finditer(text) if m.lastgroup == "space" and m[0].startswith(("--", "/*")))
 
@@ -74,18 +110,3 @@ def comments(text: str) -> tuple[str, ...]:
 def without_comments(sql: str) -> str:
     """Return the tokens of this statement with one space between them, without comments and line breaks."""
     return " ".join(m[0] for m in _TOKEN.finditer(sql) if m.lastgroup != "space")
-
-
-def is_blank(text: str) -> bool:
-    return all(match.lastgroup == "space" for match in _TOKEN.finditer(text))
-
-
-def _inside_trigger(tokens: Sequence[Token]) -> bool:
-    """Return whether the tokens end between BEGIN and END of a CREATE TRIGGER. Each CASE has an END of its own."""
-    if not tokens or tokens[0].text != "CREATE":
-        return False
-    words = [token.text for token in tokens if token.kind == "word"]
-    if "TRIGGER" not in words[:3] or "BEGIN" not in words:
-        return False
-    body = words[words.index("BEGIN") + 1 :]
-    return body.count("END") <= body.count("CASE")

@@ -29,8 +29,8 @@ from dbaccessor.network.tlsstream import NOT_NOW, Stream, forget_failure
 
 log = logging.getLogger(__name__)
 
-_ANSWER: Final = struct.Struct("<3Q")
-_QUESTION = b"?"
+ANSWER: Final = struct.Struct("<3Q")
+QUESTION = b"?"
 # Read at most this many questions at once. There are never more, because a client waits for each answer.
 _MOST_QUESTIONS = 64
 
@@ -206,7 +206,7 @@ class Informant:
         word = self.terms.word
         if not times or word is None or self.current() is not self.terms:
             return False
-        answers = _ANSWER.pack(*word) * times
+        answers = ANSWER.pack(*word) * times
         try:
             # If the answers do not fit into the socket's buffer, the client has stopped reading: disconnect it.
             return self.stream.socket.send(answers) == len(answers)
@@ -222,7 +222,7 @@ class RemoteTerms(asyncio.BufferedProtocol):
         self._writer = writer  # Keep it, because a deleted StreamWriter closes its transport.
         self._transport = cast(asyncio.Transport, writer.transport)
         # One byte more than an answer has, so that a surplus byte is noticed.
-        self._buffer = memoryview(bytearray(_ANSWER.size + 1))
+        self._buffer = memoryview(bytearray(ANSWER.size + 1))
         self._filled = 0
         self._on_answer: Callable[[Word | None], None] | None = None
         self._late: asyncio.TimerHandle | None = None
@@ -240,7 +240,7 @@ class RemoteTerms(asyncio.BufferedProtocol):
             return False
         self._on_answer = on_answer
         self._late = asyncio.get_running_loop().call_later(deadline_seconds, self.close)
-        self._transport.write(_QUESTION)
+        self._transport.write(QUESTION)
         return True
 
     def close(self) -> None:
@@ -254,13 +254,13 @@ class RemoteTerms(asyncio.BufferedProtocol):
 
     def buffer_updated(self, nbytes: int) -> None:
         self._filled += nbytes
-        if self._filled < _ANSWER.size:
+        if self._filled < ANSWER.size:
             return
-        if self._on_answer is None or self._filled > _ANSWER.size:
+        if self._on_answer is None or self._filled > ANSWER.size:
             self.close()
             return
         self._filled = 0
-        self._deliver(Word(*_ANSWER.unpack_from(self._buffer)))
+        self._deliver(Word(*ANSWER.unpack_from(self._buffer)))
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.close()

@@ -11,7 +11,6 @@ import functools
 import hashlib
 import itertools
 import re
-import sqlite3
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from importlib import resources
@@ -22,6 +21,7 @@ from typing import Final
 from dbaccessor import errors
 from dbaccessor.database.transaction import Transaction, check_references
 from dbaccessor.dqlite import statements, tokens
+from dbaccessor.dqlite.tokens import quoted as quoted
 
 _FILE: Final = re.compile(r"(\d{4})-[\w-]+\.sql")
 _NEEDS: Final = re.compile(r"--[ \t]*needs version ([0-9]+)[ \t\r]*(?:\n|\Z)")
@@ -30,7 +30,7 @@ _NEEDS: Final = re.compile(r"--[ \t]*needs version ([0-9]+)[ \t\r]*(?:\n|\Z)")
 _MEANT: Final = re.compile(r"needs?[\W_]*version", re.IGNORECASE)
 
 _LEDGER: Final = re.compile(r"[a-z]+")
-_TABLES: Final = (
+LEDGER_TABLES: Final = (
     "CREATE TABLE IF NOT EXISTS {}_patch (number INTEGER NOT NULL PRIMARY KEY, name TEXT NOT NULL, digest TEXT)",
     "CREATE TABLE IF NOT EXISTS {}_needs (number INTEGER NOT NULL PRIMARY KEY, version INTEGER NOT NULL)",
 )
@@ -81,20 +81,7 @@ def parse(name: str, text: str) -> Patch:
             raise ValueError(
                 f"{name}: {comment!r} counts only as the very first line, in the form `-- needs version N`"
             )
-    return Patch(int(found[1]), name, tuple(_split(body)), int(needs[1]) if needs else 0)
-
-
-def _split(text: str) -> Iterator[str]:
-    """Yield the statements without their semicolons. A semicolon in quotes, a comment or a trigger does not end one."""
-    piece = ""
-    for part in re.split("(?<=;)", text):
-        piece += part
-        if sqlite3.complete_statement(piece):
-            if not tokens.is_blank(piece[:-1]):
-                yield piece[:-1].strip()
-            piece = ""
-    if not tokens.is_blank(piece):
-        yield piece.strip()
+    return Patch(int(found[1]), name, tuple(tokens.split_script(body)), int(needs[1]) if needs else 0)
 
 
 def parts(patches: Sequence[Patch], done: Collection[int]) -> Iterator[tuple[Sequence[Patch], bool]]:
@@ -125,13 +112,12 @@ async def apply(
     """
     if not _LEDGER.fullmatch(ledger):
         raise ValueError(f"{ledger!r} is no name for a ledger: one word of a-z")
-    for table in _TABLES:
+    for table in LEDGER_TABLES:
         await tx.execute(table.format(ledger))
     columns = (await tx.query(f"PRAGMA table_info({ledger}_patch)")).rows
     if "digest" not in [row[1] for row in columns]:  # The first release created the table without this column.
         await tx.execute(f"ALTER TABLE {ledger}_patch ADD COLUMN digest TEXT")
-    (highest,) = (await tx.query(f"SELECT coalesce(max(version), 0) FROM {ledger}_needs")).rows[0]
-    needed = int(str(highest))
+    needed = (await tx.query(f"SELECT coalesce(max(version), 0) FROM {ledger}_needs")).scalar()
     if needed > own_version:
         raise too_old(needed, own_version)
     done = {row[0]: row[1] for row in (await tx.query(f"SELECT number, digest FROM {ledger}_patch")).rows}
@@ -183,10 +169,9 @@ async def _run_statement(tx: Transaction, statement: str) -> None:
     if table is None:
         await tx.execute(statement)
         return
-    ((expected,),) = (await tx.query(f"SELECT total_changes() + count(*) FROM {quoted(table)}")).rows
+    expected = (await tx.query(f"SELECT total_changes() + count(*) FROM {quoted(table)}")).scalar()
     await tx.execute(statement)
-    ((changes,),) = (await tx.query("SELECT total_changes()")).rows
-    if (others := int(str(changes)) - int(str(expected))) > 0:
+    if (others := (await tx.query("SELECT total_changes()")).scalar() - expected) > 0:
         raise errors.Refused(
             f"dropping {table} would delete or change {others} rows of tables that refer to it:"
             " run the transaction with foreign_keys=False"
@@ -206,7 +191,3 @@ async def empty(tx: Transaction) -> None:
         )
         for (name,) in found.rows:
             await tx.execute(f"DROP {kind} {quoted(str(name))}")
-
-
-def quoted(name: str) -> str:
-    return '"' + name.replace('"', '""') + '"'

@@ -20,7 +20,7 @@ from typing import Final, TypeVar, cast
 from weakref import WeakValueDictionary
 
 from dbaccessor import errors, schema
-from dbaccessor.database import retry
+from dbaccessor.database import retry, watch
 from dbaccessor.database.confirm import Confirmer
 from dbaccessor.database.crowd import Crowd
 from dbaccessor.database.database import Connector, Database, Transaction
@@ -36,6 +36,9 @@ CONTROLLER: Final = "controller"
 
 _NAME: Final = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")
 FENCE: Final = "schema_incarnation"
+CREATE_FENCE: Final = f"CREATE TABLE IF NOT EXISTS {FENCE} (incarnation TEXT NOT NULL PRIMARY KEY)"
+# The tables that this package adds to a database.
+OWN_TABLES: Final = frozenset({FENCE, "schema_patch", "schema_needs", watch.LOG})
 
 # Maps each given database that exists to its `complete` column (see `Databases._complete`), or to "" if it needs a
 # newer program. The result is a single JSON row, because Dqlite would split many rows over several responses.
@@ -81,7 +84,7 @@ class Databases:
         if name == CONTROLLER:
             return self.unlisted(name)
         if name not in self._handles:
-            self._handles[name] = self._open(name, functools.partial(self._require, name))
+            self._handles[name] = self._open(name, functools.partial(self.require, name))
         return self._handles[name]
 
     def permanent(self, name: str) -> Database:
@@ -137,16 +140,15 @@ class Databases:
                 (name, fresh),
             )
             asked = "SELECT incarnation, needs FROM namespace_list WHERE namespace = ?"
-            own, needed = (await tx.query(asked, (name,))).rows[0]
-            if int(str(needed)) > self._version:
-                raise schema.too_old(int(str(needed)), self._version)
+            own, needed = (await tx.query(asked, (name,))).one()
+            if needed > self._version:
+                raise schema.too_old(needed, self._version)
             # Any controller may have the database open, so the lowest version among them decides which patches can run.
-            (found,) = (await tx.query("SELECT coalesce(min(application), 0) FROM controller_node")).rows[0]
-            lowest = int(str(found))
+            lowest = (await tx.query("SELECT coalesce(min(application), 0) FROM controller_node")).scalar()
             needs = max((p.needs for p in patches if p.needs <= lowest), default=0)
             raised = "UPDATE namespace_list SET needs = ? WHERE namespace = ? AND needs < ?"
             await tx.execute(raised, (needs, name, needs))
-            return str(own), lowest
+            return own, lowest
 
         async with self._alone(name, deadline):
             complete = self._complete(patches)
@@ -186,7 +188,7 @@ class Databases:
             ) -> tuple[Patch, ...] | None:
                 if await _fence(tx) not in (found, incarnation):
                     return None  # Another caller has changed the incarnation: look again.
-                await tx.execute(f"CREATE TABLE IF NOT EXISTS {FENCE} (incarnation TEXT NOT NULL PRIMARY KEY)")
+                await tx.execute(CREATE_FENCE)
                 await tx.execute(f"INSERT INTO {FENCE} VALUES (?) ON CONFLICT DO NOTHING", (incarnation,))
                 return await schema.apply(tx, part, own_version=self._version, lowest_version=lowest)
 
@@ -254,8 +256,9 @@ class Databases:
         if name in self._unlisted:
             self._unlisted.pop(name).close()
 
-    async def _require(self, name: str, deadline: float) -> None:
-        if await self._look_up(name, deadline) is None:
+    async def require(self, name: str, deadline: float) -> None:
+        """Raise NoDatabase unless the database exists."""
+        if name != CONTROLLER and await self._look_up(name, deadline) is None:
             raise errors.NoDatabase(f"there is no database {name!r}: create it first")
 
     async def _look_up(self, name: str, deadline: float) -> str | None:
@@ -308,7 +311,7 @@ async def _look(tx: Transaction) -> tuple[str, frozenset[int]]:
     incarnation = await _fence(tx)
     known = await tx.query("SELECT 1 FROM sqlite_schema WHERE name = 'schema_patch'")
     rows = (await tx.query("SELECT number FROM schema_patch")).rows if known.rows else ()
-    return incarnation, frozenset(int(str(row[0])) for row in rows)
+    return incarnation, frozenset(row[0] for row in rows)
 
 
 async def _idempotent(

@@ -84,8 +84,8 @@ async def announce(
 async def rows(database: Database) -> tuple[tuple[NodeRow, ...], tuple[Known, ...]]:
     """Return the rows of all controllers, and the members that a forced reconfiguration has left behind."""
     found = await database.read(_ROWS)
-    nodes = tuple(NodeRow(str(i), str(n), str(a), int(str(g))) for i, n, a, g in found.rows if g is not None)
-    return nodes, tuple(Known(str(i), str(n), str(a), dropped=True) for i, n, a, g in found.rows if g is None)
+    nodes = tuple(NodeRow(i, n, a, g) for i, n, a, g in found.rows if g is not None)
+    return nodes, tuple(Known(i, n, a, dropped=True) for i, n, a, g in found.rows if g is None)
 
 
 async def record_joining(database: Database, request: MembershipRequest, generation: int) -> None:
@@ -118,5 +118,5 @@ async def _lowest_version(tx: Transaction, controller_id: str) -> int:
     if "version" not in columns:
         return 0
     found = await tx.query("SELECT min(version) FROM controller_node WHERE controller_id <> ?", (controller_id,))
-    lowest = found.rows[0][0]
-    return len(schema.controller_patches()) if lowest is None else int(str(lowest))
+    lowest: int | None = found.scalar()
+    return len(schema.controller_patches()) if lowest is None else lowest

@@ -158,7 +158,7 @@ async def read_past_a_thawing_leader(
 def reading(consistency: Consistency) -> Callable[[Database], Awaitable[int]]:
     async def ask(where: Database) -> int:
         found = await where.read("SELECT v FROM t", consistency=consistency, deadline_seconds=20)
-        return int(str(found.rows[0][0]))
+        return int(found.rows[0][0])
 
     return ask
 
@@ -166,7 +166,7 @@ def reading(consistency: Consistency) -> Callable[[Database], Awaitable[int]]:
 async def reading_in_a_transaction(where: Database) -> int:
     async def look(tx: Transaction) -> int:
         await tx.query("SELECT count(*) FROM t")
-        return int(str((await tx.query("SELECT v FROM t")).rows[0][0]))
+        return int((await tx.query("SELECT v FROM t")).rows[0][0])
 
     return await where.run(look, read_only=True, deadline_seconds=20)
 
@@ -177,7 +177,7 @@ async def writing_nothing(where: Database) -> int:
     async def claim(tx: Transaction) -> int:
         await tx.execute("UPDATE t SET v = -1 WHERE v < -1")
         await tx.execute("INSERT INTO t (k, v) VALUES (1, -1) ON CONFLICT (k) DO NOTHING")
-        return int(str((await tx.query("SELECT v FROM t")).rows[0][0]))
+        return int((await tx.query("SELECT v FROM t")).rows[0][0])
 
     return await where.run(claim, deadline_seconds=20)
 
@@ -188,7 +188,7 @@ async def updating_to_the_same(where: Database) -> int:
 
     async def update(tx: Transaction) -> int:
         nonlocal seen
-        seen = int(str((await tx.query("SELECT v FROM t")).rows[0][0]))
+        seen = int((await tx.query("SELECT v FROM t")).rows[0][0])
         result = await tx.execute("UPDATE t SET v = ?", (seen,))
         assert result.rows_affected == 1
         return seen

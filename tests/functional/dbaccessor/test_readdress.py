@@ -28,7 +28,7 @@ def recorded(cluster: Cluster) -> dict[int, str]:
     async def inside() -> dict[int, str]:
         with contextlib.closing(Database(cluster.connector(0, 1, 2), "controller")) as where:
             rows = (await where.read("SELECT controller_id, dqlite_bind_address FROM controller_node")).rows
-        return {int(str(n)): str(address) for n, address in rows}
+        return {int(n): str(address) for n, address in rows}
 
     return asyncio.run(inside())
 

@@ -80,8 +80,6 @@ def test_what_could_kill_the_node_is_refused_before_a_byte_is_sent(nodes: InProc
             ("INSERT INTO t(b) VALUES(?) RETURNING a", (1,)),
             ("INSERT INTO t(b) VALUES(1)/**/returning/**/a", ()),
             ("WITH x AS (SELECT 1) INSERT INTO t(b) SELECT * FROM x RETURNING\n*", ()),
-            ("CREATE TABLE u(a BOOLEAN)", ()),
-            ("ALTER TABLE t ADD COLUMN c 'datetime'", ()),
             ("SELECT 1; DROP TABLE t", ()),
             ("INSERT INTO t(b) VALUES(?)", ()),
             ("INSERT INTO t(b) VALUES(?)", (1, 2)),
@@ -99,23 +97,6 @@ def test_what_could_kill_the_node_is_refused_before_a_byte_is_sent(nodes: InProc
         assert (await connection.execute("INSERT INTO t(b) VALUES(1)")).last_insert_id == 1
 
     on_one_node(nodes, play)
-
-
-def test_an_answer_without_end_ends(three: Processes):
-    """A node that cannot fit the columns' names into a page sends them for ever (and aborts at its next stop)."""
-
-    async def play() -> None:
-        three.ids = {0: three.ids[0]}
-        await three.grow()
-        await three.wait_for_leader()
-        async with three.connect(0) as connection:
-            await connection.open_database("data")
-            names = ", ".join(f"1 AS a_rather_long_name_number_{n}" for n in range(200))
-            with pytest.raises(errors.Refused, match="names of the columns"):
-                await connection.query(f"SELECT * FROM (SELECT {names})")
-            assert not connection.usable
-
-    asyncio.run(play())
 
 
 @pytest.mark.parametrize("patience", [0.0, 0.001, 0.01, 0.1])

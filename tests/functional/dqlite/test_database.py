@@ -78,7 +78,7 @@ def test_only_a_statement_that_changes_rows_tells_of_any(nodes: InProcess):
     assert counted == {**told, "the next": 0}
 
 
-def test_a_failed_statement_ends_its_transaction_even_where_sqlite_would_go_on(nodes: InProcess):
+def test_no_statement_runs_after_sqlite_has_rolled_the_transaction_back(nodes: InProcess):
     """OR ROLLBACK ends SQLite's transaction inside; what follows would be committed statement by statement."""
 
     async def go_on(transaction: Transaction) -> None:
@@ -103,7 +103,7 @@ def test_what_is_refused_before_it_is_sent_leaves_the_transaction_as_it_was(node
     async def play(database: Database) -> None:
         async with database.transaction() as transaction:
             await transaction.execute("INSERT INTO t(b) VALUES('x')")
-            for sql in ("COMMIT", "ROLLBACK", "VACUUM", "SELECT 1", "INSERT INTO t(b) VALUES('y') RETURNING a"):
+            for sql in ("COMMIT", "ROLLBACK", "VACUUM", "SELECT 1", "INSERT INTO t(b) VALUES(?)"):
                 with pytest.raises(errors.Refused):
                     await transaction.execute(sql)
         assert await content(database) == ["x"]

@@ -163,8 +163,8 @@ def test_leaders_die_under_three_committers_and_every_outcome_is_true(three: Pro
                     continue
                 assert row is not None
                 if row[0] == holder and row[1] == seen + 1:
-                    granted.append(int(str(row[1])))
-                seen = int(str(row[1]))
+                    granted.append(int(row[1]))
+                seen = int(row[1])
 
         granted: list[int] = []
         async with asyncio.TaskGroup() as group:

@@ -59,6 +59,11 @@ HOSTILE = [
     "CREATE TABLE bad (e\u0301 BOOLEAN, a \vDATE)",
     "\ufeffCREATE TEMP TABLE x (a)",
     "(SELECT 1)",
+    "INSERT INTO bad VALUES ('text')",
+    "SELECT * FROM bad",
+    "DELETE FROM t WHERE a = 0x1RETURNING *",
+    "SELECT * FROM (SELECT 1 AS " + "x" * 5000 + ")",
+    "SELECT ha_controller_columns('PRAGMA delete_database')",
 ]
 
 
@@ -70,6 +75,7 @@ def test_none_of_these_ends_a_node_or_a_leadership(three: Processes):
 
         async def create(tx: Transaction) -> None:
             await tx.execute("CREATE TABLE t(a INTEGER PRIMARY KEY, b TEXT)")
+            await tx.execute("CREATE TABLE written(b)")
 
         await database.run(create, deadline_seconds=30)
         for number, sql in enumerate(HOSTILE):
@@ -83,9 +89,9 @@ def test_none_of_these_ends_a_node_or_a_leadership(three: Processes):
                 except errors.DbAccessorError:
                     pass
             await database.run(
-                lambda tx, n=number: tx.execute("INSERT INTO t(b) VALUES(?)", (f"after {n}",)), deadline_seconds=20
+                lambda tx, n=number: tx.execute("INSERT INTO written VALUES(?)", (f"after {n}",)), deadline_seconds=20
             )
-        found = await database.read("SELECT count(*) FROM t WHERE b LIKE 'after %'")
+        found = await database.read("SELECT count(*) FROM written")
         assert found.rows == ((len(HOSTILE),),)
         assert all(child.poll() is None for child in three.children.values())
         database.close()

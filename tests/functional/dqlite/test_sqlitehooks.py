@@ -138,7 +138,7 @@ def test_emptying_a_table_is_a_small_transaction(limited: InProcess, statement: 
         await database.run(lambda tx: tx.execute(statement))
 
         ((free_pages,),) = (await database.read("PRAGMA freelist_count")).rows
-        assert int(str(free_pages)) * 4096 > commitlimit.limit_bytes
+        assert int(free_pages) * 4096 > commitlimit.limit_bytes
 
     play(limited, story)
 

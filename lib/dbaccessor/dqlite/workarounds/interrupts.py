@@ -21,6 +21,7 @@ from collections.abc import Callable
 from typing import Final
 
 FUNCTION: Final = "ha_controller_token"
+QUERY: Final = f"SELECT {FUNCTION}(?)"
 # SQLite forgets an interrupt if the query has not begun yet. So repeat it, for up to five minutes.
 _REPEAT_SECONDS: Final = 0.1
 _REPEATS: Final = 3000

@@ -1,11 +1,11 @@
 """Sets up each SQLite connection of a node, whichever client has opened it. `walguard` calls `Hooks.attach`.
 
 docs/explanation/dangerous-requests.md says what happens without this. As in `walguard`, the callbacks run on the node's
-threads, and the calls into SQLite keep the GIL, because they are quick and never block.
+threads. The calls into SQLite keep the GIL, because they are quick and never block. Only compiling releases it.
 
 Versions: seen with 1.18.7
 Test: tests/functional/dqlite/test_sqlitehooks.py
-Remove when: a transaction that spills its cache can be rolled back, and `commitlimit` and `interrupts` are gone
+Remove when: a transaction that spills its cache can be rolled back, and the other workarounds need no hook
 """
 
 from __future__ import annotations
@@ -14,7 +14,8 @@ import ctypes
 from ctypes import CFUNCTYPE, POINTER, c_char_p, c_int, c_int64, c_uint, c_void_p
 from typing import Any, Final
 
-from dbaccessor.dqlite.workarounds import commitlimit, interrupts
+from dbaccessor.dqlite.functions import FUNCTIONS
+from dbaccessor.dqlite.workarounds import commitlimit, interrupts, widerows
 
 _PRAGMAS: Final = (
     # Keep all changed pages in memory until COMMIT. If SQLite writes some of them to the log earlier, and a failed
@@ -25,6 +26,7 @@ _PRAGMAS: Final = (
 )
 _DBSTATUS_CACHE_USED: Final = 1
 _TRACE_CLOSE: Final = 8
+_TRANSIENT: Final = -1  # SQLite copies the value.
 # SQLITE_UTF8 and SQLITE_DIRECTONLY: no view and no trigger can call the function.
 _FUNCTION_FLAGS: Final = 1 | 0x80000
 
@@ -38,6 +40,7 @@ class Hooks:
         def declare(name: str, result: Any, *arguments: Any) -> Any:
             return ctypes.PYFUNCTYPE(result, c_void_p, *arguments)((f"sqlite3_{name}", library))
 
+        FUNCTIONS.load(declare)
         self._exec = declare("exec", c_int, c_char_p, c_void_p, c_void_p, c_void_p)
         self._commit_hook = declare("commit_hook", c_void_p, c_void_p, c_void_p)
         self._db_status = declare("db_status", c_int, c_int, c_void_p, c_void_p, c_int)
@@ -46,6 +49,13 @@ class Hooks:
         self._integer = declare("value_int64", c_int64)
         self._trace = declare("trace_v2", c_int, c_uint, c_void_p, c_void_p)
         self._interrupt = declare("interrupt", None)
+        self._text = declare("value_text", c_char_p)
+        self._column_count = declare("column_count", c_int)
+        self._column_name = declare("column_name", c_char_p, c_int)
+        self._result_blob = declare("result_blob", None, c_char_p, c_int, c_void_p)
+        self._prepare = CFUNCTYPE(c_int, c_void_p, c_char_p, c_int, c_void_p, c_void_p)(("sqlite3_prepare_v2", library))
+        self._finalize = CFUNCTYPE(c_int, c_void_p)(("sqlite3_finalize", library))
+        self._on_describe = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))(self._describe)
         self._on_commit = CFUNCTYPE(c_int, c_void_p)(self._is_too_large)
         self._on_token = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))(self._take_token)
         self._on_close = CFUNCTYPE(c_int, c_uint, c_void_p, c_void_p, c_void_p)(self._drop_token)
@@ -55,9 +65,18 @@ class Hooks:
     def attach(self, db: int) -> int:
         """Set up the new connection at the address `db`. Return SQLite's result code: an error fails the opening."""
         self._commit_hook(db, self._on_commit, db)
-        name = interrupts.FUNCTION.encode()
-        code = self._create_function(db, name, 1, _FUNCTION_FLAGS, None, self._on_token, None, None)
-        return int(code or self._exec(db, _PRAGMAS, None, None, None))
+        for name, function in ((interrupts.FUNCTION, self._on_token), (widerows.FUNCTION, self._on_describe)):
+            if code := self._create_function(db, name.encode(), 1, _FUNCTION_FLAGS, None, function, None, None):
+                return int(code)
+        return int(FUNCTIONS.attach(db) or self._exec(db, _PRAGMAS, None, None, None))
+
+    def _describe(self, context: int, _count: int, arguments: Any) -> None:
+        statement = c_void_p()
+        self._prepare(self._db_of(context), self._text(arguments[0]) or b"", -1, ctypes.byref(statement), None)
+        if statement.value is not None:
+            names = b"\0".join(self._column_name(statement, n) or b"" for n in range(self._column_count(statement)))
+            self._finalize(statement)
+            self._result_blob(context, names, len(names), _TRANSIENT)
 
     def _is_too_large(self, db: int) -> bool:
         # The cache has all changed pages. SQLite drops the unchanged ones when the cache is larger than 2 MB.

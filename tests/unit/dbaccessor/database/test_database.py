@@ -151,7 +151,7 @@ def test_a_refused_statement_is_raised_at_once():
         node.script = answering(INSERT=failure(19, "constraint failed"))
         with pytest.raises(errors.Refused, match="constraint"):
             await database.run(insert)
-        assert node.statements == ["BEGIN IMMEDIATE", INSERT, STILL, "ROLLBACK"]
+        assert node.statements == ["BEGIN IMMEDIATE", INSERT, "BEGIN", STILL, "ROLLBACK"]
         assert node.connections[0].usable
 
     hold_database(play)
@@ -161,13 +161,13 @@ def test_who_asks_for_a_vacuum_is_sent_nowhere_else():
     """Every write that can be asked for is in a transaction, where SQLite has none."""
 
     async def play(node: FakeNode, database: Database) -> None:
-        with pytest.raises(errors.Refused, match="not needed: free pages are used again"):
+        with pytest.raises(errors.Refused, match="Free pages are used again"):
             await database.run(lambda transaction: transaction.execute("VACUUM"))
 
     hold_database(play)
 
 
-def test_a_swallowed_failure_is_not_committed():
+def test_a_swallowed_failure_that_ended_the_transaction_is_not_committed():
     async def swallow(transaction: Transaction) -> None:
         with pytest.raises(errors.Refused):
             await transaction.execute(INSERT)

@@ -152,7 +152,7 @@ def test_a_read_that_is_none_is_refused_at_once_and_counted():
         counted = Metrics()
         async with FakeNode() as node:
             database = Database(node, "data").measure(counted.databases["data"])
-            with pytest.raises(errors.Refused, match="DELETE yields no rows"):
+            with pytest.raises(errors.Refused, match="DELETE is not a query"):
                 await database.read("DELETE FROM t")
             database.close()
         assert page(counted)["juju_db_errors_total", "error=refused", "namespace=data"] == 1

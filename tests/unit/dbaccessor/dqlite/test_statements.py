@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import sqlite3
 from collections.abc import Sequence
 
@@ -10,8 +11,9 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from dbaccessor import errors
-from dbaccessor.dqlite import statements
-from dbaccessor.dqlite.statements import Kind, Statement
+from dbaccessor.dqlite import statements, tokens
+from dbaccessor.dqlite.statements import Kind
+from dbaccessor.dqlite.workarounds.widerows import Width
 
 
 @pytest.mark.parametrize(
@@ -40,6 +42,14 @@ from dbaccessor.dqlite.statements import Kind, Statement
         ("CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT 1; DELETE FROM u; END;", "CREATE", Kind.WRITE, 0),
         ("CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT CASE WHEN 1 THEN 2 END; END", "CREATE", Kind.WRITE, 0),
         ("BEGIN IMMEDIATE", "BEGIN", Kind.CONTROL, 0),
+        ("ROLLBACK TRANSACTION TO SAVEPOINT s", "ROLLBACK", Kind.SAVEPOINT, 0),
+        ("RELEASE s", "RELEASE", Kind.SAVEPOINT, 0),
+        ("PRAGMA user_version = 7", "PRAGMA", Kind.WRITE, 0),
+        ('PRAGMA "main".table_xinfo("t")', "PRAGMA", Kind.READ, 0),
+        ("SELECT ?3, ?, ?1", "SELECT", Kind.READ, 4),
+        ("CREATE TRIGGER g AFTER INSERT ON t BEGIN UPDATE u SET end = 1; SELECT end; END", "CREATE", Kind.WRITE, 0),
+        ("CREATE TABLE t AS SELECT a, b date FROM u", "CREATE", Kind.WRITE, 0),
+        ("CREATE TABLE t(a TIMESTAMP WITH TIME ZONE, b DATETIME(6), CHECK (a) )", "CREATE", Kind.WRITE, 0),
         ("COMMIT", "COMMIT", Kind.CONTROL, 0),
         ("SELECT é, 🙂", "SELECT", Kind.READ, 0),
         ("\ufeffSELECT a", "SELECT", Kind.READ, 0),
@@ -48,17 +58,14 @@ from dbaccessor.dqlite.statements import Kind, Statement
     ],
 )
 def test_good_statements_pass_and_are_understood(sql: str, verb: str, kind: Kind, parameters: int):
-    assert statements.check(sql, (1,) * parameters) == Statement(verb, kind, parameters)
+    found = statements.check(sql, (1,) * parameters)
+
+    assert (found.verb, found.kind, found.sql, found.returning) == (verb, kind, sql, False)
 
 
 @pytest.mark.parametrize(
     ("sql", "reason"),
     [
-        ("INSERT INTO t VALUES (1) RETURNING a", "RETURNING"),
-        ("insert into t values (1)returning*", "RETURNING"),
-        ("UPDATE t SET a=1/**/ReTuRnInG--x\na", "RETURNING"),
-        ("DELETE FROM t WHERE a=1 RETURNING\t'x'", "RETURNING"),
-        ("WITH x AS (SELECT 1) INSERT INTO t SELECT 1 RETURNING 1", "RETURNING"),
         ("SELECT 1; SELECT 2", "several"),
         ("SELECT 1;; SELECT 2", "several"),
         ("; SELECT 1", "several"),
@@ -71,17 +78,18 @@ def test_good_statements_pass_and_are_understood(sql: str, verb: str, kind: Kind
         ('SELECT "unfinished', "quotes"),
         ("SELECT 1\0", "NUL"),
         ("SELECT '\ud800'", "Unicode"),
-        ("SELECT ?1", "plain"),
-        ("SELECT :name", "plain"),
-        ("SELECT @name", "plain"),
-        ("SELECT $name", "plain"),
         ("WITH x AS (SELECT 1)", "no SELECT, INSERT"),
         ("ATTACH 'x' AS y", "ATTACH"),
         ("DETACH y", "DETACH"),
+        ("SELECT $a(x)", "not a parameter"),
+        ("SELECT #1", "not a parameter"),
+        ("SELECT ?" + "9" * 5000, "more parameters"),
+        ("SELECT ha_controller_columns('PRAGMA delete_database')", "ha_controller_columns"),
+        ('SELECT "ha_controller_token" (1)', "ha_controller_token"),
+        ("PRAGMA main.delete_database", "delete_database"),
+        ("PRAGMA main.page_size = 512", "page_size"),
         ("PRAGMA", "PRAGMA"),
         ("PRAGMA journal_mode=DELETE", "journal_mode"),
-        ("PRAGMA user_version=7", "user_version"),
-        ("PRAGMA user_version(7)", "user_version"),
         ("PRAGMA delete_database", "delete_database"),
         ('PRAGMA "query_only"=table_info', "plain name"),
         ("EXPLAIN PRAGMA delete_database", "EXPLAIN PRAGMA"),
@@ -91,17 +99,6 @@ def test_good_statements_pass_and_are_understood(sql: str, verb: str, kind: Kind
         ("SELECT Optimize (t) FROM t", "optimize"),
         ("(SELECT 1)", "begins with a verb"),
         ("SELECT\N{NO-BREAK SPACE}1", "not a statement"),
-        ("\ufeffCREATE TEMP TABLE x(a)", "temporary"),
-        ("CREATE TABLE t(नाम BOOLEAN)", "BOOLEAN"),
-        ("CREATE TABLE t(a€ BOOLEAN)", "BOOLEAN"),
-        ("CREATE TABLE t(a \vBOOLEAN)", "BOOLEAN"),
-        ("CREATE TABLE t(a BOOLEAN)", "BOOLEAN"),
-        ("CREATE TEMP TABLE IF NOT EXISTS t(a, b boolean NOT NULL)", "BOOLEAN"),
-        ("CREATE TABLE t(a INTEGER, 'b' \"DateTime\")", "DATETIME"),
-        ("CREATE TABLE t(column 'date')", "DATE"),
-        ("ALTER TABLE t ADD a TIMESTAMP", "TIMESTAMP"),
-        ("ALTER TABLE t ADD COLUMN [a] `timestamp`", "TIMESTAMP"),
-        ("ALTER TABLE t ADD COLUMN column BOOLEAN", "BOOLEAN"),
         ("SELECT " + "?," * 32767 + "?", "possible"),
         ("SELECT '" + "x" * 1_000_001 + "'", "longer"),
     ],
@@ -123,8 +120,11 @@ def test_bad_statements_are_refused_with_their_reason(sql: str, reason: str):
         ("SELECT ?", (-(2**63) - 1,), "64 bits"),
         ("SELECT ?", (float("nan"),), "NULL"),
         ("SELECT ?", (object(),), "object cannot be stored"),
-        ("SELECT ?", (bytearray(b"x"),), "bytearray cannot be stored"),
-        ("SELECT ?, ?", {1, 2}, "the values are in a set, which has no order"),
+        ("SELECT ?", "x", "the values are in a str"),
+        ("SELECT :a", (1,), "the parameter :a has a name"),
+        ("SELECT :a, @b", {"a": 1}, "no value is given for the parameter @b"),
+        ("SELECT :a", {"a": 2**64}, "value :a: "),
+        ("SELECT ?, ?", {1, 2}, "the values are in a set"),
         ("SELECT ?", {"a": 1}, "the values are in a dict"),
     ],
 )
@@ -136,10 +136,10 @@ def test_bad_values_are_refused_with_their_place_and_reason(sql: str, params: Se
 def test_good_values_pass():
     values = (0, True, 2**63 - 1, -(2**63), 1.5, float("inf"), "", "é", b"", b"\0", None)
 
-    assert statements.check("VALUES (" + ",".join("?" * len(values)) + ")", values).parameters == len(values)
+    assert statements.read("VALUES (" + ",".join("?" * len(values)) + ")").bind(values) == values
 
 
-# SQLite itself is the judge: whatever it takes as one statement that writes and returns rows must be refused. The
+# SQLite itself is the judge: whatever it takes as one statement that writes and returns rows must be noticed. The
 # pieces are those with which a tokenizer can be led astray.
 _PIECES = [
     *("RETURNING", "returning", "Returning", "a", "*", "1", ".5", "1e5", "0x1f", "'", '"', "`", "[", "]", "''"),
@@ -171,13 +171,14 @@ def _returns_rows_and_writes(sql: str) -> bool:
 )
 @example("INSERT INTO t VALUES(1)", ["RETURNING", " ", "a"])
 @example("DELETE FROM t", ["/**/", "returning", "*"])
-def test_no_row_returning_write_that_sqlite_accepts_passes(beginning: str, pieces: list[str]):
+@example("DELETE FROM t", ["WHERE", " ", "a=", "0x1f", "RETURNING", "*"])
+def test_no_row_returning_write_that_sqlite_accepts_passes_as_a_plain_write(beginning: str, pieces: list[str]):
     sql = beginning + " " + "".join(pieces)
     if not _returns_rows_and_writes(sql):
         return
 
-    with pytest.raises(errors.Refused):
-        statements.check(sql, (1,) * sql.count("?"))
+    with contextlib.suppress(errors.Refused):
+        assert statements.read(sql).returning
 
 
 def test_the_judge_can_say_yes():
@@ -189,12 +190,17 @@ def test_the_judge_can_say_yes():
 _COLUMN_PIECES = ["a", '"a"', "'a'", "[a]", "BOOLEAN", "boolean", '"BOOLEAN"', "'date'", "[DATETIME]", "`timestamp`"]
 _COLUMN_PIECES += ["नाम", "a€", "e\u0301", "\ufeffa", "\vBOOLEAN", "\v", "\N{NO-BREAK SPACE}", "a$"]
 _COLUMN_PIECES += ["(1)", ",", " ", "/**/", "TEXT", "NOT NULL", "DEFAULT", "1", "COLUMN", "ADD", "PRIMARY KEY", "date"]
+_COLUMN_PIECES += ["GENERATED", "ALWAYS", "AS (1)", "        ", "CONSTRAINT", "UNIQUE", "KEY", "(", ")", "','"]
 
 
 @given(
     st.sampled_from(["CREATE TABLE u(", "ALTER TABLE t ADD "]), st.lists(st.sampled_from(_COLUMN_PIECES), max_size=8)
 )
 @example("CREATE TABLE u(", ["a", "BOOLEAN"])
+@example("CREATE TABLE u(", ["नाम", "\vBOOLEAN", ",", "a€", "'date'", "(1)", ",", "b", "[DATETIME]", "KEY"])
+@example("CREATE TABLE u(", ["a", "date", "        ", "        ", "ALWAYS"])
+@example("CREATE TABLE u(", ["a", ",", "b", "date", "GENERATED", "ALWAYS", "AS (1)"])
+@example("ALTER TABLE t ADD ", ["COLUMN", "COLUMN", "BOOLEAN"])
 @example("ALTER TABLE t ADD ", ["COLUMN", "a", "'date'"])
 @example("CREATE TABLE u(", ["a", "[a]", "नाम"])  # SQLite cuts this type in the middle of a letter.
 def test_no_table_that_sqlite_accepts_gets_a_column_of_a_deadly_type(beginning: str, pieces: list[str]):
@@ -203,17 +209,43 @@ def test_no_table_that_sqlite_accepts_gets_a_column_of_a_deadly_type(beginning: 
     database.text_factory = lambda raw: raw.decode(errors="replace")
     database.execute("CREATE TABLE t(x)")
     try:
-        database.execute(sql)
-    except sqlite3.Error:
+        database.execute(statements.read(sql).sql)
+    except (sqlite3.Error, errors.Refused):
         return
     else:
         info = [*database.execute("PRAGMA table_xinfo(t)"), *database.execute("PRAGMA table_xinfo(u)")]
     finally:
         database.close()
-    declared = {row[2].upper() for row in info}
-    if declared & {"BOOLEAN", "DATE", "DATETIME", "TIMESTAMP"}:
-        with pytest.raises(errors.Refused):
-            statements.check(sql)
+    assert not {row[2].upper() for row in info} & {"BOOLEAN", "DATE", "DATETIME", "TIMESTAMP"}
+
+
+def test_only_the_deadly_types_are_rewritten():
+    sql = 'CREATE TABLE date (date date NOT NULL, b"BOOLEAN", c DECIMAL(1, 2), CONSTRAINT date UNIQUE (c, date))'
+
+    assert statements.read(sql).sql == sql.replace("date NOT", "date(0) NOT").replace('"BOOLEAN"', " BOOLEAN(0)")
+
+
+@given(st.lists(st.sampled_from(["?", "?1", "?3", ":a", "@a", ":b", "$a::b", "':a'"]), min_size=1, max_size=6))
+def test_parameters_are_numbered_as_sqlite_numbers_them(marks: list[str]):
+    sql = "SELECT " + ", ".join(marks)
+    count = len(statements.read(sql).parameters)
+
+    with contextlib.closing(sqlite3.connect(":memory:")) as database, pytest.raises(sqlite3.ProgrammingError) as raised:
+        database.execute(sql, [0] * 99)
+
+    assert f"uses {count}, and there are 99" in str(raised.value)
+
+
+_SCRIPT_PIECES = [";", "END", "CASE", "';'", "SELECT 1", "CREATE", "TEMP", "TRIGGER", "BEGIN", "/*;*/", "-- ;\n"]
+
+
+@given(st.lists(st.sampled_from(_SCRIPT_PIECES), max_size=14))
+def test_a_script_is_split_where_sqlite_sees_a_complete_statement(pieces: list[str]):
+    *complete, _ = tokens.split_script(" ".join([*pieces, "last"]))
+
+    for sql in complete:
+        assert sqlite3.complete_statement(sql + "\n;")
+        assert tokens.split(sql)
 
 
 @given(st.text(max_size=40))
@@ -227,13 +259,12 @@ def test_any_text_is_understood_or_refused_and_nothing_else(sql: str):
 @pytest.mark.parametrize(
     "sql", ["CREATE TEMP TABLE t(a)", "create temporary view v as select 1", 'CREATE TABLE "temp".t(a)']
 )
-def test_temporary_tables_are_refused(sql: str):
-    with pytest.raises(errors.Refused, match="temporary"):
-        statements.check(sql)
+def test_temporary_tables_are_noticed(sql: str):
+    assert statements.check(sql).temporary
 
 
 def test_a_table_may_be_called_temp():
-    assert statements.check("CREATE TABLE t(temp TEXT)").verb == "CREATE"
+    assert not statements.check("CREATE TABLE t(temp TEXT)").temporary
 
 
 LONG = "'" + "x" * 4000 + "'"
@@ -245,16 +276,17 @@ LONG = "'" + "x" * 4000 + "'"
         f"SELECT {LONG}",
         f"SELECT 1, {LONG} FROM t",
         "SELECT 1 AS " + "x" * 4000,
-        "SELECT " + ", ".join(["a"] * 500) + " FROM t",
+        "SELECT " + ", ".join(["a"] * 501) + " FROM t",
         f"WITH c AS (SELECT 1) SELECT {LONG} FROM c",
         "SELECT a /* " + "x" * 4000 + " */ + 1 FROM t",
-        "VALUES (" + ", ".join(["1"] * 500) + ")",
+        "VALUES (" + ", ".join(["1"] * 501) + ")",
         f"SELECT a IS NOT DISTINCT FROM {LONG}",
+        f"SELECT 1 /* {LONG} */",
+        f"DELETE FROM t RETURNING {LONG}",
     ],
 )
-def test_names_of_columns_that_a_node_would_send_for_ever_are_refused(sql: str):
-    with pytest.raises(errors.Refused, match="column names take"):
-        statements.check(sql)
+def test_names_of_columns_that_a_node_would_send_for_ever_are_noticed(sql: str):
+    assert statements.check(sql).width is Width.EXCEEDS
 
 
 @pytest.mark.parametrize(
@@ -262,14 +294,14 @@ def test_names_of_columns_that_a_node_would_send_for_ever_are_refused(sql: str):
     [
         f"SELECT {LONG} AS a, f({LONG}, 1) AS b FROM t",
         f"SELECT a FROM t WHERE b IN ({LONG}, {LONG}) ORDER BY a",
-        f"WITH c AS (SELECT {LONG}) SELECT * FROM c",
+        f"WITH c AS (SELECT {LONG}) SELECT count(*) FROM c",
         f"VALUES ({LONG})",
         f"INSERT INTO t SELECT {LONG}",
         f"SELECT DISTINCT a FROM t WHERE a <> {LONG}",
     ],
 )
 def test_long_statements_with_short_names_pass(sql: str):
-    statements.check(sql)
+    assert statements.check(sql).width is Width.FITS
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,66 @@
+"""Declares BOOLEAN, DATE, DATETIME and TIMESTAMP columns as `BOOLEAN(0)` and so on. SQLite ignores the number.
+
+libdqlite sends the values of columns with exactly these types in a special form. NULL then arrives as 0 or '', and a
+value that does not fit the form aborts the node.
+
+Versions: all
+Test: tests/functional/dqlite/test_sql_features.py
+Remove when: the library sends each value with the type that SQLite gives it
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from dbaccessor.dqlite.tokens import Token
+
+_SUFFIX: Final = "(0)"
+_SPECIAL: Final = frozenset({"BOOLEAN", "DATE", "DATETIME", "TIMESTAMP"})
+_TABLE_CONSTRAINTS: Final = ("CONSTRAINT", "PRIMARY", "UNIQUE", "CHECK", "FOREIGN")
+# The words that end a column's type. SQLite also cuts ALWAYS off the end of a type.
+_AFTER_TYPE: Final = (
+    *("CONSTRAINT", "PRIMARY", "NOT", "NULL", "UNIQUE", "CHECK", "DEFAULT", "COLLATE", "REFERENCES", "DEFERRABLE"),
+    *("GENERATED", "ALWAYS", "AS"),
+)
+
+
+def rewrite(sql: str, tokens: Sequence[Token]) -> str:
+    """Return a CREATE or ALTER statement with harmless column types. `tokens` are those of `sql`."""
+    for column in reversed(list(_columns(tokens))):
+        if len(column) < 2 or column[0].is_word(*_TABLE_CONSTRAINTS):
+            continue
+        declared, *rest = column[1:3]
+        if not declared.text.isascii() or declared.text.upper() not in _SPECIAL:
+            continue
+        # Drop the quotes, because SQLite ignores whatever follows a quoted type.
+        name = f" {declared.text} " if declared.kind == "quoted" else sql[declared.start : declared.end]
+        if not rest or rest[0].is_word(*_AFTER_TYPE):
+            name = name.rstrip() + _SUFFIX
+        sql = sql[: declared.start] + name + sql[declared.end :]
+    return sql
+
+
+def as_declared(stored: str) -> str:
+    """Return a column's type as it was before `rewrite`."""
+    name = stored.removesuffix(_SUFFIX)
+    return name if name.upper() in _SPECIAL else stored
+
+
+def _columns(tokens: Sequence[Token]) -> Iterator[Sequence[Token]]:
+    """Yield the tokens of each column or table constraint that the statement defines."""
+    if not any(token.is_word("TABLE") for token in tokens[:3]):
+        return
+    if tokens[0].is_word("ALTER"):
+        for i, token in enumerate(tokens[:-1]):
+            if token.is_word("ADD"):
+                yield tokens[i + 1 + tokens[i + 1].is_word("COLUMN") :]
+        return
+    head = list(itertools.takewhile(lambda token: token.depth == 0, tokens))
+    if any(token.is_word("AS") for token in head):
+        return  # CREATE TABLE … AS SELECT declares only SQLite's own types.
+    body = itertools.takewhile(lambda token: token.depth > 0, tokens[len(head) + 1 :])
+    for is_comma, column in itertools.groupby(body, lambda t: (t.kind, t.text, t.depth) == ("other", ",", 1)):
+        if not is_comma:
+            yield list(column)

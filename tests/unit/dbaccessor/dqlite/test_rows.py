@@ -1,0 +1,41 @@
+"""Rows by position and by name."""
+
+import pickle
+
+import pytest
+
+from dbaccessor import Rows
+
+TWO = Rows(("id", "Name", "id"), ((1, "a", 8), (2, "b", 9)))
+
+
+def test_a_row_is_a_tuple_with_names():
+    row = TWO[1]
+
+    assert (row, row[-1], row[:2]) == ((2, "b", 9), 9, (2, "b"))
+    assert (row["id"], row["Name"], row["NAME"]) == (2, "b", "b")
+    assert dict(row) == {"id": 2, "Name": "b"}
+    assert pickle.loads(pickle.dumps(row))["name"] == "b"
+
+
+def test_an_unknown_name_lists_the_columns():
+    with pytest.raises(KeyError, match="there is no column nme; there are id, Name, id"):
+        TWO[0]["nme"]
+
+
+def test_rows_can_be_counted_and_iterated_more_than_once():
+    assert len(TWO) == 2
+    assert list(TWO) == list(TWO) == list(TWO.rows)
+
+
+@pytest.mark.parametrize("count", [0, 2])
+def test_one_needs_exactly_one_row(count):
+    with pytest.raises(LookupError, match=f"the result has {count}"):
+        Rows(TWO.columns, TWO.rows[:count]).one()
+
+
+def test_first_and_scalar_are_none_without_a_row():
+    empty = Rows(TWO.columns, ())
+
+    assert (empty.first(), empty.scalar()) == (None, None)
+    assert (TWO.first(), TWO.scalar()) == ((1, "a", 8), 1)
