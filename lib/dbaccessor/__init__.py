@@ -1,6 +1,6 @@
 """An embedded, replicated SQLite that heals itself: one Dqlite node in this process, owned by one worker.
 
-Programs import what they need from here; docs/how-to/embed-dbaccessor.md has a complete service.
+Programs import what they need from here; docs/how-to/use-from-python.md begins with five lines.
 
 To read the code, begin with `dbaccessor.policy.decide`: it decides what the node does, and `dbaccessor.member.worker`
 does it. CONTRIBUTING.md says what each folder is about, and which others it may import.
@@ -16,7 +16,12 @@ if TYPE_CHECKING:
     from dbaccessor.database.connectors import OutsideConnector
     from dbaccessor.database.database import Database
     from dbaccessor.database.transaction import Transaction
+    from dbaccessor.dbapi.connecting import connect, connect_async
+    from dbaccessor.dqlite.results import Result
+    from dbaccessor.dqlite.rows import Row, Rows
+    from dbaccessor.embedded.clusters import close_all
     from dbaccessor.errors import (
+        ChangesMissed,
         ConstraintFailed,
         DbAccessorError,
         Indefinite,
@@ -28,6 +33,7 @@ if TYPE_CHECKING:
     from dbaccessor.tls.tlscontext import Keyring
 
 __all__ = [
+    "ChangesMissed",
     "ConstraintFailed",
     "Database",
     "DbAccessor",
@@ -39,7 +45,13 @@ __all__ = [
     "OutsideConnector",
     "Overloaded",
     "Refused",
+    "Result",
+    "Row",
+    "Rows",
     "Transaction",
+    "close_all",
+    "connect",
+    "connect_async",
 ]
 
 # The module that defines each exported name. Names that are missing here are in `dbaccessor.errors`.
@@ -48,7 +60,13 @@ _HOMES = {
     "DbAccessor": "dbaccessor.accessor",
     "Keyring": "dbaccessor.tls.tlscontext",
     "OutsideConnector": "dbaccessor.database.connectors",
+    "Result": "dbaccessor.dqlite.results",
+    "Row": "dbaccessor.dqlite.rows",
+    "Rows": "dbaccessor.dqlite.rows",
     "Transaction": "dbaccessor.database.transaction",
+    "close_all": "dbaccessor.embedded.clusters",
+    "connect": "dbaccessor.dbapi.connecting",
+    "connect_async": "dbaccessor.dbapi.connecting",
 }
 
 

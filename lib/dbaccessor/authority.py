@@ -113,7 +113,8 @@ def _issue(kept: Kept, controller_id: str, folder: Path) -> datetime.datetime:
 
 
 def _load(directory: Path) -> Kept:
-    path = directory / FILE_NAME
+    """Read the authority from its folder, or from a copy of its file."""
+    path = directory if directory.is_file() else directory / FILE_NAME
     try:
         kept = decoding.from_json(path.read_bytes(), Kept)
     except FileNotFoundError as error:

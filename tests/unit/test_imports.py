@@ -127,6 +127,7 @@ def test_the_stand_in_for_juju_knows_nothing_of_what_runs_on_it():
 
 # Each folder of lib/dbaccessor imports only modules on top and folders before it in this list.
 FOLDERS = ["dqlite", "state", "tls", "policy", "network", "database", "schema", "recover", "backup", "member"]
+FOLDERS += ["blocking", "accessor", "authority", "ownconf", "process", "embedded", "dbapi", "frameworks", "shell"]
 # On top: what every folder may import. The other modules on top are what programs import, and import the folders.
 FOUNDATION = ["errors", "epoch", "status", "decoding", "timing", "ticks"]
 FOUNDATION += ["conf", "files", "naturalorder", "plaintext", "transports", "unixhttp"]
@@ -162,7 +163,8 @@ def test_c_is_declared_where_the_library_is_loaded_and_guarded_only():
     declaring = {m for m in modules() if {"cffi", "ctypes"} & set(imports(m)) and not m.startswith("localjuju.")}
 
     assert declaring == {
-        f"dbaccessor.dqlite.{name}" for name in ("native", "workarounds.walguard", "workarounds.sqlitehooks")
+        f"dbaccessor.dqlite.{name}"
+        for name in ("native", "functions", "workarounds.walguard", "workarounds.sqlitehooks")
     }
 
 

@@ -319,6 +319,29 @@ async def changed(self, round_, connection, members):
         "tests/unit/dbaccessor/database/test_confirm_beside.py::test_what_a_voter_said_for_an_earlier_read_never_counts",
     ),
     Change(
+        "a blocking read is believed though the voters say nothing",
+        "dbaccessor.blocking.voters:Poll.confirmed_by",
+        "lambda self: original(self) | {voter.name for voter in self._voters}",
+        "tests/unit/dbaccessor/blocking/test_voters.py::test_a_late_answer_never_counts_for_the_next_read",
+    ),
+    Change(
+        "after SQLite has rolled back, the next statements commit one by one",
+        "dbaccessor.blocking.link:Link.is_in_transaction",
+        "lambda self, deadline: True",
+        "tests/functional/dbapi/test_connection.py::test_after_sqlite_has_rolled_back_nothing_runs_until_rollback",
+    ),
+    Change(
+        "a member that has lost its disk founds a second cluster while the others are down",
+        "dbaccessor.embedded.founding:_ask",
+        """
+async def changed(dialer, member, address):
+    answer = await original(dialer, member, address)
+    return Answer(accepted=True) if isinstance(answer, str) else answer
+""",
+        "tests/functional/dbapi/test_members.py"
+        "::test_only_all_members_together_found_a_cluster_and_a_lost_disk_founds_none",
+    ),
+    Change(
         "a COMMIT in doubt is sent again: a row may be written twice",
         "dbaccessor.database.retry:until_done",
         "lambda attempt, deadline, given_up: run_idempotent(attempt, deadline)",
@@ -370,7 +393,8 @@ async def changed(self, *, deadline_seconds=None):
         "a statement that kills nodes is let through",
         "dbaccessor.dqlite.statements:_read_known",
         'lambda sql: original(re.sub("(?i)returning.*", "", sql))',
-        "tests/unit/dbaccessor/dqlite/test_statements.py::test_bad_statements_are_refused_with_their_reason",
+        "tests/unit/dbaccessor/dqlite/test_statements.py"
+        "::test_no_row_returning_write_that_sqlite_accepts_passes_as_a_plain_write",
     ),
 )
 

@@ -1,0 +1,210 @@
+"""What the threads of one process share to reach a cluster: the search for the leader, and the open links.
+
+A statement runs in its caller's thread. Only what is rare goes to the asynchronous client, on a thread of its own: the
+search for the leader, and a confirmation that did not succeed beside the read.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
+from concurrent.futures import CancelledError, Future
+from typing import TypeVar
+
+from dbaccessor import errors
+from dbaccessor.blocking import dialing
+from dbaccessor.blocking.link import Link
+from dbaccessor.blocking.voters import Voters
+from dbaccessor.database import confirm, pool
+from dbaccessor.database.connectors import OutsideConnector
+from dbaccessor.database.dbmetrics import Namespace
+from dbaccessor.database.transaction import PULSE_SECONDS
+from dbaccessor.dqlite import connection, wire
+from dbaccessor.dqlite.results import Result
+from dbaccessor.dqlite.statements import Statement
+from dbaccessor.dqlite.wire import Request, RequestType, Value
+from dbaccessor.dqlite.workarounds import interrupts
+from dbaccessor.network.dial import DialError
+from dbaccessor.schema.namespaces import Databases
+
+_ASK_SECONDS = 0.5
+_CLOSED = "this process has closed its connections to the cluster"
+
+_T = TypeVar("_T")
+
+
+class Client:
+    """Thread-safe. It does not survive a fork: a child makes its own. Deadlines are times of `time.monotonic`."""
+
+    def __init__(self, connector: OutsideConnector) -> None:
+        self.connector = connector
+        self._confirmer = confirm.Confirmer(connector)
+        self.databases = Databases(connector, self._confirmer, defaultdict(Namespace))
+        self._voters = Voters(connector.dialer)
+        self._lock = threading.RLock()  # The garbage collector may end a transaction while this thread holds it.
+        # By database, and by whether they may write. The leader interrupts only links that never write.
+        self._idle: defaultdict[tuple[str, bool], list[Link]] = defaultdict(list)
+        # The links with an open transaction, each with the time for which it may be idle.
+        self._writing: dict[Link, float] = {}
+        self._closed = threading.Event()
+        self._loop = asyncio.new_event_loop()
+        self._threads = [
+            threading.Thread(target=self._loop.run_forever, name="dbaccessor-client", daemon=True),
+            threading.Thread(target=self._keep_links, name="dbaccessor-heartbeat", daemon=True),
+        ]
+        for thread in self._threads:
+            thread.start()
+
+    def submit(self, work: Callable[[], Awaitable[_T]]) -> Future[_T]:
+        """Run `work` on the client's event loop. It must have a deadline."""
+
+        async def run() -> _T:
+            return await work()
+
+        with self._lock:
+            if self._closed.is_set():
+                raise errors.Refused(_CLOSED)
+            return asyncio.run_coroutine_threadsafe(run(), self._loop)
+
+    def call(self, work: Callable[[], Awaitable[_T]]) -> _T:
+        """Do what `submit` does, and wait for the result."""
+        future = self.submit(work)
+        try:
+            return future.result()
+        except CancelledError:
+            raise errors.Refused(_CLOSED) from None
+        finally:
+            future.cancel()
+
+    def take(self, database: str, writes: bool, deadline: float) -> Link:
+        """Return an idle or new link to the leader. Raises NotReady, NotLeader or NoDatabase."""
+        with self._lock:
+            idle = self._idle[database, writes]
+            while idle:
+                link = idle.pop()
+                if link.dialled_as == self.connector.identity:
+                    return link
+                link.close()
+        link, token = self._dial(database, writes, deadline)
+        try:
+            link.ask(Request(RequestType.OPEN, (database, 0, "")), wire.Empty, deadline)
+            if writes:
+                link.ask(connection.KEEP_PAGES, wire.Result, deadline)
+            else:
+                _allow_interrupts(link, token, deadline)
+        except BaseException:
+            link.close()
+            raise
+        return link
+
+    def give_back(self, link: Link, database: str, writes: bool) -> None:
+        """Keep a link that has no open transaction for the next caller."""
+        with self._lock:
+            self._writing.pop(link, None)
+            if self._closed.is_set():
+                link.close()
+            elif link.usable:
+                self._idle[database, writes].append(link)
+
+    def keep_alive(self, link: Link, idle_limit_seconds: float) -> None:
+        """Send heartbeats for the link's transaction until `give_back`, so that it may keep the write lock."""
+        with self._lock:
+            self._writing[link] = idle_limit_seconds
+
+    def distrust(self, leader: str) -> None:
+        """Close the idle links to a node that has failed on another link."""
+        self._close_idle(lambda link: link.name == leader)
+
+    def run_confirmed(
+        self, link: Link, statement: Statement, values: tuple[Value, ...], deadline: float, confirm_seconds: float
+    ) -> Result:
+        """Do `Link.run`, and let a majority confirm that the node led. An error of the statement is confirmed too."""
+        poll = self._voters.poll(link, self._confirmer.known)
+        outcome: Result | errors.Refused
+        try:
+            outcome = link.run(statement, values, deadline, poll.ask)
+        except errors.Refused as error:
+            if link.members is None or not link.usable:
+                raise
+            outcome = error
+        finally:
+            confirmed_by = poll.confirmed_by()
+        members = link.members or ()
+        if not confirm.is_majority(link.name, confirmed_by, members) or link.dialled_as != self.connector.identity:
+            deadline = time.monotonic() + confirm_seconds
+            try:
+                self.call(lambda: self._confirmer.ask_voters(link, members, deadline))
+                link.ask(connection.STILL_LEADS, wire.Result, deadline)
+            except BaseException:
+                link.close()
+                raise
+        if isinstance(outcome, errors.Refused):
+            raise outcome
+        return outcome
+
+    def close(self) -> None:
+        """End the threads, and close the idle links. A transaction that is open can still end."""
+
+        async def close() -> None:
+            self.databases.close()
+            self._confirmer.close()
+            tasks = asyncio.all_tasks() - {asyncio.current_task()}
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, asyncio.sleep(0), return_exceptions=True)
+
+        with self._lock:
+            closing = self.submit(close)
+            self._closed.set()
+        closing.result()
+        self._loop.call_soon_threadsafe(self._loop.stop)
+        for thread in self._threads:
+            thread.join()
+        self._loop.close()
+        self._close_idle(lambda _: True)
+        self._voters.close_idle()
+
+    def _dial(self, database: str, writes: bool, deadline: float) -> tuple[Link, int]:
+        name = self.call(lambda: self.connector.find_leader(deadline=deadline))
+        # Opening would create a misspelled database, which no backup would contain.
+        self.call(lambda: self.databases.require(database, deadline))
+        dialer, token = self.connector.dialer, 0 if writes else interrupts.new_token()
+        caller = dialer.caller
+        try:
+            return Link(
+                dialing.open_socket(dialer, caller, name, "client", token), name, caller, self._is_deposed
+            ), token
+        except DialError as error:
+            raise errors.NotReady(f"no leader could be reached: {error}") from error
+
+    def _is_deposed(self, name: str) -> bool:
+        try:
+            leader = self.call(lambda: self.connector.leader_name(deadline=time.monotonic() + _ASK_SECONDS))
+        except errors.Refused:  # The client is closed. The pending request must not be reported as refused.
+            return False
+        return leader not in ("", name)
+
+    def _keep_links(self) -> None:
+        while not self._closed.wait(PULSE_SECONDS):
+            with self._lock:
+                writing = self._writing.copy()
+            for link, idle_limit_seconds in writing.items():
+                link.beat(idle_limit_seconds)
+            self._close_idle(lambda link: time.monotonic() - link.used_at > pool.IDLE_SECONDS)
+
+    def _close_idle(self, is_meant: Callable[[Link], bool]) -> None:
+        with self._lock:
+            for idle in self._idle.values():
+                for link in list(filter(is_meant, idle)):
+                    idle.remove(link)
+                    link.close()
+
+
+def _allow_interrupts(link: Link, token: int, deadline: float) -> None:
+    try:
+        link.query(interrupts.QUERY, (token,), deadline)
+    except errors.Refused:
+        pass  # A node of an earlier version lacks the function.

@@ -1,0 +1,79 @@
+"""DB-API 2.0 (PEP 249) for the replicated database: `dbaccessor.dbapi.connect(…)`. See docs/reference/dbapi.md."""
+
+from __future__ import annotations
+
+import datetime
+import sqlite3
+
+from dbaccessor.dbapi.connecting import connect
+from dbaccessor.dbapi.connection import Connection
+from dbaccessor.dbapi.cursor import Cursor
+from dbaccessor.dbapi.exceptions import (
+    CommitInDoubt,
+    DatabaseError,
+    DataError,
+    Error,
+    IntegrityError,
+    InterfaceError,
+    InternalError,
+    NotSupportedError,
+    OperationalError,
+    ProgrammingError,
+    Unavailable,
+    Warning,  # noqa: A004
+)
+from dbaccessor.dqlite.rows import Row
+
+__all__ = [
+    "BINARY",
+    "DATETIME",
+    "NUMBER",
+    "ROWID",
+    "STRING",
+    "Binary",
+    "CommitInDoubt",
+    "Connection",
+    "Cursor",
+    "DataError",
+    "DatabaseError",
+    "Date",
+    "DateFromTicks",
+    "Error",
+    "IntegrityError",
+    "InterfaceError",
+    "InternalError",
+    "NotSupportedError",
+    "OperationalError",
+    "ProgrammingError",
+    "Row",
+    "Time",
+    "TimeFromTicks",
+    "Timestamp",
+    "TimestampFromTicks",
+    "Unavailable",
+    "Warning",
+    "apilevel",
+    "connect",
+    "paramstyle",
+    "threadsafety",
+]
+
+apilevel = "2.0"
+threadsafety = 2
+paramstyle = "qmark"
+# This process's SQLite, for frameworks that ask before they connect. The leader's is in `SELECT sqlite_version()`.
+sqlite_version = sqlite3.sqlite_version
+sqlite_version_info = sqlite3.sqlite_version_info
+
+Binary = bytes
+Date = datetime.date
+Time = datetime.time
+Timestamp = datetime.datetime
+DateFromTicks = datetime.date.fromtimestamp
+TimestampFromTicks = datetime.datetime.fromtimestamp
+# SQLite's values have types, but its result columns have none. So `Cursor.description` never has one of these.
+STRING, BINARY, NUMBER, DATETIME, ROWID = str, bytes, float, datetime.datetime, int
+
+
+def TimeFromTicks(ticks: float) -> datetime.time:
+    return TimestampFromTicks(ticks).time()

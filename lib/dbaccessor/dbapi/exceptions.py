@@ -1,0 +1,78 @@
+"""The exceptions of PEP 249, and their translation from `dbaccessor.errors`."""
+
+from __future__ import annotations
+
+from dbaccessor import errors
+
+_TOO_BIG, _MISMATCH = 18, 20
+
+
+class Warning(Exception):  # noqa: A001
+    """Never raised. PEP 249 requires it."""
+
+
+class Error(Exception):
+    """`sqlite_errorcode` is the extended code of SQLite or Dqlite, 0 for none."""
+
+    sqlite_errorcode = 0
+
+
+class InterfaceError(Error):
+    """Never raised. PEP 249 requires it."""
+
+
+class DatabaseError(Error):
+    pass
+
+
+class DataError(DatabaseError):
+    """A value is too large."""
+
+
+class OperationalError(DatabaseError):
+    """Nothing was done. As in sqlite3, this includes wrong SQL and missing tables."""
+
+
+class Unavailable(OperationalError):
+    """Nothing was committed, and repeating the whole transaction may succeed: no leader, or no write lock in time."""
+
+
+class CommitInDoubt(DatabaseError):
+    """The transaction may have been committed. Look at the data before you repeat it.
+
+    This is not an OperationalError, because programs commonly retry after those.
+    """
+
+
+class IntegrityError(DatabaseError):
+    """A row would break a constraint."""
+
+
+class InternalError(DatabaseError):
+    """Never raised. PEP 249 requires it."""
+
+
+class ProgrammingError(DatabaseError):
+    """The call is wrong, or the statement is not possible here. It was not sent."""
+
+
+class NotSupportedError(DatabaseError):
+    """A feature of sqlite3 that needs the database in the caller's own process."""
+
+
+def translate(error: errors.DbAccessorError) -> DatabaseError:
+    translated = _class_of(error)(str(error))
+    translated.sqlite_errorcode = error.code
+    return translated
+
+
+def _class_of(error: errors.DbAccessorError) -> type[DatabaseError]:
+    if isinstance(error, errors.Indefinite):
+        return CommitInDoubt
+    if isinstance(error, errors.LATER):
+        return Unavailable
+    if isinstance(error, errors.ConstraintFailed) or error.code == _MISMATCH:
+        return IntegrityError
+    if error.code == _TOO_BIG:
+        return DataError
+    return ProgrammingError if type(error) is errors.Refused and not error.code else OperationalError

@@ -1,0 +1,26 @@
+"""One member in another process, for the tests that need no fault."""
+
+import contextlib
+
+import pytest
+
+from dbaccessor.schema import quoted
+from embeddedmembers import Members
+
+
+@pytest.fixture(scope="module")
+def alone(tmp_path_factory):
+    with Members(tmp_path_factory.mktemp("alone"), count=1, block=79) as members:
+        members.form(imports=["dbaccessor.frameworks.django.base"])
+        yield members
+
+
+@pytest.fixture
+def empty(alone):
+    """The arguments for a connection to an empty database."""
+    with contextlib.closing(alone.connect()) as db:
+        for (table,) in db.execute("SELECT name FROM sqlite_schema WHERE type = 'table'").fetchall():
+            if not table.startswith(("schema_", "sqlite_")):
+                db.execute(f"DROP TABLE {quoted(table)}")
+        db.commit()
+    return alone.outside

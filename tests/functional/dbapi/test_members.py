@@ -1,0 +1,144 @@
+"""Three members from `dbaccessor.connect`, under TLS: how they found their cluster, and what faults do to a caller."""
+
+import contextlib
+import shutil
+import signal
+import threading
+import time
+
+import pytest
+
+import dbaccessor
+import freezing
+from dbaccessor import dbapi
+from embeddedmembers import Members
+
+
+@pytest.fixture
+def members(tmp_path):
+    with Members(tmp_path) as made:
+        yield made
+
+
+def keys(members):
+    return {key for (key,) in members.connect().execute("SELECT key FROM t")}
+
+
+def test_only_all_members_together_found_a_cluster_and_a_lost_disk_founds_none(members):
+    members.start(0, 1, start_seconds=1.5)
+    assert f"founds the cluster only when all others answer: {members.addresses[2]} port" in members.said(0)
+    assert "no member of cluster embedded answers yet" in members.said(1)
+    members.start(2)
+    assert members.said(2) == "ready"
+    members.connect().executescript("CREATE TABLE t (key); INSERT INTO t VALUES ('kept')")
+
+    members.kill(0, 1, 2)
+    shutil.rmtree(members.root / "0")
+    members.start(0, start_seconds=1.5)
+    assert "only when all others answer" in members.said(0)
+    members.start(1, 2)
+
+    assert [members.said(n) for n in (1, 2)] == ["ready", "ready"]
+    assert keys(members) == {"kept"}
+
+
+def test_every_committed_row_survives_the_loss_of_each_leader(members):
+    members.form()
+    db = members.connect(autocommit=True)
+    db.execute("CREATE TABLE t (key INTEGER PRIMARY KEY, filler)")
+    committed, failed, enough = [], [], threading.Event()
+
+    def write():
+        for key in range(1, 100_000):
+            try:
+                with db.transaction():
+                    assert db.execute("INSERT INTO t VALUES (?, NULL) RETURNING key", (key,)).scalar() == key
+                    # More than SQLite's cache holds is taken back, which a bare node would not replicate.
+                    with contextlib.suppress(dbapi.IntegrityError), db.transaction():
+                        db.execute("INSERT INTO t VALUES (?, zeroblob(3000000))", (-key,))
+                        db.execute("INSERT INTO t VALUES (?, NULL)", (key,))
+                committed.append(key)
+            except dbapi.Unavailable:
+                failed.append(key)
+            except dbapi.CommitInDoubt:
+                pass
+            if enough.is_set():
+                return
+
+    def wait_for_commits():
+        wanted, deadline = len(committed) + 3, time.monotonic() + 60
+        while len(committed) < wanted:
+            assert writer.is_alive() and time.monotonic() < deadline
+            time.sleep(0.02)
+
+    writer = threading.Thread(target=write)
+    writer.start()
+    try:
+        for _ in range(3):
+            wait_for_commits()
+            members.kill(leader := members.leader())
+            wait_for_commits()
+            members.start(leader)
+            assert members.said(leader) == "ready"
+    finally:
+        enough.set()
+        writer.join()
+
+    found = keys(members)
+    assert found >= set(committed)
+    assert not found & set(failed) and min(found) > 0
+
+
+def test_a_commit_that_a_frozen_leader_does_not_answer_is_in_doubt(members):
+    members.form()
+    db = members.connect()
+    db.executescript("CREATE TABLE t (key)")
+    leader = members.leader()
+    db.execute("INSERT INTO t VALUES ('doubt')")
+
+    freezing.freeze(members.processes[leader])
+
+    with pytest.raises(dbapi.CommitInDoubt):
+        db.commit()
+    assert db.execute("SELECT count(*) FROM t").scalar() == 0
+
+
+def test_a_leader_without_its_voters_answers_no_read(members):
+    members.form()
+    db = members.connect(autocommit=True)
+    db.executescript("CREATE TABLE t (key); INSERT INTO t VALUES ('old')")
+    impatient = members.connect(autocommit=True, wait_seconds=0.3)
+    leader = members.leader()
+    for statement in ("SELECT key FROM t", "UPDATE t SET key = 'new' WHERE key = 'none'"):
+        for _ in range(100):  # By now, statements are confirmed beside the read.
+            db.execute(statement)
+        others = [process for n, process in members.processes.items() if n != leader]
+        for process in others:
+            freezing.freeze(process)
+
+        with pytest.raises(dbapi.Unavailable):
+            impatient.execute(statement)
+
+        for process in others:
+            process.send_signal(signal.SIGCONT)
+        leader = members.leader()
+
+
+@pytest.mark.parametrize(
+    ("changes", "reason"),
+    [
+        ({"address": "127.0.0.99"}, "address 127.0.0.99 is not among the members"),
+        ({"address": "db1.example:9000"}, "'db1.example:9000' is not an IP address"),
+        ({"address": "0.0.0.0"}, "names no machine"),
+        ({"directory": None}, "needs a directory"),
+        ({"secret": "/nonexistent"}, "does not exist: make one with"),
+        ({"secret": __file__}, "is damaged"),
+        ({"secret": None, "address": "10.0.0.1", "members": "10.0.0.1, 10.0.0.2"}, "need TLS and a secret"),
+        ({"address": None}, "for a client, only directory or only members"),
+        ({"address": None, "members": (), "secret": None}, "no member has run in"),
+        ({"port": 0}, "0 is not a port"),
+    ],
+)
+def test_wrong_arguments_name_the_remedy(members, changes, reason):
+    with pytest.raises(dbapi.ProgrammingError, match=reason):
+        dbaccessor.connect(**{**members.arguments(0), **changes})

@@ -1,0 +1,76 @@
+"""Processes that each call `dbaccessor.connect` and then wait. Run as a program, this is one of them."""
+
+import json
+import os
+import select
+import sys
+
+import dbaccessor
+import preloaded
+from dbaccessor import authority, dbapi
+
+
+class Members:
+    """Members on loopback addresses under TLS, by number. A context manager that ends what it started."""
+
+    def __init__(self, root, count=3, block=78):
+        self.root = root
+        self.addresses = [f"127.{block}.{os.getpid() % 250}.{10 + n}" for n in range(count)]
+        self.processes = {}
+        authority.found(root / "authority")
+        authority.sign_client(root / "authority", root / "client")
+        self.outside = {"members": self.addresses, "tls": str(root / "client")}
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        dbaccessor.close_all()
+        self.kill(*self.processes)
+
+    def arguments(self, n):
+        place = {"directory": str(self.root / str(n)), "address": self.addresses[n], "members": self.addresses}
+        return {**place, "secret": str(self.root / "authority" / authority.FILE_NAME)}
+
+    def start(self, *numbers, imports=(), **options):
+        for n in numbers:
+            words = [json.dumps({**self.arguments(n), **options}), *imports]
+            self.processes[n] = preloaded.converse("embeddedmembers", words, preloaded.environment())
+
+    def said(self, n):
+        """Return "ready" when the member's call has returned, or else its error."""
+        assert select.select([self.processes[n].stdout], [], [], 90)[0], f"member {n} says nothing"
+        return self.processes[n].stdout.readline().strip()
+
+    def form(self, **options):
+        self.start(*range(len(self.addresses)), **options)
+        assert [self.said(n) for n in self.processes] == ["ready"] * len(self.addresses)
+
+    def leader(self):
+        self.connect().execute("SELECT 1")
+        client = dbaccessor.connect(**self.outside)._session._client
+        name = client.call(lambda: client.connector.find_leader(deadline=client._loop.time() + 30))
+        return self.addresses.index(name.split("-")[1])
+
+    def connect(self, **options):
+        return dbaccessor.connect(**self.outside, **{"wait_seconds": 30, **options})
+
+    def kill(self, *numbers):
+        for n in numbers:
+            process = self.processes.pop(n)
+            process.kill()
+            process.wait(30)
+            process.stdin.close()
+            process.stdout.close()
+
+
+if __name__ == "__main__":
+    for module in sys.argv[2:]:
+        __import__(module)
+    try:
+        dbaccessor.connect(**json.loads(sys.argv[1]))
+    except dbapi.Error as error:
+        print(error, flush=True)
+    else:
+        print("ready", flush=True)
+    sys.stdin.read()
