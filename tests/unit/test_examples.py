@@ -42,6 +42,7 @@ def test_mypy_accepts_every_example_under_its_strictest_rules(tmp_path: Path):
         files.append(tmp_path / f"example_{number}.py")
         files[-1].write_text(parameter.values[0])
     mypy = [sys.executable, "-m", "mypy", "--strict", "--config-file=", "--follow-imports=silent"]
+    mypy.append("--disable-error-code=import-untyped")  # Django has no types.
 
     done = subprocess.run(
         [*mypy, f"--cache-dir={tmp_path}", *files], cwd=ROOT / "lib", capture_output=True, text=True, check=False

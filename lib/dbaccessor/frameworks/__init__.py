@@ -1,0 +1,1 @@
+"""The dialects for SQLAlchemy, and the backend for Django. Nothing else here imports these frameworks."""

@@ -1,0 +1,85 @@
+"""SQLAlchemy's dialect `dbaccessor+async:///DATABASE?…`. Each DB-API connection runs on a thread of its own.
+
+A shared pool of threads would not do: if all its threads waited for the write lock, the holder could not commit.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, TypeVar, cast
+
+from sqlalchemy import pool
+from sqlalchemy.engine import URL, AdaptedConnection
+from sqlalchemy.util import await_only
+
+from dbaccessor import dbapi
+from dbaccessor.dqlite.parameters import Parameters
+from dbaccessor.frameworks.dialect import Dialect
+
+_T = TypeVar("_T")
+
+
+class _Connection(AdaptedConnection):
+    """Looks blocking to SQLAlchemy, which calls it in a greenlet."""
+
+    def __init__(self, connect: Callable[[], dbapi.Connection]) -> None:
+        self._thread = ThreadPoolExecutor(1, "dbaccessor-sqlalchemy")
+        self.blocking = self.call(connect)
+        self._connection = cast(Any, self.blocking)
+
+    def call(self, fn: Callable[..., _T], *arguments: object) -> _T:
+        return await_only(asyncio.get_running_loop().run_in_executor(self._thread, fn, *arguments))
+
+    def cursor(self) -> _Cursor:
+        return _Cursor(self)
+
+    def commit(self) -> None:
+        self.call(self.blocking.commit)
+
+    def rollback(self) -> None:
+        self.call(self.blocking.rollback)
+
+    def close(self) -> None:
+        """Return at once. The thread rolls back and ends, after a statement that may still run for a cancelled task."""
+        with contextlib.suppress(RuntimeError):  # It is closed already.
+            self._thread.submit(self.blocking.close)
+        self._thread.shutdown(wait=False)
+
+
+class _Cursor(dbapi.Cursor):
+    def __init__(self, adapted: _Connection) -> None:
+        super().__init__(adapted.blocking)
+        self._call = adapted.call
+
+    def execute(self, sql: str, parameters: Parameters = ()) -> dbapi.Cursor:
+        return self._call(super().execute, sql, parameters)
+
+    def executemany(self, sql: str, many: Iterable[Parameters]) -> dbapi.Cursor:
+        return self._call(super().executemany, sql, many)
+
+    async def _async_soft_close(self) -> None:
+        """Do nothing: the rows are in memory. SQLAlchemy calls this."""
+
+
+class AsyncDialect(Dialect):
+    driver = "async"
+    supports_statement_cache = True
+    is_async = True
+    has_terminate = True
+
+    @classmethod
+    def get_pool_class(cls, url: URL) -> type[pool.Pool]:
+        return pool.AsyncAdaptedQueuePool
+
+    def connect(self, *cargs: Any, **cparams: Any) -> Any:
+        return _Connection(functools.partial(super().connect, *cargs, **cparams))
+
+    def get_driver_connection(self, connection: Any) -> Any:
+        return connection.blocking
+
+    def do_terminate(self, dbapi_connection: Any) -> None:
+        dbapi_connection.close()

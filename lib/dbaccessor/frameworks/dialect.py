@@ -1,0 +1,109 @@
+"""SQLAlchemy's dialect `dbaccessor:///DATABASE?…`. The query has the arguments of `dbaccessor.connect`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Any, Final
+
+from sqlalchemy import exc, pool
+from sqlalchemy.dialects.sqlite.base import SQLiteDialect
+from sqlalchemy.engine import URL, Connection
+
+from dbaccessor import dbapi
+from dbaccessor.dqlite.functions import FUNCTIONS
+from dbaccessor.dqlite.workarounds import columntypes
+from dbaccessor.schema.namespaces import OWN_TABLES
+
+# Queries before a transaction's first write run by themselves, as with sqlite3. SERIALIZABLE locks at the first query.
+_LEVELS: Final = ("READ COMMITTED", "SERIALIZABLE", "AUTOCOMMIT")
+
+
+def _boolean(text: str) -> bool:
+    return bool(("false", "true", "0", "1", "off", "on").index(text.lower()) % 2)
+
+
+_ARGUMENTS: Final[dict[str, Callable[[str], object]]] = {
+    **dict.fromkeys(("directory", "address", "members", "secret", "tls", "cluster", "departed", "failure_domain"), str),
+    **dict.fromkeys(("port", "network_latency_ms"), int),
+    **dict.fromkeys(("start_seconds", "wait_seconds", "statement_seconds", "idle_seconds"), float),
+    "foreign_keys": _boolean,
+}
+
+
+class Dialect(SQLiteDialect):
+    """SQLite's SQL, and its name too, so that Alembic and `sqlite_…` arguments work.
+
+    A failover ends no connection of the pool, because a DB-API connection finds the new leader by itself.
+    """
+
+    driver = "sync"
+    supports_statement_cache = True
+    returns_native_bytes = True
+
+    @classmethod
+    def import_dbapi(cls) -> Any:
+        return dbapi
+
+    @classmethod
+    def get_pool_class(cls, url: URL) -> type[pool.Pool]:
+        return pool.QueuePool
+
+    def create_connect_args(self, url: URL) -> tuple[list[Any], dict[str, Any]]:
+        if url.host or url.port or url.username or url.password:
+            raise exc.ArgumentError(
+                "this URL has no host: write dbaccessor:///DATABASE?directory=…&address=…&members=…"
+            )
+        arguments: dict[str, Any] = {"database": url.database} if url.database else {}
+        for name, values in url.normalized_query.items():
+            if name not in _ARGUMENTS:
+                raise exc.ArgumentError(f"the URL has the unknown argument {name}; there are {', '.join(_ARGUMENTS)}")
+            text = ",".join(values)
+            try:
+                arguments[name] = _ARGUMENTS[name](text)
+            except ValueError:
+                raise exc.ArgumentError(f"{text!r} in the URL is not valid for {name}") from None
+        return [], arguments
+
+    @classmethod
+    def get_async_dialect_cls(cls, url: URL) -> type[Dialect]:
+        from dbaccessor.frameworks.asyncdialect import AsyncDialect
+
+        return AsyncDialect
+
+    def connect(self, *cargs: Any, **cparams: Any) -> Any:
+        connection = dbapi.connect(*cargs, **cparams)
+        connection.named_rows = False
+        return connection
+
+    def is_disconnect(self, e: Exception, connection: Any, cursor: Any) -> bool:
+        return isinstance(e, dbapi.ProgrammingError) and "closed database" in str(e)
+
+    def get_isolation_level_values(self, dbapi_connection: Any) -> Any:
+        return _LEVELS
+
+    def get_isolation_level(self, dbapi_connection: Any) -> Any:
+        return "SERIALIZABLE" if self.get_driver_connection(dbapi_connection).serializable else "READ COMMITTED"
+
+    def set_isolation_level(self, dbapi_connection: Any, level: str) -> None:
+        connection = self.get_driver_connection(dbapi_connection)
+        connection.autocommit, connection.serializable = level == "AUTOCOMMIT", level == "SERIALIZABLE"
+
+    def detect_autocommit_setting(self, dbapi_conn: Any) -> bool:
+        return bool(self.get_driver_connection(dbapi_conn).autocommit)
+
+    def get_table_names(self, connection: Connection, *args: Any, **kw: Any) -> list[str]:
+        return [name for name in super().get_table_names(connection, *args, **kw) if name not in OWN_TABLES]
+
+    def _get_server_version_info(self, connection: Connection) -> tuple[int, ...]:
+        return tuple(map(int, connection.exec_driver_sql("SELECT sqlite_version()").scalar_one().split(".")))
+
+    def _resolve_type_affinity(self, type_: str) -> Any:
+        return super()._resolve_type_affinity(columntypes.as_declared(type_))
+
+
+def _regexp(pattern: str, text: str | None) -> bool | None:
+    return None if text is None else re.search(pattern, text) is not None
+
+
+FUNCTIONS.create_function("regexp", 2, _regexp, deterministic=True)

@@ -1,0 +1,25 @@
+"""Settings for Django's own tests. MEMBER has the arguments of a member as JSON."""
+
+import json
+import os
+
+from dbaccessor.frameworks.django import base
+
+DATABASES = {
+    alias: {"ENGINE": "dbaccessor.frameworks.django", "NAME": alias, "OPTIONS": json.loads(os.environ["MEMBER"])}
+    for alias in ("default", "other")
+}
+SECRET_KEY = "only for tests"
+PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]
+DEFAULT_AUTO_FIELD = "django.db.models.AutoField"
+USE_TZ = False
+
+# The tests that cannot pass, by reason.
+EXCLUDED = {
+    "A raw cursor returns a date as text, because Dqlite does not send the columns' declared types.": {
+        "schema.tests.SchemaTests.test_add_datefield_and_datetimefield_use_effective_default",
+    },
+}
+
+_skips = base.Features.django_test_skips.func
+base.Features.django_test_skips = property(lambda features: {**_skips(features), **EXCLUDED})

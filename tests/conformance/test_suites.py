@@ -1,0 +1,58 @@
+"""The test suites of SQLAlchemy and Django, against three members under TLS, from a follower's machine."""
+
+import json
+import os
+import subprocess
+import sys
+import tarfile
+from pathlib import Path
+
+import django
+import pytest
+import sqlalchemy as sa
+
+from embeddedmembers import Members
+
+HERE = Path(__file__).parent
+DOWNLOADS = HERE.parents[1] / "build" / "conformance"
+QUERY_TESTS = """
+    basic transactions transaction_hooks lookup queries aggregation expressions bulk_create get_or_create update delete
+    many_to_many datetimes dates model_fields db_functions
+"""
+SCHEMA_TESTS = "schema introspection constraints migrations"
+
+
+@pytest.fixture
+def follower(tmp_path):
+    """The arguments of a member that does not lead."""
+    with Members(tmp_path, block=81) as members:
+        members.form(imports=["dbaccessor.frameworks.django.base"])
+        yield members.arguments((members.leader() + 1) % 3)
+
+
+@pytest.fixture(scope="session")
+def django_tests():
+    """The folder of Django's tests, which only its source package has."""
+    name = f"django-{django.__version__}"
+    if not (DOWNLOADS / name).exists():
+        download = ["download", "--no-deps", "--no-binary", ":all:", "--no-build-isolation", "--dest", DOWNLOADS]
+        subprocess.run([sys.executable, "-m", "pip", *download, f"django=={django.__version__}"], check=True)
+        with tarfile.open(DOWNLOADS / f"{name}.tar.gz") as archive:
+            archive.extractall(DOWNLOADS, [member for member in archive if member.name.startswith(f"{name}/tests/")])
+    return DOWNLOADS / name / "tests"
+
+
+@pytest.mark.parametrize("driver", ["dbaccessor", "dbaccessor+async"])
+def test_sqlalchemy(follower, driver):
+    url = sa.URL.create(driver, database="main", query={"directory": follower["directory"]})
+    options = ["-q", "--tb=short", "-p", "no:cacheprovider", "-c", "test.cfg", "--dburi", str(url), "suite.py"]
+
+    assert subprocess.run([sys.executable, "-m", "pytest", *options], cwd=HERE / "alchemy").returncode == 0
+
+
+@pytest.mark.parametrize("labels", [QUERY_TESTS, SCHEMA_TESTS], ids=["queries", "schema"])
+def test_django(follower, django_tests, labels):
+    environment = {**os.environ, "PYTHONPATH": str(HERE), "MEMBER": json.dumps(follower)}
+    line = [sys.executable, "runtests.py", "--settings=djangosettings", "--parallel=1", "--noinput", *labels.split()]
+
+    assert subprocess.run(line, cwd=django_tests, env=environment).returncode == 0

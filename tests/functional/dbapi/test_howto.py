@@ -1,0 +1,107 @@
+"""The programs of docs/how-to/use-from-python.md run as they stand there."""
+
+import contextlib
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+import urllib.request
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[3]
+PAGE = (ROOT / "docs" / "how-to" / "use-from-python.md").read_text()
+NETWORK = f"127.80.{os.getpid() % 250}."
+
+# The rest of a Django project.
+SETTINGS = "SECRET_KEY = ROOT_URLCONF = 'urls'; ALLOWED_HOSTS = ['*']\n"
+SETTINGS += "INSTALLED_APPS = ['django.contrib.contenttypes', 'django.contrib.auth']\n"
+URLS = """
+import uuid
+from django.contrib.auth.models import User
+from django.http import HttpResponse
+from django.urls import path
+
+def join(request):
+    User.objects.create(username=uuid.uuid4().hex)
+    return HttpResponse(str(User.objects.filter(date_joined__month__gte=1).count()))
+
+urlpatterns = [path("", join)]
+"""
+
+
+@pytest.fixture
+def start(tmp_path):
+    """Write the page's programs, with loopback addresses of our own. Return a function that starts Python there."""
+    for name, program in re.findall(r'```python\n(?="""([\w.]+):)(.*?)```', PAGE, re.DOTALL):
+        (tmp_path / name).write_text(program.replace("127.0.0.", NETWORK))
+    environment = {**os.environ, "PYTHONPATH": str(ROOT / "lib"), "DJANGO_SETTINGS_MODULE": "settings"}
+    environment |= {"DB_DIRECTORY": "data", "DB_ADDRESS": NETWORK + "9", "DB_MEMBERS": NETWORK + "9"}
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+
+    def kill(process):
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+
+    def run(*words):
+        line = [sys.executable, *words]
+        process = subprocess.Popen(line, cwd=tmp_path, env=environment, text=True, start_new_session=True, **pipes)
+        started.enter_context(process)
+        started.callback(kill, process)
+        return process
+
+    with contextlib.ExitStack() as started:
+        yield run
+
+
+def finish(process, typed=""):
+    said = process.communicate(typed, timeout=90)[0]
+    assert process.returncode == 0, said
+    return said
+
+
+def test_three_members_start_together_and_stop_quietly_at_exit(start):
+    members = [start("visits.py", str(n), f"{NETWORK}{n}") for n in (1, 2, 3)]
+
+    assert sorted(member.stdout.readline() for member in members) == ["1\n", "2\n", "3\n"]
+    assert finish(members[0], "\n") == ""
+    assert finish(start("visitors.py", "2", NETWORK + "2")).split() == [f"{NETWORK}{n}" for n in (1, 2, 3)]
+    assert "Traceback" not in "".join(finish(member, "\n") for member in members[1:])
+
+
+def test_django_runs_under_gunicorn_with_manage_py_beside_it_and_replaces_its_workers(start, tmp_path):
+    with (tmp_path / "settings.py").open("a") as settings:
+        settings.write(SETTINGS)
+    (tmp_path / "urls.py").write_text(URLS)
+    server = start("-m", "gunicorn", "--workers", "2", "--bind", f"{NETWORK}9:18080", "wsgi")
+    lock = tmp_path / "data" / "controllerd.lock"
+
+    def owner():
+        with contextlib.suppress(FileNotFoundError):
+            found = re.search(
+                rf"FLOCK +ADVISORY +WRITE (\d+) \S+:{lock.stat().st_ino} ", Path("/proc/locks").read_text()
+            )
+            return found and int(found[1])
+
+    def wait_for_owner(other_than=None):
+        deadline = time.monotonic() + 60
+        while (pid := owner()) in (None, other_than):
+            assert server.poll() is None and time.monotonic() < deadline
+            time.sleep(0.05)
+        return pid
+
+    def join():
+        with urllib.request.urlopen(f"http://{NETWORK}9:18080/", timeout=60) as answer:
+            return int(answer.read())
+
+    first = wait_for_owner()
+    assert "Applying auth.0001_initial... OK" in finish(start("-m", "django", "migrate"))
+    assert [join(), join()] == [1, 2]
+    os.kill(first, signal.SIGKILL)
+    wait_for_owner(other_than=first)
+    assert join() == 3
+    server.terminate()
+    assert "Traceback" not in finish(server)
