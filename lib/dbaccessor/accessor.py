@@ -14,19 +14,24 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 from collections.abc import AsyncGenerator, Sequence
 from pathlib import Path
 from typing import Any, cast
 
-from dbaccessor import errors
+from dbaccessor import decoding, errors
 from dbaccessor.backup import backupstream as backup
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.database import retry
 from dbaccessor.database.database import Database
 from dbaccessor.dqlite import native
+from dbaccessor.member import statussocket
 from dbaccessor.member.worker import Worker
 from dbaccessor.schema import Patch
 from dbaccessor.state import directorylock
+from dbaccessor.status import Status
+
+log = logging.getLogger(__name__)
 
 _LOOK_SECONDS = 0.05
 
@@ -61,7 +66,7 @@ class DbAccessor:
         except directorylock.Owned as error:
             raise errors.NotReady(str(error)) from error
         self._worker = Worker(self._state_dir, self._version)
-        self._task = asyncio.create_task(self._worker.run())
+        self._task = asyncio.create_task(self._run(self._worker))
         self._task.add_done_callback(self._ended)
         try:
             await self._until_ready(self._worker)
@@ -72,6 +77,14 @@ class DbAccessor:
 
     async def __aexit__(self, *_: object) -> None:
         await self._stop()
+
+    async def _run(self, worker: Worker) -> None:
+        async with contextlib.AsyncExitStack() as stack:
+            try:
+                await stack.enter_async_context(statussocket.serving(self._state_dir, worker.status))
+            except OSError as error:  # A full disk must not keep the node from starting.
+                log.warning("`dbaccessor status` will not work for %s: %s", self._state_dir, error)
+            await worker.run()
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         """If the node's worker has failed, cancel the `async with` block, which must not go on without the node."""
@@ -186,6 +199,10 @@ class DbAccessor:
     def status(self) -> dict[str, Any]:
         """Return the node's part of the status document (docs/reference/status.md)."""
         return self._running.status()
+
+    def describe(self) -> Status:
+        """Return what `status` returns, as a typed object."""
+        return decoding.convert(self.status(), Status)
 
     def nudge(self) -> None:
         """Read controller.conf now instead of within two seconds. Any thread may call this."""

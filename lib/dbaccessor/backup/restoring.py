@@ -9,6 +9,8 @@ from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
+import msgspec
+
 from dbaccessor.backup import archive, databaselist
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.dqlite import localnode, node
@@ -29,14 +31,23 @@ class Restored:
 
 
 def restore(
-    file: Path, into: Path, *, put_aside: bool, new_cluster: bool, force: bool, progress: Callable[[str], None]
+    file: Path,
+    into: Path,
+    *,
+    put_aside: bool,
+    new_cluster: bool,
+    force: bool,
+    progress: Callable[[str], None],
+    member: str | None = None,
 ) -> Restored:
     """Restore `file` into the state directory `into`, which the caller has locked.
+
+    If `into` has no controller.conf, the data goes to the controller `member`, by default to the one that made `file`.
 
     Raises BadArchive, CannotRecover or OSError. After an error, nothing has changed. The only exception is a
     CannotRecover whose text says that the restore stopped half way.
     """
-    manifest, where = prepare(file, into, put_aside=put_aside, new_cluster=new_cluster, force=force)
+    manifest, where = prepare(file, into, put_aside=put_aside, new_cluster=new_cluster, force=force, member=member)
     rows: dict[str, dict[str, int]] = {}
 
     def build(staging: Path, identity: Identity) -> tuple[Known, ...]:
@@ -102,14 +113,18 @@ def _refuse(_name: str) -> int:
     raise ConnectionRefusedError("the only member connects to no other node")
 
 
-def prepare(file: Path, into: Path, *, put_aside: bool, new_cluster: bool, force: bool) -> tuple[Manifest, Target]:
+def prepare(
+    file: Path, into: Path, *, put_aside: bool, new_cluster: bool, force: bool, member: str | None = None
+) -> tuple[Manifest, Target]:
     """Check whether `restore` can work, and return what it restores, and where.
 
     Changes nothing, so it is safe while controllerd runs. Raises BadArchive, CannotRecover or OSError if `restore`
     would refuse.
     """
     manifest, _ = archive.unpack(file, None)
-    where = _target(into, manifest, new_cluster)
+    where = _target(
+        into, msgspec.structs.replace(manifest, controller_id=member or manifest.controller_id), new_cluster
+    )
     if where.store.has_files() and not put_aside:
         raise CannotRecover(f"{into} holds data: to move this data to {into / 'aside'}, add --put-aside")
     return manifest, newcluster.ask_other_controllers(where, force=force)

@@ -1,0 +1,8 @@
+"""`python -m dbaccessor` is the command `dbaccessor`."""
+
+import sys
+
+from dbaccessor.shell.commands import main
+
+if __name__ == "__main__":
+    sys.exit(main())

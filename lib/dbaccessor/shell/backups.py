@@ -1,0 +1,131 @@
+"""`dbaccessor backup`, `restore`, `export` and `import`. Each function returns what it did, in words."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import datetime
+import os
+import sqlite3
+import tempfile
+from collections import defaultdict
+from collections.abc import AsyncGenerator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import cast
+
+from dbaccessor import errors, files
+from dbaccessor.backup import archive, backupstream, restoring, sqlitefiles
+from dbaccessor.backup.archive import Manifest
+from dbaccessor.database.confirm import Confirmer
+from dbaccessor.database.dbmetrics import Namespace
+from dbaccessor.dqlite import native
+from dbaccessor.embedded import settings
+from dbaccessor.epoch import Epoch
+from dbaccessor.recover import newcluster
+from dbaccessor.schema import namespaces
+from dbaccessor.schema.namespaces import OWN_TABLES, Databases
+
+
+@dataclass(frozen=True)
+class Target:
+    """`member` is the id of the member that gets the data, if its directory does not say so."""
+
+    member: str | None
+    put_aside: bool
+    force: bool
+
+
+def back_up(directory: Path, file: Path) -> str:
+    manifest = asyncio.run(_back_up(directory, file, None))
+    return f"{file} has the databases {', '.join(entry.name for entry in manifest.databases)}, and is checked"
+
+
+def export(directory: Path, file: Path, database: str) -> str:
+    if file.exists():
+        # A program may have it open, or it may have a write-ahead log that would damage the new content.
+        raise errors.Refused(f"{file} exists: name a new file")
+    with tempfile.TemporaryDirectory(prefix=".export-", dir=file.parent) as name:
+        folder = Path(name)
+        asyncio.run(_back_up(directory, folder / "backup.tar", database))
+        unpacked = archive.unpack(folder / "backup.tar", folder)[1][database]
+        try:
+            sqlitefiles.make_plain(unpacked)
+        except sqlite3.Error as error:
+            raise errors.Refused(f"{database} cannot be exported: {error}") from error
+        unpacked.chmod(0o600)
+        files.sync(unpacked)
+        unpacked.rename(file)
+    return f"{file} is a plain SQLite file with the content of {database}"
+
+
+def restore(directory: Path, file: Path, target: Target) -> str:
+    _prepare(directory, target)
+    with newcluster.owning([directory]):
+        done = restoring.restore(
+            file,
+            directory,
+            put_aside=target.put_aside,
+            new_cluster=False,
+            force=target.force,
+            progress=lambda _: None,
+            member=target.member,
+        )
+    counts = [
+        f"{name}: {sum(count for table, count in tables.items() if table not in OWN_TABLES)} rows"
+        for name, tables in done.rows.items()
+        if name != namespaces.CONTROLLER
+    ]
+    return "\n".join([*counts, f"start member {done.identity.controller_id} in {directory}, and then the others"])
+
+
+def import_file(directory: Path, file: Path, database: str, cluster: str | None, target: Target) -> str:
+    namespaces.check_name(database)
+    known = newcluster.configuration_of(directory)
+    member = known.controller_id if known else target.member
+    if member is None:
+        raise errors.Refused(f"no member has run in {directory}: add --member with the address of the one that will")
+    cluster = cluster or (known.cluster_uuid if known else settings.DEFAULT_CLUSTER)
+    _prepare(directory, target)
+    with tempfile.TemporaryDirectory(prefix=".import-", dir=directory) as folder:
+        backup = sqlitefiles.to_backup(file, database, _manifest(member, cluster, Epoch(0, "")), Path(folder))
+        return restore(directory, backup, target)
+
+
+def _prepare(directory: Path, target: Target) -> None:
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    known = newcluster.configuration_of(directory)
+    if known and target.member not in (None, known.controller_id):
+        raise errors.Refused(f"{directory} belongs to member {known.controller_id}, not to {target.member}")
+    if directory.stat().st_uid != os.geteuid():
+        raise errors.Refused(f"run this as the user that owns {directory}, or the service cannot read the new files")
+
+
+async def _back_up(directory: Path, file: Path, only: str | None) -> Manifest:
+    connector = settings.parse(directory, None, ()).connector()
+    own = newcluster.configuration_of(directory)
+    assert own is not None
+    with (
+        contextlib.closing(Confirmer(connector)) as confirmer,
+        contextlib.closing(Databases(connector, confirmer, defaultdict(Namespace))) as databases,
+    ):
+        listed = await databases.names()
+    if only is not None and only not in listed:
+        raise errors.NoDatabase(f"there is no database {only}; there are {', '.join(listed)}")
+    caller = connector.dialer.caller
+    assert caller.epoch is not None
+    # Only a member may copy the leader's files. This process shows the certificate of the member in `directory`.
+    dialer = dataclasses.replace(connector.dialer, caller=dataclasses.replace(caller, controller_id=own.controller_id))
+    manifest = _manifest(own.controller_id, caller.cluster_uuid, caller.epoch)
+    parts = backupstream.stream(connector, dialer, directory, listed if only is None else [only], listed, manifest)
+    async with contextlib.aclosing(cast("AsyncGenerator[bytes, None]", parts)):
+        return await backupstream.to_file(file, parts)
+
+
+def _manifest(member: str, cluster: str, epoch: Epoch) -> Manifest:
+    made = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
+    library = native.load().version
+    return Manifest(
+        made=made, version="0", dqlite_version=library, controller_id=member, cluster_uuid=cluster, epoch=epoch
+    )

@@ -1,0 +1,88 @@
+"""The command `dbaccessor` on real members."""
+
+import contextlib
+import json
+import sqlite3
+
+import pytest
+
+import dbaccessor
+from dbaccessor.shell import commands
+from embeddedmembers import Members
+
+
+@pytest.fixture
+def run(capsys):
+    def run(*words, status=0):
+        found = commands.main(list(map(str, words)))
+        said = capsys.readouterr()
+        assert found == status, said
+        return said.err if status in (1, 5) else said.out
+
+    return run
+
+
+@pytest.fixture
+def directory(alone, empty):
+    return alone.root / "0"
+
+
+def dump(path):
+    with contextlib.closing(sqlite3.connect(path)) as database:
+        return sorted(line.replace("(0)", "") for line in database.iterdump())
+
+
+def test_status_names_the_members_or_says_that_none_runs(run, alone, directory, tmp_path):
+    assert f"{alone.addresses[0]}:17666  answers, leader, here" in run("status", directory)
+    assert json.loads(run("status", directory, "--format", "json"))["cluster"]["health"] == "healthy"
+    assert "no member answers in" in run("status", tmp_path, status=5)
+
+
+def test_sql_writes_only_when_allowed_and_escapes_what_it_prints(run, directory):
+    script = "CREATE TABLE t (a, b); INSERT INTO t VALUES (char(27) || '[2J', x'00'), (NULL, 9e999)"
+    assert "add --write" in run("sql", directory, script, status=1)
+    assert run("sql", directory, "--write", script) == "rows changed: 2\n"
+    assert "had no COMMIT" in run("sql", "--write", directory, "BEGIN; DELETE FROM t", status=1)
+
+    assert run("sql", directory, "SELECT * FROM t").split() == ["a", "b", "\\x1b[2J", "x'00'", "NULL", "inf"]
+    found = json.loads(run("sql", "--format", "json", directory, "SELECT b FROM t"))
+    assert found["rows"] == [[{"blob": "00"}], [{"real": "inf"}]]
+    assert "t" in run("sql", directory, ".tables").split()
+
+
+def test_wrong_files_and_names_change_nothing(run, directory, tmp_path):
+    (tmp_path / "text").write_text("not a database " * 100)
+    new = ("import", tmp_path / "new")
+
+    assert "add --member" in run(*new, tmp_path / "text", status=1)
+    assert "not a database" in run(*new, tmp_path / "text", "--member", "127.0.0.1", status=1)
+    assert "cannot be imported" in run(*new, tmp_path / "missing", "--member", "127.0.0.1", status=1)
+    assert "exists: name a new file" in run("export", directory, tmp_path / "text", status=1)
+    assert "there is no database maim" in run("export", directory, tmp_path / "out", "--database", "maim", status=1)
+    assert "stop it first" in run("restore", directory, tmp_path / "text", "--put-aside", status=1)
+    assert sorted(path.name for path in tmp_path.rglob("*")) == ["new", "text"]
+
+
+def test_a_file_is_imported_backed_up_restored_and_exported_unchanged(run, tmp_path):
+    source = tmp_path / "my #1.sqlite"
+    with contextlib.closing(sqlite3.connect(source)) as local, Members(tmp_path, block=82) as members:
+        local.executescript(
+            "PRAGMA page_size = 1024; PRAGMA journal_mode = WAL;"
+            "CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, done BOOLEAN, at DATETIME);"
+            "CREATE INDEX i ON t (at); INSERT INTO t (done, at) VALUES ('text', 1.5), (NULL, NULL)"
+        )
+        rows = local.execute("SELECT * FROM t").fetchall()
+        assert "main: 2 rows" in run("import", tmp_path / "1", source, "--member", members.addresses[1])
+        members.form()
+        assert members.connect().execute("SELECT * FROM t").fetchall() == rows
+        run("backup", tmp_path / "2", tmp_path / "backup.tar")
+        members.connect().executescript("DELETE FROM t")
+
+        members.kill(0, 1, 2)
+        dbaccessor.close_all()
+        assert "add --put-aside" in run("restore", tmp_path / "0", tmp_path / "backup.tar", status=1)
+        run("restore", tmp_path / "0", tmp_path / "backup.tar", "--put-aside")
+        members.form()
+        run("export", tmp_path / "1", tmp_path / "out.sqlite")
+
+        assert dump(tmp_path / "out.sqlite") == dump(source)
