@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import functools
 import os
+from pathlib import Path
 from typing import Any
 
 import cffi
@@ -22,6 +23,7 @@ PROVEN = frozenset({"1.18.0", "1.18.4", "1.18.7"})
 
 LIBRARY_VARIABLE = "HA_CONTROLLER_LIBDQLITE"
 _SONAME = "libdqlite.so.0"
+_BUNDLED = Path(__file__).with_name(_SONAME)  # Only in the wheel that `scripts/wheel` makes.
 
 # Enlarge libuv's thread pool. Each running query and each attempt to reach a member holds a thread, and raft's disk
 # writes need one too. The default is 4 threads. libuv reads this variable when it first uses the pool.
@@ -90,7 +92,7 @@ class Library:
 def load() -> Library:
     """Load libdqlite once for this process. Raises LibraryTooOld, which names the version needed."""
     os.environ.setdefault(_POOL_VARIABLE, _POOL_SIZE)
-    path = os.environ.get(LIBRARY_VARIABLE) or _SONAME
+    path = os.environ.get(LIBRARY_VARIABLE) or (str(_BUNDLED) if _BUNDLED.exists() else _SONAME)
     needed = f"libdqlite >= {'.'.join(map(str, OLDEST))} is needed"
     ffi = cffi.FFI()
     ffi.cdef(_DECLARATIONS)

@@ -1,0 +1,83 @@
+"""Builds the wheel for `scripts/wheel`. The project's metadata comes from pyproject.toml."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+import sys
+import sysconfig
+import tempfile
+import tomllib
+from pathlib import Path
+
+from controller import __version__
+from dbaccessor.dqlite import native
+
+# The dependencies that dbaccessor itself imports.
+NEEDED = ("cffi", "cryptography", "msgspec", "prometheus-client", "pyyaml")
+# The Debian packages of the libraries that go into the wheel. Their licences go with them.
+BUNDLED = ("libdqlite0", "libuv1", "libuv1t64", "liblz4-1", "libsqlite3-0", "libatomic1", "libxxhash0")
+
+SETUP = """\
+import setuptools.command.bdist_wheel
+
+class Binary(setuptools.Distribution):
+    def has_ext_modules(self):
+        return True
+
+class Wheel(setuptools.command.bdist_wheel.bdist_wheel):
+    def get_tag(self):
+        return "py3", "none", {platform!r}
+
+metadata = {metadata!r}
+setuptools.setup(distclass=Binary, cmdclass={{"bdist_wheel": Wheel}}, packages=setuptools.find_packages(), **metadata)
+"""
+
+
+def stage(root: Path, folder: Path) -> None:
+    project = tomllib.loads((root / "pyproject.toml").read_text())["project"]
+    shutil.copytree(root / "lib/dbaccessor", folder / "dbaccessor", ignore=shutil.ignore_patterns("__pycache__"))
+    shutil.copy(loaded_library(), folder / "dbaccessor/dqlite/libdqlite.so.0")
+    shutil.copytree(root / "licenses", folder / "licenses")
+    shutil.copy(root / "LICENSE", folder / "licenses")
+    for package in BUNDLED:
+        if (notice := Path("/usr/share/doc", package, "copyright")).exists():
+            shutil.copy(notice, folder / "licenses" / f"{package}.copyright")
+    dialects = project["entry-points"]["sqlalchemy.dialects"]
+    metadata = {
+        "name": "dbaccessor",
+        "version": __version__,
+        "description": "A replicated SQLite that runs inside your Python service",
+        "python_requires": project["requires-python"],
+        "license_files": ["licenses/*"],
+        "install_requires": [text for text in project["dependencies"] if re.split("[<>=]", text)[0] in NEEDED],
+        "package_data": {"": ["py.typed", "*.sql", "*.so.0"]},
+        "entry_points": {
+            "console_scripts": [f"dbaccessor = {project['scripts']['dbaccessor']}"],
+            "sqlalchemy.dialects": [f"{name} = {target}" for name, target in dialects.items()],
+        },
+    }
+    platform = sysconfig.get_platform().replace("-", "_")
+    (folder / "setup.py").write_text(SETUP.format(platform=platform, metadata=metadata))
+
+
+def loaded_library() -> Path:
+    native.load()
+    return Path(re.findall(r"/\S*libdqlite\.so\S*", Path("/proc/self/maps").read_text())[0])
+
+
+def main(root: Path) -> None:
+    with tempfile.TemporaryDirectory() as name:
+        folder = Path(name)
+        stage(root, folder)
+        build = ["pip", "wheel", "-q", "--disable-pip-version-check", "--no-deps", "--no-build-isolation", "."]
+        subprocess.run(build, cwd=folder, check=True, stdout=sys.stderr)
+        (plain,) = folder.glob("*.whl")
+        subprocess.run(["auditwheel", "repair", "-w", folder / "out", plain], check=True, stdout=sys.stderr)
+        (repaired,) = (folder / "out").iterdir()
+        print(shutil.copy(repaired, root / "build"))
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]))
