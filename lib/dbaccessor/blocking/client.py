@@ -175,17 +175,16 @@ class Client:
         caller = dialer.caller
         try:
             return Link(
-                dialing.open_socket(dialer, caller, name, "client", token), name, caller, self._is_deposed
+                dialing.open_socket(dialer, caller, name, "client", token), name, caller, self._find_leader
             ), token
         except DialError as error:
             raise errors.NotReady(f"no leader could be reached: {error}") from error
 
-    def _is_deposed(self, name: str) -> bool:
+    def _find_leader(self) -> str:
         try:
-            leader = self.call(lambda: self.connector.leader_name(deadline=time.monotonic() + _ASK_SECONDS))
+            return self.call(lambda: self.connector.leader_name(deadline=time.monotonic() + _ASK_SECONDS))
         except errors.Refused:  # The client is closed. The pending request must not be reported as refused.
-            return False
-        return leader not in ("", name)
+            return ""
 
     def _keep_links(self) -> None:
         while not self._closed.wait(PULSE_SECONDS):

@@ -23,6 +23,8 @@ from dbaccessor.dqlite.workarounds import widerows
 from dbaccessor.dqlite.workarounds.widerows import Width
 
 _CHUNK_BYTES = 64 * 1024
+# A statement may run for minutes. But its node must keep saying that it leads, or it is frozen or cut off.
+_LEADERLESS_SECONDS = 10.0
 _HEARTBEAT, _MEMBERS, _COUNTS = map(encode, (connection.LEADER, connection.MEMBERS, connection.STILL_LEADS))
 
 _R = TypeVar("_R", bound=wire.Response)
@@ -31,11 +33,11 @@ _R = TypeVar("_R", bound=wire.Response)
 class Link:
     """One thread at a time sends requests. Another one may call `beat`. Deadlines are times of `time.monotonic`.
 
-    `is_deposed` is called while an answer is slow to come, and returns whether another node leads by now. After any
-    error that leaves the connection in an unknown state, the link is closed.
+    `find_leader` is called while an answer is slow to come, and returns the present leader's name, "" for none. After
+    any error that leaves the connection in an unknown state, the link is closed.
     """
 
-    def __init__(self, stream: socket.socket, name: str, dialled_as: object, is_deposed: Callable[[str], bool]) -> None:
+    def __init__(self, stream: socket.socket, name: str, dialled_as: object, find_leader: Callable[[], str]) -> None:
         self.name = name
         self.dialled_as = dialled_as
         self.usable = True
@@ -44,12 +46,13 @@ class Link:
         self.members: tuple[Member, ...] | None = None
         """The members that the node listed just before the last `run`, if that call asked for them."""
         self._stream = stream
-        self._is_deposed = is_deposed
+        self._find_leader = find_leader
         self._decoder = wire.Decoder()
         self._lock = threading.RLock()
         self._unsent = wire.HELLO
         self._unread_beats = 0
         self._deadline = 0.0
+        self._led_at = 0.0  # When the present request began, or the node last said that it leads.
         stream.settimeout(SLOW_SECONDS)
 
     def close(self) -> None:
@@ -149,7 +152,7 @@ class Link:
                     self.close()
             if not self.usable:
                 raise errors.NotReady("the connection to the leader has ended")
-            self._deadline = deadline
+            self._deadline, self._led_at = deadline, time.monotonic()
             try:
                 yield
             except errors.DbAccessorError:
@@ -199,8 +202,10 @@ class Link:
     def _check_slow(self) -> None:
         if time.monotonic() >= self._deadline:
             raise TimeoutError("no answer in time")
-        if self._is_deposed(self.name):
-            raise ConnectionAbortedError("it does not answer, and another member leads")
+        if (leader := self._find_leader()) == self.name:
+            self._led_at = time.monotonic()
+        elif leader or time.monotonic() - self._led_at > _LEADERLESS_SECONDS:
+            raise ConnectionAbortedError(f"it does not answer, and {leader or 'no member'} leads")
 
     def _expect(self, response: wire.Response, expected: type[_R], *, changes: bool = False) -> _R:
         if isinstance(response, expected):

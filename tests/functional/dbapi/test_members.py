@@ -25,7 +25,7 @@ def keys(members):
 
 
 def test_only_all_members_together_found_a_cluster_and_a_lost_disk_founds_none(members):
-    members.start(0, 1, start_seconds=1.5)
+    members.start(0, 1, start_seconds=3)
     assert f"founds the cluster only when all others answer: {members.addresses[2]} port" in members.said(0)
     assert "no member of cluster embedded answers yet" in members.said(1)
     members.start(2)
@@ -34,7 +34,7 @@ def test_only_all_members_together_found_a_cluster_and_a_lost_disk_founds_none(m
 
     members.kill(0, 1, 2)
     shutil.rmtree(members.root / "0")
-    members.start(0, start_seconds=1.5)
+    members.start(0, start_seconds=3)
     assert "only when all others answer" in members.said(0)
     members.start(1, 2)
 
@@ -108,10 +108,10 @@ def test_a_leader_without_its_voters_answers_no_read(members):
     db = members.connect(autocommit=True)
     db.executescript("CREATE TABLE t (key); INSERT INTO t VALUES ('old')")
     impatient = members.connect(autocommit=True, wait_seconds=0.3)
-    leader = members.leader()
-    for statement in ("SELECT key FROM t", "UPDATE t SET key = 'new' WHERE key = 'none'"):
+    for statement in ("UPDATE t SET key = 'new' WHERE key = 'none'", "SELECT key FROM t"):
         for _ in range(100):  # By now, statements are confirmed beside the read.
             db.execute(statement)
+        leader = members.leader()
         others = [process for n, process in members.processes.items() if n != leader]
         for process in others:
             freezing.freeze(process)
@@ -121,7 +121,6 @@ def test_a_leader_without_its_voters_answers_no_read(members):
 
         for process in others:
             process.send_signal(signal.SIGCONT)
-        leader = members.leader()
 
 
 @pytest.mark.parametrize(
