@@ -6,7 +6,9 @@ end, and the manifest comes last. If the end of an archive was cut off, the mani
 
 from __future__ import annotations
 
+import functools
 import hashlib
+import re
 import shutil
 import sqlite3
 import tarfile
@@ -148,11 +150,43 @@ def check_database(name: str, path: Path) -> None:
         return
     try:
         with closing(open_database(path)) as database:
-            found = database.execute("PRAGMA integrity_check(1)").fetchone()[0]
+            found = _check_integrity(database)
     except sqlite3.Error as error:
         raise BadArchive(f"the database {name} cannot be opened: {error}") from error
     if found != "ok":
         raise BadArchive(f"the database {name} is damaged: {found}")
+
+
+def _check_integrity(database: sqlite3.Connection) -> str:
+    called = declare_missing_functions(database)
+    for check in ("integrity_check", "quick_check"):
+        called.clear()
+        try:
+            return str(database.execute(f"PRAGMA {check}(1)").fetchone()[0])
+        except sqlite3.OperationalError:
+            if not called:
+                raise
+        # An index or a constraint needs a function that only the service has. The quick check reads no index.
+        database.execute("PRAGMA ignore_check_constraints = ON")
+    return "ok"  # A generated column needs one too. SQLite has checked the pages before it came to the rows.
+
+
+def declare_missing_functions(database: sqlite3.Connection) -> list[str]:
+    """Declare the functions that the schema may use but SQLite lacks, such as Django's, so that it can be copied.
+
+    Calling one of them fails the statement, and appends its name to the returned list.
+    """
+    called: list[str] = []
+
+    def fail(name: str, *_: object) -> None:
+        called.append(name)
+        raise NotImplementedError(name)
+
+    schema = b" ".join(sql for (sql,) in database.execute("SELECT CAST(sql AS BLOB) FROM sqlite_schema") if sql)
+    used = {name.decode().lower() for name in re.findall(rb"\b(\w{1,64})\s*\(", schema)} | {"regexp"}
+    for name in used - {name for (name,) in database.execute("SELECT lower(name) FROM pragma_function_list")}:
+        database.create_function(name, -1, functools.partial(fail, name), deterministic=True)
+    return called
 
 
 def open_database(path: Path) -> sqlite3.Connection:

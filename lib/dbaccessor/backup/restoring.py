@@ -94,6 +94,7 @@ def _compact(path: Path) -> Path:
     """Replace the database by a copy without free pages, and return its path. Keep the rowids; use WAL, as nodes do."""
     copy = path.with_suffix(".compact")
     with closing(archive.open_database(path)) as database:
+        archive.declare_missing_functions(database)
         database.execute("VACUUM INTO ?", (str(copy),))
     path.unlink()
     with closing(sqlite3.connect(copy)) as database:

@@ -29,6 +29,7 @@ def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path
     try:
         # Not immutable, because the source's write-ahead log may have committed rows.
         with closing(sqlite3.connect(f"{source.resolve().as_uri()}?mode=ro", uri=True)) as database:
+            archive.declare_missing_functions(database)
             database.execute(f"PRAGMA page_size = {_PAGE_BYTES}")
             database.execute("VACUUM INTO ?", (str(copy),))
         with closing(sqlite3.connect(copy, isolation_level=None)) as database:
