@@ -72,6 +72,9 @@ class SqliteConnection:
     async def allow_partial_rollback(self, *, deadline_seconds: float | None = None) -> None:
         pass
 
+    async def is_in_transaction(self, *, deadline_seconds: float | None = None) -> bool:
+        return self.node.sqlite.in_transaction
+
     async def cluster(self, *, deadline_seconds: float | None = None) -> tuple[Member, ...]:
         return (Member(7, NAME, Role.VOTER),)
 

@@ -117,6 +117,12 @@ def test_dbaccessor_knows_nothing_above_it():
     assert offenders(below("dbaccessor"), "controller", "src", "ops", "localjuju", "demo", "bench") == []
 
 
+def test_nothing_imports_the_modules_that_need_sqlalchemy_or_django():
+    others = [name for name in modules() if not name.startswith("dbaccessor.frameworks")]
+
+    assert offenders(others, "dbaccessor.frameworks") == []
+
+
 def test_controller_knows_neither_charm_nor_stand_in():
     assert offenders(below("controller"), "src", "ops", "localjuju", "demo", "bench") == []
 
