@@ -83,6 +83,9 @@ class Link:
         With `beside`, fetch `members` first, and call `beside` as soon as the requests are sent.
         """
         self.members = None
+        if statement.verb == "PRAGMA":
+            # Some pragmas answer from the connection's cached schema, which lacks what other links have created.
+            self.query("SELECT 1 FROM sqlite_schema LIMIT 1", (), deadline)
         sql, columns = self._narrow(statement, deadline)
         has_rows = statement.kind is Kind.READ or statement.returning
         data = encode(Request(RequestType.QUERY_SQL if has_rows else RequestType.EXEC_SQL, (0, sql), values))

@@ -22,7 +22,7 @@ INCLUDED = """
 """
 EXCLUDED = {
     "SQLAlchemy leaves them out on SQLite too": "implicitly_named_constraints json_index_supplementary_unicode_element"
-    " foreign_keys parens_in_union_contained_select_w_limit_offset parens_in_union_contained_select_wo_limit_offset",
+    " parens_in_union_contained_select_w_limit_offset parens_in_union_contained_select_wo_limit_offset",
     "SQLite's schemas need ATTACH, which is not replicated": "schemas",
     "a temporary table ends with its transaction": "temp_table_reflection temp_table_reflect_indexes",
 }

@@ -187,6 +187,15 @@ def test_wide_results_and_temporary_tables(db):
         db.execute("DELETE FROM wide")
 
 
+def test_a_query_sees_the_schema_that_the_last_transaction_has_made(db):
+    assert db.execute("SELECT * FROM t").fetchall() == []
+    db.executescript("CREATE TABLE child (t REFERENCES t)")
+    assert db.execute("PRAGMA foreign_key_list(child)").fetchone()["table"] == "t"
+
+    db.executescript(f"DROP TABLE t; CREATE TABLE t ({', '.join(f'a_rather_long_name_{n}' for n in range(300))})")
+    assert len(db.execute("SELECT * FROM t").description) == 300
+
+
 def test_a_misspelled_database_is_not_created(empty):
     with pytest.raises(dbapi.OperationalError, match="there is no database 'maim'"):
         dbaccessor.connect(**empty, database="maim").execute("SELECT 1")

@@ -21,7 +21,8 @@ from dbaccessor.dqlite.tokens import Token, split
 
 # Takes a statement, and returns its column names with NUL between them. Returns NULL if the statement has an error.
 FUNCTION: Final = "ha_controller_columns"
-QUERY: Final = f"SELECT {FUNCTION}(?)"
+# Reading sqlite_schema makes SQLite notice what other connections have changed.
+QUERY: Final = f"SELECT {FUNCTION}(?), (SELECT 1 FROM sqlite_schema)"
 # Each name takes at least 8 bytes, and a part has a header.
 MAX_COLUMNS: Final = 500
 _MAX_NAMES_BYTES: Final = 8 * MAX_COLUMNS
