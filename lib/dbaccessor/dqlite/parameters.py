@@ -15,7 +15,7 @@ from dbaccessor import errors
 from dbaccessor.dqlite.tokens import Token
 from dbaccessor.dqlite.values import Value
 
-Argument = object  # A Value, a date, a buffer, or whatever `sqlite3.register_adapter` can turn into a Value.
+Argument = object  # A Value, a date, a buffer, or an object with an adapter from `sqlite3.register_adapter`.
 Parameters = Sequence[Argument] | Mapping[str, Argument]
 
 MAX_PARAMETERS: Final = 32766  # SQLITE_MAX_VARIABLE_NUMBER

@@ -34,7 +34,7 @@ def rewrite(sql: str, tokens: Sequence[Token]) -> str:
         declared, *rest = column[1:3]
         if not declared.text.isascii() or declared.text.upper() not in _SPECIAL:
             continue
-        # Drop the quotes, because SQLite ignores whatever follows a quoted type.
+        # Drop the quotes, because SQLite ignores the rest of a type after a quoted word.
         name = f" {declared.text} " if declared.kind == "quoted" else sql[declared.start : declared.end]
         if not rest or rest[0].is_word(*_AFTER_TYPE):
             name = name.rstrip() + _SUFFIX

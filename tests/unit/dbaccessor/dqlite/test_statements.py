@@ -139,7 +139,7 @@ def test_good_values_pass():
     assert statements.read("VALUES (" + ",".join("?" * len(values)) + ")").bind(values) == values
 
 
-# SQLite itself is the judge: whatever it takes as one statement that writes and returns rows must be noticed. The
+# SQLite itself is the judge: the client must notice each statement that writes and returns rows there. The
 # pieces are those with which a tokenizer can be led astray.
 _PIECES = [
     *("RETURNING", "returning", "Returning", "a", "*", "1", ".5", "1e5", "0x1f", "'", '"', "`", "[", "]", "''"),
