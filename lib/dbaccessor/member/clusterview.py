@@ -29,6 +29,7 @@ class ClusterView:
     """The cluster as this controller sees it.
 
     `answers` has the other controllers' recent answers, by id. `own` is what this controller answers to them.
+    `outdated` are the controllers that have not answered since the leader changed: they may name the previous one.
     """
 
     identity: Identity | None = None
@@ -36,6 +37,7 @@ class ClusterView:
     answers: Mapping[str, Answer] = field(default_factory=dict)
     remembered_role: str = ""
     own: Answer = field(default_factory=lambda: Answer(accepted=True))
+    outdated: frozenset[str] = frozenset()
 
     @cached_property
     def leader(self) -> str:
@@ -77,7 +79,8 @@ class ClusterView:
     @property
     def ailing(self) -> dict[int, str]:
         """Return why members that answer cannot do their part, by Dqlite id. A member's own report comes first."""
-        told = {a.dqlite_id: _ASTRAY for a in self.answers.values() if a.dqlite_id in self.alive and self._is_astray(a)}
+        current = (a for controller_id, a in self.answers.items() if controller_id not in self.outdated)
+        told = {a.dqlite_id: _ASTRAY for a in current if a.dqlite_id in self.alive and self._is_astray(a)}
         told |= dict.fromkeys(self.roles.lagging & self.alive, _LAGGING)
         if (me := self.identity) is not None:
             # A faulty disk may have stopped a member's node. Its controller still reports the cause.

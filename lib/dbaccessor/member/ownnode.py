@@ -52,6 +52,8 @@ class OwnNode:
         self._looked_at = time.monotonic()
         self.local: LocalNode | None = None
         self.probe: Probe | None = None
+        # The monotonic time at which the node first named its present leader, or first named none.
+        self.leader_since = -math.inf
         self.terms: Terms | None = None
         self._name = ""
         self._latency_ms = timing.LATENCY_DEFAULT_MS
@@ -127,8 +129,11 @@ class OwnNode:
     async def look(self) -> None:
         """Ask the node how it sees the cluster, and keep its answer in `probe`."""
         followed_in = self.terms.led_in if self.terms is not None else ()
+        before = self.probe
         self.probe = await self.local.probe(_PROBE_SECONDS) if self.local is not None else None
         if self.probe is not None:
+            if before is None or before.leader != self.probe.leader:
+                self.leader_since = time.monotonic()
             self._note_whether_it_leads(self.probe.leader == self._name)
             self._note_whether_it_follows(self.probe)
             commitlimit.limit_bytes = commitlimit.choose(self._latency_ms, alone=len(self.probe.members) == 1)

@@ -31,6 +31,7 @@ _PAUSE_SECONDS = 1.0
 class _Record:
     conversation: Conversation
     answer: Answer | None = None
+    asked_at: float = float("-inf")  # When the question for `answer` was sent.
     answered_at: float = float("-inf")
     silent_since: float | None = None
     unanswered: int = 0
@@ -101,6 +102,10 @@ class PeerWatch:
             if r.answer is not None and r.silent_since is None and now - r.answered_at < limit
         }
 
+    def asked_before(self, moment: float) -> frozenset[str]:
+        """Return the ids of the controllers whose last answer was asked for before this monotonic time."""
+        return frozenset(i for i, r in self._records.items() if r.asked_at < moment)
+
     def peers(self, cluster_uuid: str) -> tuple[Peer, ...]:
         now = time.monotonic()
         fresh = self.answers()
@@ -164,7 +169,7 @@ class PeerWatch:
             record.conversation.close()
             self._silent(record, asked_at, f"{ip} is controller {answer.controller_id or '(unknown)'} now")
             return
-        record.answer, record.answered_at = answer, time.monotonic()
+        record.answer, record.asked_at, record.answered_at = answer, asked_at, time.monotonic()
         record.silent_since, record.unanswered, record.problem = None, 0, ""
 
     @staticmethod

@@ -209,7 +209,10 @@ class Worker:
 
     def _cluster_view(self) -> ClusterView:
         presence, role = self._presence, self._roster.known.members.role
-        return ClusterView(presence.identity, self._own.probe, self._peers.answers(), role, presence.proxy.facts)
+        # The other members hear of a new leader within one heartbeat.
+        outdated = self._peers.asked_before(self._own.leader_since + presence.dialer.timing.heartbeat_seconds)
+        answers = self._peers.answers()
+        return ClusterView(presence.identity, self._own.probe, answers, role, presence.proxy.facts, outdated)
 
     async def _look(self) -> ClusterView:
         cluster_view = await self._monitor.look()

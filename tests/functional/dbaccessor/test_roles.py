@@ -28,6 +28,21 @@ def voters(cluster, n):
     return {number for number, role in cluster.roles(n).items() if role == "voter"}
 
 
+def test_a_change_of_leader_does_not_make_sound_members_look_astray(cluster: Cluster):
+    cluster.form(3)
+    old, problems = cluster.leader(0), set()
+
+    def all_name_another_leader():
+        sections = [section(cluster, n) for n in range(3)]
+        problems.update(member["problem"] for each in sections for member in each["members"])
+        return all(each.get("leader") not in (None, str(old)) and each["health"] == "healthy" for each in sections)
+
+    cluster.request(old, "POST", "/switchover", 20)
+    cluster.wait(all_name_another_leader, "all are healthy under another leader")
+
+    assert problems == {""}
+
+
 def test_two_of_three_serve_although_one_was_down_for_long_before_the_other_failed(cluster: Cluster):
     cluster.form(3)
     stays = cluster.leader(0)

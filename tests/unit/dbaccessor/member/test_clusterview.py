@@ -47,3 +47,10 @@ def test_members_that_follow_one_leader_have_no_problem():
 
     assert cluster_view.leader == NAMES[2]
     assert cluster_view.ailing == {}
+
+
+def test_an_answer_from_before_a_change_of_leader_is_no_problem():
+    probe, answers = Probe(NAMES[2], MEMBERS), {"1": answer(1, leader=1), "2": answer(2, leader=1)}
+
+    assert ClusterView(ME, probe, answers, outdated=frozenset("12")).ailing == {}
+    assert list(ClusterView(ME, probe, answers, outdated=frozenset("2")).ailing) == [101]
