@@ -26,6 +26,7 @@ LOOK_SECONDS = 0.2
 # How often a long environment says how far it is: on a terminal, in one line that is written anew, and in a CI's log.
 TERMINAL_SECONDS = 1
 LOG_SECONDS = 60
+_ERROR_LENGTH = 400
 
 # tox's own lines: "unit: commands[0]> …" first, then "unit: OK ✔ in 7 seconds". The last environment's result stands
 # in the summary only: "  unit: OK (7 seconds)".
@@ -121,6 +122,17 @@ def tests_of(environment: Environment) -> Tests | None:
     return Tests(ran - failures - errors - skipped, failures + errors, skipped)
 
 
+def failures(environment: Environment) -> list[str]:
+    """Return a line for each failed test, with the beginning of its error. A CI often keeps only the end of a log."""
+    report = JUNIT / f"{environment.name}.xml"
+    cases = ElementTree.parse(report).iter("testcase") if report.exists() else ()
+    return [
+        f"{case.get('classname')}::{case.get('name')} - {' '.join(problem.get('message', '').split())[:_ERROR_LENGTH]}"
+        for case in cases
+        for problem in (*case.findall("failure"), *case.findall("error"))
+    ]
+
+
 def total(ran: Sequence[Environment]) -> Tests:
     """Add up all tests. An environment that failed without a failed test, as lint does, counts as one."""
     tests = [tests_of(environment) or Tests() for environment in ran]
@@ -197,6 +209,7 @@ def main(arguments: Sequence[str]) -> int:
         return status
     print(f"\n{table(ran)}\n" if len(ran) > 1 else "")
     if failed := [environment.name for environment in ran if environment.outcome == "FAILED"]:
+        print("".join(f"{line}\n" for environment in ran for line in failures(environment)), end="")
         print(f"FAILED: {', '.join(failed)}")
     print(f"{len(ran)} environment{'s' * (len(ran) != 1)} in {duration(time.monotonic() - began)}")
     print(total(ran))

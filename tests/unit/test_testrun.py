@@ -139,6 +139,7 @@ def test_a_run_ends_with_the_times_and_the_sum_of_all_tests(tmp_path: Path):
     assert ran.returncode == 1, ran.stdout + ran.stderr
     assert "the reason" in ran.stdout
     assert "clean" not in ran.stdout
-    *_, failed, time_taken, tests = ran.stdout.splitlines()
+    *_, named, failed, time_taken, tests = ran.stdout.splitlines()
+    assert named.startswith("test_two::test_bad - AssertionError: the reason")
     assert (failed, tests) == ("FAILED: unit", "1 passed, 1 failed, 0 skipped")
     assert time_taken.startswith("2 environments in ")
