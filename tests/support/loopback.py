@@ -281,10 +281,7 @@ class Cluster:
 
     def settled(self, count: int, among: Iterable[int] | None = None, steady_seconds: float = 1.5) -> None:
         """Wait until all of so many (the first ones, or these) have been serving, with as many voters as there may be,
-        for a while.
-
-        A leader that was deposed may start anew just after that, and have no vote for a moment.
-        """
+        for a while."""
         numbers, since = list(range(count) if among is None else among), 0.0
 
         def in_order(status: dict[str, Any]) -> bool:

@@ -79,6 +79,7 @@ class Library:
         self.version_info = (number // 10000, number // 100 % 100, number % 100)
         self.version = ".".join(map(str, self.version_info))
         self.proven = False
+        self.has_hooks = False  # Whether `workarounds.sqlitehooks` can reach the library's SQLite.
 
     def has(self, symbol: str) -> bool:
         try:
@@ -88,11 +89,15 @@ class Library:
         return True
 
 
+def library_path() -> str:
+    return os.environ.get(LIBRARY_VARIABLE) or (str(_BUNDLED) if _BUNDLED.exists() else _SONAME)
+
+
 @functools.cache
 def load() -> Library:
     """Load libdqlite once for this process. Raises LibraryTooOld, which names the version needed."""
     os.environ.setdefault(_POOL_VARIABLE, _POOL_SIZE)
-    path = os.environ.get(LIBRARY_VARIABLE) or (str(_BUNDLED) if _BUNDLED.exists() else _SONAME)
+    path = library_path()
     needed = f"libdqlite >= {'.'.join(map(str, OLDEST))} is needed"
     ffi = cffi.FFI()
     ffi.cdef(_DECLARATIONS)
@@ -102,5 +107,6 @@ def load() -> Library:
         raise errors.LibraryTooOld(f"{needed}, and {path} cannot be loaded: {error}") from error
     if library.version_info < OLDEST:
         raise errors.LibraryTooOld(f"{needed}, and {path} is {library.version}")
-    library.proven = walguard.install(path) and library.version in PROVEN
+    library.has_hooks = walguard.install(path)
+    library.proven = library.has_hooks and library.version in PROVEN
     return library

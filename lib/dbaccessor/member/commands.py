@@ -191,8 +191,7 @@ class Commands:
         if identity is None or local is None or self.departure.stopping:
             return ""
         if not quorum.has_quorum(cluster_view.members, cluster_view.alive - {identity.dqlite_id, *cluster_view.ailing}):
-            # The others have no quorum without this node, which may restart after a handover. The new leader would then
-            # lose its majority, and restart as well.
+            # The others have no quorum without this node, which is usually about to stop.
             return ""
         return await hand_leadership_over(identity, local, cluster_view)
 

@@ -290,8 +290,7 @@ class Executor:
     async def _skip_terms(self) -> None:
         """Bring the node into a new term, if this is its first start in this process and no other node runs.
 
-        `newterm.skip_terms` says why. Later starts must not do this: a node in a newer term deposes the leader, and
-        a deposed leader may restart its node. So two nodes could depose each other for ever.
+        `newterm.skip_terms` says why. Later starts must not do this: a node in a newer term deposes the leader.
         """
         first, self._has_started = not self._has_started, True
         alone = not any(answer.running for answer in self.monitor.cluster_view().answers.values())

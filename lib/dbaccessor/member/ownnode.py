@@ -13,12 +13,10 @@ from pathlib import Path
 from typing import Any
 
 from dbaccessor import timing
-from dbaccessor.dqlite import localnode
+from dbaccessor.dqlite import localnode, native
 from dbaccessor.dqlite.localnode import LocalNode, Probe
 from dbaccessor.dqlite.node import Node
-from dbaccessor.dqlite.raft import raftlog
 from dbaccessor.dqlite.workarounds import commitlimit
-from dbaccessor.dqlite.workarounds.deposedleader import GivenUp
 from dbaccessor.dqlite.workarounds.wallength import WalIndexes
 from dbaccessor.network.raftterms import Terms
 from dbaccessor.state.identity import Identity
@@ -27,8 +25,6 @@ log = logging.getLogger(__name__)
 
 _PROBE_SECONDS = 0.3
 _LOOK_GAP_SECONDS = 1.5
-# Stands for a term that cannot be read. Raft's terms begin at 1.
-_UNKNOWN_TERM = 0
 # A healthy node follows a leader as soon as it has received the leader's first message. That may take seconds if the
 # message is large. So a node counts as ignoring its leader only after this time and this many messages.
 _IGNORING_SECONDS = 2.0
@@ -57,20 +53,14 @@ class OwnNode:
         self.terms: Terms | None = None
         self._name = ""
         self._latency_ms = timing.LATENCY_DEFAULT_MS
-        # The term in which the node led at the last look, or None if it did not lead.
-        self._led_in: int | None = None
-        # The terms in which other nodes have followed this node, as known at the last look.
-        self._followed_in: tuple[int, ...] = ()
-        # The terms for which `look` has already noticed that this node led.
-        self._noted: set[int] = set()
+        self._has_hooks = True
+        self._has_led = False
         # The whole worker shares this object, because finding the write-ahead logs takes a system call per descriptor.
         self.wal_indexes = WalIndexes()
-        self._given_up = GivenUp(self.wal_indexes)
         # While this voter knows no leader: the time that began, and the count of leaders' messages at that time.
         self._ignoring: tuple[float, int] | None = None
-        # True if the node has to restart from its log, for one of two reasons: raft has stopped in the node, or the
-        # node lost leadership and its databases may contain a transaction that raft has dropped. It stays true even if
-        # the node leads again.
+        # True if the node has to restart from its log: raft has stopped in it, or it has lost leadership without the
+        # hooks that keep a dropped transaction out of its databases (decision 20).
         self.deposed = False
 
     @property
@@ -121,45 +111,25 @@ class OwnNode:
             raise
         terms.begin(node.stored_term)
         self._node = node
-        self._name, self._latency_ms = identity.name, latency_ms
+        self._name, self._latency_ms, self._has_hooks = identity.name, latency_ms, native.load().has_hooks
         self.local = LocalNode(identity.dqlite_id)
         self._silent_since = math.inf
         log.info("node %s runs", identity.name)
 
     async def look(self) -> None:
         """Ask the node how it sees the cluster, and keep its answer in `probe`."""
-        followed_in = self.terms.led_in if self.terms is not None else ()
         before = self.probe
         self.probe = await self.local.probe(_PROBE_SECONDS) if self.local is not None else None
-        if self.probe is not None:
-            if before is None or before.leader != self.probe.leader:
-                self.leader_since = time.monotonic()
-            self._note_whether_it_leads(self.probe.leader == self._name)
-            self._note_whether_it_follows(self.probe)
-            commitlimit.limit_bytes = commitlimit.choose(self._latency_ms, alone=len(self.probe.members) == 1)
-        self._followed_in = followed_in
-
-    def _note_whether_it_leads(self, leads: bool) -> None:
-        led_in = raftlog.stored_term(self._directory) if leads else None
-        if leads and led_in is None:
-            # The term cannot be read, for example because no file descriptor is free. Assume that it is still the same.
-            self._led_in = self._led_in or _UNKNOWN_TERM
-            self._given_up.look()
+        if self.probe is None:
+            self._ignoring = None  # A busy node may have followed the leader whose messages arrive meanwhile.
             return
-        # Detect a term in which the node was elected and deposed between two looks: other nodes followed it in that
-        # term, but no look saw it lead. Use only terms that were known at the last look, because a late `probe` may
-        # not show the newest term yet.
-        unseen = set(self._followed_in) - self._noted - {led_in}
-        for term in unseen:
-            log.warning("this node led in term %d between two checks", term)
-        if unseen:
-            self.deposed = True
-        elif self._led_in is not None and led_in != self._led_in and not (leads and self._led_in == _UNKNOWN_TERM):
-            self.deposed = self.deposed or self._given_up.may_hold_dropped_transaction()
-        self._led_in = led_in
-        self._noted |= unseen if led_in is None else {*unseen, led_in}
-        if leads:
-            self._given_up.look()
+        if before is None or before.leader != self.probe.leader:
+            self.leader_since = time.monotonic()
+        leads = self.probe.leader == self._name
+        self._has_led |= leads
+        self.deposed |= self._has_led and not leads and not self._has_hooks
+        self._note_whether_it_follows(self.probe)
+        commitlimit.limit_bytes = commitlimit.choose(self._latency_ms, alone=len(self.probe.members) == 1)
 
     def _note_whether_it_follows(self, probe: Probe) -> None:
         """Set `deposed` if the node gets a leader's messages, but does not follow it: raft has stopped in the node.
@@ -188,9 +158,7 @@ class OwnNode:
         if self.local is not None:
             self.local.close()
         self.local, self.probe, self.terms = None, None, None
-        self._led_in, self._ignoring, self.deposed = None, None, False
-        self._followed_in, self._noted = (), set()
-        self._given_up = GivenUp(self.wal_indexes)
+        self._has_led, self._ignoring, self.deposed = False, None, False
         if node is None or self.stuck:
             return
         call = self._call(node, node.stop)

@@ -260,8 +260,6 @@ class Worker:
             return
         view, kept_from_restart = self._monitor.view(cluster_view, self._executor.damage), ""
         if self._own.deposed and not self._presence.unreachable:
-            # Restart the node if possible: its databases may hold a transaction that raft has dropped
-            # (docs/reference/libdqlite-wal.md).
             kept_from_restart = decide.restart_problem(view)
             if not kept_from_restart:
                 reason = "this node has lost the leadership or its leader; it restarts from its log"

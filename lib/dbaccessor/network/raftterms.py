@@ -58,9 +58,7 @@ class Terms:
         self.word: Word | None = None
         self._heard: Word | None = Word(0)
         self._begun = False
-        self._stored: int | None = None
-        # The terms in which other nodes have followed this node, in the order heard. Only the proxy's thread sets this.
-        self._followed: tuple[int, ...] = ()
+        self._followed_in = 0  # The newest term in which another node has followed this one.
         # Whether the node lacks so much of a leader's log that libdqlite cannot send the missing part.
         self.out_of_reach = False
         # The newest term in which another node has asked for this node's vote.
@@ -76,7 +74,6 @@ class Terms:
         """Make `word` available. `stored` is the newest term in the node's files at its start, None if unknown."""
         with self._lock:
             self._begun = True
-            self._stored = stored
             if stored is None or self._heard is None:
                 self._heard = None
             else:
@@ -84,16 +81,6 @@ class Terms:
             self.word = self._heard
         if stored is None:
             log.warning("the node's files do not show its raft term; reads that ask this node need three round trips")
-
-    @property
-    def led_in(self) -> tuple[int, ...]:
-        """Return the terms in which this node has had a follower since it started, in the order heard.
-
-        Terms up to the one stored at the start are left out, because messages about them concern an earlier run. Only a
-        sole voter can lead in such a term again, and it is then the leader from the moment it starts.
-        """
-        stored = self._stored
-        return () if stored is None else tuple(term for term in self._followed if term > stored)
 
     def _record_term(self, sender: int, term: int, leads: bool) -> None:
         word = self._heard
@@ -107,8 +94,8 @@ class Terms:
                     self.word = self._heard
 
     def _record_follower(self, term: int) -> None:
-        if term not in self._followed:
-            self._followed = (*self._followed, term)
+        if term > self._followed_in:
+            self._followed_in = term
             log.info("others follow this node in term %d", term)
 
     def _record_candidate(self, term: int) -> None:

@@ -102,3 +102,4 @@ def test_what_a_leader_gave_up_is_not_there_when_it_leads_again(cluster: Cluster
 
     cluster.wait(leads, "it leads again", 30)
     assert asyncio.run(count(cluster)) == (str(leader), thousands * 1000)
+    assert "restarts from its log" not in (cluster.state_dir(leader).parent / f"{leader}.log").read_text()

@@ -22,7 +22,7 @@ from loopback import Cluster
 from rows import surely
 
 TRIALS = 3
-# A leader that was deposed looks at itself, and may start anew, four times a second.
+# A controller looks at its node four times a second.
 STEADY_SECONDS = 0.6
 
 

@@ -380,6 +380,12 @@ async def changed(dialer, member, address):
         "::test_a_transaction_that_is_too_large_is_refused_and_never_reaches_the_log",
     ),
     Change(
+        "SQLite's automatic checkpoint copies a transaction into the database before it is replicated",
+        "dbaccessor.dqlite.workarounds.sqlitehooks:Hooks._before_commit",
+        "lambda self, db: self._is_too_large(db)",
+        "tests/functional/dbaccessor/test_given_up.py::test_what_a_leader_gave_up_is_not_there_when_it_leads_again",
+    ),
+    Change(
         "queries that their callers have given up run on, until the node has no thread left",
         "dbaccessor.dqlite.connection:Connection.allow_interrupts",
         """

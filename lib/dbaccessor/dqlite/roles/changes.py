@@ -76,7 +76,7 @@ def next_change(cluster: Sequence[Standing], leader_id: int) -> Change | None:
 
 
 def _relieve_leader(voters: Sequence[Standing], leader_id: int) -> Transfer | None:
-    # The other voters must be a quorum, because a node may restart after it has led (decision 20).
+    # The other voters must be a quorum, or the new leader would depend on the member that has failed.
     sound = _with_health(voters, Health.SOUND)
     failed = any(voter.member.dqlite_id == leader_id for voter in _with_health(voters, Health.FAILED))
     if failed and len(sound) >= quorum.quorum(len(voters)):

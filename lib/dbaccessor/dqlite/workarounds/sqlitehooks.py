@@ -5,7 +5,7 @@ threads. The calls into SQLite keep the GIL, because they are quick and never bl
 
 Versions: seen with 1.18.7
 Test: tests/functional/dqlite/test_sqlitehooks.py
-Remove when: a transaction that spills its cache can be rolled back, and the other workarounds need no hook
+Remove when: a spilled transaction can be rolled back, automatic checkpoints stay off, and no workaround needs a hook
 """
 
 from __future__ import annotations
@@ -43,6 +43,7 @@ class Hooks:
         FUNCTIONS.load(declare)
         self._exec = declare("exec", c_int, c_char_p, c_void_p, c_void_p, c_void_p)
         self._commit_hook = declare("commit_hook", c_void_p, c_void_p, c_void_p)
+        self._autocheckpoint = declare("wal_autocheckpoint", c_int, c_int)
         self._db_status = declare("db_status", c_int, c_int, c_void_p, c_void_p, c_int)
         self._create_function = declare("create_function", c_int, c_char_p, c_int, c_int, *[c_void_p] * 4)
         self._db_of = declare("context_db_handle", c_void_p)
@@ -56,7 +57,7 @@ class Hooks:
         self._prepare = CFUNCTYPE(c_int, c_void_p, c_char_p, c_int, c_void_p, c_void_p)(("sqlite3_prepare_v2", library))
         self._finalize = CFUNCTYPE(c_int, c_void_p)(("sqlite3_finalize", library))
         self._on_describe = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))(self._describe)
-        self._on_commit = CFUNCTYPE(c_int, c_void_p)(self._is_too_large)
+        self._on_commit = CFUNCTYPE(c_int, c_void_p)(self._before_commit)
         self._on_token = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))(self._take_token)
         self._on_close = CFUNCTYPE(c_int, c_uint, c_void_p, c_void_p, c_void_p)(self._drop_token)
         # The token of each connection that has one, by the connection's address.
@@ -77,6 +78,13 @@ class Hooks:
             names = b"\0".join(self._column_name(statement, n) or b"" for n in range(self._column_count(statement)))
             self._finalize(statement)
             self._result_blob(context, names, len(names), _TRANSIENT)
+
+    def _before_commit(self, db: int) -> bool:
+        """Return True to roll the transaction back."""
+        # After a commit, SQLite would copy a log of 1,000 frames into the database, before raft has replicated it.
+        # libdqlite switches that off while the connection opens, but at the end of the opening SQLite switches it on.
+        self._autocheckpoint(db, 0)
+        return self._is_too_large(db)
 
     def _is_too_large(self, db: int) -> bool:
         # The cache has all changed pages. SQLite drops the unchanged ones when the cache is larger than 2 MB.

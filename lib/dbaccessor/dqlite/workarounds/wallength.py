@@ -7,7 +7,7 @@ does not update the header, and with an older library, which keeps the index on 
 
 Versions: from 1.18.2 on
 Test: tests/unit/dbaccessor/dqlite/test_wallength.py
-Remove when: `walwatch` and `deposedleader` are gone
+Remove when: `walwatch` is gone
 """
 
 from __future__ import annotations
@@ -55,11 +55,6 @@ class WalIndexes:
         self._longest_idle = _longest(length for fd, length in lengths.items() if length == self._lengths.get(fd))
         self._lengths = lengths
         return _longest(lengths.values())
-
-    def newcomers(self, earlier: Mapping[int, tuple[int, int]]) -> list[int | None]:
-        """List the files again, and return the length of each log that is not in `earlier`. Raises OSError."""
-        self._list(time.monotonic())
-        return [_frames(fd, identity) for fd, identity in self.files.items() if earlier.get(fd) != identity]
 
     def _list(self, now: float) -> None:
         self._listed_at = now

@@ -113,20 +113,3 @@ def test_the_files_of_before_are_looked_at_while_no_descriptor_is_left_to_look_f
     os.pwrite(files[0], header(10) * 2, 0)
 
     assert indexes.frames() == 10
-
-
-def test_what_was_made_since_is_found_at_once_where_it_is_asked_for(files: list[int]):
-    indexes = WalIndexes()
-    os.pwrite(files[0], header(9) * 2, 0)
-    assert indexes.frames() == 9
-    known = indexes.files
-    assert indexes.newcomers(known) == []
-
-    made = [os.memfd_create("dqlite-shm") for _ in range(2)]
-    try:
-        os.pwrite(made[0], header(700) * 2, 0)
-        assert indexes.frames() == 9
-        assert indexes.newcomers(known) == [700, None]
-    finally:
-        for fd in made:
-            os.close(fd)

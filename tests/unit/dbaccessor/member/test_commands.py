@@ -137,7 +137,6 @@ def test_a_rebuild_whose_start_fails_afterwards_says_that_it_was_done_all_the_sa
 def test_leadership_is_given_away_only_where_the_others_can_do_without_this_node_for_a_moment(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, alive: set[int], ailing: dict[int, str], heir: str
 ):
-    """It starts anew afterwards, and who leads then would be deposed by that."""
     monkeypatch.setattr(
         "dbaccessor.member.commands.hand_leadership_over", lambda *_: asyncio.sleep(0, "controller-1-2")
     )

@@ -3,21 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import errno
-import os
 import threading
-from pathlib import Path
 
 import pytest
 
 from dbaccessor import errors
 from dbaccessor.dqlite.localnode import MemberFact, Probe
-from dbaccessor.dqlite.raft import raftfiles
 from dbaccessor.member import ownnode
 from dbaccessor.member.ownnode import OwnNode
-from dbaccessor.network.raftterms import Listener, Terms
-from rafttalk import append_entries_result, opening
-from walheader import header
+from dbaccessor.network.raftterms import Terms
 
 
 class NodeThatStops:
@@ -96,123 +90,33 @@ class NodeThatSays:
         return self.probed
 
 
-@pytest.mark.parametrize(
-    ("seen", "deposed"),
-    [
-        ([("other", 1), ("me", 2), ("me", 2)], False),
-        ([("other", 1), ("other", 2), ("", 3)], False),
-        ([("me", 2), (None, 2), ("me", 2)], False),
-        ([("me", 2), ("other", 3)], True),
-        ([("me", 2), ("", 2)], True),
-        ([("me", 2), (None, 3), ("other", 3), ("me", 4)], True),
-        ([("me", 2), ("me", 4)], True),
-    ],
-)
-def test_a_node_that_led_and_does_so_no_longer_or_in_a_later_term_is_deposed(tmp_path, seen, deposed):
-    """None: it does not answer, which is no news."""
-    own = own_node(tmp_path, lambda: None)
-    own._name, own.local = "me", NodeThatSays()
+def test_a_voter_that_was_busy_while_its_leader_spoke_does_not_restart(tmp_path, monkeypatch):
+    """It has replayed its log for seconds, and the leader has stepped down meanwhile."""
+    monkeypatch.setattr(ownnode, "_IGNORING_SECONDS", 0.0)
+    own, node, leaderless = OwnNode(tmp_path), NodeThatSays(), Probe("", (MemberFact(7, "me", "voter"),))
+    own.local, own.terms, own._name = node, Terms(7), "me"
 
-    async def story() -> None:
-        for leader, term in seen:
-            (tmp_path / "metadata1").write_bytes(raftfiles.METADATA.pack(raftfiles.FORMAT, 1, term, 0))
-            own.local.probed = None if leader is None else Probe(leader, ())
-            await own.look()
-
-    asyncio.run(story())
-
-    assert own.deposed is deposed
-
-
-@pytest.mark.parametrize(("leader", "deposed"), [("me", False), ("other", True), ("", True)])
-def test_a_leader_whose_term_is_not_known_is_deposed_when_it_leads_no_longer(tmp_path, leader, deposed):
-    """A newer libdqlite may write its term in a format that is not known here."""
-    own = own_node(tmp_path, lambda: None)
-    own._name, own.local = "me", NodeThatSays()
-    (tmp_path / "metadata1").write_bytes(raftfiles.METADATA.pack(2, 1, 2, 0))
-
-    async def story() -> None:
-        for each in ("me", leader):
-            own.local.probed = Probe(each, ())
-            await own.look()
-
-    asyncio.run(story())
-
-    assert own.deposed is deposed
-
-
-@pytest.mark.parametrize("led", [True, False], ids=["later", "from the first look on"])
-def test_a_leader_whose_files_cannot_be_read_for_a_while_is_not_deposed(tmp_path, monkeypatch, led):
-    """As where no descriptor is free: it would be stopped as soon as there is one, and lead well all the time."""
-    own = own_node(tmp_path, lambda: None)
-    own._name, own.local, own.terms = "me", NodeThatSays(), Terms(7)
-    own.terms.begin(1)
-    listener = Listener(own.terms, 8)
-    listener(memoryview(opening(8) + append_entries_result(2)))
-    (tmp_path / "metadata1").write_bytes(raftfiles.METADATA.pack(raftfiles.FORMAT, 1, 2, 7))
-    own.local.probed = Probe("me", ())
-
-    def full(path: Path) -> bytes:
-        raise OSError(errno.EMFILE, os.strerror(errno.EMFILE), str(path))
-
-    async def story() -> None:
-        if led:
-            await own.look()
-        with monkeypatch.context() as patched:
-            patched.setattr(Path, "read_bytes", full)
-            await own.look()
-            await own.look()
-        await own.look()
-
-    asyncio.run(story())
+    for node.probed, own.terms.spoken in ((leaderless, 0), (None, 50), (leaderless, 50)):
+        asyncio.run(own.look())
 
     assert not own.deposed
 
 
 @pytest.mark.parametrize(
-    ("seen", "deposed"),
+    ("leaders", "has_hooks", "restarts"),
     [
-        # It was elected in term 2, by which it was busy, and others followed it, until another one was.
-        ([("other", 1, ()), (None, 2, (2,)), (None, 2, (2,)), ("other", 3, ())], True),
-        ([("other", 1, ()), ("other", 3, (2,)), ("other", 3, ())], True),
-        ([("other", 1, ()), (None, 2, (2,)), ("me", 4, (4,))], True),
-        ([("other", 1, ()), ("me", 2, (2,)), ("me", 2, ()), (None, 4, (4,)), ("me", 6, (6,))], True),
-        # Nobody has followed it: it was a candidate in term 2, and lost.
-        ([("other", 1, ()), (None, 2, ()), (None, 2, ()), ("other", 3, ())], False),
-        ([("other", 1, ()), ("", 2, ()), ("other", 3, ()), ("other", 3, ())], False),
-        ([("other", 1, ()), (None, 2, (2,)), ("me", 2, (2,)), ("me", 2, (2,))], False),
-        # It was elected after it had answered, or after somebody else had asked it.
-        ([("other", 1, ()), ("other", 1, (2,)), ("me", 2, ())], False),
-        # What is heard late of a leadership that was seen to end, or of the run before.
-        ([("me", 2, ()), ("other", 3, (2,)), ("other", 3, ()), ("other", 3, ())], False),
-        ([("other", 1, (1,)), ("other", 2, ()), ("other", 2, ())], False),
+        (["me", "other"], True, False),
+        (["me", "other"], False, True),
+        (["me", None, ""], False, True),
+        (["other", "me", None, "me"], False, False),
     ],
 )
-def test_a_leadership_that_came_and_went_between_two_looks_is_noticed(tmp_path, seen, deposed):
-    """Of each look: whom the node follows, its term, and in which terms others have said before that they follow it.
+def test_a_former_leader_restarts_only_if_its_sqlite_has_no_hooks(tmp_path, leaders, has_hooks, restarts):
+    own = OwnNode(tmp_path)
+    own._name, own.local, own._has_hooks = "me", NodeThatSays(), has_hooks
 
-    It votes for itself whenever it is a candidate, with a long log; and it has a short one where it is seen to lead.
-    """
-    own = own_node(tmp_path, lambda: None)
-    own._name, own.local, own.terms = "me", NodeThatSays(), Terms(7)
-    own.terms.begin(1)
-    listener = Listener(own.terms, 8)
-    listener(memoryview(opening(8)))
-    log = os.memfd_create("dqlite-shm")
+    for leader in leaders:
+        own.local.probed = None if leader is None else Probe(leader, ())
+        asyncio.run(own.look())
 
-    async def story() -> None:
-        for leader, term, followed_in in seen:
-            os.pwrite(log, header(10 if leader == "me" else 2000) * 2, 0)
-            vote = 7 if leader in (None, "") else 0
-            (tmp_path / "metadata1").write_bytes(raftfiles.METADATA.pack(raftfiles.FORMAT, 1, term, vote))
-            for followed in followed_in:
-                listener(memoryview(append_entries_result(followed)))
-            own.local.probed = None if leader is None else Probe(leader, ())
-            await own.look()
-
-    try:
-        asyncio.run(story())
-    finally:
-        os.close(log)
-
-    assert own.deposed is deposed
+    assert own.deposed is restarts

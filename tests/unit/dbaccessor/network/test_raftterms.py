@@ -86,21 +86,3 @@ def test_what_was_not_understood_before_the_start_leaves_nothing_to_tell():
     given(terms, 8, b"\0" * 100)
     terms.begin(2)
     assert terms.word is None
-
-
-def test_whoever_is_followed_leads_unless_it_is_refused_or_it_was_in_an_earlier_run():
-    terms = started(3)
-    given(terms, 8, append_entries_result(3), append_entries_result(6, rejected=10), append_entries(7))
-    assert terms.led_in == ()
-
-    given(terms, 8, append_entries_result(8), append_entries_result(8))
-    given(terms, 9, append_entries_result(4))
-    assert terms.led_in == (8, 4)
-
-
-def test_of_a_node_that_has_not_begun_nothing_is_known_yet():
-    terms = Terms(7)
-    given(terms, 8, append_entries_result(4))
-    assert terms.led_in == ()
-    terms.begin(3)
-    assert terms.led_in == (4,)
