@@ -44,7 +44,8 @@ class Members:
 
     def form(self, **options):
         self.start(*range(len(self.addresses)), **options)
-        assert [self.said(n) for n in self.processes] == ["ready"] * len(self.addresses)
+        said = [self.said(n) for n in self.processes]
+        assert said == ["ready"] * len(self.addresses), said
 
     def leader(self):
         self.connect().execute("SELECT 1")

@@ -4,12 +4,13 @@ Each client is a task with a connection of its own and asks one thing after anot
 going to ask (`invoke`), then what came of it (`result`), as lines of JSON on stdout. Times are CLOCK_MONOTONIC, which
 all processes of a machine share. Lines on stdin are JSON, and the last one counts: `map` is controller id -> IP,
 `certificates` a folder of certificates to show ("": none). The end of stdin lets every client finish what it asked and
-ends the program. KIND is a key of KINDS, or `last`, which reads everything once.
+ends the program. KIND is a key of KINDS, `dbapi`, or `last`, which reads everything once.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 import random
@@ -27,6 +28,7 @@ from dbaccessor import errors
 from dbaccessor.database.connectors import OutsideConnector
 from dbaccessor.database.database import Database, Transaction
 from dbaccessor.tls import tlscontext
+from faultrun import dbapiwrites
 
 _OP_SECONDS = 5.0  # Longer than most pauses: a question that waited in a stopped leader must count.
 _PAUSE_SECONDS = 0.15
@@ -41,6 +43,7 @@ _SCHEMA = {
         "CREATE TABLE IF NOT EXISTS entry (writer TEXT NOT NULL, number INTEGER NOT NULL, ticket INTEGER NOT NULL)",
         "CREATE INDEX IF NOT EXISTS entry_number ON entry (writer, number)",
         "CREATE INDEX IF NOT EXISTS entry_ticket ON entry (ticket)",
+        dbapiwrites.SCHEMA,
     ),
     "registers": ("CREATE TABLE IF NOT EXISTS register (name TEXT NOT NULL PRIMARY KEY, value TEXT NOT NULL)",),
     "bank": (
@@ -148,6 +151,37 @@ class Append(Client):
             return {"ticket": found.rows[-1][0]}
 
         await self.record("append", lambda: self.write(append), number=self._number)
+
+
+class DbApi(Append):
+    """Appends through DB-API, on a thread.
+
+    Few transactions are large. A restarted node replays them all, and would otherwise miss the limits of the run.
+    """
+
+    def __init__(self, *arguments: Any, connector: OutsideConnector) -> None:
+        super().__init__(*arguments)
+        self._writer = dbapiwrites.Writer(connector, self.database_name, _OP_SECONDS)
+
+    async def run(self) -> None:
+        while not self._stop.is_set():
+            with contextlib.suppress(errors.DbAccessorError):
+                await asyncio.to_thread(self._writer.register)
+                break
+            await self.rest()
+        await super().run()
+        await asyncio.to_thread(self._writer.close)
+
+    async def ask(self) -> None:
+        self._number += 1
+        row = {"writer": self.name, "number": self._number}
+        ways = (self._writer.by_itself, self._writer.after_rollback, self._writer.with_ballast)
+        (way,) = self.dice.choices(ways, (47, 2, 1))
+
+        async def append() -> dict[str, Any]:
+            return {"ticket": await asyncio.to_thread(way, row)}
+
+        await self.record("append", append, number=self._number, way=way.__name__)
 
 
 class Count(Client):
@@ -355,6 +389,11 @@ async def _main(name: str, seed: int, wanted: dict[str, int]) -> None:
     def outside(database: str) -> Database:
         return Database(connector, database)
 
+    def through_dbapi(*arguments: Any) -> Client:
+        # A connector belongs to one event loop, and DB-API has its own.
+        return DbApi(*arguments, connector=OutsideConnector(lambda: told["map"], keyring=keyring))
+
+    kinds = {**KINDS, "dbapi": through_dbapi}
     async with asyncio.TaskGroup() as group:
         listening = group.create_task(listen())
         for kind, count in wanted.items():
@@ -363,7 +402,7 @@ async def _main(name: str, seed: int, wanted: dict[str, int]) -> None:
                 listening.cancel()
                 continue
             for number in range(count):
-                client = KINDS[kind](f"{name}-{kind}{number}", seed, outside, stop)
+                client = kinds[kind](f"{name}-{kind}{number}", seed, outside, stop)
                 group.create_task(client.run())
 
 

@@ -25,7 +25,8 @@ DEFAULT = {
     "one": ("append=2", "count=1", "register=1"),
     "two": ("register=1", "late=2", "bank=1"),
 }
-FROZEN = {**DEFAULT, "three": ("frozen=1",)}
+WITH_DBAPI = {**DEFAULT, "dbapi": ("dbapi=1",)}
+FROZEN = {**WITH_DBAPI, "three": ("frozen=1",)}
 
 OPS = {"append", "count", "read", "write", "transfer", "balances"}
 
@@ -80,13 +81,15 @@ class Clients:
         """Wait until each kind of question that is put from now on is answered: faults meet clients in full flow, and
         what was broken works again."""
         now = time.monotonic()
-        deadline = now + timeout_seconds
+        deadline, wanted = now + timeout_seconds, OPS | ({"dbapi"} & self._processes.keys())
         while True:
             made = verdict.pair(self.events())
-            asked = {d.op for d in made if d.sent > now and d.outcome == "acknowledged"}
-            if asked >= OPS:
+            asked = {
+                "dbapi" if "way" in d.facts else d.op for d in made if d.sent > now and d.outcome == "acknowledged"
+            }
+            if asked >= wanted:
                 return
-            assert time.monotonic() < deadline, f"nobody has asked {sorted(OPS - asked)} yet"
+            assert time.monotonic() < deadline, f"nobody has asked {sorted(wanted - asked)} yet"
             time.sleep(0.3)  # All that was written down is read again each time.
 
     def introduce(self, addresses: Mapping[str, str], *, certificates: str = "") -> None:

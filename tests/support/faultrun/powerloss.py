@@ -42,11 +42,11 @@ def sync(file: Path) -> None:
 class Disks:
     """One ext4 in a file for each controller, mounted where its state lives."""
 
-    def __init__(self, folder: Path, count: int = _COUNT) -> None:
+    def __init__(self, folder: Path, count: int = _COUNT, size: int = _SIZE) -> None:
         self._folder = folder
         for n in range(count):
             with self._image(n).open("wb") as image:
-                image.truncate(_SIZE)
+                image.truncate(size)
             run("mkfs.ext4", "-q", "-F", self._image(n))
             (folder / str(n)).mkdir()
             self.mount(n)

@@ -25,11 +25,12 @@ import offline
 from cutcluster import CutCluster
 from dbaccessor import errors, unixhttp
 from faultrun import client, verdict
-from faultrun.clients import OPS, Clients
+from faultrun.clients import OPS, WITH_DBAPI, Clients
 from faultrun.powerloss import Disks
 from rows import surely
 
 _PATIENCE_SECONDS = 15
+_DISK_BYTES = 2 << 30
 # How long a state lasts: shorter than an election, long enough to replace a voter, or to find one that lags.
 _DWELL_SECONDS = (0.2, 0.5, 1, 1, 2, 5, 5, 12)
 _MEMBER_FAULTS = ("killed", "stopped", "paused", "disk fails", "disk hangs", "small packets only")
@@ -178,7 +179,8 @@ def torment(cluster, stage, count, dice, seconds):
                 print(time.strftime("%X"), "handover at", leader, flush=True)
                 counts["handover"] += 1
                 stage.hand_over(leader)
-            if dice.random() < (len(active) / count if sound_majorities(count, active) else 0.8):
+            has_no_victim = sum(len(fault.members) == 1 for fault in active) == count
+            if has_no_victim or dice.random() < (len(active) / count if sound_majorities(count, active) else 0.8):
                 fault = dice.choice(list(active))
                 print(time.strftime("%X"), "over:", *fault, flush=True)
                 active.pop(fault).close()
@@ -212,11 +214,11 @@ def torment(cluster, stage, count, dice, seconds):
 
 
 def main(folder, count, seed, seconds):
-    disks, everybody = Disks(folder, count), range(count)
+    disks, everybody = Disks(folder, count, _DISK_BYTES), range(count)
     with CutCluster(folder) as cluster, Clients(folder / "history", seed) as clients:
         cluster.form(count)
         addresses, certificates = {str(n): cluster.address(n) for n in everybody}, str(cluster.state_dir(0) / "tls")
-        clients.start(addresses, certificates=certificates)
+        clients.start(addresses, WITH_DBAPI, certificates=certificates)
         clients.until_asking()
         counts = torment(cluster, Stage(cluster, folder, count), count, random.Random(seed), seconds)
 

@@ -81,6 +81,8 @@ def judge(events: Sequence[Mapping[str, Any]], balance: int) -> Verdict:
     counts: dict[str, Counter[str]] = defaultdict(Counter)
     for one in made:
         counts[one.op][one.outcome] += 1
+        if way := one.facts.get("way"):
+            counts[f"DB-API {way}"][one.outcome] += 1
     last = next((e for e in reversed(events) if e["event"] == "last"), None)
     if last is None:
         return Verdict(("what was there at the end could not be read",), counts)
@@ -116,7 +118,7 @@ def tickets(made: Sequence[Done], rows: Sequence[Sequence[Any]]) -> list[str]:
     if found != list(range(1, len(found) + 1)):
         problems.append(f"the tickets at the end are not 1 to {len(found)}: a row is lost, or has a place twice")
     kept = {(writer, number): ticket for writer, number, ticket in rows}
-    acknowledged = [d for d in made if d.op == "append" and d.outcome == "acknowledged"]
+    acknowledged = [d for d in made if d.op == "append" and d.outcome == "acknowledged" and d.facts["ticket"]]
     taken: dict[int, Done] = {}
     for one in acknowledged:
         ticket = one.facts["ticket"]

@@ -1,0 +1,72 @@
+"""What a fault run's client writes through DB-API: the statements that a bare node loses, or dies of."""
+
+from __future__ import annotations
+
+import contextlib
+
+from dbaccessor import dbapi, errors
+from dbaccessor.blocking.client import Client
+from dbaccessor.blocking.session import Limits, Session
+from dbaccessor.database.connectors import OutsideConnector
+
+SCHEMA = "CREATE TABLE IF NOT EXISTS ballast (writer TEXT NOT NULL PRIMARY KEY, data BLOB NOT NULL)"
+_APPEND = "INSERT INTO entry (writer, number, ticket) SELECT :writer, :number, coalesce(max(ticket), 0) + 1 FROM entry"
+_TICKET = "SELECT ticket FROM entry WHERE writer = :writer AND number = :number"
+# More than SQLite's cache holds.
+_BALLAST = "INSERT INTO ballast VALUES (:writer, randomblob(3000000))"
+
+
+class Writer:
+    """Each method appends one row to `entry`, and returns its ticket. They block, and raise `dbaccessor.errors`."""
+
+    def __init__(self, connector: OutsideConnector, database: str, seconds: float) -> None:
+        self._client, self._database = Client(connector), database
+        session = Session(self._client, database, Limits(seconds, seconds, seconds), foreign_keys=False)
+        self._db = dbapi.Connection(session, autocommit=True)
+
+    def register(self) -> None:
+        """Put the database into the cluster's list: DB-API opens no other."""
+        self._client.call(lambda: self._client.databases.create(self._database))
+
+    def close(self) -> None:
+        self._db.close()
+        self._client.close()
+
+    def by_itself(self, row: dict[str, object]) -> int | None:
+        """Commit one statement without a transaction. The ticket is None if it cannot be read afterwards."""
+        with _untranslated():
+            assert self._db.execute(_APPEND, row).rowcount == 1
+        with contextlib.suppress(dbapi.Unavailable):
+            return self._db.execute(_TICKET, row).fetchone()[0]
+        return None
+
+    def after_rollback(self, row: dict[str, object]) -> int:
+        """Commit the row after a constraint error has taken several MB back, and a row that must never appear."""
+        with _untranslated(), self._db.transaction():
+            self._db.execute("DELETE FROM ballast WHERE writer = :writer", row)
+            ticket = self._db.execute(f"{_APPEND} RETURNING ticket", row).scalar()
+            with contextlib.suppress(dbapi.IntegrityError), self._db.transaction():
+                self._db.execute(_APPEND, {**row, "number": 0})
+                self._db.execute(_BALLAST, row)
+                self._db.execute(_BALLAST, row)
+        return ticket
+
+    def with_ballast(self, row: dict[str, object]) -> int:
+        """Commit the row with several MB, and go on after a constraint error without a savepoint."""
+        with _untranslated(), self._db.transaction():
+            self._db.execute("DELETE FROM ballast WHERE writer = :writer", row)
+            self._db.execute(_BALLAST, row)
+            with contextlib.suppress(dbapi.IntegrityError):
+                self._db.execute(_BALLAST, row)
+            return self._db.execute(f"{_APPEND} RETURNING ticket", row).scalar()
+
+
+@contextlib.contextmanager
+def _untranslated():
+    """Go by the exception's class, as a program does: only CommitInDoubt leaves the outcome open."""
+    try:
+        yield
+    except dbapi.CommitInDoubt as error:
+        raise errors.Indefinite(str(error)) from error
+    except dbapi.Error as error:
+        raise errors.Refused(f"{type(error).__name__}: {error}") from error
