@@ -84,8 +84,7 @@ class Link:
         """
         self.members = None
         if statement.verb == "PRAGMA":
-            # Some pragmas answer from the connection's cached schema, which lacks what other links have created.
-            self.query("SELECT 1 FROM sqlite_schema LIMIT 1", (), deadline)
+            self.query(connection.READ_SCHEMA, (), deadline)
         sql, columns = self._narrow(statement, deadline)
         has_rows = statement.kind is Kind.READ or statement.returning
         data = encode(Request(RequestType.QUERY_SQL if has_rows else RequestType.EXEC_SQL, (0, sql), values))

@@ -29,6 +29,8 @@ KEEP_PAGES = wire.Request(RequestType.EXEC_SQL, (0, "PRAGMA cache_spill = OFF"))
 # The protocol does not say whether a transaction is open. But if one is, BEGIN fails with these words.
 PROBE_TRANSACTION = wire.Request(RequestType.EXEC_SQL, (0, "BEGIN"))
 IN_TRANSACTION = "within a transaction"
+# Some pragmas answer from the connection's cached schema, which lacks what other connections have created.
+READ_SCHEMA = "SELECT 1 FROM sqlite_schema LIMIT 1"
 _MARKS = {"BEGIN IMMEDIATE": wire.LOCKS, "COMMIT": wire.UNLOCKS, "ROLLBACK": wire.UNLOCKS}
 
 
@@ -194,6 +196,8 @@ class Connection(Channel):
             return await read_rows(self, sink)
 
     async def _request_for(self, question: Question, seconds: float | None) -> tuple[bytes, tuple[str, ...] | None]:
+        if question.statement.verb == "PRAGMA":
+            await self._rows(_encode_query(READ_SCHEMA, ()), seconds)
         sql, columns = await self._narrow(question.statement, seconds)
         return question.request if columns is None else _encode_query(sql, question.params), columns
 

@@ -1,5 +1,6 @@
 """The DB-API on one real member. Where sqlite3 can be the judge, it is."""
 
+import asyncio
 import contextlib
 import gc
 import os
@@ -194,6 +195,16 @@ def test_a_query_sees_the_schema_that_the_last_transaction_has_made(db):
 
     db.executescript(f"DROP TABLE t; CREATE TABLE t ({', '.join(f'a_rather_long_name_{n}' for n in range(300))})")
     assert len(db.execute("SELECT * FROM t").description) == 300
+
+
+def test_a_pragma_of_the_async_api_sees_the_newest_schema_too(db, empty):
+    async def story():
+        async with await dbaccessor.connect_async(**empty) as reader:
+            await reader.read("SELECT id FROM t")
+            await reader.execute("CREATE TABLE child (t REFERENCES t)")
+            return await reader.one("PRAGMA foreign_key_list(child)")
+
+    assert asyncio.run(story())["table"] == "t"
 
 
 def test_a_misspelled_database_is_not_created(empty):
