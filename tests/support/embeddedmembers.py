@@ -4,6 +4,7 @@ import json
 import os
 import select
 import sys
+import time
 
 import dbaccessor
 import preloaded
@@ -42,6 +43,13 @@ class Members:
         assert select.select([self.processes[n].stdout], [], [], 90)[0], f"member {n} says nothing"
         return self.processes[n].stdout.readline().strip()
 
+    def wait_until_it_says(self, n, text):
+        """Let a member whose call has failed repeat it, until the outcome contains `text`."""
+        deadline = time.monotonic() + 90
+        while text not in (said := self.said(n)):
+            assert time.monotonic() < deadline, said
+            print(file=self.processes[n].stdin, flush=True)
+
     def form(self, **options):
         self.start(*range(len(self.addresses)), **options)
         said = [self.said(n) for n in self.processes]
@@ -68,10 +76,12 @@ class Members:
 if __name__ == "__main__":
     for module in sys.argv[2:]:
         __import__(module)
-    try:
-        dbaccessor.connect(**json.loads(sys.argv[1]))
-    except dbapi.Error as error:
-        print(error, flush=True)
-    else:
-        print("ready", flush=True)
-    sys.stdin.read()
+    while True:
+        try:
+            dbaccessor.connect(**json.loads(sys.argv[1]))
+        except dbapi.Error as error:
+            print(error, flush=True)
+        else:
+            print("ready", flush=True)
+        if not sys.stdin.readline():
+            break

@@ -40,7 +40,7 @@ def start(tmp_path):
         (tmp_path / name).write_text(program.replace("127.0.0.", NETWORK))
     environment = {**os.environ, "PYTHONPATH": str(ROOT / "lib"), "DJANGO_SETTINGS_MODULE": "settings"}
     environment |= {"DB_DIRECTORY": "data", "DB_ADDRESS": NETWORK + "9", "DB_MEMBERS": NETWORK + "9"}
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
 
     def kill(process):
         with contextlib.suppress(ProcessLookupError):
@@ -58,8 +58,9 @@ def start(tmp_path):
 
 
 def finish(process, typed=""):
-    said = process.communicate(typed, timeout=90)[0]
-    assert process.returncode == 0, said
+    """Return what the process has printed. On a busy machine, a member may log a warning, but never a traceback."""
+    said, logged = process.communicate(typed, timeout=90)
+    assert process.returncode == 0 and "Traceback" not in logged, said + logged
     return said
 
 
@@ -69,7 +70,7 @@ def test_three_members_start_together_and_stop_quietly_at_exit(start):
     assert sorted(member.stdout.readline() for member in members) == ["1\n", "2\n", "3\n"]
     assert finish(members[0], "\n") == ""
     assert finish(start("visitors.py", "2", NETWORK + "2")).split() == [f"{NETWORK}{n}" for n in (1, 2, 3)]
-    assert "Traceback" not in "".join(finish(member, "\n") for member in members[1:])
+    assert [finish(member, "\n") for member in members[1:]] == ["", ""]
 
 
 def test_django_runs_under_gunicorn_with_manage_py_beside_it_and_replaces_its_workers(start, tmp_path):
@@ -104,4 +105,4 @@ def test_django_runs_under_gunicorn_with_manage_py_beside_it_and_replaces_its_wo
     wait_for_owner(other_than=first)
     assert join() == 3
     server.terminate()
-    assert "Traceback" not in finish(server)
+    finish(server)

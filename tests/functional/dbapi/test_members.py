@@ -1,5 +1,6 @@
 """Three members from `dbaccessor.connect`, under TLS: how they found their cluster, and what faults do to a caller."""
 
+import asyncio
 import contextlib
 import shutil
 import signal
@@ -12,6 +13,7 @@ import dbaccessor
 import freezing
 from dbaccessor import dbapi
 from embeddedmembers import Members
+from rows import surely
 
 
 @pytest.fixture
@@ -25,17 +27,17 @@ def keys(members):
 
 
 def test_only_all_members_together_found_a_cluster_and_a_lost_disk_founds_none(members):
-    members.start(0, 1, start_seconds=3)
-    assert f"founds the cluster only when all others answer: {members.addresses[2]} port" in members.said(0)
-    assert "no member of cluster embedded answers yet" in members.said(1)
+    members.start(0, 1, start_seconds=1)
+    members.wait_until_it_says(0, f"founds the cluster only when all others answer: {members.addresses[2]} port")
+    members.wait_until_it_says(1, "no member of cluster embedded answers yet")
     members.start(2)
     assert members.said(2) == "ready"
     members.connect().executescript("CREATE TABLE t (key); INSERT INTO t VALUES ('kept')")
 
     members.kill(0, 1, 2)
     shutil.rmtree(members.root / "0")
-    members.start(0, start_seconds=3)
-    assert "only when all others answer" in members.said(0)
+    members.start(0, start_seconds=1)
+    members.wait_until_it_says(0, "only when all others answer")
     members.start(1, 2)
 
     assert [members.said(n) for n in (1, 2)] == ["ready", "ready"]
@@ -89,14 +91,38 @@ def test_every_committed_row_survives_the_loss_of_each_leader(members):
     assert not found & set(failed) and min(found) > 0
 
 
+@pytest.mark.long
+def test_a_watch_misses_no_change_while_leaders_die(members):
+    members.form()
+
+    async def story():
+        async with await dbaccessor.connect_async(**members.outside) as db, asyncio.timeout(200):
+            await db.execute("CREATE TABLE t (key INTEGER PRIMARY KEY)")
+            changes = db.watch("t")
+            await changes.start()
+
+            async def follow():
+                return [(await anext(changes)).key for _ in range(3)]
+
+            following = asyncio.create_task(follow())
+            for key in range(3):
+                leader = await asyncio.to_thread(members.leader)
+                members.kill(leader)
+                await surely(db, lambda tx, key=key: tx.execute("INSERT OR IGNORE INTO t VALUES (?)", (key,)))
+                members.start(leader)
+                assert await asyncio.to_thread(members.said, leader) == "ready"
+            return await following
+
+    assert asyncio.run(story()) == [(0,), (1,), (2,)]
+
+
 def test_a_commit_that_a_frozen_leader_does_not_answer_is_in_doubt(members):
     members.form()
     db = members.connect()
     db.executescript("CREATE TABLE t (key)")
-    leader = members.leader()
     db.execute("INSERT INTO t VALUES ('doubt')")
 
-    freezing.freeze(members.processes[leader])
+    freezing.freeze(members.processes[members.leader()])
 
     with pytest.raises(dbapi.CommitInDoubt):
         db.commit()
