@@ -30,7 +30,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from addresses import bindaddress
+from controller.api import scopes
 from dbaccessor import conf
 from options import LEASE_DEFAULT, Ports
 from tls.certificates import Papers
@@ -106,7 +106,7 @@ class UnitBag:
     @classmethod
     def parse(cls, raw: Mapping[str, str]) -> UnitBag:
         """Return the bag. A missing or invalid value counts as not published."""
-        ip = bindaddress.parse(raw.get("db-bind-address", ""))
+        ip = scopes.parse(raw.get("db-bind-address", ""))
         return cls(
             controller_id=raw.get("agent-id", ""),
             address="" if ip is None else str(ip),

@@ -9,27 +9,11 @@ unit is blocked, and the reason names the addresses.
 
 from __future__ import annotations
 
-import enum
 import ipaddress
 from collections.abc import Container, Iterable
 from dataclasses import dataclass, replace
 
-IPAddress = ipaddress.IPv4Address | ipaddress.IPv6Address
-
-# RFC 1918 and RFC 4193. Python's is_private is wider: it includes the documentation networks.
-_LOCAL_CLOUD = tuple(ipaddress.ip_network(n) for n in ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7"))
-_FAN = ipaddress.ip_network("240.0.0.0/4")
-
-
-class Scope(enum.StrEnum):
-    """Juju's words for how far an address reaches."""
-
-    LOCAL_MACHINE = "local-machine"
-    LOCAL_CLOUD = "local-cloud"
-    LOCAL_FAN = "local-fan"
-    LINK_LOCAL = "link-local"
-    PUBLIC = "public"
-    UNKNOWN = "not an address to bind to"
+from controller.api.scopes import Scope, parse, scope_of
 
 
 @dataclass(frozen=True, order=True)
@@ -45,6 +29,11 @@ class Candidate:
     subnet: str = ""
     everywhere: str = ""
     passing: str = ""
+
+    @property
+    def kind(self) -> str:
+        """What a message says about an address that is not used."""
+        return self.everywhere or scope_of(self.address) or "not an address to bind to"
 
     def __str__(self) -> str:
         place = ", ".join(p for p in (self.interface, self.subnet) if p)
@@ -78,7 +67,7 @@ class NoneLocal:
     present: frozenset[str] = frozenset()
 
     def reason(self, app: str) -> str:
-        named = "; ".join(f"{c}: {c.everywhere or scope_of(c.address)}" for c in self.rejected)
+        named = "; ".join(f"{c}: {c.kind}" for c in self.rejected)
         return f"no local-cloud address among {named}; run `juju bind {app} db-cluster=<space>`"
 
 
@@ -139,35 +128,6 @@ def share(choice: Choice | None, shared: str) -> str:
     the node then listens on the new address, and stays the same member.
     """
     return choice.address if isinstance(choice, Unique) else shared
-
-
-def scope_of(address: str) -> Scope:
-    """Return the scope of a literal address, as Juju derives it. A host name is UNKNOWN: nothing can bind to it."""
-    ip = parse(address)
-    if ip is None or ip.is_unspecified:
-        return Scope.UNKNOWN
-    if ip.is_loopback:
-        return Scope.LOCAL_MACHINE
-    if any(ip in network for network in _LOCAL_CLOUD):
-        return Scope.LOCAL_CLOUD
-    if ip == ipaddress.ip_address("255.255.255.255"):
-        return Scope.UNKNOWN
-    if ip in _FAN:
-        return Scope.LOCAL_FAN
-    if ip.is_link_local:
-        return Scope.LINK_LOCAL
-    return Scope.UNKNOWN if ip.is_multicast else Scope.PUBLIC
-
-
-def parse(address: str) -> IPAddress | None:
-    """Return the numeric address, None for a host name. ::ffff:10.0.0.1 becomes 10.0.0.1, and a zone is removed."""
-    try:
-        ip = ipaddress.ip_address(address.partition("%")[0])
-    except ValueError:
-        return None
-    if isinstance(ip, ipaddress.IPv6Address) and ip.ipv4_mapped is not None:
-        return ip.ipv4_mapped
-    return ip
 
 
 def _is_usable(candidate: Candidate) -> bool:

@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from addresses import bindaddress
-from addresses.bindaddress import Candidate, Scope
+from addresses.bindaddress import Candidate
+from controller.api.scopes import Scope, scope_of
 
 OPTION = "juju-mgmt-space"
 BINDING = "management"
@@ -53,11 +53,9 @@ def find(
     )
     if failure or not candidates:
         return Wish(name, waiting=f"{OPTION} is {name}: {failure or f'no address on the {BINDING} binding'}; {remedy}")
-    usable = [
-        c for c in candidates if bindaddress.scope_of(c.address) not in _NOT_FROM_AFAR and c.subnet and not c.everywhere
-    ]
+    usable = [c for c in candidates if scope_of(c.address) not in _NOT_FROM_AFAR and c.subnet and not c.everywhere]
     if not usable:
-        named = "; ".join(f"{c}: {c.everywhere or bindaddress.scope_of(c.address)}" for c in sorted(set(candidates)))
+        named = "; ".join(f"{c}: {c.kind}" for c in sorted(set(candidates)))
         return Wish(name, blocked=f"{OPTION} is {name}: no address that agents could dial among {named}; {remedy}")
     subnets = tuple(sorted({c.subnet for c in usable}))
     if {c.address for c in candidates} != {c.address for c in others}:

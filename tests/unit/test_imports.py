@@ -95,6 +95,8 @@ def offenders(importers: list[str], *forbidden: str) -> list[str]:
 
 def test_the_charm_takes_from_lib_only_the_formats_of_files_and_the_socket():
     allowed = {
+        "controller.api.interfaces",
+        "controller.api.scopes",
         "dbaccessor.conf",
         "dbaccessor.files",
         "dbaccessor.naturalorder",

@@ -1,11 +1,10 @@
-"""Flow 3, hop 1: reads this machine's network interfaces and their addresses from the kernel.
+"""Reads this machine's network interfaces from the kernel, and judges which addresses identify the machine.
 
 This module uses netlink. `ip -j addr` gives the same answer, but minimal images lack that program, and a controller
 would start it four times a second. /proc lacks the interfaces' IPv4 addresses, and /sys lacks all addresses.
 
-A controller reports the addresses at which other machines can dial it. An agent does not dial addresses in the networks
-of its own machine's container bridges. Many machines use the same networks for their containers, so 10.0.3.1 is a
-different host on each machine.
+The charm, controllerd and agents all go by this judgement. Many machines use the same networks for their containers, so
+10.0.3.1 is a different host on each machine. No controller binds or reports such an address, and no agent dials one.
 """
 
 from __future__ import annotations
@@ -16,8 +15,11 @@ import os
 import re
 import socket
 import struct
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+import sys
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Literal, NamedTuple
 
 from controller.api import scopes
 
@@ -27,9 +29,15 @@ InterfaceAddress = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 # The names of the bridges that LXD, Incus, LXC, Docker, Podman, libvirt, multipass and the CNI plugins create, and of
 # Juju's fan networks. A bridge that an operator made for the machine's own network (br0, br-eth0) does not match.
 _BRIDGE = re.compile(
-    r"(?:lxdbr|incusbr|lxcbr|docker|podman|cni-podman|cni|cbr|nerdctl|virbr|mpqemubr|fan-)\d+"
-    r"|docker_gwbridge|kube-bridge|br-[0-9a-f]{12}|flannel\.\d+"
+    r"(?:lxdbr|incusbr|lxcbr|docker|podman|cni-podman|cni|cbr|nerdctl|virbr|mpqemubr|fan-|kube-ipvs)\d+"
+    r"|docker_gwbridge|kube-bridge|br-[0-9a-f]{12}|flannel\.?\d+"
 )
+# The kinds of bridge ports that containers and virtual machines use. Any other port leads to another machine.
+_GUEST_PORTS = ("veth", "tun", "dummy")
+# RFC 5798 reserves these MAC prefixes for virtual routers. Programs such as keepalived create a separate interface with
+# such a MAC address for the IP address that several machines share.
+_VRRP_HARDWARE = (bytes.fromhex("00005e0001"), bytes.fromhex("00005e0002"))
+_ROUTES = Path("/proc/net/route")
 
 _HEADER = struct.Struct("=IHHII")
 _LINK = struct.Struct("=BxHiII")
@@ -37,49 +45,96 @@ _ADDRESS = struct.Struct("=BBBBI")
 _ATTRIBUTE = struct.Struct("=HH")
 _ERROR, _DONE, _NEWLINK, _GETLINK, _NEWADDR, _GETADDR = 2, 3, 16, 18, 20, 22
 _REQUEST_DUMP = 0x301
-_IFLA_IFNAME = 3
+_IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MASTER, _IFLA_OPERSTATE, _IFLA_LINKINFO, _IFLA_INFO_KIND = 1, 3, 10, 16, 18, 1
 _IFA_ADDRESS, _IFA_LOCAL, _IFA_FLAGS = 1, 2, 8
 _UP = 0x1
-# Flags of an address. The bit of _TEMPORARY has this meaning for IPv6 only; for IPv4 it means "secondary".
-_TEMPORARY, _DUPLICATE, _DEPRECATED, _TENTATIVE = 0x01, 0x08, 0x20, 0x40
+_NO_CARRIER = (b"\x02", b"\x03")  # The operational states DOWN and LOWERLAYERDOWN.
+# Flags of an address. The lowest bit means "temporary" for IPv6, and "secondary" for IPv4.
+_FLAGS = {0x08: "dadfailed", 0x40: "tentative", 0x20: "deprecated", 0x01: "temporary"}
 _ASK_SECONDS = 2.0
 _MOST_BYTES = 1 << 16
 
 
 @dataclass(frozen=True)
 class Interface:
+    """`addresses` can be dialled now. `passing` says for an IP address why it may move, expire or lead nowhere.
+
+    `bridges` says whom a bridge connects: only guests of this machine, or also other machines. None for no bridge.
+    """
+
     name: str
     addresses: tuple[InterfaceAddress, ...]
+    passing: Mapping[str, str] = field(default_factory=dict[str, str])
+    bridges: Literal["guests", "machines"] | None = None
+    is_virtual_router: bool = False
 
     @property
     def is_container_bridge(self) -> bool:
-        return _BRIDGE.fullmatch(self.name) is not None
+        """The name counts only if the kernel does not show a bridge."""
+        return self.bridges == "guests" if self.bridges else _BRIDGE.fullmatch(self.name) is not None
+
+    @property
+    def everywhere(self) -> str:
+        """Why other machines have this interface's addresses too, "" if nothing shows that."""
+        if self.is_container_bridge:
+            return "on a bridge inside this machine" if self.bridges else "in a network of containers"
+        return "a virtual router's" if self.is_virtual_router else ""
 
 
-def current() -> tuple[Interface, ...]:
+class _Link(NamedTuple):
+    number: int
+    name: str
+    is_up: bool
+    has_carrier: bool
+    kind: str
+    master: int
+    hardware: bytes
+
+
+def current(*, with_down: bool = False) -> tuple[Interface, ...]:
     """Return the interfaces of this network namespace that are up. Raises OSError if the kernel does not answer."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, socket.NETLINK_ROUTE) as netlink:
         netlink.settimeout(_ASK_SECONDS)
         netlink.bind((0, 0))
         links = list(_dump(netlink, _GETLINK, _LINK.pack(socket.AF_UNSPEC, 0, 0, 0, 0)))
         addresses = list(_dump(netlink, _GETADDR, _ADDRESS.pack(socket.AF_UNSPEC, 0, 0, 0, 0)))
-    return parse(links, addresses)
+    routes = _ROUTES.read_text() if any(b"bridge\0" in message for message in links) else ""
+    return parse(links, addresses, routes, with_down=with_down)
 
 
-def parse(links: Iterable[bytes], addresses: Iterable[bytes]) -> tuple[Interface, ...]:
-    """Return the interfaces that these netlink messages describe, without those that are down. Pure."""
-    names = dict(found for message in links if (found := _link(message)) is not None)
-    own: dict[int, list[InterfaceAddress]] = {index: [] for index in names}
-    for message in addresses:
-        index, address = _address(message)
-        if address is not None and index in own:
-            own[index].append(address)
-    return tuple(Interface(names[index], tuple(found)) for index, found in own.items())
+def parse(
+    links: Iterable[bytes], addresses: Iterable[bytes], routes: str = "", *, with_down: bool = False
+) -> tuple[Interface, ...]:
+    """Return the interfaces that these netlink messages and the text of /proc/net/route describe. Pure."""
+    known = [link for message in links if (link := _link(message)).name]
+    own: dict[int, list[tuple[InterfaceAddress, str]]] = {link.number: [] for link in known}
+    for number, address, flag in map(_address, addresses):
+        if address is not None and number in own:
+            own[number].append((address, flag))
+    uplinked = {link.master for link in known if link.kind not in _GUEST_PORTS}
+    # A container bridge has no route to a gateway, because this machine is its gateway.
+    routed = {row[0] for row in map(str.split, routes.splitlines()[1:]) if len(row) > 2 and row[2] != "00000000"}
+    return tuple(
+        _interface(link, own[link.number], leads_out=link.number in uplinked or link.name in routed)
+        for link in known
+        if link.is_up or with_down
+    )
+
+
+def _interface(link: _Link, flagged: list[tuple[InterfaceAddress, str]], *, leads_out: bool) -> Interface:
+    down = "" if link.has_carrier else "down"
+    return Interface(
+        link.name,
+        tuple(address for address, flag in flagged if flag in ("", "secondary")),
+        {str(address.ip): flag or down for address, flag in flagged if flag or down},
+        None if link.kind != "bridge" else "machines" if leads_out else "guests",
+        link.hardware.startswith(_VRRP_HARDWARE),
+    )
 
 
 def reachable_addresses(interfaces: Iterable[Interface]) -> tuple[str, ...]:
-    """Return the addresses at which other machines can dial this one, sorted, without those of container bridges."""
-    found = {str(a.ip) for i in interfaces if not i.is_container_bridge for a in i.addresses}
+    """Return the addresses at which other machines can dial this one, sorted."""
+    found = {str(a.ip) for i in interfaces if not i.everywhere for a in i.addresses}
     return tuple(sorted(address for address in found if scopes.can_be_dialled(address)))
 
 
@@ -105,25 +160,34 @@ def _dump(netlink: socket.socket, kind: int, body: bytes) -> Iterator[bytes]:
             data = data[_aligned(max(length, _HEADER.size)) :]
 
 
-def _link(message: bytes) -> tuple[int, str] | None:
-    _, _, index, flags, _ = _LINK.unpack_from(message)
-    # The kernel sends the name first. Stop there, to avoid parsing dozens of other attributes for each interface.
-    found = next((value for kind, value in _attributes(message[_LINK.size :]) if kind == _IFLA_IFNAME), b"")
-    name = found.rstrip(b"\0").decode(errors="replace")
-    return (index, name) if flags & _UP and name else None
+def _link(message: bytes) -> _Link:
+    _, _, number, flags, _ = _LINK.unpack_from(message)
+    found = dict(_attributes(message[_LINK.size :]))
+    kind = dict(_attributes(found.get(_IFLA_LINKINFO, b""))).get(_IFLA_INFO_KIND, b"")
+    return _Link(
+        number,
+        found.get(_IFLA_IFNAME, b"").rstrip(b"\0").decode(errors="replace"),
+        bool(flags & _UP),
+        bool(flags & _UP) and found.get(_IFLA_OPERSTATE) not in _NO_CARRIER,
+        kind.rstrip(b"\0").decode(errors="replace"),
+        int.from_bytes(found.get(_IFLA_MASTER, b""), sys.byteorder),
+        found.get(_IFLA_ADDRESS, b""),
+    )
 
 
-def _address(message: bytes) -> tuple[int, InterfaceAddress | None]:
-    family, prefix, flags, _, index = _ADDRESS.unpack_from(message)
+def _address(message: bytes) -> tuple[int, InterfaceAddress | None, str]:
+    """Return the interface's number, the address, and the name of a flag that speaks against it, or ""."""
+    family, prefix, flags, _, number = _ADDRESS.unpack_from(message)
     attributes = dict(_attributes(message[_ADDRESS.size :]))
     if _IFA_FLAGS in attributes:  # Prefer the attribute: it has all 32 flag bits, the header only 8.
         (flags,) = struct.unpack("=I", attributes[_IFA_FLAGS])
     # Prefer IFA_LOCAL: on a point-to-point link, IFA_ADDRESS is the address of the other end.
     packed = attributes.get(_IFA_LOCAL, attributes.get(_IFA_ADDRESS))
-    unusable = _DUPLICATE | _DEPRECATED | _TENTATIVE | (_TEMPORARY if family == socket.AF_INET6 else 0)
-    if packed is None or flags & unusable or family not in (socket.AF_INET, socket.AF_INET6):
-        return index, None
-    return index, _interface_address(packed, prefix)
+    if packed is None or family not in (socket.AF_INET, socket.AF_INET6):
+        return number, None, ""
+    names = {**_FLAGS, 0x01: "secondary"} if family == socket.AF_INET else _FLAGS
+    flag = next((name for bit, name in names.items() if flags & bit), "")
+    return number, _interface_address(packed, prefix), flag
 
 
 @functools.lru_cache(maxsize=256)  # The addresses seldom change, and a controller reads them four times a second.

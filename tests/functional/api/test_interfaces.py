@@ -24,6 +24,13 @@ ip address add 10.0.3.1/24 dev lxdbr0
 ip link set eth9 up
 ip link set far9 up
 ip link set lxdbr0 up
+ip link add dev guests up type bridge
+ip link add dev guest1 up master guests type veth peer name inner1
+ip address add 10.0.4.1/24 dev guests
+ip link add dev virbr7 up type bridge
+ip link add dev uplink up master virbr7 type veth peer name far7
+ip address add 10.8.0.5/24 dev virbr7
+ip route add default via 10.8.0.1 dev virbr7
 "$PYTHON" - <<'PYTHON'
 import json
 from controller.api import interfaces
@@ -55,6 +62,6 @@ def test_what_the_kernel_says_over_netlink_is_what_ip_says():
         for link in theirs
         if link
     }
-    assert set(ours["all"]) == {"lo", "eth9", "far9", "lxdbr0"}
-    assert ours["afar"] == ["10.9.0.5", "10.9.0.6", "fd09::5"]
-    assert [n for n in ours["inside"] if not n.startswith("fe80")] == ["10.0.3.0/24"]
+    assert set(ours["all"]) == {"lo", "eth9", "far9", "lxdbr0", "guests", "guest1", "virbr7", "uplink"}
+    assert ours["afar"] == ["10.8.0.5", "10.9.0.5", "10.9.0.6", "fd09::5"]
+    assert [n for n in ours["inside"] if not n.startswith("fe80")] == ["10.0.3.0/24", "10.0.4.0/24"]

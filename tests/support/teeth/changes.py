@@ -22,7 +22,7 @@ class Change:
 BIND_ADDRESS = (
     Change(
         "a public address counts as one of the cloud",
-        "addresses.bindaddress:scope_of",
+        "controller.api.scopes:scope_of",
         "lambda address: Scope.LOCAL_CLOUD",
         "tests/unit/charm/test_bindaddress.py::test_scope_of_an_address_is_juju_s",
     ),

@@ -8,7 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from addresses import bindaddress
-from addresses.bindaddress import Ambiguous, Candidate, Missing, NoneLocal, Scope, Unique
+from addresses.bindaddress import Ambiguous, Candidate, Missing, NoneLocal, Unique
+from controller.api.scopes import Scope
 
 ETH0 = Candidate("10.0.0.4", "eth0", "10.0.0.0/24")
 ETH1 = Candidate("10.0.9.4", "eth1", "10.0.9.0/24")
@@ -50,8 +51,8 @@ PUBLIC = Candidate("8.8.8.8", "eth2", "8.8.8.0/24")
         ("240.0.0.1", Scope.LOCAL_FAN),
         ("252.1.2.3", Scope.LOCAL_FAN),
         ("255.255.255.255", Scope.UNKNOWN),
-        ("224.0.0.1", Scope.UNKNOWN),
-        ("ff02::1", Scope.UNKNOWN),
+        ("224.0.0.1", Scope.LINK_LOCAL),
+        ("ff02::1", Scope.LINK_LOCAL),
         ("0.0.0.0", Scope.UNKNOWN),
         ("::", Scope.UNKNOWN),
         ("100.64.0.1", Scope.PUBLIC),  # Carrier-grade NAT counts as public in Juju,

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import dataclasses
-import json
+import errno
 
 import ops
 import pytest
 
+import netlink
 from addresses import bindaddress, ownaddresses
 from addresses.bindaddress import Ambiguous, Candidate, NoneLocal, Unique
 from addresses.ownaddresses import OwnAddresses
 from charmmachine import FOUNDED, Machine, app_bag, own_bag, relation, state
+from controller.api import interfaces
 from dbcluster import UnitBag
 
 CARD = Candidate("10.0.0.4", "eth0", "10.0.0.0/24")
@@ -19,15 +21,24 @@ ELSEWHERE = Candidate("10.0.9.4", "eth1", "10.0.9.0/24")
 GATEWAY = "Iface\tDestination\tGateway\nbr0\t00000000\t0100000A\nbr0\t0000000A\t00000000\n"
 
 
-def link(name: str, *addresses: str, kind: str = "", master: str = "", up: bool = True, mac: str = "") -> object:
-    """One interface as `ip -json -details address` shows it. An address may have flags: "10.0.0.4 secondary"."""
-    infos = [{"family": "inet", "local": a.split()[0], **dict.fromkeys(a.split()[1:], True)} for a in addresses]
-    found = {"ifname": name, "operstate": "UP" if up else "DOWN", "address": mac, "link": None, "addr_info": infos}
-    return {**found, **({"linkinfo": {"info_kind": kind}} if kind else {}), **({"master": master} if master else {})}
+def link(name: str, *addresses: str, kind: str = "", master: str = "", up: bool = True, mac: str = "") -> dict:
+    """One interface. An address may have a flag: "10.0.0.4 secondary"."""
+    return {"name": name, "addresses": addresses, "kind": kind, "master": master, "up": up, "mac": mac}
 
 
-def seen(candidate: Candidate, *links: object, routes: str = "") -> Candidate:
-    return ownaddresses.parse(json.dumps(links), routes).mark(candidate)
+def seen(candidate: Candidate, *links: dict, routes: str = "") -> Candidate:
+    numbers = {one["name"]: n for n, one in enumerate(links, 1)}
+    flags = {"": 0, "secondary": 0x01, "temporary": 0x01, "dadfailed": 0x08, "deprecated": 0x20, "tentative": 0x40}
+    messages = [
+        netlink.link(n, one["name"], one["up"], kind=one["kind"], master=numbers.get(one["master"], 0), mac=one["mac"])
+        for n, one in enumerate(links, 1)
+    ]
+    addresses = [
+        netlink.address(n, ip, flags=flags[flag])
+        for n, one in enumerate(links, 1)
+        for ip, _, flag in (text.partition(" ") for text in one["addresses"])
+    ]
+    return OwnAddresses.of(interfaces.parse(messages, addresses, routes, with_down=True)).mark(candidate)
 
 
 # What the kernel says of an address.
@@ -70,7 +81,9 @@ def test_the_address_of_a_virtual_router_s_interface_is_that_of_several_machines
 
 @pytest.mark.parametrize("flag", ["secondary", "temporary", "deprecated", "tentative", "dadfailed"])
 def test_a_flag_of_the_kernel_is_the_reason_why_an_address_may_go(flag: str):
-    assert seen(CARD, link("eth0", f"{CARD.address} {flag}")).passing == flag
+    card = Candidate("fd00::4") if flag == "temporary" else CARD
+
+    assert seen(card, link("eth0", f"{card.address} {flag}")).passing == flag
 
 
 def test_an_address_on_an_interface_that_is_down_leads_nowhere():
@@ -93,8 +106,11 @@ def test_other_names_say_nothing(name: str):
     assert not OwnAddresses().mark(dataclasses.replace(CARD, interface=name)).everywhere
 
 
-def test_a_machine_without_the_program_goes_by_names_only(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(ownaddresses, "_COMMAND", ("no-such-program",))
+def test_a_machine_without_netlink_goes_by_names_only(monkeypatch: pytest.MonkeyPatch):
+    def refuse(**_):
+        raise OSError(errno.EAFNOSUPPORT, "no netlink")
+
+    monkeypatch.setattr(interfaces, "current", refuse)
 
     assert ownaddresses.read() == OwnAddresses()
 

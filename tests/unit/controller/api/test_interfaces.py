@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
-import socket
 import struct
 
 import pytest
@@ -12,28 +10,7 @@ from hypothesis import strategies as st
 
 from controller.api import interfaces
 from controller.api.interfaces import Interface
-
-UP, DOWN = 0x1, 0x0
-
-
-def attribute(kind: int, data: bytes) -> bytes:
-    length = 4 + len(data)
-    return struct.pack("=HH", length, kind) + data + bytes(-length % 4)
-
-
-def link(index: int, name: str, flags: int = UP) -> bytes:
-    return struct.pack("=BxHiII", 0, 1, index, flags, 0) + attribute(3, name.encode() + b"\0") + attribute(4, b"\0" * 4)
-
-
-def address(index: int, text: str, *, flags: int = 0, peer: str = "") -> bytes:
-    own = ipaddress.ip_interface(text)
-    family = socket.AF_INET if own.version == 4 else socket.AF_INET6
-    head = struct.pack("=BBBBI", family, own.network.prefixlen, flags & 0xFF, 0, index)
-    if own.version == 6:
-        body = attribute(1, own.ip.packed)
-    else:
-        body = attribute(1, ipaddress.ip_address(peer or str(own.ip)).packed) + attribute(2, own.ip.packed)
-    return head + body + attribute(8, struct.pack("=I", flags))
+from netlink import DOWN, address, link
 
 
 def names(found: tuple[Interface, ...]) -> dict[str, list[str]]:

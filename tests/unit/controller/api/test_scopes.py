@@ -8,7 +8,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from addresses import bindaddress
 from controller.api import scopes
 from controller.api.scopes import HostPort, Purpose, Scope
 
@@ -120,16 +119,6 @@ def test_the_table_is_worth_its_name():
 @pytest.mark.parametrize(("value", "kind", "scope"), TABLE, ids=IDS)
 def test_type_and_scope(value: str, kind: str, scope: Scope):
     assert (scopes.type_of(value), scopes.scope_of(value)) == (kind, scope)
-
-
-@pytest.mark.parametrize(("value", "kind", "scope"), TABLE, ids=IDS)
-def test_the_charm_that_chooses_bind_addresses_sees_the_same_scope(value: str, kind: str, scope: Scope):
-    # The charm may import nothing of this package, so it has its own. It has no word for a multicast group.
-    ip = scopes.parse(value)
-    if ip is None or ip.is_multicast or scope is UNKNOWN:
-        assert bindaddress.scope_of(value) is bindaddress.Scope.UNKNOWN or "%" in value
-    else:
-        assert bindaddress.scope_of(value).value == scope.value
 
 
 EVERY_KIND = (
