@@ -38,6 +38,7 @@ from tls.certificates import Papers
 ENDPOINT = "db-cluster"
 SCHEMA = 1
 SERVES_WITH = "serves-with"
+RESUMED = "resumed"
 SILENT = "silent"
 
 
@@ -99,6 +100,7 @@ class UnitBag:
     # controllerd served last.
     code: str = ""
     serves_with: str = ""
+    resumed: str = ""  # The code with which an operator has let this unit restart after a pause.
     # True if another unit uses this unit's machine. Then this unit runs no controller and never had data.
     refused: bool = False
     schema: int = SCHEMA
@@ -120,6 +122,7 @@ class UnitBag:
             management=_texts(raw.get("management-subnets", "")),
             code=raw.get("code", ""),
             serves_with=raw.get(SERVES_WITH, ""),
+            resumed=raw.get(RESUMED, ""),
             refused=raw.get("refused") == "true",
             schema=_number(raw.get("schema")) or SCHEMA,
         )
@@ -139,6 +142,7 @@ class UnitBag:
             "management-subnets": "" if self.management is None else json.dumps(self.management),
             "code": self.code,
             SERVES_WITH: self.serves_with,
+            RESUMED: self.resumed,
             "refused": "true" if self.refused else "",
         }
 

@@ -53,6 +53,7 @@ def publish(charm: ops.CharmBase, now: Facts, address: str, status: HookStatus) 
         schema=dbcluster.SCHEMA,
         code=code,
         serves_with=code if is_kept else "",
+        resumed=code if now.own.resumed == code else "",
         controller_id=now.controller_id,
         address=address,
         candidates=now.network.candidates,

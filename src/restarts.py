@@ -8,8 +8,8 @@ in the order of their controller ids. Each unit publishes in its databag which c
   does not serve with it yet, the unit waits without a limit: it loses nothing, because it serves with the old code. An
   earlier member may report no new code, because its agent is down, its charm is older, or an operator keeps its
   controllerd stopped. For such a member, the unit waits only until the deadline.
-- The operator can ask for a pause after the first unit, or after each (the option `pause-after-unit-refresh`). Then the
-  next unit does not restart until the operator runs the action `resume-refresh` on it.
+- The operator can ask for a pause after the first unit, or after each (the option `pause-after-unit-refresh`). Then no
+  other unit restarts until the operator runs the action `resume-refresh`, whichever units are down, and for how long.
 - When its turn has come, the unit still waits until the cluster can do without its node. Three voters must answer
   (fewer if fewer members answer), and the voters on other units must be a quorum. This wait, too, ends at the deadline.
 - A unit that is in no cluster does not wait.
@@ -104,8 +104,8 @@ def decide(view: View) -> Restart | Wait | Pause:
         return Restart("it is no member of the cluster")
     if before := _before(view, cluster):
         return before
-    if earlier and (view.pause == "all" or len(earlier) == 1):
-        return Pause(earlier[-1])
+    if earlier:
+        return Pause(next((unit for unit in earlier[::-1] if view.peers[unit].serves_with == view.code), earlier[-1]))
     if problem := without_margin(cluster):
         return Restart(f"{problem}, but the deadline has passed") if view.expired else Wait(problem, soon=True)
     return Restart("it is its turn")
@@ -113,7 +113,8 @@ def decide(view: View) -> Restart | Wait | Pause:
 
 def _units_before_pause(view: View) -> list[str]:
     """Return the units that restart before this one, in order; [] if pauses are off or the operator has resumed."""
-    if view.pause == "none" or view.resumes:
+    was_resumed = view.pause == "first" and any(bag.resumed == view.code for bag in view.peers.values())
+    if view.pause == "none" or view.resumes or was_resumed:
         return []
     own = naturalorder.key(view.controller_id)
     ranks = {unit: naturalorder.key(bag.controller_id) for unit, bag in view.peers.items() if bag.controller_id}

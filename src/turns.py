@@ -9,6 +9,7 @@ import time
 import ops
 
 import controlsocket
+import dbcluster
 import facts
 import paths
 import restarts
@@ -51,6 +52,8 @@ def is_its_turn(unit: ops.Unit, now: Facts, report: HookStatus, *, resumes: bool
             return False
         match restarts.decide(dataclasses.replace(view, status=status, unwell_seconds=clock - unwell_since)):
             case restarts.Restart(reason):
+                if resumes and now.relation is not None:
+                    now.relation.data[unit][dbcluster.RESUMED] = view.code
                 if status is not None and status.code == view.code != "":
                     logger.info("controllerd has restarted by itself, and runs with the new code already")
                     workload.settle()

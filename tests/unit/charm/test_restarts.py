@@ -162,7 +162,7 @@ def test_what_is_unwell_for_longer_than_an_election_is_restarted_out_of_turn(see
         ("none", 1, ""),
         ("first", 0, ""),
         ("first", 1, "c/0"),
-        ("first", 2, ""),
+        ("first", 2, "c/1"),
         ("all", 0, ""),
         ("all", 1, "c/0"),
         ("all", 2, "c/1"),
@@ -174,6 +174,22 @@ def test_a_refresh_pauses_after_the_first_unit_or_after_each(pause: str, own: in
 
     assert decide(asked) == (Pause(after) if after else Restart("it is its turn"))
     assert decide(dataclasses.replace(asked, resumes=True)) == Restart("it is its turn")
+
+
+@pytest.mark.parametrize(
+    ("second", "pause", "decision"),
+    [
+        (SILENT, "first", Pause("c/0")),
+        (BEHIND, "first", Pause("c/0")),
+        (dataclasses.replace(SERVES, resumed=OLD), "first", Pause("c/1")),
+        (dataclasses.replace(SERVES, resumed=NEW), "first", Restart("it is its turn")),
+        (dataclasses.replace(SERVES, resumed=NEW), "all", Pause("c/1")),
+    ],
+)
+def test_only_resume_refresh_ends_a_pause_and_no_deadline(second: UnitBag, pause: str, decision):
+    third = view(SERVES, second, own=2, seen=status(here=2), due_seconds=LATE)
+
+    assert decide(dataclasses.replace(third, pause=pause)) == decision
 
 
 def test_a_unit_pauses_only_when_those_before_it_serve_and_never_restarts_by_itself():
