@@ -57,7 +57,7 @@ def publish(charm: ops.CharmBase, served: MetricsEndpoint | None) -> None:
             )
     for relation in agents:
         config = {
-            "metrics_scrape_jobs": _jobs(f"{charm.app.name}_controllerd", "localhost", served),
+            "metrics_scrape_jobs": _jobs(f"{charm.app.name}_controllerd", "localhost", served, charm.unit.name),
             "metrics_alert_rules": rules,
             "dashboards": [_compressed(DASHBOARD)],
             # No log slots are needed, because the agent reads the systemd journal anyway.
@@ -83,10 +83,11 @@ def alert_rules(topology: Mapping[str, str]) -> dict[str, Any]:
     return rules
 
 
-def _jobs(name: str, host: str, served: MetricsEndpoint | None) -> list[dict[str, Any]]:
+def _jobs(name: str, host: str, served: MetricsEndpoint | None, instance: str = "") -> list[dict[str, Any]]:
+    """Without `instance`, that label is the target, which for an agent is localhost on every unit."""
     if served is None:
         return []
-    targets = [{"targets": [f"{host}:{served.port}"]}]
+    targets = [{"targets": [f"{host}:{served.port}"], **({"labels": {"instance": instance}} if instance else {})}]
     return [{"job_name": name, "metrics_path": "/metrics", "static_configs": targets}]
 
 

@@ -66,7 +66,9 @@ def test_an_agent_on_the_machine_gets_the_job_the_rules_and_the_dashboard(machin
 
     (there,) = out.get_relations("cos-agent")
     config = json.loads(there.local_unit_data["config"])
-    assert config["metrics_scrape_jobs"][0]["static_configs"] == [{"targets": ["localhost:17667"]}]
+    assert config["metrics_scrape_jobs"][0]["static_configs"] == [
+        {"targets": ["localhost:17667"], "labels": {"instance": "control/0"}}
+    ]
     assert config["metrics_alert_rules"]["groups"]
     (dashboard,) = config["dashboards"]
     assert lzma.decompress(base64.b64decode(dashboard)) == relations.DASHBOARD.read_bytes()
