@@ -13,7 +13,10 @@ These keys are not in `controller.conf`, or need an explanation:
 | `certificate-request`, `certificate` | unit | the request, and a digest of the certificate in use |
 | `certificates` | app | what the leader publishes about certificates |
 | `silent` | unit | the members that do not answer this unit; a change makes Juju run a hook on their units |
-| `units` | app | the unit of each controller id, because an id is not always the unit's number |
+| `storage`, `storages` | unit, app | Juju's id of the unit's storage; the same for each controller |
+| `former-members` | unit | the controllers that the data in an old storage names, until the unit's node has a leader |
+| `units` | app | the unit of each controller id, which is not always the unit's number; "" while it has none |
+| `first-id` | app | the lowest id for new controllers, if the cluster comes from an earlier application's storage |
 | `management-subnets` | unit | the unit's subnets in the management space |
 | `ports` | app | the ports of all controllers, if they are not the default ports |
 | `management-space` | app | the management space with the subnets of all units |
@@ -40,6 +43,8 @@ SCHEMA = 1
 SERVES_WITH = "serves-with"
 RESUMED = "resumed"
 SILENT = "silent"
+FORMER_MEMBERS = "former-members"
+ID_STEP = 1000
 
 
 class BadBag(ValueError):
@@ -103,6 +108,8 @@ class UnitBag:
     resumed: str = ""  # The code with which an operator has let this unit restart after a pause.
     # True if another unit uses this unit's machine. Then this unit runs no controller and never had data.
     refused: bool = False
+    storage: str = ""
+    former_members: tuple[str, ...] = ()
     schema: int = SCHEMA
 
     @classmethod
@@ -124,6 +131,8 @@ class UnitBag:
             serves_with=raw.get(SERVES_WITH, ""),
             resumed=raw.get(RESUMED, ""),
             refused=raw.get("refused") == "true",
+            storage=raw.get("storage", ""),
+            former_members=_texts(raw.get(FORMER_MEMBERS, "")) or (),
             schema=_number(raw.get("schema")) or SCHEMA,
         )
 
@@ -144,6 +153,8 @@ class UnitBag:
             SERVES_WITH: self.serves_with,
             RESUMED: self.resumed,
             "refused": "true" if self.refused else "",
+            "storage": self.storage,
+            FORMER_MEMBERS: json.dumps(self.former_members) if self.former_members else "",
         }
 
 
@@ -164,6 +175,8 @@ class AppBag:
     management_space: conf.ManagementSpace | None = None
     ports: Ports = field(default_factory=Ports)
     previous: PreviousCluster | None = None
+    storages: Mapping[str, str] = field(default_factory=dict[str, str])
+    first_id: int = 0
 
     @classmethod
     def parse(cls, raw: Mapping[str, str]) -> AppBag:
@@ -197,6 +210,8 @@ class AppBag:
                 ),
                 ports=msgspec.json.decode(raw.get("ports") or "{}", type=Ports),
                 previous=msgspec.json.decode(raw.get("previous-cluster") or "null", type=PreviousCluster | None),
+                storages=msgspec.json.decode(raw.get("storages") or "{}", type=dict[str, str]),
+                first_id=_number(raw.get("first-id")),
             )
         except msgspec.DecodeError as error:
             raise BadBag(f"the application databag of {ENDPOINT} cannot be read: {error}") from error
@@ -215,6 +230,8 @@ class AppBag:
             "db-unresolved": json.dumps(sorted(self.unresolved)),
             "departed": json.dumps(sorted(self.departed)),
             "units": json.dumps(dict(self.units), sort_keys=True),
+            "storages": json.dumps(dict(self.storages), sort_keys=True) if self.storages else "",
+            "first-id": str(self.first_id or ""),
             "db-state": self.db_state,
             "certificates": self.papers.dump(),
             "management-space": ""
@@ -284,17 +301,22 @@ def digest(configuration: conf.ControllerConf) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
-def assigned_id(unit: str, app: AppBag | None = None) -> str:
-    """Return the id for the controller of a unit: the unit's number, because Juju never uses a unit number twice.
+def assigned_id(unit: str, app: AppBag) -> str:
+    """Return the id for a new controller: its unit's number, because Juju never uses a unit number twice.
 
-    The number may still be taken, by a controller whose data came from an earlier application's storage. In that case,
-    add 1000 until the id is free.
+    An earlier application had the same numbers, so add `app.first_id`. If the id is taken all the same, add 1000.
     """
-    taken = {*app.departed, *(i for i, owner in app.units.items() if owner != unit)} if app is not None else set()
-    number = int(unit.rpartition("/")[2])
+    taken = {*app.departed, *(i for i, owner in app.units.items() if owner != unit)}
+    number = app.first_id + int(unit.rpartition("/")[2])
     while str(number) in taken:
-        number += 1000
+        number += ID_STEP
     return str(number)
+
+
+def controller_id(unit: str, bag: UnitBag, app: AppBag) -> str:
+    """Return the id that the unit has published, unless it chose that without knowing `app.first_id`."""
+    is_premature = app.first_id and not (bag.rendered or bag.former_members)
+    return assigned_id(unit, app) if is_premature or not bag.controller_id else bag.controller_id
 
 
 def write(bag: MutableMapping[str, str], wanted: Mapping[str, str]) -> None:

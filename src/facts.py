@@ -11,6 +11,7 @@ import logging
 import os
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from pathlib import Path
 
 import msgspec
 import ops
@@ -49,10 +50,12 @@ class Network:
 
 
 class Identity(msgspec.Struct, frozen=True, rename="kebab"):
-    """The cluster uuid and node state in the disk's identity.json. Both are "" if the file is missing or unreadable."""
+    """Some values of identity.json. They are empty if the file is missing or unreadable."""
 
     cluster_uuid: str = ""
     state: str = ""
+    controller_id: str = ""
+    epoch: dbcluster.Epoch | None = None
 
     @property
     def has_left(self) -> bool:
@@ -86,10 +89,10 @@ class Facts:
 
     @property
     def controller_id(self) -> str:
-        """The id of this unit's controller. Once assigned, it never changes. It may differ from the unit's number."""
-        if self.own.controller_id:
-            return self.own.controller_id
-        return self.on_disk.controller_id if self.on_disk else dbcluster.assigned_id(self.unit, self.app)
+        """The id of this unit's controller. Once it is in controller.conf, it stays with the data."""
+        if self.on_disk is not None:
+            return self.own.controller_id or self.on_disk.controller_id
+        return dbcluster.controller_id(self.unit, self.own, self.app)
 
     @property
     def ports(self) -> Ports:
@@ -228,10 +231,10 @@ def peers(relation: ops.Relation, own: ops.Unit, goal: Goal | None = None) -> di
     return {peer.name: UnitBag.parse(relation.data[peer]) for peer in there}
 
 
-def identity() -> Identity:
-    """Return the identity of the node whose data is on the disk."""
+def identity(folder: Path | None = None) -> Identity:
+    """Return the identity of the node whose data is in the state directory, or in `folder`."""
     try:
-        return msgspec.json.decode((paths.STATE_DIR / _IDENTITY).read_bytes(), type=Identity)
+        return msgspec.json.decode(((folder or paths.STATE_DIR) / _IDENTITY).read_bytes(), type=Identity)
     except FileNotFoundError:
         pass
     except msgspec.DecodeError as error:

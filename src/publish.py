@@ -172,6 +172,9 @@ def publish_node(charm: ops.CharmBase, now: Facts, node: controlsocket.Status | 
     bag = now.relation.data[charm.unit]
     if node is not None and node.serves and workload.due_seconds() is None:
         dbcluster.write(bag, {dbcluster.SERVES_WITH: workload.installed_code()})
+    if node is not None and node.serves and now.own.former_members:
+        dbcluster.write(bag, {dbcluster.FORMER_MEMBERS: ""})
+        workload.ask_for_hook(charm.charm_dir, charm.unit.name)  # The leader unit gets no hook for its own write.
     cluster = node.cluster if node is not None and node.cluster is not None else Cluster()
     silent = cluster.silent if next((member.here for member in cluster.members if member.answers), False) else ()
     dbcluster.write(bag, {dbcluster.SILENT: json.dumps(silent) if silent else ""})

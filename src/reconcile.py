@@ -27,7 +27,7 @@ from dbaccessor.state import hold
 from facts import Facts
 from hookstatus import HookStatus
 from monitoring import endpoint, relations
-from removal import handover
+from removal import handover, olddata
 from tls import apicertificate
 
 logger = logging.getLogger(__name__)
@@ -65,9 +65,8 @@ class Reconciler:
             self.status.say(absence)
             return
         with self.status.writing():
-            if storage.is_used() and (reason := storage.objection(now)):
-                workload.stop()
-                now = storage.put_aside(now, reason)
+            if storage.is_used():
+                now = olddata.take_over(self._charm.model, now)
         restart_due = False
         with self.status.writing():
             restart_due = workload.install(self._charm.charm_dir, self._unit.name, now.options)
@@ -94,8 +93,8 @@ class Reconciler:
         with self.status.writing():
             api_note = apicertificate.follow(self._charm, now.app.papers, self._node)
         if not isinstance(event, ops.InstallEvent):
-            if storage.is_used() and (missing := storage.missing(now)):
-                self.status.say(ops.WaitingStatus(missing))
+            if storage.is_used() and (about_old_data := olddata.status(now, self._node)):
+                self.status.say(about_old_data)
             self.status.say(unitstatus.of_node(self._node, storage.unused(self._charm.model), backup_note, api_note))
             controlsocket.has_shown(paths.STATE_DIR, self._node, of_cluster=self._unit.is_leader(), clients=clients)
             self._has_seen_node = True

@@ -6,6 +6,8 @@ The rules are:
 - The map of controller ids to addresses changes only while the leader's view is whole: the leader sees every unit that
   should exist. An id leaves the map only when goal-state no longer names its unit. The relation does not show this
   moment: a leaving unit disappears from it at once in Juju 3, and never in Juju 4.
+- After all units were removed, the members that an old storage names do not depart until some unit's node has a
+  leader. So raft decides whether the attached storages have the newest data, and not the order of attaching.
 - A new generation is one higher than the highest generation in any unit's controller.conf. So the generation never goes
   back. Without this rule it could: if a leader's hook fails, Juju drops the published generation, but the leader's
   controller.conf may already have it.
@@ -28,7 +30,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from dbaccessor import conf, naturalorder
-from dbcluster import SCHEMA, AppBag, DbState, PreviousCluster, UnitBag, assigned_id
+from dbcluster import ID_STEP, SCHEMA, AppBag, DbState, PreviousCluster, UnitBag, controller_id
 
 
 @dataclass(frozen=True)
@@ -162,32 +164,32 @@ def newest_state(view: View, cluster_uuid: str) -> str:
 
 def _with_members(view: View, old: AppBag, reasons: list[str]) -> AppBag:
     assert view.goal is not None
-    ids = {unit: bag.controller_id or assigned_id(unit, old) for unit, bag in view.staying.items()}
+    former = {i for bag in view.staying.values() for i in bag.former_members}
+    if not old.units and (numbers := [int(i) for i in former if i.isdecimal()]):
+        old = dataclasses.replace(old, first_id=ID_STEP * (1 + max(numbers) // ID_STEP))
+    ids = {unit: controller_id(unit, bag, old) for unit, bag in view.staying.items()}
     leaving = {i: unit for i, unit in old.units.items() if unit in view.goal.dying}
     units = {**leaving, **{i: unit for unit, i in ids.items() if i not in old.departed}}
     gone = set(old.units) - set(units)
     if _awaits_storage(view, old):
-        units, gone = {**old.units, **units}, set()
+        units, gone = {**dict.fromkeys(sorted((gone | former) - set(old.departed)), ""), **units}, set()
     departed = tuple(sorted({*old.departed, *gone}))
     if gone:
         reasons.append(f"departed: {', '.join(naturalorder.sort(gone))} (goal-state no longer names the unit)")
 
     addresses = _addresses(view, old, units, reasons)
     unresolved = tuple(sorted(set(units) - set(addresses)))
-    return dataclasses.replace(
-        old, addresses=dict(sorted(addresses.items())), unresolved=unresolved, departed=departed, units=units
-    )
+    storages = {i: bag.storage for unit, i in ids.items() if (bag := view.units[unit]).storage}
+    new = dataclasses.replace(old, addresses=dict(sorted(addresses.items())), unresolved=unresolved, storages=storages)
+    return dataclasses.replace(new, departed=departed, units=units)
 
 
 def _awaits_storage(view: View, app: AppBag) -> bool:
-    """Return whether the units have old data of the cluster, but no unit is a member.
-
-    In this case, an operator may still attach the last member's storage to a new unit. So no controller counts as
-    departed yet.
-    """
+    """Return whether units have old data of the cluster, but none of their nodes has had a leader yet."""
     bags = view.staying.values()
-    members = {state.cluster_uuid for bag in bags if (state := DbState.parse(bag.db_state))}
-    return app.bootstrapped and app.cluster_uuid in {bag.cluster_uuid for bag in bags} - members
+    has_data = any(bag.former_members or (app.bootstrapped and bag.cluster_uuid == app.cluster_uuid) for bag in bags)
+    served = (DbState.parse(bag.db_state) for bag in bags if not bag.former_members)
+    return has_data and not any(state and state.cluster_uuid == app.cluster_uuid for state in served)
 
 
 def _addresses(view: View, old: AppBag, units: Mapping[str, str], reasons: list[str]) -> dict[str, str]:

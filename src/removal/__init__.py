@@ -1,1 +1,1 @@
-"""Keeps the data when units are removed before their replacements have joined the cluster."""
+"""Keeps the data when units are removed: until their replacements have joined, or in their storages."""

@@ -106,6 +106,7 @@ def test_the_charm_takes_from_lib_only_the_formats_of_files_and_the_socket():
         "dbaccessor.state.backuptimes",
         "dbaccessor.state.freespace",
         "dbaccessor.state.hold",
+        "dbaccessor.state.identity",
         "dbaccessor.tls.outside",
         "dbaccessor.tls.signing",
         "dbaccessor.tls.tlsfiles",

@@ -83,6 +83,8 @@ def test_the_keys_and_forms_of_the_app_bag_are_the_contract_s():
         "management-space": '{"name": "mgmt", "subnets": ["10.1.0.0/24"]}',
         "ports": "",
         "previous-cluster": "",
+        "storages": "",
+        "first-id": "",
     }
     assert AppBag.parse(dataclasses.replace(bag, ports=Ports(7001, 7002)).dump()).ports == Ports(7001, 7002)
 
@@ -172,4 +174,4 @@ def test_the_digest_covers_what_the_generation_numbers_and_nothing_else():
 
 
 def test_the_assigned_id_is_text():
-    assert assigned_id("controller/10") == "10"
+    assert assigned_id("controller/10", AppBag()) == "10"

@@ -39,13 +39,15 @@ def new(machine: Machine) -> Machine:
     return machine
 
 
-def leave_data(machine: Machine, controller_id: str, *, state_of_node: str = "member") -> None:
+def leave_data(machine: Machine, controller_id: str, *, state_of_node: str = "member", tag: str = "9f") -> None:
     """Put into the storage what the controller of another unit leaves there."""
     old = FOUNDED.conf(controller_id, network_latency_ms=60, extra={})
     folder(machine).mkdir(parents=True)
     files.replace(folder(machine) / "controller.conf", controllerconf.render(old).encode())
     identity = {"cluster-uuid": "u-1", "controller-id": controller_id, "state": state_of_node}
-    (folder(machine) / "identity.json").write_text(json.dumps(identity))
+    (folder(machine) / "identity.json").write_text(json.dumps({**identity, "epoch": {"number": 1, "tag": tag}}))
+    known = [{"controller-id": i, "name": f"controller-{i}-7"} for i in "01"]
+    (folder(machine) / "members.json").write_text(json.dumps({"known": known}))
     (folder(machine) / "tls").mkdir()
     (folder(machine) / "tls" / "key.pem").write_text("the key of another unit")
     (folder(machine) / "held").touch()
@@ -89,6 +91,7 @@ def test_a_new_unit_continues_as_the_controller_whose_data_it_gets(new: Machine)
     assert app_bag(out).addresses == {"0": "10.0.0.9"}
     assert app_bag(out).cluster_uuid == on_disk(new).cluster_uuid == "u-1"
     assert app_bag(out).units == {"0": f"{APP}/5"}
+    assert app_bag(out).storages == {"0": f"data/{DATA.index}"}
     assert "another" not in (new.tls / "key.pem").read_text(), "a private key never changes hands"
     assert not (new.state_dir / "held").exists()
 
@@ -132,6 +135,49 @@ def test_data_of_another_cluster_is_put_aside_and_not_shown(new: Machine):
 
     assert (own_bag(out).controller_id, own_bag(out).cluster_uuid) == ("0", "")
     assert len(list((new.state_dir / "aside").iterdir())) == 1
+
+
+@pytest.mark.parametrize(
+    ("state_of_node", "names", "wanted", "own_id"),
+    [
+        ("member", {"0": "data/90"}, "may be outdated: juju add-unit control --attach-storage data/90;", "1"),
+        ("member", {}, "--attach-storage <that of controller 0>; if that is lost: juju run control/0 rebuild", "1"),
+        ("left", {"0": "data/90", "1": f"data/{DATA.index}"}, "is outdated: juju add-unit control", "1000"),
+    ],
+)
+def test_a_new_application_names_the_storage_that_it_waits_for(new: Machine, state_of_node, names, wanted, own_id):
+    leave_data(new, "1", state_of_node=state_of_node)
+    (folder(new) / "storages.json").write_text(json.dumps(names))
+    new.run(new.context.on.install(), with_storage(state(None)))
+    new.controllerd.serve(leader=None)
+    new.controllerd.status["cluster"]["health"] = "no-quorum"
+
+    with new.controllerd:
+        out = new.settle(new.context.on.update_status(), with_storage(state(relation(), "10.0.0.9/24")))
+
+    assert isinstance(out.unit_status, ops.BlockedStatus)
+    assert wanted in out.unit_status.message
+    assert f"data/{DATA.index}" not in out.unit_status.message.replace("data/90", "")
+    assert on_disk(new).db_bind_addresses == {own_id: "10.0.0.9"}
+    assert "0" in on_disk(new).db_unresolved, "so the node does not go on alone"
+
+
+@pytest.mark.parametrize(
+    ("state_of_node", "tag", "is_shown"), [("member", "9f", False), ("left", "00", False), ("member", "00", True)]
+)
+def test_data_of_another_epoch_that_was_put_aside_is_shown_until_it_is_gone(new: Machine, state_of_node, tag, is_shown):
+    leave_data(new, "1", state_of_node=state_of_node, tag=tag)
+    new.run(new.context.on.install(), with_storage(state(None)))
+    app = dataclasses.replace(FOUNDED, units={}, addresses={}, departed=("1",))
+    new.run(new.context.on.config_changed(), given := with_storage(state(relation(app), "10.0.0.9/24")))
+    (aside,) = (new.state_dir / "aside").iterdir()
+    new.controllerd.serve()
+
+    with new.controllerd:
+        out = new.settle(new.context.on.update_status(), given)
+        assert out.unit_status.message.startswith(f"{aside} may hold writes that the cluster lacks") == is_shown
+        aside.rename(new.root / "elsewhere")
+        assert isinstance(new.run(new.context.on.update_status(), out).unit_status, ops.ActiveStatus)
 
 
 def test_a_leaving_unit_leaves_its_data_in_the_storage_before_juju_takes_it(new: Machine):

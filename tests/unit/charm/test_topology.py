@@ -363,9 +363,29 @@ def test_no_member_is_given_up_while_its_storage_may_still_come():
     view = View(waiting, {"c/2": has_old_data, "c/3": came}, Goal(frozenset({"c/2", "c/3"})))
 
     assert waiting.departed == ()
-    assert waiting.units == {"0": "c/0", "1": "c/1", "2": "c/2"}
+    assert waiting.units == {"0": "", "1": "", "2": "c/2"}
     assert topology.propose(view, lambda: "u-new").app.departed == ("0",)
     assert propose(FOUNDED, U2).app.departed == ("0", "1"), "a unit without old data waits for no storage"
+
+
+def test_a_new_application_waits_for_the_members_of_its_storage_and_gives_their_ids_to_nobody():
+    old = UnitBag("2", "10.0.0.9", rendered=4, cluster_uuid="u-1", db_state=state("2"), former_members=("0", "1", "2"))
+    # This unit has chosen its id before the leader published anything.
+    units, goal = {"new/0": old, "new/1": U1}, Goal(frozenset({"new/0", "new/1"}))
+
+    waiting = topology.propose(View(AppBag(), units, goal), lambda: "u-new").app
+
+    assert (waiting.cluster_uuid, waiting.departed, waiting.unresolved) == ("u-1", (), ("0", "1"))
+    assert waiting.units == {"0": "", "1": "", "2": "new/0", "1001": "new/1"}
+    assert waiting.addresses == {"2": "10.0.0.9", "1001": U1.address}
+    units["new/0"] = dataclasses.replace(old, former_members=())
+    assert topology.propose(View(waiting, units, goal), lambda: "u-new").app.departed == ("0", "1")
+
+
+def test_a_storage_with_former_members_keeps_nobody_in_a_cluster_that_serves():
+    old = dataclasses.replace(U2, cluster_uuid="u-1", former_members=("0", "1", "2"))
+
+    assert propose(FOUNDED, told(U0, state("0")), old).app.departed == ("1",)
 
 
 def test_a_lost_cluster_uuid_is_taken_from_a_disk_and_nobody_may_found_another():
