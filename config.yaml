@@ -48,6 +48,18 @@ options:
     description: |
       The port of the API. Set it when you deploy. It cannot change later, because agents and clients know only this
       port.
+  api-hostnames:
+    type: string
+    default: ""
+    description: |
+      Host names at which clients reach the API, separated by commas. Each unit asks the authority of the relation
+      `certificates` for them, beside its addresses.
+  api-root-ca:
+    type: string
+    default: ""
+    description: |
+      The certificates (PEM) above the authority of the relation `certificates`, up to the root, if that authority does
+      not send them. Vault as an intermediate authority does not. To read a file: `juju config APP api-root-ca=@FILE`.
   metrics-port:
     type: int
     default: 17667

@@ -36,7 +36,10 @@ SCHEDULE = "backup-schedule"
 KEEP = "backup-keep"
 KEEP_RANGE = range(1, 1001)
 PORT_RANGE = range(1, 65536)
-_TIME_OF_DAY = re.compile(r"([01]\d|2[0-3]):[0-5]\d")
+HOSTNAMES = "api-hostnames"
+ROOT_CA = "api-root-ca"
+_TIME_OF_DAY = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])(?::00)?(?: ?utc)?")
+_HOSTNAME = re.compile(r"(?=.{1,253}$)[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?(\.[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)*")
 
 
 class Ports(msgspec.Struct, frozen=True):
@@ -71,6 +74,7 @@ class Options:
     metrics_port: int | None = METRICS_PORT_DEFAULT  # 0: serve no metrics.
     lease_seconds: int = LEASE_DEFAULT
     pause: str = PAUSES[0]  # A refresh pauses after no unit, the first or all. An invalid value counts as `all`.
+    hostnames: tuple[str, ...] | None = ()
 
     @property
     def for_start(self) -> str:
@@ -101,13 +105,16 @@ def read(given: Mapping[str, object], *, latency_ms: int, lease_seconds: int, lo
         problems.append(f"option {name} is {value}: set it to {allowed[0]}...{allowed[-1]}")
         return in_force
 
+    def word(name: str, default: str = "") -> str:
+        return str(given.get(name, default)).strip().lower()
+
     latency_ms = number(LATENCY, LATENCY_DEFAULT, LATENCY_RANGE, latency_ms)
     lease_seconds = number(LEASE, LEASE_DEFAULT, LEASE_RANGE, lease_seconds)
-    level = str(given.get(LOG_LEVEL, LOG_LEVEL_DEFAULT))
+    level = word(LOG_LEVEL, LOG_LEVEL_DEFAULT)
     if level not in LOG_LEVELS:
         problems.append(f"option {LOG_LEVEL} is {level}: set it to {', '.join(LOG_LEVELS[:-1])} or {LOG_LEVELS[-1]}")
         level = log_level
-    space: str | None = str(given.get(SPACE, ""))
+    space: str | None = str(given.get(SPACE, "")).strip()
     if space and (problem := conf.own_space_problem(space)):
         problems.append(f"option {SPACE}: {problem}")
         space = None
@@ -120,13 +127,17 @@ def read(given: Mapping[str, object], *, latency_ms: int, lease_seconds: int, lo
         problems.append(f"option {METRICS_PORT} is {metrics_port}, which another option has: choose another port")
     if metrics_port in (-1, dqlite, api):
         metrics_port = None
-    keep, schedule = number(KEEP, Backups().keep, KEEP_RANGE, 0), str(given.get(SCHEDULE, ""))
-    calendar = f"*-*-* {schedule}:00 UTC" if _TIME_OF_DAY.fullmatch(schedule) else schedule
+    keep, schedule = number(KEEP, Backups().keep, KEEP_RANGE, 0), word(SCHEDULE)
+    calendar = f"*-*-* {at[1]:0>2}:{at[2]}:00 UTC" if (at := _TIME_OF_DAY.fullmatch(schedule)) else schedule
     if is_bad := calendar == schedule and schedule not in ("", "hourly"):
         problems.append(f"option {SCHEDULE} is {schedule}: set it to hourly, or to a time in UTC such as 03:30")
     backups = None if is_bad or not keep else Backups(calendar, keep)
-    pause = str(given.get(PAUSE, PAUSES[0]))
+    pause = word(PAUSE, PAUSES[0])
     if pause not in PAUSES:
         problems.append(f"option {PAUSE} is {pause}: set it to {', '.join(PAUSES[:-1])} or {PAUSES[-1]}")
         pause = PAUSES[-1]
-    return Options(latency_ms, level, space, ports, tuple(problems), backups, metrics_port, lease_seconds, pause)
+    names = tuple(name.removesuffix(".") for name in word(HOSTNAMES).replace(",", " ").split())
+    if odd := [name for name in names if not _HOSTNAME.fullmatch(name)]:
+        problems.append(f"option {HOSTNAMES} has {odd[0] or '.'}: give host names such as api.example.com")
+    hosts = None if odd else names
+    return Options(latency_ms, level, space, ports, tuple(problems), backups, metrics_port, lease_seconds, pause, hosts)

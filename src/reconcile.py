@@ -91,7 +91,7 @@ class Reconciler:
         clients = clientrelation.follow(self._charm, self._node, self.status)
         api_note = ""
         with self.status.writing():
-            api_note = apicertificate.follow(self._charm, now.app.papers, self._node)
+            api_note = apicertificate.follow(self._charm, now.app.papers, self._node, now.options.hostnames)
         if not isinstance(event, ops.InstallEvent):
             if storage.is_used() and (about_old_data := olddata.status(now, self._node)):
                 self.status.say(about_old_data)

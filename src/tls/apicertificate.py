@@ -19,6 +19,7 @@ from pathlib import Path
 import msgspec
 import ops
 
+import options
 import paths
 from controlsocket import Status
 from dbaccessor import files
@@ -48,10 +49,11 @@ class Head(msgspec.Struct, frozen=True):
     ends: datetime.datetime = datetime.datetime.min.replace(tzinfo=datetime.UTC)
 
 
-def follow(charm: ops.CharmBase, papers: Papers, node: Status | None) -> str:
+def follow(charm: ops.CharmBase, papers: Papers, node: Status | None, hostnames: Iterable[str] | None) -> str:
     """Update the request and the certificate. Return a note for the unit's status, "" if there is no problem.
 
-    `papers` must come from an earlier, successful hook. `node` is controllerd's status. Raises OSError.
+    `papers` must come from an earlier, successful hook. `node` is controllerd's status. `hostnames` is None while their
+    option is invalid. Raises OSError.
     """
     now = datetime.datetime.now(datetime.UTC)
     folder = paths.STATE_DIR / DIRECTORY
@@ -61,11 +63,12 @@ def follow(charm: ops.CharmBase, papers: Papers, node: Status | None) -> str:
             (folder / name).unlink(missing_ok=True)
         return ""
     served = _head(folder)
-    asked = _asked(folder, _names(charm, node.api_addresses if node is not None else ()), served, now)
+    names = _names(charm, node.api_addresses, hostnames) if node is not None and hostnames is not None else ()
+    asked = _asked(folder, names, served, now)
     if asked is None:
         return "the API uses its own certificate until controllerd reports the API's addresses"
     tlsrelation.ask(charm, asked.request)
-    problem = _install(folder, answers, asked, papers, served, now)
+    problem = _install(charm, answers, asked, papers, served, now)
     if not problem:
         return ""
     ends = _head(folder).ends
@@ -75,10 +78,11 @@ def follow(charm: ops.CharmBase, papers: Papers, node: Status | None) -> str:
     return f"{shown}: {problem}"
 
 
-def _names(charm: ops.CharmBase, addresses: Iterable[str]) -> tuple[str, ...]:
+def _names(charm: ops.CharmBase, addresses: Iterable[str], hostnames: Iterable[str]) -> tuple[str, ...]:
     """Return the addresses that clients dial: the API's own, and others that Juju knows, such as a floating address."""
     own = set(addresses)
     if own:
+        own.update(hostnames)
         try:
             own |= {str(address) for address in charm.model.get_binding(tlsrelation.ENDPOINT).network.ingress_addresses}
         except (ops.ModelError, ValueError) as error:  # ValueError: ops cannot parse an address in the reply.
@@ -107,9 +111,11 @@ def _asked(folder: Path, names: tuple[str, ...], served: Head, now: datetime.dat
     return asked
 
 
-def _install(folder: Path, answers: Answers, asked: Asked, papers: Papers, served: Head, now: datetime.datetime) -> str:
+def _install(
+    charm: ops.CharmBase, answers: Answers, asked: Asked, papers: Papers, served: Head, now: datetime.datetime
+) -> str:
     """Write api.pem if there is something new. Return why the certificate is not used, "" if it is."""
-    see = f"see `juju status {answers.app}`"
+    folder, see = paths.STATE_DIR / DIRECTORY, f"see `juju status {answers.app}`"
     if answers.problem:
         return f"{answers.problem}; {see}"
     signed = answers.to(asked.request)
@@ -119,21 +125,26 @@ def _install(folder: Path, answers: Answers, asked: Asked, papers: Papers, serve
             (folder / _CERTIFICATE).unlink(missing_ok=True)
         return f"{_why_none(answers, asked, signed)}; {see}"
     link = papers.links.get(digest(signed.certificate))
-    source = digest("".join((signed.certificate, *signed.authorities, link.certificate if link else "", *papers.chain)))
+    authorities = (*signed.authorities, tlsrelation.root(charm))
+    source = digest("".join((signed.certificate, *authorities, link.certificate if link else "", *papers.chain)))
     if served.source == source and now < served.ends:
         return ""
     from dbaccessor.tls import outside
 
     try:
-        chain = outside.chain(signed.certificate, signed.authorities)
+        chain = outside.chain(signed.certificate, authorities)
         outside.check(chain, asked.key, now)
     except outside.Unusable as error:
+        if isinstance(error, outside.NoRoot) or (tlsrelation.root(charm) and str(error) == "cannot be read"):
+            see = f"give the root as PEM: juju config {charm.app.name} {options.ROOT_CA}=@FILE"
         return f"the one that {answers.app} has issued {error}; {see}"
     if link is None:
         return f"the leader has not accepted the certificate of {answers.app} yet"
     begins, ends = chain.certificate.not_valid_before_utc, chain.certificate.not_valid_after_utc
     head = Head(source, digest(asked.request), ends - (ends - begins) / 3, ends)
     text = "".join((chain.pem, link.certificate, *papers.chain, asked.key))
+    if why := outside.refusal(text, "".join(papers.trusted)):
+        return f"python-libjuju and others that trust the cluster would refuse the one of {answers.app}: {why}; {see}"
     files.replace(folder / _CERTIFICATE, b"# " + msgspec.json.encode(head) + b"\n" + text.encode())
     logger.info("the API shows a certificate of %s, valid until %s", answers.app, ends.isoformat())
     return ""

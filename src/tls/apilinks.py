@@ -23,7 +23,9 @@ def add(charm: ops.CharmBase, papers: Papers) -> Papers:
     answers = tlsrelation.read(charm)
     wanted = {digest(s.certificate): s for s in (answers.signed if answers is not None else ()) if not s.revoked}
     links = {key: link for key, link in papers.links.items() if key in wanted}
-    due = [key for key in wanted if key not in links or links[key].authority != papers.authority]
+    due = wanted.keys() - {
+        k for k, link in links.items() if link.authority == papers.authority and link.permits_intermediates
+    }
     if due:
         # Import them only here: they load the cryptography package, which most hooks do not need.
         from dbaccessor.tls import outside, signing
@@ -38,8 +40,10 @@ def add(charm: ops.CharmBase, papers: Papers) -> Papers:
         if authority is not None and authority.id == papers.authority:
             for key in due:
                 try:
-                    chain = outside.chain(wanted[key].certificate, wanted[key].authorities)
-                except outside.Unusable:  # The unit that requested this certificate reports the problem.
+                    chain = outside.chain(wanted[key].certificate, (*wanted[key].authorities, tlsrelation.root(charm)))
+                    signed = signing.link_to(authority, chain.root, chain.certificate, *chain.between)
+                except (ValueError, TypeError) as error:  # The unit that requested this certificate reports it.
+                    logger.debug("leader: no link: %s", error)
                     continue
-                links[key] = Link(signing.link_to(authority, chain.root, chain.certificate), authority.id)
+                links[key] = Link(signed, authority.id, permits_intermediates=True)
     return msgspec.structs.replace(papers, links=dict(sorted(links.items())))

@@ -51,6 +51,7 @@ class Link(msgspec.Struct, frozen=True):
 
     certificate: str
     authority: str
+    permits_intermediates: bool = False  # An earlier version left their names out.
 
 
 class Papers(msgspec.Struct, frozen=True):

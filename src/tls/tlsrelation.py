@@ -13,6 +13,7 @@ from dataclasses import dataclass
 import msgspec
 import ops
 
+import options
 from dbaccessor.plaintext import MOST_IN_REASON, plain
 
 ENDPOINT = "certificates"
@@ -24,13 +25,13 @@ class Signed(msgspec.Struct, frozen=True):
 
     certificate_signing_request: str
     certificate: str
-    ca: str
-    chain: tuple[str, ...] | None = None
+    ca: str | None = None
+    chain: tuple[str, ...] | str | None = None
     revoked: bool | None = None
 
     @property
     def authorities(self) -> tuple[str, ...]:
-        return (*(self.chain or ()), self.ca)
+        return (*((self.chain,) if isinstance(self.chain, str) else self.chain or ()), self.ca or "")
 
 
 class _Error(msgspec.Struct, frozen=True):
@@ -68,6 +69,11 @@ def read(charm: ops.CharmBase) -> Answers | None:
     return parse(relation.app.name, relation.data[relation.app])
 
 
+def root(charm: ops.CharmBase) -> str:
+    """Return the certificates that an operator has added to those of the authority."""
+    return str(charm.config.get(options.ROOT_CA, ""))
+
+
 def parse(app: str, bag: Mapping[str, str]) -> Answers:
     """Return the answers in the databag of the application `app`. Pure."""
     try:
@@ -76,7 +82,7 @@ def parse(app: str, bag: Mapping[str, str]) -> Answers:
             msgspec.json.decode(bag.get("certificates", "[]"), type=tuple[Signed, ...]),
             msgspec.json.decode(bag.get("request_errors", "[]"), type=tuple[Refusal, ...]),
         )
-    except msgspec.DecodeError as error:
+    except (msgspec.DecodeError, RecursionError) as error:
         return Answers(app, problem=f"what {app} has published cannot be read ({error})")
 
 
@@ -94,4 +100,4 @@ def _relation(charm: ops.CharmBase) -> ops.Relation | None:
 
 
 def _same(one: str, other: str) -> bool:
-    return one.strip() == other.strip()
+    return one.split() == other.split()

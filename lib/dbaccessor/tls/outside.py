@@ -5,8 +5,11 @@ docs/explanation/external-certificate.md says which clients get this certificate
 
 from __future__ import annotations
 
+import base64
+import contextlib
 import datetime
 import ipaddress
+import ssl
 from collections.abc import Iterable
 from dataclasses import dataclass
 
@@ -15,10 +18,15 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from dbaccessor.tls import signing, tlsfiles
+from dbaccessor.tls.tlscontext import load_chain
 
 
 class Unusable(ValueError):
     """The API cannot use the certificate. The message continues a sentence that begins with "the certificate"."""
+
+
+class NoRoot(Unusable):
+    """The chain does not end in a certificate that has signed itself."""
 
 
 @dataclass(frozen=True)
@@ -45,17 +53,22 @@ def request(names: Iterable[str]) -> tuple[str, str]:
 
 
 def chain(certificate: str, authorities: Iterable[str]) -> Chain:
-    """Return the certificate with its authorities, in their order. Raises Unusable."""
-    try:
-        own = x509.load_pem_x509_certificate(certificate.encode())
-        known = [x509.load_pem_x509_certificate(text.encode()) for text in authorities]
-    except ValueError as error:
-        raise Unusable("cannot be read") from error
+    """Return the certificate with its authorities, in their order. Raises Unusable.
+
+    Each text may hold several certificates, in any order.
+    """
+    given = _load(certificate)
+    known = [*given, *(found for text in authorities for found in _load(text))]
+    own = next((c for c in given if not any(o != c and tlsfiles.is_issued_by(o, c) for o in given)), None)
+    if own is None:
+        raise Unusable("cannot be read")
+    # An authority may come twice, self-signed and cross-signed. Prefer the one that ends the chain.
+    known.sort(key=lambda c: c.issuer != c.subject)
     path = [own]
     while not tlsfiles.is_issued_by(path[-1], path[-1]):
         above = next((c for c in known if c not in path and tlsfiles.is_issued_by(path[-1], c)), None)
         if above is None:
-            raise Unusable("came without the root certificate of its authority")
+            raise NoRoot("came without the root certificate of its authority")
         path.append(above)
     if len(path) == 1:
         raise Unusable("is signed by no authority")
@@ -63,14 +76,44 @@ def chain(certificate: str, authorities: Iterable[str]) -> Chain:
 
 
 def check(found: Chain, key: str, now: datetime.datetime) -> None:
-    """Raise Unusable if the certificate is for another key, or is not valid now."""
-    own = found.certificate
-    if serialization.load_pem_private_key(key.encode(), None).public_key() != own.public_key():
+    """Raise Unusable if the certificate is for another key, or if it or an authority is not valid now."""
+    if serialization.load_pem_private_key(key.encode(), None).public_key() != found.certificate.public_key():
         raise Unusable("is for another key")
-    if now < own.not_valid_before_utc:
-        raise Unusable(f"is not valid before {own.not_valid_before_utc:%Y-%m-%d %H:%M} UTC")
-    if now >= own.not_valid_after_utc:
-        raise Unusable(f"expired at {own.not_valid_after_utc:%Y-%m-%d %H:%M} UTC")
+    clock = f"and the clock here shows {now:%Y-%m-%d %H:%M} UTC"
+    for one in (found.certificate, *found.between, found.root):
+        subject = "" if one is found.certificate else "has an authority that "
+        if now < one.not_valid_before_utc:
+            raise Unusable(f"{subject}is not valid before {one.not_valid_before_utc:%Y-%m-%d %H:%M} UTC, {clock}")
+        if now >= one.not_valid_after_utc:
+            raise Unusable(f"{subject}expired at {one.not_valid_after_utc:%Y-%m-%d %H:%M} UTC, {clock}")
+
+
+def refusal(shown: str, trusted: str) -> str:
+    """Return why OpenSSL refuses a server with these certificates and key if it trusts `trusted`; "" if it does not."""
+    server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client.check_hostname = False
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    try:
+        load_chain(server, shown.encode())
+        client.load_verify_locations(cadata=trusted)
+        for side in (client.wrap_bio(back, there), server.wrap_bio(there, back, server_side=True)) * 2:
+            with contextlib.suppress(ssl.SSLWantReadError):
+                side.do_handshake()
+    except ssl.SSLError as error:
+        return str(getattr(error, "verify_message", None) or error.reason)
+    return ""
+
+
+def _load(text: str) -> list[x509.Certificate]:
+    """Return the certificates in PEM, or in PEM that is encoded with base64 once more. Raises Unusable."""
+    try:
+        data = text.encode() if "-----" in text else base64.b64decode(text)
+        found = x509.load_pem_x509_certificates(data) if text.strip() else []
+        for one in found:
+            _ = one.subject, one.issuer, one.extensions, one.public_key()  # They are parsed at their first use.
+    except Exception as error:  # cryptography's errors have no common base.
+        raise Unusable("cannot be read") from error
+    return found
 
 
 def _general(name: str) -> x509.GeneralName:

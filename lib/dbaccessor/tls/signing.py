@@ -11,6 +11,7 @@ from __future__ import annotations
 import datetime
 import hashlib
 import ipaddress
+import re
 import secrets
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -30,6 +31,7 @@ AUTHORITY_RENEWAL = 2 * LEAF_LIFETIME
 _BACKDATED = datetime.timedelta(days=1)
 # RFC 2606 reserves this domain: no host has a name there.
 _NOWHERE = "invalid"
+_HOST = re.compile(r"[\w+.-]+://([^/:]+)")
 
 
 class BadRequest(ValueError):
@@ -143,11 +145,12 @@ def sign(authority: Authority, request_text: str, controller_id: str, now: datet
     return pem(builder.sign(_load_key(authority.key), hashes.SHA256()))
 
 
-def link_to(authority: Authority, root: x509.Certificate, leaf: x509.Certificate) -> str:
+def link_to(authority: Authority, root: x509.Certificate, leaf: x509.Certificate, *between: x509.Certificate) -> str:
     """Return a certificate for the outside authority `root`, signed by the cluster's authority.
 
     With this link, a client that knows only the cluster's authority accepts `leaf`, the API's certificate from `root`.
     The link is valid only for servers with the names in `leaf`, so `root` cannot sign for a member of the cluster.
+    Verifiers apply this limit to the authorities `between` too, so the link also permits their names.
     """
     signer = x509.load_pem_x509_certificate(authority.certificate.encode())
     until = min(leaf.not_valid_after_utc, signer.not_valid_after_utc)
@@ -155,18 +158,31 @@ def link_to(authority: Authority, root: x509.Certificate, leaf: x509.Certificate
     begins = signer.not_valid_before_utc
     key_id = tlsfiles.extension(root, x509.SubjectKeyIdentifier)
     builder = _builder(root.subject, root.public_key(), begins, until, signer, [purposes], key_id=key_id)
-    return pem(builder.add_extension(_only(leaf), critical=True).sign(_load_key(authority.key), hashes.SHA256()))
+    return pem(
+        builder.add_extension(_only(leaf, *between), critical=True).sign(_load_key(authority.key), hashes.SHA256())
+    )
 
 
-def _only(leaf: x509.Certificate) -> x509.NameConstraints:
-    """Return a constraint that permits only the names in `leaf`. If `leaf` has no IP address, all IPs are forbidden."""
-    names = tlsfiles.extension(leaf, x509.SubjectAlternativeName) or x509.SubjectAlternativeName([])
-    hosts = [x509.IPAddress(ipaddress.ip_network(ip)) for ip in names.get_values_for_type(x509.IPAddress)]
-    domains = [x509.DNSName(name) for name in names.get_values_for_type(x509.DNSName)] or [x509.DNSName(_NOWHERE)]
-    # Permitting only a reserved domain forbids all real URIs, including those that name a controller (`tlsfiles.uri`).
-    others = [x509.UniformResourceIdentifier(_NOWHERE), x509.RFC822Name(_NOWHERE)]
+def _only(*certificates: x509.Certificate) -> x509.NameConstraints:
+    """Return a constraint that permits only the names in these certificates, and no name of another kind."""
+    names = [name for one in certificates for name in tlsfiles.extension(one, x509.SubjectAlternativeName) or ()]
+    mails = [str(a.value) for one in certificates for a in one.subject.get_attributes_for_oid(NameOID.EMAIL_ADDRESS)]
+    mails += [name.value for name in names if isinstance(name, x509.RFC822Name)]
+    hosts = [x509.IPAddress(ipaddress.ip_network(name.value)) for name in names if isinstance(name, x509.IPAddress)]
+    dns = [name.value.removeprefix("*.") for name in names if isinstance(name, x509.DNSName)]
+    uris = [_HOST.match(name.value) for name in names if isinstance(name, x509.UniformResourceIdentifier)]
+    # A kind without a real name gets a reserved domain, which forbids all others. The URIs that name controllers have
+    # no host (`tlsfiles.uri`), so they never pass. Agents and clients expect `API_SERVER` from the cluster alone.
+    domains = [x509.DNSName(name) for name in _real(name for name in dns if name.lower() != tlsfiles.API_SERVER)]
+    others: list[x509.GeneralName] = [x509.UniformResourceIdentifier(host) for host in _real(u[1] for u in uris if u)]
+    others += map(x509.RFC822Name, _real(mails))
     everywhere = [x509.IPAddress(ipaddress.ip_network(net)) for net in ("0.0.0.0/0", "::/0")]
     return x509.NameConstraints([*hosts, *domains, *others], None if hosts else everywhere)
+
+
+def _real(names: Iterable[str]) -> list[str]:
+    """An empty name would permit everything."""
+    return [name for name in names if re.fullmatch(r"\w[\w.+-]*(@[\w.-]+)?", name, re.ASCII)] or [_NOWHERE]
 
 
 def ends(certificate: str) -> datetime.datetime:

@@ -9,7 +9,7 @@ from cryptography import x509
 from ops import testing
 
 from charmmachine import FOUNDED, OWN, SECRET, Machine, app_bag, relation, state
-from charms.signer.src.companyca import DAY, CompanyCA
+from charms.signer.src.companyca import DAY, CompanyCA, pem
 from dbaccessor.tls import outside, tlsfiles
 from papers import NOW
 from tls import tlsrelation
@@ -216,3 +216,22 @@ def test_without_controllerd_there_is_no_request_yet(machine: Machine):
 
     (asked,) = out.get_relations(tlsrelation.ENDPOINT)
     assert "certificate_signing_requests" not in asked.local_unit_data
+
+
+def test_the_root_that_an_intermediate_does_not_send_comes_from_an_option(story: Story):
+    vault = CompanyCA("vault", above=COMPANY)
+    story.hooks()
+    entry = vault.sign(story.request) | {"ca": pem(vault.certificate), "chain": None}
+
+    assert "give the root as PEM: juju config control api-root-ca=@FILE" in story.publish(certificates=[entry])
+    story.state = dataclasses.replace(story.state, config={"api-root-ca": pem(COMPANY.certificate)})
+    assert "certificate" not in story.hooks()
+    assert story.served().issuer == vault.name
+
+
+def test_host_names_are_requested_and_an_invalid_one_changes_nothing(story: Story):
+    for hostnames in ("api.example.com", "https://other.example.com"):
+        story.state = dataclasses.replace(story.state, config={"api-hostnames": hostnames})
+        story.hooks()
+
+        assert story.names == {ADDRESS, "203.0.113.4", "api.example.com"}

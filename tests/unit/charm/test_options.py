@@ -123,3 +123,28 @@ def test_an_unknown_pause_is_named_and_a_refresh_pauses_after_each_unit_until_it
 
 def test_both_ports_at_one_number_are_refused():
     assert "both 7001" in read(dqlite_port=7001, api_port=7001).problems[0]
+
+
+@pytest.mark.parametrize(
+    ("option", "typed", "meant"),
+    [
+        ("backup_schedule", "3:30", "03:30"),
+        ("backup_schedule", "03:30:00 UTC\n", "03:30"),
+        ("backup_schedule", "Hourly ", "hourly"),
+        ("log_level", "DEBUG", "debug"),
+        ("pause_after_unit_refresh", " First", "first"),
+        ("juju_mgmt_space", "inner ", "inner"),
+        ("api_hostnames", "API.example.com., b.example.com ", "api.example.com,b.example.com"),
+    ],
+)
+def test_a_spelling_with_one_meaning_is_accepted(option: str, typed: str, meant: str):
+    assert read(**{option: typed}) == read(**{option: meant}) != Options()
+    assert read(**{option: typed}).problems == ()
+
+
+@pytest.mark.parametrize("typed", ["https://api.example.com", "api.example.com:17070", "ä.example.com", "a..b", "."])
+def test_what_is_no_host_name_is_named_and_the_request_stays(typed: str):
+    found = read(api_hostnames=typed)
+
+    assert found.hostnames is None
+    assert found.problems == (f"option api-hostnames has {typed}: give host names such as api.example.com",)

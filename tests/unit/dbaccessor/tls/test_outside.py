@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime
 import ipaddress
 import ssl
+from base64 import b64encode
 
 import pytest
 from cryptography import x509
@@ -109,9 +110,43 @@ def test_a_certificate_that_cannot_be_used_is_refused_with_the_reason():
 
     for key, moment, reason in (
         (signing.new_key(), NOW, "is for another key"),
-        (KEY, NOW - DAY, "is not valid before"),
+        (KEY, NOW - DAY, "is not valid before .*, and the clock here shows"),
         (KEY, NOW + 91 * DAY, "expired at"),
     ):
         with pytest.raises(outside.Unusable, match=reason):
             outside.check(signed(COMPANY, begins=NOW - datetime.timedelta(seconds=1)), key, moment)
     outside.check(signed(COMPANY, begins=NOW), KEY, NOW)
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        x509.RFC822Name("pki@example.com"),
+        x509.DNSName("ca.example.com"),
+        x509.UniformResourceIdentifier("spiffe://example.com/ca"),
+        x509.IPAddress(ipaddress.ip_address("10.9.9.9")),
+    ],
+    ids=lambda name: type(name).__name__,
+)
+def test_the_link_permits_the_names_of_an_intermediate_but_still_no_member(name: x509.GeneralName):
+    own, middle = TestAuthority(), CompanyCA("named", above=COMPANY, names=[name, x509.DNSName("ca.example.net")])
+    chain, trusted = signed(middle), own.current.certificate
+    link = signing.link_to(own.current, chain.root, chain.certificate, *chain.between)
+
+    assert outside.refusal(chain.pem + link + KEY, trusted) == ""
+    for forbidden in (x509.UniformResourceIdentifier(tlsfiles.uri("1")), x509.DNSName(tlsfiles.API_SERVER)):
+        assert outside.refusal(signed(middle, forbidden).pem + link + KEY, trusted) != ""
+    narrow = signing.link_to(own.current, chain.root, chain.certificate)
+    assert outside.refusal(chain.pem + narrow + KEY, trusted) == "permitted subtree violation"
+
+
+def test_a_chain_may_come_in_any_order_and_packing():
+    own, middle, root = BELOW.sign(REQUEST)["certificate"] + "\n", pem(BELOW.certificate), pem(COMPANY.certificate)
+    middle, root = middle + "\n", root + "\n"
+    packings = [
+        (own, [root + middle]),
+        (root + own + middle, []),
+        (middle + own, ["", b64encode(root.encode()).decode()]),
+    ]
+
+    assert {outside.chain(*packing) for packing in packings} == {outside.chain(own, [own, middle, root])}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+from collections.abc import Sequence
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
@@ -15,13 +16,20 @@ DAY = datetime.timedelta(days=1)
 class CompanyCA:
     """One authority. `above` is the one that signed it; without it, it signed itself. `key` is an earlier one's."""
 
-    def __init__(self, name: str = "company", above: CompanyCA | None = None, key: bytes = b"") -> None:
+    def __init__(
+        self,
+        name: str = "company",
+        above: CompanyCA | None = None,
+        key: bytes = b"",
+        names: Sequence[x509.GeneralName] = (),
+    ) -> None:
         self.name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         known = serialization.load_pem_private_key(key, None) if key else None
         self.key = known or rsa.generate_private_key(public_exponent=65537, key_size=2048)
         self.above = above
         now = datetime.datetime.now(datetime.UTC)
-        self.certificate = (above or self).issue(self.name, self.key.public_key(), now - DAY, 3650 * DAY, ca=True)
+        more = x509.SubjectAlternativeName(names) if names else None
+        self.certificate = (above or self).issue(self.name, self.key.public_key(), now - DAY, 3650 * DAY, more, ca=True)
 
     def issue(
         self,
