@@ -117,8 +117,8 @@ create-backup:
   additionalProperties: false
 list-backups:
   description: |
-    List the backups on this unit and in the S3 bucket, the newest first. For programs, the result `json` has the same
-    list.
+    List the backups on this unit and in the S3 bucket, the newest first, and at most 300. For programs, the result
+    `json` has the same list.
   additionalProperties: false
 restore-backup:
   description: |

@@ -17,6 +17,11 @@ parts:
     build-environment:
       # The plugin's default builds every package from source, which takes minutes and a Rust compiler.
       - PIP_NO_BINARY: ""
+    # botocore describes every service of AWS in 30 MB. Backups need only S3.
+    override-build: |
+      craftctl default
+      find "$CRAFT_PART_INSTALL"/venv/lib/*/site-packages/{botocore,boto3}/data -mindepth 1 -maxdepth 1 -type d \
+        ! -name s3 -exec rm -r {} +
     prime:
       - -lib/*.egg-info
       - -venv/bin

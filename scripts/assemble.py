@@ -24,6 +24,7 @@ LIBRARIES = ("libdqlite.so", "libuv.so")
 FOLDERS = ("src", "lib", "licenses")
 FILES = ("metadata.yaml", "config.yaml", "actions.yaml", "LICENSE", "README.md", "icon.svg")
 NOT_PACKED = shutil.ignore_patterns("__pycache__", "*.egg-info", "*.pyc")
+OTHER_SERVICES = re.compile(r"(botocore|boto3)/data/(?!s3/)[^/]+/")  # As in charmcraft.yaml.
 # charmcraft 4's own, so that a charm which runs here runs there.
 DISPATCH = """\
 #!/bin/sh
@@ -98,7 +99,7 @@ def copy_packages(requirements: Path, venv: Path) -> list[str]:
             raise CannotAssemble(f"{name} is {found.version}, not {wanted}: run scripts/setup")
         for file in found.files or ():
             # Entry points are written for this checkout's environment; the charm needs none of them.
-            if file.parts[0] == ".." or "__pycache__" in file.parts:
+            if file.parts[0] == ".." or "__pycache__" in file.parts or OTHER_SERVICES.match(str(file)):
                 continue
             copy = packages / file
             copy.parent.mkdir(parents=True, exist_ok=True)

@@ -143,7 +143,7 @@ class ControllerCharm(ops.CharmBase):
 
         certificatesecret.follow_newest_revision(event)
         with self._reconciler.status.writing():
-            s3relation.follow(self)
+            s3relation.follow(self, self._reconciler.s3_library)
 
     def _on_secret_remove(self, event: ops.SecretRemoveEvent) -> None:
         from tls import certificatesecret

@@ -22,7 +22,7 @@ import unitstatus
 import workload
 from addresses import bindaddress
 from applications import clientrelation
-from backup import hookwork, schedule
+from backup import hookwork, s3relation, schedule
 from dbaccessor.state import hold
 from facts import Facts
 from hookstatus import HookStatus
@@ -44,6 +44,7 @@ class Reconciler:
         self._node: controlsocket.Status | None = None
         self._has_seen_node = False
         self.status = HookStatus()
+        self.s3_library = s3relation.requirer(charm)
 
     def reconcile(self, event: ops.EventBase, *, resumes: bool = False) -> None:
         """Bring databags, controller.conf and the service in line with all facts.
@@ -72,7 +73,7 @@ class Reconciler:
             restart_due = workload.install(self._charm.charm_dir, self._unit.name, now.options)
         backup_note = ""
         with self.status.writing():
-            backup_note = hookwork.follow(self._charm, now.options)
+            backup_note = hookwork.follow(self._charm, self.s3_library, now.options)
         # `juju expose` shows these ports to the world. Dqlite's is not among them: units reach each other without it.
         self._unit.set_ports(now.ports.api, *endpoint.open_ports(now.metrics))
         relations.publish(self._charm, now.metrics)
@@ -119,7 +120,7 @@ class Reconciler:
 
     def remove(self) -> None:
         schedule.remove()
-        paths.S3_ACCESS.unlink(missing_ok=True)
+        s3relation.forget()
         outcome = workload.remove()
         logger.info("service removed; %s", outcome)
         self.status.say_only(ops.MaintenanceStatus(outcome))

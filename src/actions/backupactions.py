@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import ops
 
-from actions import datarepair
-from backup import archives, lastbackup
+from actions import datarepair, results
+from backup import archives
 
 
 class BackupActions(ops.Object):
@@ -18,10 +18,9 @@ class BackupActions(ops.Object):
     def create_backup(self, event: ops.ActionEvent) -> None:
         try:
             made = archives.make(self._unit, event.log)
-        except (datarepair.NotDone, OSError) as error:
+        except datarepair.NotDone as error:
             event.fail(str(error))
             return
-        lastbackup.remember()
         event.set_results(
             {
                 "file": str(made.file),
@@ -34,15 +33,8 @@ class BackupActions(ops.Object):
 
     def list_backups(self, event: ops.ActionEvent) -> None:
         found, problem = archives.listed()
-        lines = [f"{backup.file}  {backup.size} bytes  {_places(self._unit, backup)}" for backup in found]
-        event.set_results(
-            {
-                "count": str(len(found)),
-                "backups": "\n".join(lines),
-                **({"s3-problem": problem} if problem else {}),
-                "json": archives.as_json(found),
-            }
-        )
+        shown = results.listing("backups", found, lambda b: f"{b.file}  {b.size} bytes  {_places(self._unit, b)}")
+        event.set_results(shown | ({"s3-problem": problem} if problem else {}))
 
 
 def _places(unit: str, backup: archives.Found) -> str:

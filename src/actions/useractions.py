@@ -6,12 +6,11 @@ import contextlib
 from collections.abc import Iterator
 from typing import Any
 
-import msgspec
 import ops
 
 import controlsocket
 import paths
-from actions import parameters
+from actions import parameters, results
 from dbaccessor import files
 
 REGISTRATION = "registration"
@@ -25,9 +24,7 @@ class UserActions(ops.Object):
     def list_users(self, event: ops.ActionEvent) -> None:
         with _failing(event):
             found = controlsocket.ask_about_users(paths.STATE_DIR, "GET", "/users", {})["users"]
-            lines = [f"{user['name']}  {user['access']}  {user['state']}" for user in found]
-            results = {"count": str(len(found)), "users": "\n".join(lines), "json": msgspec.json.encode(found).decode()}
-            event.set_results(results)
+            event.set_results(results.listing("users", found, lambda u: f"{u['name']}  {u['access']}  {u['state']}"))
 
     def add_user(self, event: ops.ActionEvent) -> None:
         wanted = event.load_params(parameters.AddUser)

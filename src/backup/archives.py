@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import datetime
-import time
-from collections.abc import Callable, Sequence
+import shutil
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -14,11 +16,14 @@ import controlsocket
 import paths
 from actions import datarepair
 from actions.datarepair import NotDone
-from backup import duetimes, names, s3
+from backup import duetimes, lastbackup, names
+from backup.s3settings import Access
 from dbaccessor import files
 
-# The pauses between the attempts to copy a backup to S3.
-RETRY_SECONDS = (2.0, 10.0)
+if TYPE_CHECKING:
+    from backup import s3
+
+_LOCK_SECONDS = 600
 
 
 @dataclass(frozen=True)
@@ -41,63 +46,54 @@ class Found(msgspec.Struct, frozen=True):
     s3: bool
 
 
-def bucket() -> s3.Bucket | None:
-    """Return the bucket whose keys the last hook has stored; None if there is no bucket. Raises NotDone."""
-    try:
-        return s3.Bucket(msgspec.json.decode(paths.S3_ACCESS.read_bytes(), type=s3.Access))
-    except FileNotFoundError:
-        return None
-    except msgspec.DecodeError as error:
-        raise NotDone(f"{paths.S3_ACCESS} cannot be read: the next hook writes it again") from error
-
-
 def make(unit: str, say: Callable[[str], None], *, keep: int = 0) -> Made:
-    """Save all databases in a new file, and copy it to S3. Raises NotDone, or OSError.
+    """Save all databases in a new file, and copy it to S3. Keep the outcome for the unit's status. Raises NotDone.
 
     If `keep` is not 0, this is a scheduled backup. Then delete all scheduled backups except the newest `keep`.
     """
+    try:
+        with _folder():
+            lastbackup.remember(lastbackup.UNFINISHED)
+            made = _make(unit, say, keep)
+    except (NotDone, OSError) as error:
+        lastbackup.remember(str(error))
+        raise NotDone(str(error)) from error
+    lastbackup.remember()
+    return made
+
+
+def _make(unit: str, say: Callable[[str], None], keep: int) -> Made:
     status = controlsocket.status(paths.STATE_DIR)
     if status is None or status.cluster is None:
         raise NotDone(f"controllerd on {unit} is in no cluster, or does not answer: see `journalctl -u ha-controller`")
-    uuid = status.cluster.uuid
-    paths.BACKUPS.mkdir(mode=0o700, parents=True, exist_ok=True)
-    file = paths.BACKUPS / names.new(datetime.datetime.now(datetime.UTC), uuid, unit, scheduled=keep > 0)
+    uuid, now = status.cluster.uuid, datetime.datetime.now(datetime.UTC)
+    file = paths.BACKUPS / names.new(now, uuid, unit, scheduled=keep > 0)
     manifest = datarepair.hactl(["backup"], [str(file)], say)
     copy = ""
-    if keep:
-        for name in names.expired(_sizes(), uuid, keep):
-            (paths.BACKUPS / name).unlink(missing_ok=True)
+    for name in names.expired(_sizes(), uuid, keep) if keep else ():
+        (paths.BACKUPS / name).unlink(missing_ok=True)
     try:
-        if (place := bucket()) is not None:
-            _copy(place, file)
-            copy = place.url(file.name)
-            for name in names.expired(place.sizes(), uuid, keep) if keep else ():
-                place.delete(name)
-    except s3.NotDone as error:
+        with _bucket() as bucket:
+            if bucket is not None:
+                bucket.put(file.name, file)
+                copy = bucket.url + file.name
+                for name in names.expired(bucket.sizes(), uuid, keep) if keep else ():
+                    bucket.delete(name)
+                bucket.abort_uploads(lambda name: names.is_abandoned(name, file.name))
+    except NotDone as error:
         what = "an old copy in S3 is not deleted" if copy else "it is not in S3"
         raise NotDone(f"{file} is made, but {what}: {error}") from error
     duetimes.made()
     return Made(file, len(manifest["databases"]), file.stat().st_size, copy)
 
 
-def _copy(place: s3.Bucket, file: Path) -> None:
-    """Copy this file to S3, and try again if the network or S3 fails for a moment. Raises s3.NotDone."""
-    for seconds in RETRY_SECONDS:
-        try:
-            place.put(file.name, file)
-            return
-        except s3.Interrupted:
-            time.sleep(seconds)
-    place.put(file.name, file)
-
-
 def listed() -> tuple[list[Found], str]:
     """Return all backups, the newest first, and why the S3 bucket could not be listed ("" if there was no error)."""
     here, there, problem = _sizes(), dict[str, int](), ""
     try:
-        if (place := bucket()) is not None:
-            there = place.sizes()
-    except (NotDone, s3.NotDone) as error:
+        with _bucket() as bucket:
+            there = bucket.sizes() if bucket is not None else {}
+    except NotDone as error:
         problem = str(error)
     found = [
         Found(name.text, name.made.isoformat(), (here | there)[name.text], name.text in here, name.text in there)
@@ -105,10 +101,6 @@ def listed() -> tuple[list[Found], str]:
         if (name := names.parse(text))
     ]
     return found, problem
-
-
-def as_json(found: Sequence[Found]) -> str:
-    return msgspec.json.encode(found).decode()
 
 
 def fetched(file: str) -> str:
@@ -119,15 +111,44 @@ def fetched(file: str) -> str:
     if names.parse(file) is None:
         return file
     path = paths.BACKUPS / file
-    place = None if path.exists() else bucket()
-    if place is not None:
-        paths.BACKUPS.mkdir(mode=0o700, parents=True, exist_ok=True)
+    if not path.exists() and paths.S3_ACCESS.exists():
         try:
-            with files.replacing(path) as copy:
-                place.get(file, copy.write)
-        except s3.NotDone as error:
+            with _folder(), _bucket() as bucket, files.replacing(path) as copy:
+                assert bucket is not None
+                bucket.get(file, copy.write)
+        except (NotDone, OSError) as error:
             raise NotDone(f"{file} is not fetched from S3: {error}") from error
     return str(path)
+
+
+def _bucket() -> contextlib.AbstractContextManager[s3.Bucket | None]:
+    """Open the bucket whose settings the last hook has stored, if there is one. Raises NotDone."""
+    try:
+        access = msgspec.json.decode(paths.S3_ACCESS.read_bytes(), type=Access)
+    except FileNotFoundError:
+        return contextlib.nullcontext()
+    except msgspec.DecodeError as error:
+        raise NotDone(f"{paths.S3_ACCESS} cannot be read: the next hook writes it again") from error
+    if access.problem:
+        raise NotDone(access.problem)
+    from backup import s3
+
+    return s3.opened(access)
+
+
+@contextlib.contextmanager
+def _folder() -> Iterator[None]:
+    """Lock the backups' folder, and delete what an interrupted backup or download has left there. Raises OSError."""
+    import filelock
+
+    paths.BACKUPS.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with filelock.FileLock(paths.BACKUPS / ".lock", timeout=_LOCK_SECONDS, mode=0o600):
+        for left in paths.BACKUPS.glob(".*"):
+            if left.name.startswith(".check-"):
+                shutil.rmtree(left)
+            elif names.parse(left.stem[1:]):
+                left.unlink()
+        yield
 
 
 def _sizes() -> dict[str, int]:

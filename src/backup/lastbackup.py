@@ -15,6 +15,8 @@ import paths
 from dbaccessor import files
 
 _FILE = "last.json"
+# Stored when a backup begins, because a power cut leaves no time to store a failure.
+UNFINISHED = "it has not finished"
 
 
 class LastBackup(msgspec.Struct, frozen=True):
@@ -27,6 +29,8 @@ class LastBackup(msgspec.Struct, frozen=True):
     def note(self) -> str:
         """The note for the unit's status."""
         when = f"{self.at:%Y-%m-%d %H:%M} UTC"
+        if self.problem == UNFINISHED:
+            return f"the backup of {when} has not finished"
         return f"backup failed at {when}: {self.problem}" if self.problem else f"last backup {when}"
 
 

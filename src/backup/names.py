@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-_NAME = re.compile(r"(\d{8}T\d{6}Z)-([0-9a-z]{1,8})-(\d+)(-scheduled)?\.tar")
+_NAME = re.compile(r"(\d{8}T\d{6}Z)-([0-9a-z]{1,8})-(\d{1,9})(-scheduled)?\.tar")
 _TIME = "%Y%m%dT%H%M%SZ"
 
 
@@ -21,6 +21,7 @@ class Name:
     text: str
     made: datetime.datetime
     cluster: str
+    unit: int
     scheduled: bool
 
 
@@ -39,7 +40,7 @@ def parse(text: str) -> Name | None:
         made = datetime.datetime.strptime(found[1], _TIME).replace(tzinfo=datetime.UTC)
     except ValueError:
         return None
-    return Name(text, made, found[2], found[4] is not None)
+    return Name(text, made, found[2], int(found[3]), found[4] is not None)
 
 
 def expired(files: Iterable[str], cluster_uuid: str, keep: int) -> list[str]:
@@ -48,6 +49,14 @@ def expired(files: Iterable[str], cluster_uuid: str, keep: int) -> list[str]:
         name for file in files if (name := parse(file)) and name.scheduled and name.cluster == _begin(cluster_uuid)
     ]
     return [name.text for name in sorted(found, key=lambda name: name.text)[:-keep]]
+
+
+def is_abandoned(upload: str, newest: str) -> bool:
+    """Return whether an unfinished upload is that of the unit that has just made `newest`, or over a day older."""
+    old, new = parse(upload), parse(newest)
+    if old is None or new is None:
+        return False
+    return (old.cluster, old.unit) == (new.cluster, new.unit) or (new.made - old.made).days > 0
 
 
 def _begin(cluster_uuid: str) -> str:

@@ -1,186 +1,123 @@
-"""A client for one S3 bucket. It needs only the standard library, because a backup needs only four plain requests.
-
-Every request is signed with AWS Signature Version 4. A file may have up to 5 GiB, which is S3's limit for one request.
-"""
+"""The files in one folder of an S3 bucket, through boto3. Importing this takes 0.2 s, so most hooks do not."""
 
 from __future__ import annotations
 
 import contextlib
-import datetime
-import functools
 import hashlib
-import hmac
-import http.client
+import logging
 import ssl
-import urllib.parse
-from collections.abc import Callable, Mapping
+import tempfile
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import IO
-from xml.etree import ElementTree
+from types import SimpleNamespace
+from typing import Any
 
-import msgspec
+import boto3
+from boto3.s3.transfer import TransferConfig
+from botocore.config import Config
+from botocore.exceptions import ClientError
+from botocore.utils import conditionally_calculate_md5
 
+from actions.datarepair import NotDone
+from backup.s3settings import Access
 from dbaccessor.plaintext import MOST_IN_REASON, plain
 
-_TIMEOUT_SECONDS = 60.0
-_CHUNK = 1 << 18
-_MOST_ERROR_BYTES = 1 << 16
-_NOTHING = hashlib.sha256().hexdigest()
-_AWS_REGION = "us-east-1"
+ATTEMPTS = 5
+_TRANSFER = TransferConfig(multipart_threshold=64 << 20, multipart_chunksize=16 << 20, max_concurrency=2)
+
+for chatty in ("boto3", "botocore", "s3transfer", "urllib3"):
+    logging.getLogger(chatty).setLevel(logging.CRITICAL)  # Their records quote requests, with the access key.
 
 
-class NotDone(Exception):
-    """S3 did not carry out a request. The message says why, and never contains a key."""
-
-
-class Interrupted(NotDone):
-    """The network or S3 failed, perhaps only for a moment: try again."""
-
-
-class Access(msgspec.Struct, frozen=True, rename="kebab"):
-    """Where the bucket is, and the keys to it. `path` is a folder in it, `ca` has certificates to trust (PEM)."""
-
-    bucket: str
-    access_key: str
-    secret_key: str
-    endpoint: str = ""
-    region: str = ""
-    path: str = ""
-    by_host: bool = False
-    ca: str = ""
-
-    def __repr__(self) -> str:
-        return f"Access(bucket={self.bucket!r})"  # A log must never show the keys.
+@contextlib.contextmanager
+def opened(access: Access, *, in_hook: bool = False) -> Iterator[Bucket]:
+    """Any error in the block becomes NotDone, without a key in its message. A hook tries only once, and briefly."""
+    seconds, attempts = (3, 1) if in_hook else (60, ATTEMPTS)
+    try:
+        with tempfile.NamedTemporaryFile("w") as authorities:
+            system = ssl.get_default_verify_paths().cafile
+            print(access.ca, Path(system).read_text() if system else "", sep="\n", file=authorities, flush=True)
+            config = Config(
+                s3={"addressing_style": "virtual" if access.by_host else "path"},
+                proxies=dict.fromkeys(("http", "https"), access.proxy) if access.proxy else {},
+                connect_timeout=seconds,
+                read_timeout=seconds,
+                retries={"mode": "legacy", "total_max_attempts": attempts},  # Only this mode repeats after every 429.
+                # Many servers lack the newer checksums. All check Content-MD5, which `Bucket` adds.
+                request_checksum_calculation="when_required",
+                response_checksum_validation="when_required",
+            )
+            session = boto3.Session(access.access_key, access.secret_key, region_name=access.region or "us-east-1")
+            verify = authorities.name if access.ca or system else None
+            client = session.client("s3", endpoint_url=access.endpoint or None, verify=verify, config=config)
+            with contextlib.closing(client):
+                yield Bucket(client, access)
+    except Exception as error:  # noqa: BLE001  # boto3, botocore, s3transfer and urllib3 each have their own.
+        reason = str(error) or type(error).__name__
+        for key in (access.secret_key, access.access_key):
+            reason = reason.replace(key, "…")
+        raise NotDone(plain(reason, MOST_IN_REASON)) from None
 
 
 class Bucket:
-    """The files in the folder of a bucket."""
-
-    def __init__(self, access: Access) -> None:
-        self._access = access
-        self._region = access.region or _AWS_REGION
-        url = urllib.parse.urlsplit(access.endpoint or f"https://s3.{self._region}.amazonaws.com")
-        self._secure = url.scheme == "https"
-        self._host = f"{access.bucket}.{url.netloc}" if access.by_host else url.netloc
-        self._root = url.path.rstrip("/") + ("" if access.by_host else f"/{access.bucket}")
-        self._folder = f"{access.path.strip('/')}/".lstrip("/")
-
-    def url(self, name: str) -> str:
-        return f"s3://{self._access.bucket}/{self._folder}{name}"
+    def __init__(self, client: Any, access: Access) -> None:
+        self._client, self._name, self._folder = client, access.bucket, access.folder
+        self.url = f"s3://{access.bucket}/{access.folder}"
+        for operation in ("PutObject", "UploadPart"):
+            client.meta.events.register(f"before-call.s3.{operation}", conditionally_calculate_md5)
+        members = client.meta.service_model.operation_model("PutObject").input_shape.members
+        known = {shape.serialization.get("name", "").lower(): name for name, shape in members.items()}
+        self._upload: dict[str, Any] = {}
+        for header, value in access.headers.items():
+            if header.startswith("x-amz-meta-"):
+                self._upload.setdefault("Metadata", {})[header.removeprefix("x-amz-meta-")] = value
+            elif header in known:
+                self._upload[known[header]] = value
+            else:
+                raise NotDone(f"`attributes` has {header}, which is no header of an upload")
+        self._download = {name: value for name, value in self._upload.items() if name.startswith("SSECustomer")}
 
     def put(self, name: str, file: Path) -> None:
-        """Copy a file into the bucket. Then read the copy back, and compare it with the file."""
-        with file.open("rb") as content:
-            digest = hashlib.file_digest(content, "sha256").hexdigest()
-            content.seek(0)
-            self._request("PUT", self._folder + name, body=content, size=file.stat().st_size, digest=digest)
+        """Copy a file into the bucket. Then read the copy back, unless it has gone to an archive at once."""
+        self._client.upload_file(str(file), self._name, self._folder + name, dict(self._upload), Config=_TRANSFER)
+        if self._upload.get("StorageClass") in ("GLACIER", "DEEP_ARCHIVE"):
+            return
         copied = hashlib.sha256()
         self.get(name, copied.update)
-        if copied.hexdigest() != digest:
-            raise NotDone(f"{self.url(name)} is not what was sent: the copy is damaged")
+        with file.open("rb") as content:
+            if copied.digest() != hashlib.file_digest(content, "sha256").digest():
+                raise NotDone(f"{name} is not what was sent: the copy is damaged")
 
     def get(self, name: str, write: Callable[[bytes], object]) -> None:
-        self._request("GET", self._folder + name, write=write)
+        sink = SimpleNamespace(write=write)
+        self._client.download_fileobj(self._name, self._folder + name, sink, dict(self._download), Config=_TRANSFER)
 
     def delete(self, name: str) -> None:
-        self._request("DELETE", self._folder + name)
+        self._client.delete_object(Bucket=self._name, Key=self._folder + name)
+
+    def try_out(self, name: str) -> None:
+        """List the folder, and write and delete an empty file."""
+        self._client.list_objects_v2(Bucket=self._name, Prefix=self._folder, MaxKeys=1)
+        self._client.put_object(Bucket=self._name, Key=self._folder + name, Body=b"", **self._upload)
+        self.delete(name)
 
     def sizes(self) -> dict[str, int]:
-        """Return the size of each file in the folder, by name."""
-        found: dict[str, int] = {}
-        query = {"list-type": "2", "prefix": self._folder, "delimiter": "/"}
+        """Return the size of each file, by name."""
+        found, after = dict[str, int](), dict[str, str]()
         while True:
-            text = self._request("GET", "", query=query)
-            try:
-                page = ElementTree.fromstring(text)
-                for entry in page.iterfind("{*}Contents"):
-                    name = (entry.findtext("{*}Key") or "").removeprefix(self._folder)
-                    found[name] = int(entry.findtext("{*}Size") or 0)
-            except (ElementTree.ParseError, ValueError) as error:
-                raise NotDone(f"{self._host} does not answer as S3 does: {error}") from error
-            token = page.findtext("{*}NextContinuationToken")
-            if not token:
+            page = self._client.list_objects_v2(Bucket=self._name, Prefix=self._folder, Delimiter="/", **after)
+            found |= {entry["Key"].removeprefix(self._folder): entry["Size"] for entry in page.get("Contents", ())}
+            if page.get("NextContinuationToken", "") in ("", *after.values()):
                 return found
-            query["continuation-token"] = token
+            after = {"ContinuationToken": page["NextContinuationToken"]}
 
-    def _request(
-        self,
-        method: str,
-        key: str,
-        *,
-        query: Mapping[str, str] | None = None,
-        body: IO[bytes] | None = None,
-        size: int = 0,
-        digest: str = _NOTHING,
-        write: Callable[[bytes], object] | None = None,
-    ) -> bytes:
-        """Send a signed request. Return the body of the answer, or give it to `write` part by part. Raises NotDone."""
-        path = urllib.parse.quote(f"{self._root}/{key}")
-        words = urllib.parse.urlencode(sorted((query or {}).items()), quote_via=urllib.parse.quote, safe="")
-        now = datetime.datetime.now(datetime.UTC)
-        headers = sign(self._access, self._region, method, self._host, path, words, digest, now)
-        try:
-            with contextlib.closing(self._connection()) as connection:
-                # A server may refuse a request after its headers, and close the connection before it has read the body.
-                # Ignore the broken connection here, because the server's answer says why it refused.
-                with contextlib.suppress(BrokenPipeError, ConnectionResetError):
-                    connection.request(
-                        method,
-                        f"{path}?{words}" if words else path,
-                        body=body,
-                        headers={**headers, "Content-Length": str(size)},
+    def abort_uploads(self, is_abandoned: Callable[[str], bool]) -> None:
+        """Delete the parts of unfinished uploads, if the keys permit that. No listing shows them, but they cost."""
+        with contextlib.suppress(ClientError):
+            for upload in self._client.list_multipart_uploads(Bucket=self._name, Prefix=self._folder).get(
+                "Uploads", ()
+            ):
+                if is_abandoned(upload["Key"].removeprefix(self._folder)):
+                    self._client.abort_multipart_upload(
+                        Bucket=self._name, Key=upload["Key"], UploadId=upload["UploadId"]
                     )
-                response = connection.getresponse()
-                if response.status >= 300:
-                    error = Interrupted if response.status >= 500 else NotDone
-                    raise error(f"{self._host}: {_reason(response)}")
-                if write is None:
-                    return response.read()
-                while part := response.read(_CHUNK):
-                    write(part)
-                if response.length:
-                    raise Interrupted(f"{self._host}: the answer ended early")
-                return b""
-        except (OSError, http.client.HTTPException) as error:
-            raise Interrupted(f"{self._host}: {str(error) or type(error).__name__}") from error
-
-    def _connection(self) -> http.client.HTTPConnection:
-        if not self._secure:
-            return http.client.HTTPConnection(self._host, timeout=_TIMEOUT_SECONDS)
-        context = ssl.create_default_context()
-        if self._access.ca:
-            context.load_verify_locations(cadata=self._access.ca)
-        return http.client.HTTPSConnection(self._host, timeout=_TIMEOUT_SECONDS, context=context)
-
-
-def sign(
-    access: Access, region: str, method: str, host: str, path: str, query: str, digest: str, now: datetime.datetime
-) -> dict[str, str]:
-    """Return the headers that sign this request. `path` and `query` are URL-encoded, `digest` is the body's SHA-256."""
-    time = f"{now:%Y%m%dT%H%M%SZ}"
-    scope = (time[:8], region, "s3", "aws4_request")
-    headers = {"host": host, "x-amz-content-sha256": digest, "x-amz-date": time}
-    names = ";".join(headers)
-    request = "\n".join([method, path, query, *(f"{key}:{value}" for key, value in headers.items()), "", names, digest])
-    text = "\n".join(["AWS4-HMAC-SHA256", time, "/".join(scope), hashlib.sha256(request.encode()).hexdigest()])
-    key = functools.reduce(_hmac, scope, f"AWS4{access.secret_key}".encode())
-    credential = f"{access.access_key}/{'/'.join(scope)}"
-    signature = _hmac(key, text).hex()
-    return {
-        **headers,
-        "Authorization": f"AWS4-HMAC-SHA256 Credential={credential}, SignedHeaders={names}, Signature={signature}",
-    }
-
-
-def _hmac(key: bytes, text: str) -> bytes:
-    return hmac.digest(key, text.encode(), "sha256")
-
-
-def _reason(response: http.client.HTTPResponse) -> str:
-    """Return only the code and message of an S3 error, because the rest of the response can contain the access key."""
-    try:
-        error = ElementTree.fromstring(response.read(_MOST_ERROR_BYTES))
-        told = [error.findtext("{*}Code"), error.findtext("{*}Message")]
-    except ElementTree.ParseError:
-        told = []
-    return plain(": ".join(text for text in told if text) or f"{response.status} {response.reason}", MOST_IN_REASON)

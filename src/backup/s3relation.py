@@ -1,92 +1,83 @@
-"""Takes the keys to an S3 bucket from the relation s3-credentials, and keeps them in a file that only root can read.
+"""Keeps the settings from the relation s3-credentials in a file that only root can read, and tries new ones out.
 
-The charm s3-integrator offers this relation. Its newer versions give the keys as a Juju secret, the older ones in the
-databag. A scheduled backup needs this file, because it runs without Juju.
+A scheduled backup needs this file, because it runs without Juju.
 """
 
 from __future__ import annotations
 
-import base64
-import binascii
-import json
-import ssl
-import urllib.parse
-from collections.abc import Mapping
+import logging
+import os
+import time
+from typing import Any
 
 import msgspec
 import ops
 
 import paths
-from backup import s3
+from actions.datarepair import NotDone
+from backup import s3settings
+from backup.s3settings import Access
 from dbaccessor import files
 
+logger = logging.getLogger(__name__)
+
 ENDPOINT = "s3-credentials"
-_SECRET = "secret-extra"
-_KEYS = ["access-key", "secret-key"]
+# A bucket that has failed is tried again no sooner, because each attempt can delay a hook by seconds.
+RETRY_SECONDS = 60.0
 
 
-class Incomplete(Exception):
-    """The other application does not offer a bucket that can be used. The message says what is missing or wrong."""
+def requirer(charm: ops.CharmBase) -> Any:
+    """Return s3-integrator's library, which observes the relation; None without a relation. Call this once."""
+    if not charm.model.relations[ENDPOINT]:
+        return None
+    from object_storage import S3Requirer
+
+    class Requirer(S3Requirer):
+        def _on_relation_changed_event(self, event: ops.RelationChangedEvent) -> None:
+            try:
+                super()._on_relation_changed_event(event)
+            except (ValueError, RecursionError, ops.ModelError) as error:  # `follow` reports what is missing.
+                logger.warning("%s has a value that cannot be used: %s", ENDPOINT, type(error).__name__)
+
+        def _on_secret_changed_event(self, _: ops.SecretChangedEvent) -> None:
+            """`follow` reads the secret."""
+
+    return Requirer(charm, ENDPOINT)
 
 
-def follow(charm: ops.CharmBase) -> str:
-    """Write the relation's keys to the file. Return a note for the unit's status, "" if there is no problem.
-
-    While the relation is incomplete, the file stays as it is.
-    """
+def follow(charm: ops.CharmBase, library: Any) -> str:
+    """Update the file. Return a note for the unit's status, "" if there is no problem."""
     relation = next(iter(charm.model.relations[ENDPOINT]), None)
-    if relation is None or relation.app is None:
-        paths.S3_ACCESS.unlink(missing_ok=True)
+    verdict = paths.S3_ACCESS.with_name("s3-problem")
+    if relation is None or library is None:
+        forget()
         return ""
-    try:
-        if charm.unit.is_leader() and "bucket" not in relation.data[charm.app]:
-            # The interface requires the name of a bucket. s3-integrator uses its own bucket instead, if it has one.
-            wanted = {"bucket": f"relation-{relation.id}", "requested-secrets": json.dumps(_KEYS), "lib-version": "1.0"}
-            relation.data[charm.app].update(wanted)
-        given = dict(relation.data[relation.app])
-        if secret := given.get(_SECRET):
-            given |= charm.model.get_secret(id=secret).get_content(refresh=True)
-        access = parse(given)
-    except (Incomplete, ops.ModelError, ops.SecretNotFoundError) as error:
-        return f"no backups go to S3: {relation.app.name}: {error}"
     paths.S3_ACCESS.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
-    files.replace(paths.S3_ACCESS, msgspec.json.encode(access))
-    return ""
-
-
-def parse(given: Mapping[str, str]) -> s3.Access:
-    """Return the access that these values describe. Raises Incomplete. Pure."""
-    if missing := [name for name in ("bucket", *_KEYS) if not given.get(name)]:
-        raise Incomplete(f"it has not given {', '.join(missing)} yet")
-    endpoint = given.get("endpoint", "")
-    url = urllib.parse.urlsplit(endpoint)
-    if endpoint and not (url.scheme in ("http", "https") and url.netloc):
-        raise Incomplete(f"its endpoint {endpoint!r} is no URL such as https://s3.example.com")
-    return s3.Access(
-        bucket=given["bucket"],
-        access_key=given["access-key"],
-        secret_key=given["secret-key"],
-        endpoint=endpoint,
-        region=given.get("region", ""),
-        path=given.get("path", ""),
-        by_host=given.get("s3-uri-style") == "host",
-        ca=_certificates(given.get("tls-ca-chain", "")),
-    )
-
-
-def _certificates(text: str) -> str:
-    """Return the certificates as PEM. `text` is one certificate or a JSON list. Each is PEM, or base64-encoded PEM."""
     try:
-        entries = json.loads(text)
-    except ValueError:
-        entries = text
-    found = []
-    for entry in entries if isinstance(entries, list) else [entries]:
-        try:
-            pem = entry if "BEGIN CERTIFICATE" in entry else base64.b64decode(entry).decode()
-            if pem:
-                ssl.create_default_context(cadata=pem)
-        except (TypeError, binascii.Error, UnicodeDecodeError, ssl.SSLError) as error:
-            raise Incomplete("its tls-ca-chain is not a list of certificates") from error
-        found.append(pem)
-    return "\n".join(found)
+        # Not `get_storage_connection_info`: it turns a key such as 1e5 into a number.
+        access = s3settings.parse(library.fetch_relation_data([relation.id])[relation.id], os.environ)
+    except (ValueError, ops.ModelError) as error:
+        access = Access(problem=f"{relation.app.name}: {error}")
+    if files.replace(paths.S3_ACCESS, msgspec.json.encode(access)) or not verdict.exists():
+        files.replace(verdict, _try_out(access, charm.unit.name).encode())
+    elif verdict.read_text() and not 0 <= time.time() - verdict.stat().st_mtime < RETRY_SECONDS:
+        verdict.write_text(_try_out(access, charm.unit.name))
+    return (problem := verdict.read_text()) and f"no backups go to S3: {problem}"
+
+
+def forget() -> None:
+    for path in (paths.S3_ACCESS, paths.S3_ACCESS.with_name("s3-problem")):
+        path.unlink(missing_ok=True)
+
+
+def _try_out(access: Access, unit: str) -> str:
+    if access.problem:
+        return access.problem
+    from backup import s3
+
+    try:
+        with s3.opened(access, in_hook=True) as bucket:
+            bucket.try_out(f".probe-{unit.replace('/', '-')}")
+    except NotDone as error:
+        return str(error)
+    return ""

@@ -49,11 +49,10 @@ def main(unit: str, keep: int) -> int:
             print("another unit makes the backup, or controllerd is stopped on purpose")
             return 0
         made = archives.make(unit, print, keep=keep)
-    except (NotDone, OSError) as error:
+    except NotDone as error:
         lastbackup.remember(str(error))
         print(f"no complete backup: {error}", file=sys.stderr)
         return 1
-    lastbackup.remember()
     print(f"{made.file}: {made.databases} databases, {made.size} bytes{made.copy and f'; copied to {made.copy}'}")
     return 0
 

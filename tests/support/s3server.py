@@ -1,17 +1,26 @@
-"""An S3 server on loopback: moto's, in a process of its own. It checks the signature of every request."""
+"""An S3 server on loopback under TLS: moto's, in a process of its own. It checks the signature of every request."""
 
 from __future__ import annotations
 
 import contextlib
+import http.server
 import json
 import os
 import re
+import select
+import socket
+import ssl
 import subprocess
 import sys
+import threading
 import urllib.parse
 import urllib.request
 from collections.abc import Iterator
+from pathlib import Path
 from xml.etree import ElementTree
+
+from charms.signer.src.companyca import CompanyCA, pem
+from dbaccessor.tls import outside
 
 # moto uses the libraries of AWS, which must neither find keys on this machine nor look for any elsewhere.
 _ENVIRONMENT = {
@@ -25,28 +34,58 @@ _EVERYTHING = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Actio
 
 
 @contextlib.contextmanager
-def running() -> Iterator[dict[str, str]]:
-    """Yield the endpoint, and the keys of a user who may do everything, named as in the relation s3-credentials."""
+def running(folder: Path) -> Iterator[dict[str, str]]:
+    """Yield the settings for a user who may do everything, named as in the relation s3-credentials."""
+    authority, (key, request) = CompanyCA(), outside.request(["127.0.0.1"])
+    (folder / "s3.pem").write_text(f"{authority.sign(request)['certificate']}\n{key}")
     command = [sys.executable, "-m", "moto.server", "-H", "127.0.0.1", "-p", "0"]
+    command += ["-c", str(folder / "s3.pem"), "-k", str(folder / "s3.pem")]
+    trust = ssl.create_default_context(cadata=pem(authority.certificate))
     with subprocess.Popen(command, env={**os.environ, **_ENVIRONMENT}, stderr=subprocess.PIPE, text=True) as server:
         try:
             assert server.stderr is not None
-            url = next(found[0] for line in server.stderr if (found := re.search(r"http://127\.0\.0\.1:\d+", line)))
-            _iam(url, "CreateUser")
-            key = _iam(url, "CreateAccessKey")
-            _iam(url, "PutUserPolicy", PolicyName="all", PolicyDocument=json.dumps(_EVERYTHING))
+            url = next(found[0] for line in server.stderr if (found := re.search(r"https://127\.0\.0\.1:\d+", line)))
+            _iam(url, trust, "CreateUser")
+            keys = _iam(url, trust, "CreateAccessKey")
+            _iam(url, trust, "PutUserPolicy", PolicyName="all", PolicyDocument=json.dumps(_EVERYTHING))
             yield {
                 "endpoint": url,
-                "access-key": key.findtext(".//{*}AccessKeyId") or "",
-                "secret-key": key.findtext(".//{*}SecretAccessKey") or "",
+                "access-key": keys.findtext(".//{*}AccessKeyId") or "",
+                "secret-key": keys.findtext(".//{*}SecretAccessKey") or "",
+                "tls-ca-chain": json.dumps([pem(authority.certificate)]),
             }
         finally:
             server.terminate()
 
 
-def _iam(url: str, action: str, **values: str) -> ElementTree.Element:
+@contextlib.contextmanager
+def serving(handler: type[http.server.BaseHTTPRequestHandler]) -> Iterator[http.server.HTTPServer]:
+    """Yield an HTTP server on loopback, with the attribute `url`."""
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
+        server.url = f"http://127.0.0.1:{server.server_port}"
+        threading.Thread(target=server.serve_forever, args=(0.05,)).start()
+        try:
+            yield server
+        finally:
+            server.shutdown()
+
+
+class Tunnel(http.server.BaseHTTPRequestHandler):
+    """An HTTP proxy for TLS to ports on loopback. It counts in its server's attribute `tunnels`."""
+
+    def do_CONNECT(self) -> None:
+        self.server.tunnels += 1
+        with socket.create_connection(("127.0.0.1", int(self.path.rpartition(":")[2]))) as onward:
+            self.wfile.write(b"HTTP/1.1 200 OK\r\n\r\n")
+            other = {onward: self.connection, self.connection: onward}
+            with contextlib.suppress(ConnectionError):
+                while (ready := select.select(list(other), [], [], 60)[0]) and (data := ready[0].recv(1 << 16)):
+                    other[ready[0]].sendall(data)
+
+
+def _iam(url: str, trust: ssl.SSLContext, action: str, **values: str) -> ElementTree.Element:
     form = urllib.parse.urlencode({"Action": action, "Version": "2010-05-08", "UserName": "backup", **values})
     service = "AWS4-HMAC-SHA256 Credential=none/20260101/us-east-1/iam/aws4_request, SignedHeaders=host, Signature=0"
     request = urllib.request.Request(url, form.encode(), {"Authorization": service})
-    with urllib.request.urlopen(request, timeout=20) as answer:
+    with urllib.request.urlopen(request, timeout=20, context=trust) as answer:
         return ElementTree.fromstring(answer.read())

@@ -49,7 +49,7 @@ def status_of(machine: Machine, **config: str | int) -> str:
 def test_a_name_says_everything_that_a_list_needs():
     name = names.parse(names.new(NIGHT, UUID, "controller/12", scheduled=True))
 
-    assert name == names.Name("20261221T033000Z-4f1c9a2e-12-scheduled.tar", NIGHT, "4f1c9a2e", scheduled=True)
+    assert name == names.Name("20261221T033000Z-4f1c9a2e-12-scheduled.tar", NIGHT, "4f1c9a2e", 12, scheduled=True)
 
 
 @pytest.mark.parametrize("text", ["ha.tar", "20269921T033000Z-4f1c9a2e-1.tar", "/x/20261221T033000Z-4f1c9a2e-1.tar"])
@@ -77,6 +77,31 @@ def test_a_backup_is_made_listed_and_offered_for_a_restore(unit: Machine):
     assert [backup["file"] for backup in json.loads(listed["json"])] == [file.name]
     with pytest.raises(testing.ActionFailed, match=r"no file .*/20261221T033000Z-4f1c9a2e-1.tar"):
         run(unit, "restore-backup", file="20261221T033000Z-4f1c9a2e-1.tar")
+
+
+def test_the_next_backup_deletes_what_an_interrupted_one_has_left(unit: Machine):
+    (paths.BACKUPS / ".check-x1").mkdir(parents=True)
+    for name in (f".{names.new(NIGHT, UUID, 'control/0', scheduled=True)}.0a1b2c3d", ".check-x1/db", ".mine.tar.old"):
+        (paths.BACKUPS / name).touch()
+    lastbackup.remember(lastbackup.UNFINISHED)
+    assert lastbackup.note().endswith(" UTC has not finished")
+
+    run(unit, "create-backup")
+
+    assert sorted(path.name for path in paths.BACKUPS.glob(".*") if path.name != ".lock") == [".mine.tar.old"]
+    assert lastbackup.note().startswith("last backup ")
+
+
+def test_a_long_list_fits_into_an_argument_of_action_set_and_begins_with_the_newest(unit: Machine):
+    paths.BACKUPS.mkdir()
+    for hour in range(1200):
+        newest = names.new(NIGHT + datetime.timedelta(hours=hour), UUID, "control/0", scheduled=True)
+        (paths.BACKUPS / newest).touch()
+
+    listed = run(unit, "list-backups")
+
+    assert (listed["count"], listed["not-shown"], listed["backups"].split()[0]) == ("1200", "900", newest)
+    assert max(map(len, listed.values())) < 64 << 10
 
 
 def test_a_backup_that_fails_gives_hactl_s_reason(unit: Machine):

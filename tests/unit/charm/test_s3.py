@@ -1,4 +1,4 @@
-"""Copies of backups in S3: the relation's keys, the signature, and a whole story on a real S3 server (moto's)."""
+"""Copies of backups in S3: the relation's settings, and a whole story on an S3 server (moto's)."""
 
 from __future__ import annotations
 
@@ -7,45 +7,81 @@ import dataclasses
 import datetime
 import http.server
 import json
-import threading
+import os
 from pathlib import Path
 
 import pytest
+from boto3.s3.transfer import TransferConfig
 from ops import testing
 
 import paths
 import s3server
-from backup import archives, names, s3, s3relation, scheduled
+from actions.datarepair import NotDone
+from backup import archives, names, s3, s3relation, s3settings, scheduled
 from charmmachine import FOUNDED, OWN, SECRET, Machine, relation, state
+from dbaccessor.state import backuptimes
 from dbaccessor.tls import signing
 
-KEYS = {"access-key": "AKIAIOSFODNN7EXAMPLE", "secret-key": "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"}
-GIVEN = {"bucket": "backups", **KEYS}
+KEYS = {"access-key": "AKIAIOSFODNN7EXAMPLE", "secret-key": "1e5"}
+# Nothing listens there.
+GIVEN = {"bucket": "backups", "endpoint": "http://127.0.0.1:1", **KEYS}
+HACTL = """#!/bin/sh
+for file; do :; done
+[ "$1" = restore ] || echo saved >"$file"
+echo '{"databases": [{"name": "controller"}], "archive": {"databases": [], "made": "today"}}'
+"""
+
+
+def parse(environment=None, **changes: str) -> s3settings.Access:
+    return s3settings.parse(GIVEN | {key.replace("_", "-"): value for key, value in changes.items()}, environment or {})
 
 
 @pytest.mark.parametrize(
-    ("query", "signature"),
+    ("changes", "reason"),
     [
-        ("lifecycle=", "fea454ca298b7da1c68078a5d1bdbfbbe0d65c699e0f91ac7a200a0136783543"),
-        ("max-keys=2&prefix=J", "34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7"),
+        ({"bucket": "", "secret_key": " "}, "has not given bucket, secret-key yet"),
+        ({"endpoint": "http://[::1:9000"}, "its endpoint is no URL"),
+        (
+            {"endpoint": "https://user:password@s3.example.com"},
+            "its endpoint is no URL such as https://s3.example.com$",
+        ),
+        ({"region": "eu\u2013west\u20131"}, "its region has a space, or a character that is not ASCII"),
+        ({"tls_ca_chain": '["x"]'}, "its tls-ca-chain is not a list of certificates"),
+        ({"attributes": '["encrypted"]'}, "its attributes are no list of HEADER=VALUE"),
     ],
 )
-def test_a_request_is_signed_as_in_the_examples_of_aws(query: str, signature: str):
-    access = s3relation.parse(GIVEN)
-    host, time = "examplebucket.s3.amazonaws.com", datetime.datetime(2013, 5, 24, tzinfo=datetime.UTC)
-
-    headers = s3.sign(access, "us-east-1", "GET", host, "/", query, s3._NOTHING, time)
-
-    assert headers["Authorization"].endswith(f"Signature={signature}")
+def test_what_is_missing_or_wrong_in_the_relation_is_named(changes: dict[str, str], reason: str):
+    with pytest.raises(ValueError, match=reason):
+        parse(**changes)
 
 
-def test_what_is_missing_or_wrong_in_the_relation_is_named():
-    with pytest.raises(s3relation.Incomplete, match="has not given bucket, secret-key yet"):
-        s3relation.parse({"access-key": "a"})
-    with pytest.raises(s3relation.Incomplete, match=r"its endpoint 's3\.example\.com' is no URL"):
-        s3relation.parse({**GIVEN, "endpoint": "s3.example.com"})
-    with pytest.raises(s3relation.Incomplete, match="its tls-ca-chain is not a list of certificates"):
-        s3relation.parse({**GIVEN, "tls-ca-chain": '["x"]'})
+@pytest.mark.parametrize(
+    "endpoint",
+    ["s3.example.com", "HTTPS://s3.example.com/\n", "https://s3.example.com/backups", "backups.s3.example.com"],
+)
+def test_an_endpoint_with_one_meaning_is_accepted(endpoint: str):
+    assert parse(endpoint=endpoint).endpoint == "https://s3.example.com"
+
+
+def test_a_path_has_no_empty_parts():
+    assert [parse(path=path).folder for path in ("", "/", "./a//b/", "a")] == ["", "", "a/b/", "a/"]
+
+
+@pytest.mark.parametrize(
+    ("endpoint", "no_proxy", "proxy"),
+    [
+        ("https://s3.example.com", "localhost,ample.com", "secure"),
+        ("http://s3.example.com", "", "plain"),
+        ("https://s3.example.com", "localhost, .example.com", ""),
+        ("https://10.1.2.3:9000", "10.0.0.0/8", ""),
+        ("", "10.0.0.0/8", "secure"),
+    ],
+)
+@pytest.mark.parametrize("prefix", ["JUJU_CHARM_", ""])
+def test_the_proxy_is_the_models(endpoint: str, no_proxy: str, proxy: str, prefix: str):
+    environment = {f"{prefix}HTTP_PROXY": "plain", f"{prefix}HTTPS_PROXY": "secure", f"{prefix}NO_PROXY": no_proxy}
+
+    assert parse(environment, endpoint=endpoint).proxy == proxy
 
 
 def test_a_chain_may_be_a_list_or_base64():
@@ -53,7 +89,7 @@ def test_a_chain_may_be_a_list_or_base64():
     encoded = base64.b64encode(certificate.encode()).decode()
 
     for text in (json.dumps([certificate]), json.dumps([encoded]), encoded, certificate):
-        assert s3relation.parse({**GIVEN, "tls-ca-chain": text}).ca == certificate
+        assert parse(tls_ca_chain=text).ca.strip() == certificate.strip()
 
 
 def with_bucket(given: dict[str, str], *secrets: testing.Secret) -> testing.State:
@@ -65,15 +101,17 @@ def with_bucket(given: dict[str, str], *secrets: testing.Secret) -> testing.Stat
 
 def test_keys_from_a_secret_go_to_a_file_for_root_only_and_vanish_with_the_relation(machine: Machine):
     secret = testing.Secret(KEYS)
-    given = with_bucket({"bucket": "backups", "secret-extra": secret.id}, secret)
+    given = with_bucket({"bucket": "backups", "endpoint": GIVEN["endpoint"], "secret-extra": secret.id}, secret)
     machine.controllerd.serve()
 
     with machine.controllerd:
-        out = machine.run(machine.context.on.config_changed(), given)
+        out = machine.run(machine.context.on.relation_created(*given.get_relations("s3-credentials")), given)
         assert json.loads(paths.S3_ACCESS.read_text())["secret-key"] == KEYS["secret-key"]
         assert paths.S3_ACCESS.stat().st_mode & 0o777 == 0o600
         (asked,) = out.get_relations("s3-credentials")
         assert json.loads(asked.local_app_data["requested-secrets"]) == ["access-key", "secret-key"]
+        assert "bucket" not in asked.local_app_data, "a name with the relation's id would change with the relation"
+        assert "no backups go to S3: Could not connect" in out.unit_status.message
 
         ended = machine.run(machine.context.on.relation_broken(asked), out)
 
@@ -81,98 +119,119 @@ def test_keys_from_a_secret_go_to_a_file_for_root_only_and_vanish_with_the_relat
     assert ended.unit_status.message != "leaving the cluster"
 
 
-def test_a_bucket_that_is_not_offered_yet_is_a_note_in_the_status(machine: Machine):
+def offer(machine: Machine, bag: dict[str, str]) -> str:
+    """Run a hook with this databag. Return the unit's status."""
+    out = machine.run(machine.context.on.config_changed(), with_bucket(bag))
+    paths.HACTL.write_text(HACTL)
+    return out.unit_status.message
+
+
+def run(machine: Machine, action: str, **params: str) -> dict[str, str]:
+    machine.run(machine.context.on.action(action, params=params), with_bucket({}))
+    return dict(machine.context.action_results or {})
+
+
+@pytest.mark.parametrize("bag", [{}, GIVEN], ids=["incomplete", "unreachable"])
+def test_a_backup_that_does_not_reach_its_bucket_has_failed(machine: Machine, bag, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(s3, "ATTEMPTS", 1)
     machine.controllerd.serve()
     with machine.controllerd:
-        out = machine.run(machine.context.on.config_changed(), with_bucket({}))
+        assert "no backups go to S3: " in offer(machine, bag)
 
-    assert "no backups go to S3: s3: it has not given bucket, access-key, secret-key yet" in out.unit_status.message
+        with pytest.raises(testing.ActionFailed, match="is made, but it is not in S3"):
+            run(machine, "create-backup")
+        assert scheduled.main("control/0", 1) == 1
+        assert "backup failed at" in archives.lastbackup.note()
+
+    assert backuptimes.read(paths.STATE_DIR).last is None
+
+
+def test_a_bucket_that_has_failed_is_tried_again_but_not_by_every_hook(machine: Machine, monkeypatch):
+    answers = ["it is down", ""]
+    monkeypatch.setattr(s3relation, "_try_out", lambda *_: answers.pop(0))
+    machine.controllerd.serve()
+    with machine.controllerd:
+        assert ["it is down" in offer(machine, GIVEN) for _ in range(2)] == [True, True]
+        monkeypatch.setattr(s3relation, "RETRY_SECONDS", 0.0)
+        assert ["S3" in offer(machine, GIVEN) for _ in range(2)] == [False, False]
 
 
 class FaultyS3(http.server.BaseHTTPRequestHandler):
-    """Keeps the last file. It answers the first request with 503, and damages a file that is named `damaged`."""
+    """Keeps the last file. It refuses the first upload, and damages a file that is named `damaged`."""
 
-    requests = 0
-    kept = b""
+    protocol_version = "HTTP/1.1"
 
     def do_PUT(self) -> None:
-        FaultyS3.kept = self.rfile.read(int(self.headers["Content-Length"]))
-        FaultyS3.requests += 1
-        self._answer(503 if FaultyS3.requests == 1 else 200, b"")
+        self.server.kept = self.rfile.read(int(self.headers["Content-Length"]))
+        self.server.uploads.append(self.headers)
+        self._answer(429 if len(self.server.uploads) == 1 else 200, b"")
 
     def do_GET(self) -> None:
-        self._answer(200, FaultyS3.kept.upper() if "damaged" in self.path else FaultyS3.kept)
+        self._answer(200, self.server.kept.upper() if "damaged" in self.path else self.server.kept)
+
+    do_HEAD = do_GET
 
     def _answer(self, status: int, body: bytes) -> None:
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
-        self.wfile.write(body)
+        self.wfile.write(body * (self.command != "HEAD"))
 
     def log_message(self, *_: object) -> None:
         pass
 
 
-def test_a_copy_is_tried_again_after_an_interruption_and_a_damaged_one_is_noticed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_an_upload_has_its_attributes_is_repeated_and_is_verified(tmp_path: Path):
+    (tmp_path / "file").write_text("saved")
+    attributes = json.dumps(["X-Amz-Server-Side-Encryption=aws:kms", "x-amz-meta-owner: ops"])
+    with s3server.serving(FaultyS3) as server:
+        server.uploads = []
+        access = parse(endpoint=server.url, attributes=attributes, storage_class="standard_ia")
+        with pytest.raises(NotDone, match="damaged is not what was sent"), s3.opened(access) as bucket:
+            bucket.put("whole", tmp_path / "file")
+            bucket.put("damaged", tmp_path / "file")
+
+    sent = [server.uploads[1][f"x-amz-{name}"] for name in ("server-side-encryption", "meta-owner", "storage-class")]
+    assert (len(server.uploads), sent) == (3, ["aws:kms", "ops", "STANDARD_IA"])
+    assert server.uploads[1]["Content-MD5"]
+    with pytest.raises(NotDone, match="`attributes` has colour"), s3.opened(parse(attributes="colour=blue")):
+        pass
+
+
+def test_a_backup_goes_through_a_proxy_under_tls_is_fetched_on_another_unit_and_expires(
+    machine: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
-    monkeypatch.setattr(archives, "RETRY_SECONDS", (0.0,))
-    with http.server.HTTPServer(("127.0.0.1", 0), FaultyS3) as server:
-        threading.Thread(target=server.serve_forever, args=(0.05,)).start()
-        try:
-            bucket = s3.Bucket(s3relation.parse({**GIVEN, "endpoint": f"http://127.0.0.1:{server.server_port}"}))
-            for name in ("whole", "damaged"):
-                (tmp_path / name).write_text("saved")
-            archives._copy(bucket, tmp_path / "whole")
-            with pytest.raises(s3.NotDone, match="s3://backups/damaged is not what was sent"):
-                archives._copy(bucket, tmp_path / "damaged")
-        finally:
-            server.shutdown()
-
-    assert FaultyS3.requests == 3
-
-
-def test_a_backup_is_copied_verified_fetched_on_another_unit_and_expires(machine: Machine):
     machine.controllerd.serve()
 
-    with s3server.running() as server, machine.controllerd:
-        bag = {**server, "bucket": "backups", "path": "/prod/"}
-        given = with_bucket(bag)
-        machine.run(machine.context.on.config_changed(), given)
-        paths.HACTL.write_text(
-            """#!/bin/sh
-            for file; do :; done
-            [ "$1" = restore ] || echo saved >"$file"
-            echo '{"databases": [{"name": "controller"}], "archive": {"databases": [], "made": "today"}}'
-            """
-        )
-        paths.HACTL.chmod(0o755)
+    with s3server.running(tmp_path) as server, s3server.serving(s3server.Tunnel) as proxy, machine.controllerd:
+        bag, proxy.tunnels = {**server, "bucket": "backups", "path": "/prod/"}, 0
+        monkeypatch.setenv("JUJU_CHARM_HTTPS_PROXY", proxy.url)
+        assert "NoSuchBucket" in offer(machine, bag)
+        with s3.opened(parse(**bag)) as bucket:
+            bucket._client.create_bucket(Bucket="backups")
+            monkeypatch.delenv("JUJU_CHARM_HTTPS_PROXY")  # As for the timer.
+            before, made = proxy.tunnels, run(machine, "create-backup")
+            file = Path(made["file"])
+            assert made["s3"] == f"s3://backups/prod/{file.name}"
+            assert proxy.tunnels > before
 
-        def run(action: str, **params: str) -> dict[str, str]:
-            machine.run(machine.context.on.action(action, params=params), given)
-            return dict(machine.context.action_results or {})
+            file.unlink()  # As on another unit.
+            assert run(machine, "list-backups")["backups"] == f"{file.name}  6 bytes  S3"
+            assert run(machine, "restore-backup", file=file.name)["would-do"].endswith(str(file))
+            assert file.read_text() == "saved\n"
 
-        with pytest.raises(testing.ActionFailed, match=r"is made, but it is not in S3: .*NoSuchBucket"):
-            run("create-backup")
-        s3.Bucket(s3relation.parse({**bag, "path": ""}))._request("PUT", "")  # Makes the bucket.
-        (paths.BACKUPS / run("list-backups")["backups"].split()[0]).unlink()
-        made = run("create-backup")
-        file = Path(made["file"])
-        assert made["s3"] == f"s3://backups/prod/{file.name}"
+            old = names.new(datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC), "u-1", "control/0", scheduled=True)
+            (tmp_path / "large").write_bytes(os.urandom(6 << 20))
+            monkeypatch.setattr(
+                s3, "_TRANSFER", TransferConfig(multipart_threshold=1 << 20, multipart_chunksize=5 << 20)
+            )
+            bucket.put(old, tmp_path / "large")
+            bucket._client.create_multipart_upload(Bucket="backups", Key=f"prod/{old}")
+            assert scheduled.main("control/0", 1) == 0
+            kept = bucket.sizes()
+            assert (len(kept), old in kept, file.name in kept) == (2, False, True)
+            assert "Uploads" not in bucket._client.list_multipart_uploads(Bucket="backups")
 
-        file.unlink()  # As on another unit.
-        assert run("list-backups")["backups"] == f"{file.name}  6 bytes  S3"
-        assert run("restore-backup", file=file.name)["would-do"].endswith(str(file))
-        assert file.read_text() == "saved\n"
-
-        bucket = s3.Bucket(s3relation.parse(bag))
-        old = names.new(datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC), "u-1", "control/0", scheduled=True)
-        bucket.put(old, file)
-        assert scheduled.main("control/0", 1) == 0
-        kept = bucket.sizes()
-        assert (len(kept), old in kept, file.name in kept) == (2, False, True)
-
-        machine.run(machine.context.on.config_changed(), with_bucket({**bag, "secret-key": "wrong"}))
-        problem = run("list-backups")["s3-problem"]
+        problem = offer(machine, {**bag, "secret-key": "wrong"})
         assert "SignatureDoesNotMatch" in problem
         assert server["access-key"] not in problem

@@ -1,0 +1,102 @@
+"""What s3-integrator has published, and the model's proxy -> the settings for one bucket. Pure."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import ipaddress
+import json
+import re
+import ssl
+from collections.abc import Mapping
+
+import msgspec
+
+_ENDPOINT = re.compile(r"(?:(https?)://)?([\w.-]+|\[[0-9a-f:]+\])(:[0-9]{1,5})?(/[\w./-]*)?", re.ASCII | re.IGNORECASE)
+
+
+class Access(msgspec.Struct, frozen=True, rename="kebab"):
+    """`ca` has certificates to trust (PEM). `headers` go with each upload. `problem`: why nothing can be uploaded."""
+
+    bucket: str = ""
+    access_key: str = ""
+    secret_key: str = ""
+    endpoint: str = ""
+    region: str = ""
+    path: str = ""
+    by_host: bool = False
+    ca: str = ""
+    headers: dict[str, str] = {}
+    proxy: str = ""
+    problem: str = ""
+
+    def __repr__(self) -> str:
+        return f"Access(bucket={self.bucket!r})"  # A log must never show the keys.
+
+    @property
+    def folder(self) -> str:
+        """The beginning of each file's key. Some servers store a key with `//` or `./` under another name."""
+        return "".join(f"{part}/" for part in self.path.split("/") if part not in ("", "."))
+
+
+def parse(published: Mapping[str, str], environment: Mapping[str, str]) -> Access:
+    """Raises ValueError, whose message names the setting, but never quotes it."""
+    given = {name: value.strip() for name, value in published.items()}
+    if missing := [name for name in ("bucket", "access-key", "secret-key") if not given.get(name)]:
+        raise ValueError(f"it has not given {', '.join(missing)} yet")
+    for name in ("bucket", "access-key", "secret-key", "region"):
+        if not re.fullmatch("[!-~]*", given.get(name, "")):
+            raise ValueError(f"its {name} has a space, or a character that is not ASCII")
+    bucket, region = given["bucket"].removeprefix("s3://").strip("/"), given.get("region", "")
+    url = _ENDPOINT.fullmatch(given.get("endpoint") or f"s3.{region or 'us-east-1'}.amazonaws.com")
+    if url is None:
+        raise ValueError("its endpoint is no URL such as https://s3.example.com")
+    scheme, host = (url[1] or "https").lower(), url[2].lower()
+    host = host.removeprefix(f"{bucket}.") if host.startswith(f"{bucket}.s3.") else host
+    endpoint = f"{scheme}://{host}{url[3] or ''}{(url[4] or '').rstrip('/').removesuffix(f'/{bucket}')}"
+    headers = [re.fullmatch(r"\s*([\w-]+)\s*[=:]\s*([ -~]*?)\s*", entry) for entry in _list(given, "attributes", ",")]
+    if None in headers:
+        raise ValueError("its attributes are no list of HEADER=VALUE")
+    storage = {"x-amz-storage-class": given["storage-class"].upper()} if given.get("storage-class") else {}
+    return Access(
+        bucket,
+        given["access-key"],
+        given["secret-key"],
+        endpoint if given.get("endpoint") else "",
+        region,
+        given.get("path", ""),
+        by_host=given.get("s3-uri-style", "").lower() in ("host", "virtual"),
+        ca="\n".join(map(_certificates, _list(given, "tls-ca-chain", "\0"))),
+        headers={found[1].lower(): found[2] for found in headers if found} | storage,
+        proxy=_proxy(scheme, host.strip("[]"), environment),
+    )
+
+
+def _list(given: Mapping[str, str], name: str, separator: str) -> list[str]:
+    """Return the entries of a JSON list, or of plain text."""
+    try:
+        entries = json.loads(given.get(name, ""))
+    except (ValueError, RecursionError):
+        entries = given.get(name, "").split(separator)
+    return [str(entry) for entry in (entries if isinstance(entries, list) else [entries]) if entry]
+
+
+def _certificates(text: str) -> str:
+    try:
+        pem = text if "BEGIN CERTIFICATE" in text else base64.b64decode(text).decode()
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=pem)
+    except (ValueError, TypeError, ssl.SSLError) as error:
+        raise ValueError("its tls-ca-chain is not a list of certificates") from error
+    return pem
+
+
+def _proxy(scheme: str, host: str, environment: Mapping[str, str]) -> str:
+    """Return the proxy from the model's `juju-http-proxy` and its siblings, or else from the older `http-proxy`."""
+    prefix = "JUJU_CHARM_" if environment.get(f"JUJU_CHARM_{scheme.upper()}_PROXY") else ""
+    for entry in environment.get(f"{prefix}NO_PROXY", "").lower().replace(",", " ").split():
+        with contextlib.suppress(ValueError):
+            if ipaddress.ip_address(host) in ipaddress.ip_network(entry, strict=False):
+                return ""
+        if entry == "*" or f".{host}".endswith(f".{entry.lstrip('*.')}"):
+            return ""
+    return environment.get(f"{prefix}{scheme.upper()}_PROXY", "")

@@ -1,0 +1,79 @@
+"""Slips as people make them, in options and in the databags of other charms: no hook fails, and no key is shown."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import random
+
+import pytest
+from ops import testing
+
+from backup import s3, s3relation
+from charmmachine import FOUNDED, OWN, SECRET, Machine, relation, state
+from charms.signer.src.companyca import CompanyCA, pem
+
+COMPANY = CompanyCA("department", above=CompanyCA())
+KEYS = {"access-key": "AKIAIOSFODNN7EXAMPLE", "secret-key": "wJalrXUtnFEMI/K7MDENG"}
+BUCKET = {"bucket": "backups", "endpoint": "https://s3.example.com:9000", "region": "eu-west-1", "path": "a/b", **KEYS}
+BUCKET |= {"attributes": '["x-amz-acl=private"]', "storage-class": "STANDARD", "s3-uri-style": "host", "version": "1"}
+BUCKET |= {"tls-ca-chain": json.dumps([pem(COMPANY.certificate)]), "secret-extra": ""}
+OPTIONS = {"log-level": "info", "backup-schedule": "03:30", "pause-after-unit-refresh": "first", "juju-mgmt-space": ""}
+OPTIONS |= {"api-hostnames": "api.example.com", "api-root-ca": pem(COMPANY.certificate)}
+
+
+def slip(dice: random.Random, text: str) -> str:
+    at = dice.randrange(len(text) + 1)
+    return dice.choice(
+        [
+            text[:at],
+            text[:at] + text[at + 1 :],
+            text[:at] + dice.choice(" \n\t\"'\\[]{}:/.,=%\u2013\u00a0\ufeff") + text[at:],
+            dice.choice([f'"{text}"', f"<{text}>", f" {text}\r\n", text.upper(), text * 2, text.replace("\n", " ")]),
+            dice.choice(["", "null", "[]", "{}", "0", "[1]", "[" * 5000, "secret:nonsense", "x" * 5000]),
+        ]
+    )
+
+
+def with_slips(dice: random.Random, values: dict) -> dict:
+    wrong = dice.sample(sorted(values), min(len(values), dice.randint(1, 2)))
+    return {name: slip(dice, str(value)) if name in wrong else value for name, value in values.items()}
+
+
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.long) for n in range(2, 20))])
+def test_no_slip_fails_a_hook_or_shows_a_key(machine: Machine, seed: int, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(s3.Bucket, "try_out", lambda *_: None)  # boto3 checks the settings, but sends nothing.
+    dice, endpoints = random.Random(seed), (s3relation.ENDPOINT, "certificates", "metrics-endpoint", "cos-agent")
+    given = state(relation(FOUNDED, OWN), "10.0.0.4/24")
+    others = {testing.Relation(name, remote_app_name=name.split("-")[0]) for name in (*endpoints, "controller")}
+    given = dataclasses.replace(given, relations={*given.relations, *others}, secrets={SECRET})
+    machine.controllerd.serve()
+    machine.controllerd.status["api-addresses"] = ["10.0.0.4"]
+
+    with machine.controllerd:
+        given = machine.run(machine.context.on.update_status(), given)
+        for _ in range(12):
+            (asked,) = json.loads(
+                given.get_relations("certificates")[0].local_unit_data["certificate_signing_requests"]
+            )
+            signed = COMPANY.sign(asked["certificate_signing_request"])
+            answer = {
+                "certificates": json.dumps([dice.choice([signed, with_slips(dice, signed)])]),
+                "request_errors": "[]",
+            }
+            bags = {
+                s3relation.ENDPOINT: with_slips(dice, BUCKET),
+                "certificates": dice.choice([answer, with_slips(dice, answer)]),
+            }
+            relations = {
+                dataclasses.replace(r, remote_app_data={k: v for k, v in bags.get(r.endpoint, answer).items() if v})
+                if isinstance(r, testing.Relation)
+                else r
+                for r in given.relations
+            }
+            given = dataclasses.replace(given, relations=relations, config=with_slips(dice, OPTIONS))
+            changed = given.get_relations(s3relation.ENDPOINT)[0]
+            given = machine.run(machine.context.on.relation_changed(changed, remote_unit=0), given)
+
+            shown = f"{given.unit_status.message} {machine.context.juju_log}"
+            assert not any(key in shown for key in KEYS.values())
