@@ -100,6 +100,18 @@ class Client:
             raise
         return link
 
+    def take_recent(self, database: str, seconds: float) -> Link | None:
+        """Return an idle link that may write, if its node has answered within so many seconds."""
+        with self._lock:
+            idle = self._idle[database, True]
+            if (
+                idle
+                and time.monotonic() - idle[-1].used_at < seconds
+                and idle[-1].dialled_as == self.connector.identity
+            ):
+                return idle.pop()
+        return None
+
     def give_back(self, link: Link, database: str, writes: bool) -> None:
         """Keep a link that has no open transaction for the next caller."""
         with self._lock:
@@ -119,13 +131,20 @@ class Client:
         self._close_idle(lambda link: link.name == leader)
 
     def run_confirmed(
-        self, link: Link, statement: Statement, values: tuple[Value, ...], deadline: float, confirm_seconds: float
+        self,
+        link: Link,
+        statement: Statement,
+        values: tuple[Value, ...],
+        deadline: float,
+        confirm_seconds: float,
+        *,
+        commits: bool = False,
     ) -> Result:
         """Do `Link.run`, and let a majority confirm that the node led. An error of the statement is confirmed too."""
         poll = self._voters.poll(link, self._confirmer.known)
         outcome: Result | errors.Refused
         try:
-            outcome = link.run(statement, values, deadline, poll.ask)
+            outcome = link.run(statement, values, deadline, poll.ask, commits=commits)
         except errors.Refused as error:
             if link.members is None or not link.usable:
                 raise
@@ -138,8 +157,11 @@ class Client:
             try:
                 self.call(lambda: self._confirmer.ask_voters(link, members, deadline))
                 link.ask(connection.STILL_LEADS, wire.Result, deadline)
-            except BaseException:
+            except BaseException as error:
                 link.close()
+                if commits and isinstance(outcome, Result) and isinstance(error, errors.DbAccessorError):
+                    # A commit that has changed no page needed no majority. One that has is durable.
+                    raise errors.Indefinite(f"the statement may have been committed: {error}") from error
                 raise
         if isinstance(outcome, errors.Refused):
             raise outcome

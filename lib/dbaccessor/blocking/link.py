@@ -43,6 +43,7 @@ class Link:
         self.usable = True
         self.used_at = time.monotonic()
         self.foreign_keys = True
+        self.begins_apart = False  # libdqlite 1.18.1 refuses parameters in a request with several statements.
         self.members: tuple[Member, ...] | None = None
         """The members that the node listed just before the last `run`, if that call asked for them."""
         self._stream = stream
@@ -76,19 +77,28 @@ class Link:
             return self._read_rows()
 
     def run(
-        self, statement: Statement, values: tuple[Value, ...], deadline: float, beside: Callable[[], None] | None = None
+        self,
+        statement: Statement,
+        values: tuple[Value, ...],
+        deadline: float,
+        beside: Callable[[], None] | None = None,
+        *,
+        commits: bool = False,
     ) -> Result:
         """Run a query, or a write within a transaction. The rows are in `Result.returned`.
 
-        With `beside`, fetch `members` first, and call `beside` as soon as the requests are sent.
+        With `beside`, fetch `members` first, and call `beside` as soon as the requests are sent. With `commits`, the
+        statement, which must be `embeddable`, gets a transaction of its own. An error may leave that open.
         """
         self.members = None
         if statement.verb == "PRAGMA":
             self.query(connection.READ_SCHEMA, (), deadline)
         sql, columns = self._narrow(statement, deadline)
+        if commits:
+            sql = f"BEGIN IMMEDIATE; {sql}; COMMIT"  # The node stops a request at its first error.
         has_rows = statement.kind is Kind.READ or statement.returning
         data = encode(Request(RequestType.QUERY_SQL if has_rows else RequestType.EXEC_SQL, (0, sql), values))
-        with self._conversation(deadline):
+        with self._conversation(deadline, changes=commits):
             self._send((_MEMBERS if beside else b"") + data + (_COUNTS if statement.returning else b""))
             if beside:
                 beside()
@@ -103,7 +113,7 @@ class Link:
                 raise
             if statement.kind is Kind.READ:
                 return Result(None, 0, rows if columns is None else Rows(columns, rows.rows))
-            return Result.of(statement, self._expect(self._receive(), wire.Result), rows)
+            return Result.of(statement, self._expect(self._receive(), wire.Result, changes=commits), rows)
 
     def is_in_transaction(self, deadline: float) -> bool:
         """Return whether SQLite has kept the transaction after an error. If not, close the link after this call."""

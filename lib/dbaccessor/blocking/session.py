@@ -7,6 +7,7 @@ committed only by a majority.
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -24,6 +25,9 @@ _BEGIN = Request(RequestType.EXEC_SQL, (0, "BEGIN IMMEDIATE"), mark=wire.LOCKS)
 _COMMIT = Request(RequestType.EXEC_SQL, (0, "COMMIT"), mark=wire.UNLOCKS)
 _ROLLBACK = Request(RequestType.EXEC_SQL, (0, "ROLLBACK"), mark=wire.UNLOCKS)
 _ROLLBACK_SECONDS = 1.0
+# A write takes one round trip only if the leader has just answered. Otherwise the leader may have died unnoticed, and a
+# BEGIN of its own finds that out without leaving the write in doubt.
+_RECENT_SECONDS = 0.1
 
 
 @dataclass(frozen=True)
@@ -58,6 +62,8 @@ class Session:
             return self._run_in_transaction(statement, values)
         if statement.kind is Kind.READ:
             return self._retry(lambda deadline: self._read(statement, values, deadline))
+        if statement.embeddable and (result := self._write_at_once(statement, values)) is not None:
+            return result
         return self._retry(lambda deadline: self._write(statement, values, deadline))
 
     def commit(self) -> None:
@@ -96,6 +102,27 @@ class Session:
             raise
         finally:
             self._client.give_back(link, self._database, False)
+
+    def _write_at_once(self, statement: Statement, values: tuple[Value, ...]) -> Result | None:
+        """Try to commit the statement in one round trip. None means that nothing was done."""
+        if (link := self._client.take_recent(self._database, _RECENT_SECONDS)) is None:
+            return None
+        try:
+            if link.foreign_keys == self.foreign_keys and not link.begins_apart:
+                return self._run_confirmed(link, statement, values, commits=True)
+        except errors.Indefinite:
+            link.close()
+            raise
+        except errors.DbAccessorError as error:
+            link.begins_apart = error.code == errors.RANGE
+            with contextlib.suppress(errors.DbAccessorError):
+                link.ask(_ROLLBACK, wire.Result, self._after(_ROLLBACK_SECONDS))
+        except BaseException:
+            link.close()
+            raise
+        finally:
+            self._client.give_back(link, self._database, True)
+        return None
 
     def _write(self, statement: Statement, values: tuple[Value, ...], deadline: float) -> Result:
         self.begin()
@@ -155,9 +182,11 @@ class Session:
         self._client.keep_alive(link, self._limits.idle_seconds)
         return link
 
-    def _run_confirmed(self, link: Link, statement: Statement, values: tuple[Value, ...]) -> Result:
+    def _run_confirmed(
+        self, link: Link, statement: Statement, values: tuple[Value, ...], *, commits: bool = False
+    ) -> Result:
         deadline = self._after(self._limits.statement_seconds)
-        return self._client.run_confirmed(link, statement, values, deadline, self._limits.wait_seconds)
+        return self._client.run_confirmed(link, statement, values, deadline, self._limits.wait_seconds, commits=commits)
 
     def _note(self, statement: Statement) -> None:
         self._wrote |= statement.kind is Kind.WRITE

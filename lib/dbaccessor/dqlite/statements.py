@@ -54,6 +54,11 @@ class Statement:
         """Return whether the node counts the rows that this statement changes. If not, it reports a stale count."""
         return self.verb in _COUNTED
 
+    @functools.cached_property
+    def embeddable(self) -> bool:
+        """Return whether this changes rows, yields none, and can stand between other statements in one request."""
+        return self.counts_rows and not self.returning and not re.search(r";|--|/\*", self.sql)
+
     def bind(self, params: Parameters) -> tuple[Value, ...]:
         return parameters.bind(self.parameters, params)
 

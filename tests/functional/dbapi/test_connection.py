@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 import dbaccessor
 import freezing
 from dbaccessor import dbapi
-from dbaccessor.blocking import link
+from dbaccessor.blocking import link, session
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT UNIQUE)"
 INSERT = "INSERT INTO t (name) VALUES (?)"
@@ -93,6 +93,22 @@ def test_executemany_with_autocommit_is_one_transaction(db, other):
 
     assert other.executemany(INSERT, iter([("b",), ("c",)])).rowcount == 2
     assert names(db) == ["b", "c"]
+
+
+def test_a_write_right_after_another_takes_one_request_and_is_as_atomic(db, other, monkeypatch):
+    monkeypatch.setattr(session, "_RECENT_SECONDS", 60)
+    other.execute(INSERT, ("a",))
+    with monkeypatch.context() as patched:
+        patched.setattr(session.Session, "_write", None)
+        cursor = other.execute("INSERT INTO t (name) VALUES (:b), (:b || :c)", {"b": "b", "c": "c"})
+    assert (cursor.lastrowid, cursor.rowcount, names(db)) == (3, 2, ["a", "b", "bc"])
+
+    with pytest.raises(dbapi.IntegrityError):
+        other.execute("INSERT OR FAIL INTO t (name) VALUES ('partly'), ('a')")
+    for number, ending in enumerate([";", " -- comment", " /* open comment"]):
+        other.execute(INSERT + ending, (str(number),))
+
+    assert names(db) == ["a", "b", "bc", "0", "1", "2"]
 
 
 def test_a_slow_transaction_keeps_its_lock_while_another_writer_waits(db, other, empty):

@@ -12,6 +12,7 @@ import pytest
 import dbaccessor
 import freezing
 from dbaccessor import dbapi
+from dbaccessor.blocking import session
 from embeddedmembers import Members
 from rows import surely
 
@@ -129,20 +130,27 @@ def test_a_commit_that_a_frozen_leader_does_not_answer_is_in_doubt(members):
     assert db.execute("SELECT count(*) FROM t").scalar() == 0
 
 
-def test_a_leader_without_its_voters_answers_no_read(members):
+def test_a_leader_without_its_voters_answers_no_read(members, monkeypatch):
     members.form()
     db = members.connect(autocommit=True)
     db.executescript("CREATE TABLE t (key); INSERT INTO t VALUES ('old')")
     impatient = members.connect(autocommit=True, wait_seconds=0.3)
-    for statement in ("UPDATE t SET key = 'new' WHERE key = 'none'", "SELECT key FROM t"):
+    no_change = "UPDATE t SET key = 'new' WHERE key = 'none'"
+    for statement, recent_seconds, error in (
+        (no_change, 0, dbapi.Unavailable),
+        (no_change, 60, dbapi.CommitInDoubt),  # In one round trip.
+        ("SELECT key FROM t", 0, dbapi.Unavailable),
+    ):
+        monkeypatch.setattr(session, "_RECENT_SECONDS", 0)
         for _ in range(100):  # By now, statements are confirmed beside the read.
             db.execute(statement)
         leader = members.leader()
+        monkeypatch.setattr(session, "_RECENT_SECONDS", recent_seconds)
         others = [process for n, process in members.processes.items() if n != leader]
         for process in others:
             freezing.freeze(process)
 
-        with pytest.raises(dbapi.Unavailable):
+        with pytest.raises(error):
             impatient.execute(statement)
 
         for process in others:
