@@ -19,6 +19,7 @@ from rich.console import Console
 
 from bench import cutoff, etcd, growth, pace, promises, scale, steal, table, wakeups
 from bench.cluster import BenchError, Cluster
+from bench.drivers import comparison
 from bench.numbers import ratio, spread
 
 # Without markup, an error is one plain line, and the command in it can be copied.
@@ -98,6 +99,9 @@ class Bench:
                 self.note(f"single writer {word}, per s", one["per_s"])
                 read = cluster.ask(cluster.leader(), do="read", seconds=self._seconds)
                 self.note(f"linearizable read {word}, p50 ms", read["p50_ms"])
+
+    def drivers(self, cluster: Cluster, folder: Path) -> None:
+        self.skipped |= comparison.measure(self.note, cluster, folder, self._rounds + 2, self._seconds / 5)
 
     def failover(self, cluster: Cluster, rounds: int) -> None:
         """Kill or stop the leader while another member writes."""
@@ -213,7 +217,7 @@ class Bench:
             "machine": {"cpus": os.cpu_count(), "python": platform.python_version(), "kernel": platform.release()},
             "load-average-at-start": latency,
             "measures": {name: {**spread(values), "rounds": values} for name, values in self.values.items()},
-            "ratios": {**compared, **growth.ratios(self.values)},
+            "ratios": {**compared, **comparison.ratios(self.values), **growth.ratios(self.values)},
             "skipped": self.skipped,
         }
 
@@ -232,6 +236,9 @@ def main(
     only_growth: Annotated[
         bool, typer.Option("--growth", help="Only join, backup and restore with 10 MB, 100 MB and 1 GB.")
     ] = False,
+    only_drivers: Annotated[
+        bool, typer.Option("--drivers", help="Only our interfaces, beside PostgreSQL and bare libdqlite.")
+    ] = False,
     only_scale: Annotated[bool, typer.Option("--scale", help="Only three controllers with many idle models.")] = False,
     models: Annotated[int, typer.Option(help="How many models --scale adds.", min=1)] = 50,
     agents: Annotated[int, typer.Option(help="How many agents --scale runs.", min=0)] = 100,
@@ -247,6 +254,8 @@ def main(
     try:
         if only_growth:
             _measure_growth(bench)
+        elif only_drivers:
+            _measure_drivers(bench)
         elif only_scale:
             _measure_scale(bench, models, agents, agents_per_model)
         else:
@@ -256,7 +265,7 @@ def main(
         problem = str(error)
     # After a failure, the values that were measured before it are still valid.
     document = bench.document(load)
-    judged = promises.GROWTH_PROMISES if only_growth else () if only_scale else promises.PROMISES
+    judged = promises.GROWTH_PROMISES if only_growth else () if only_scale or only_drivers else promises.PROMISES
     verdicts = promises.judge({**document["measures"], **document["ratios"]}, document["skipped"], judged)
     document["promises"] = [verdict.record() for verdict in verdicts]
     content = (json.dumps(document, indent=2) + "\n").encode()
@@ -281,6 +290,7 @@ def _measure(bench: Bench, *, quick: bool) -> None:
             with Cluster(folder, tls=True) as under_tls:
                 bench.tls(cluster, under_tls)
             bench.ours(cluster)
+            bench.drivers(cluster, folder)
             bench.frozen(cluster, 5 if quick else 25)
             bench.failover(cluster, 2 if quick else 8)
             bench.takeovers(cluster, 2 if quick else 6)
@@ -297,6 +307,11 @@ def _measure(bench: Bench, *, quick: bool) -> None:
 def _measure_growth(bench: Bench) -> None:
     with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name:
         growth.measure(bench.note, Path(name))
+
+
+def _measure_drivers(bench: Bench) -> None:
+    with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name, Cluster(Path(name)) as cluster:
+        bench.drivers(cluster, Path(name))
 
 
 def _measure_scale(bench: Bench, models: int, agents: int, agents_per_model: int) -> None:

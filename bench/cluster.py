@@ -74,7 +74,7 @@ class Cluster:
             "bootstrap-controller": "0",
             "bootstrapped": bootstrapped,
             "generation": generation,
-            "db-bind-addresses": {str(i): self._address(i) for i in range(_COUNT)},
+            "db-bind-addresses": self.addresses,
             "tls": "off" if self._authority is None else "required",
         }
         new = state_dir / ".new"
@@ -84,6 +84,10 @@ class Cluster:
     def _address(self, n: int) -> str:
         block = 84 if self._authority is None else 86
         return f"127.{block}.{os.getpid() % 250}.{10 + n}"
+
+    @property
+    def addresses(self) -> dict[str, str]:
+        return {str(n): self._address(n) for n in range(_COUNT)}
 
     def _certify(self, n: int) -> None:
         if self._authority is None:

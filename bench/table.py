@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from rich.table import Table
 
+from bench.drivers import comparison
 from bench.promises import LARGE_MB, SMALL_MB, Promise, Verdict
 
 HEADINGS: Final[Mapping[str, Mapping[str, str]]] = {
@@ -52,6 +53,13 @@ HEADINGS: Final[Mapping[str, Mapping[str, str]]] = {
         "linearizable read on another voter, p99 ms": "linearizable, p99 ms",
         "leader read on another voter, p50 ms": "unconfirmed, p50 ms",
         "leader read on another voter, p99 ms": "unconfirmed, p99 ms",
+    },
+    **{
+        f"One outside caller, {work}": {
+            **{comparison.name(work, driver): f"{driver}, per s" for driver in comparison.DRIVERS},
+            **{f"{work}, {ours} / {theirs}": f"{ours} / {theirs}" for ours, theirs in comparison.PAIRS},
+        }
+        for work in comparison.WORK
     },
     "Group commit, and etcd": {
         "group commit, 64 callers on three controllers, per s": "64 callers, per s",

@@ -169,7 +169,7 @@ def test_no_folder_of_charm_and_libraries_is_too_full_to_know_by_heart():
 
 
 def test_c_is_declared_where_the_library_is_loaded_and_guarded_only():
-    declaring = {m for m in modules() if {"cffi", "ctypes"} & set(imports(m)) and not m.startswith("localjuju.")}
+    declaring = {m for m in modules() if {"cffi", "ctypes"} & set(imports(m))} - {*below("localjuju"), *below("bench")}
 
     assert declaring == {
         f"dbaccessor.dqlite.{name}"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import io
+import itertools
 import json
 import time
 from collections.abc import Callable
@@ -14,6 +15,7 @@ from typing import Any, cast
 import pytest
 from bench import __main__ as command
 from bench import etcd, promises, table
+from bench.drivers import comparison
 from rich.console import Console
 from typer.testing import CliRunner
 
@@ -74,6 +76,12 @@ def grow(said: Said, note: Callable[[str, float], None]) -> None:
             note(f"{name}, longest pause of small writes, ms", said.pause_ms)
 
 
+def compare_drivers(said: Said, note: Callable[[str, float], None]) -> dict[str, str]:
+    for work, driver in itertools.product(comparison.WORK, comparison.DRIVERS):
+        note(comparison.name(work, driver), said.member["per_s"])
+    return {}
+
+
 @pytest.fixture
 def said(monkeypatch: pytest.MonkeyPatch) -> Said:
     numbers = Said()
@@ -91,6 +99,7 @@ def said(monkeypatch: pytest.MonkeyPatch) -> Said:
     monkeypatch.setattr(command.cutoff, "available", lambda: None)
     monkeypatch.setattr(command.cutoff, "measure", lambda: (2.0, numbers.cut_off))
     monkeypatch.setattr(command.growth, "measure", lambda note, folder: grow(numbers, note))
+    monkeypatch.setattr(comparison, "measure", lambda note, *_: compare_drivers(numbers, note))
     monkeypatch.setattr(etcd, "available", lambda: None)
     monkeypatch.setattr(etcd, "Etcd", lambda folder: contextlib.nullcontext(Theirs()))
     return numbers

@@ -1,0 +1,96 @@
+"""The same two statements through each driver: a read of one row by its key, and an UPDATE that commits by itself."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import time
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from typing import Any, NamedTuple
+
+import psycopg
+import sqlalchemy
+
+import dbaccessor
+from dbaccessor.blocking.link import Link
+from dbaccessor.dqlite import wire
+from dbaccessor.dqlite.wire import Request, RequestType
+
+SCHEMA = ("CREATE TABLE item (id INTEGER PRIMARY KEY, n INTEGER NOT NULL)", "INSERT INTO item VALUES (1, 0)")
+_READ = "SELECT n FROM item WHERE id = ?"
+_WRITE = "UPDATE item SET n = n + 1 WHERE id = ?"
+_STATEMENT_SECONDS = 10
+
+# Repeats one statement for so many seconds, and returns how often a second it ran.
+Rate = Callable[[float], float]
+
+
+class Caller(NamedTuple):
+    reads: Rate
+    commits: Rate
+
+
+@contextlib.contextmanager
+def async_api(members: Mapping[str, str]) -> Iterator[Caller]:
+    async def rate(call: Callable[[], Awaitable[object]], seconds: float) -> float:
+        count, began = 0, time.perf_counter()
+        while (taken := time.perf_counter() - began) < seconds:
+            await call()
+            count += 1
+        return count / taken
+
+    with asyncio.Runner() as loop:
+        db = loop.run(dbaccessor.connect_async(members=members, database="bench"))
+        yield Caller(
+            lambda seconds: loop.run(rate(lambda: db.one(_READ, (1,)), seconds)),
+            lambda seconds: loop.run(rate(lambda: db.execute(_WRITE, (1,)), seconds)),
+        )
+        loop.run(db.__aexit__())
+
+
+@contextlib.contextmanager
+def db_api(members: Mapping[str, str]) -> Iterator[Caller]:
+    with contextlib.closing(dbaccessor.connect(members=members, database="bench", autocommit=True)) as db:
+        for statement in SCHEMA:
+            db.execute(statement)
+        yield _blocking(lambda: db.execute(_READ, (1,)).fetchone(), lambda: db.execute(_WRITE, (1,)))
+
+
+@contextlib.contextmanager
+def postgres(url: str) -> Iterator[Caller]:
+    read, write = (sql.replace("?", "%s").encode() for sql in (_READ, _WRITE))
+    with psycopg.connect(url, autocommit=True) as db:
+        for statement in SCHEMA:
+            db.execute(statement.encode())
+        yield _blocking(lambda: db.execute(read, (1,)).fetchone(), lambda: db.execute(write, (1,)))
+
+
+@contextlib.contextmanager
+def alchemy(url: str, **arguments: Any) -> Iterator[Caller]:
+    read, write = (sqlalchemy.text(sql.replace("?", ":id")) for sql in (_READ, _WRITE))
+    engine = sqlalchemy.create_engine(url, isolation_level="AUTOCOMMIT", connect_args=arguments)
+    with engine.connect() as db:
+        yield _blocking(lambda: db.execute(read, {"id": 1}).one(), lambda: db.execute(write, {"id": 1}))
+    engine.dispose()
+
+
+def bare(link: Link) -> Caller:
+    def execute(sql: str, *values: int) -> None:
+        link.ask(Request(RequestType.EXEC_SQL, (0, sql), values), wire.Result, time.monotonic() + _STATEMENT_SECONDS)
+
+    for statement in SCHEMA:
+        execute(statement)
+    return _blocking(lambda: link.query(_READ, (1,), time.monotonic() + _STATEMENT_SECONDS), lambda: execute(_WRITE, 1))
+
+
+def _blocking(read: Callable[[], object], commit: Callable[[], object]) -> Caller:
+    return Caller(functools.partial(_rate, read), functools.partial(_rate, commit))
+
+
+def _rate(call: Callable[[], object], seconds: float) -> float:
+    count, began = 0, time.perf_counter()
+    while (taken := time.perf_counter() - began) < seconds:
+        call()
+        count += 1
+    return count / taken

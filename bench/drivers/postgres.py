@@ -1,0 +1,88 @@
+"""Runs PostgreSQL on loopback: a primary whose commits wait for one of two standbys, as a majority of three does."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import subprocess
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import psycopg
+
+from bench.cluster import ROOT, BenchError
+
+_START_SECONDS = 30
+_QUORUM = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'"
+# PostgreSQL refuses to run as root. In a user namespace, root has another id, and can still read the checkout.
+_NOT_ROOT = ["unshare", "--user", "--map-user=1000"] if os.geteuid() == 0 else []
+_UNPACKED = ROOT / "build" / "postgresql"
+
+
+def _programs() -> Path | None:
+    """Return the folder of the installed server, or else of the one that `scripts/setup --bench` has unpacked."""
+    roots = (Path("/"), _UNPACKED)
+    return next((found.parent for root in roots for found in root.glob("usr/lib/postgresql/*/bin/initdb")), None)
+
+
+def available() -> str | None:
+    """Return why PostgreSQL cannot be measured on this machine, or None if it can be."""
+    if (programs := _programs()) is None:
+        return "PostgreSQL was not found: scripts/setup --bench unpacks it"
+    try:
+        _run(programs / "initdb", "--version")
+        _run(programs / "postgres", "--version")
+    except BenchError as error:
+        return f"{error}; install the distribution's postgresql"
+    return None
+
+
+@contextlib.contextmanager
+def running(folder: Path) -> Iterator[str]:
+    """Yield the primary's URL once both standbys are synchronous."""
+    programs, hosts = _programs(), [f"127.88.{os.getpid() % 250}.{10 + n}" for n in range(3)]
+    assert programs is not None
+    url, directories = f"postgresql://bench@{hosts[0]}/postgres", [folder / f"postgres-{n}" for n in range(3)]
+    _run(programs / "initdb", "--username=bench", "--auth=trust", "--no-locale", "--encoding=UTF8", directories[0])
+    # A connection to any loopback address comes from 127.0.0.1, which initdb trusts.
+    with contextlib.ExitStack() as started:
+        for host, directory in zip(hosts, directories, strict=True):
+            if directory != directories[0]:
+                _run(programs / "pg_basebackup", "-d", url, "-D", directory, "--write-recovery-conf", "-c", "fast")
+            settings = [f"--listen_addresses={host}", "--unix_socket_directories=", "--jit=off"]
+            settings.append("--synchronous_standby_names=ANY 1 (*)")
+            with directory.with_suffix(".log").open("wb") as log:
+                words = [*_NOT_ROOT, str(programs / "postgres"), "-D", str(directory), *settings]
+                server = started.enter_context(subprocess.Popen(words, stdout=log, stderr=log, env=_environment()))
+            started.callback(server.send_signal, signal.SIGQUIT)
+            _wait_for_standbys(url, hosts.index(host))
+        yield url
+
+
+def _wait_for_standbys(url: str, count: int) -> None:
+    deadline, problem = time.monotonic() + _START_SECONDS, "a standby does not replicate"
+    while time.monotonic() < deadline:
+        try:
+            with psycopg.connect(url) as connection:
+                if connection.execute(_QUORUM).fetchone() == (count,):
+                    return
+        except psycopg.OperationalError as error:
+            problem = str(error)
+        time.sleep(0.1)
+    raise BenchError(f"PostgreSQL is not ready after {_START_SECONDS} s: {problem}")
+
+
+def _run(program: Path, *arguments: str | Path) -> None:
+    words = [*_NOT_ROOT, str(program), *map(str, arguments)]
+    done = subprocess.run(words, capture_output=True, text=True, env=_environment(), timeout=60, check=False)
+    if done.returncode:
+        raise BenchError(f"{program.name} failed: {done.stderr.strip()}")
+
+
+def _environment() -> dict[str, str]:
+    return {
+        **os.environ,
+        "LD_LIBRARY_PATH": os.pathsep.join(str(f.parent) for f in _UNPACKED.glob("usr/lib/*/libpq.so.5")),
+    }

@@ -1,0 +1,17 @@
+"""The part of the bench that compares drivers works, in one short round."""
+
+import pytest
+from bench.cluster import Cluster
+from bench.drivers import comparison
+
+
+@pytest.mark.long
+def test_each_driver_reads_and_commits(tmp_path):
+    found = {}
+
+    with Cluster(tmp_path) as cluster:
+        skipped = comparison.measure(lambda name, rate: found.setdefault(name, [rate]), cluster, tmp_path, 1, 0.2)
+
+    drivers = [driver for driver in comparison.DRIVERS if not (skipped and "psycopg" in driver)]
+    assert found.keys() == {comparison.name(work, driver) for work in comparison.WORK for driver in drivers}
+    assert all(ratio["median"] > 0 for ratio in comparison.ratios(found).values())
