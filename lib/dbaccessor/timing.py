@@ -26,7 +26,9 @@ class Timing:
     silence_seconds: float  # If a majority has heard nothing from the leader for this long, it elects another one.
     ask_seconds: float  # The timeout for asking a peer about its state, including the time to connect.
     reach_seconds: float  # The timeout for one TCP connect to another host.
-    connect_seconds: float  # The timeout for opening a raft connection, including the handshakes.
+    connect_seconds: float  # The timeout for opening a connection, including the preamble.
+    # The same under TLS. A busy controller has a queue of handshakes, and each caller that gives up makes it longer.
+    connect_tls_seconds: float
     join_seconds: float
     handover_seconds: float
     watch_seconds: float = 0.5  # The interval at which all members are asked about their state.
@@ -55,6 +57,7 @@ def for_latency(latency_ms: int = LATENCY_DEFAULT_MS) -> Timing:
         ask_seconds=0.48 * times,
         reach_seconds=0.2 * times,
         connect_seconds=0.6 * times,
+        connect_tls_seconds=2 * times,
         join_seconds=15 * times,
         handover_seconds=5 * times,
     )

@@ -146,6 +146,9 @@ class Cluster:
             await asyncio.sleep(0.005)
         raise errors.NotReady("no node of the test's cluster leads")
 
+    def hang_up(self) -> None:
+        pass
+
     async def leader_name(self, *, deadline: float) -> str:
         index = await self.leader()
         return "" if index is None else self.name(index)

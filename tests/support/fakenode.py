@@ -135,6 +135,9 @@ class FakeNode:
             raise errors.NotReady("too late for the fake node")
         return await self.connect()
 
+    def hang_up(self) -> None:
+        pass
+
     async def leader_name(self, *, deadline: float) -> str:
         self.asked_who_leads += 1
         return self.name

@@ -39,6 +39,9 @@ class SqliteNode:
     async def to_leader(self, *, deadline: float) -> SqliteConnection:
         return SqliteConnection(self)
 
+    def hang_up(self) -> None:
+        pass
+
     async def leader_name(self, *, deadline: float) -> str:
         return NAME
 

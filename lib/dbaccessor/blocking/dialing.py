@@ -10,9 +10,6 @@ from dbaccessor.network.preamble import Answer, Purpose
 from dbaccessor.state.identity import controller_of
 from dbaccessor.tls.tlsfiles import BadCredentials
 
-# Longer than a member's own limit, because the threads of a busy program wait for each other.
-_STEP_SECONDS = 2.0
-
 
 def open_socket(dialer: Dialer, caller: Caller, name: str, purpose: Purpose, token: int = 0) -> socket.socket:
     """Return a socket to the node `name`, whose controller has accepted `purpose`. Raises DialError."""
@@ -20,7 +17,7 @@ def open_socket(dialer: Dialer, caller: Caller, name: str, purpose: Purpose, tok
     try:
         stream = socket.create_connection((ip, dialer.book.port), dialer.timing.connect_seconds)
         dial.prepare(stream)
-        stream.settimeout(max(_STEP_SECONDS, dialer.timing.connect_seconds))
+        stream.settimeout(dialer.timing.connect_tls_seconds)  # Also in clear: a program's threads wait for each other.
         if dialer.keyring is not None:
             contexts = dialer.keyring.current()
             stream = contexts.client.wrap_socket(stream)

@@ -181,8 +181,9 @@ class Confirmer:
             self._round(0).begin()  # This confirms nothing, but it finds the leader's term for the next read.
 
     def close(self) -> None:
-        """Close the connections to the voters. Confirmations that have not ended fail."""
+        """Close the connections to the voters, also those of the connector. Confirmations that have not ended fail."""
         self._keep_only(frozenset())
+        self._connector.hang_up()
         self._leader, self._led = "", 0
         self._publish()
 

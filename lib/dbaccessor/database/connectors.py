@@ -31,6 +31,9 @@ _GROWTH = 1.05
 _LONGEST_PAUSE_SECONDS = 1.0
 # Ask the local node this many times in each pause: it may be the first to know the leader, and asking it is cheap.
 _OWN_TIMES = 5
+# Under TLS, the connections of a search stay open this long. Every slow request begins a search, and a handshake with
+# each controller for each of them would slow the leader down further.
+_LINGER_SECONDS = 2.0
 
 
 class Connector:
@@ -44,6 +47,7 @@ class Connector:
         # The running `_ask` tasks, by the IP address that they ask. The key "" holds the `_keep_asking` task.
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._conversations: dict[str, Conversation] = {}
+        self._lingering: asyncio.Task[None] | None = None
         self._problems: dict[str, str] = {}
         # This future resolves to the leader's raft name as soon as a controller reports one.
         self._news: asyncio.Future[str]
@@ -116,19 +120,38 @@ class Connector:
         self._searches += 1
         if self._searches == 1:
             loop = asyncio.get_running_loop()
+            lingering, self._lingering = self._lingering, None
+            if lingering is not None:
+                lingering.cancel()
             self._news = loop.create_future()
             self._problems = {"": "no address is known"}
             self._tasks = {"": loop.create_task(self._keep_asking())}
+        may_linger = self._dialer.keyring is not None
         try:
             yield
+        except asyncio.CancelledError:
+            may_linger = False  # The loop may be ending.
+            raise
         finally:
             self._searches -= 1
             if not self._searches:
                 for task in self._tasks.values():
                     task.cancel()
-                for conversation in self._conversations.values():
-                    conversation.close()
-                self._conversations = {}
+                if not may_linger:
+                    self.hang_up()
+                elif self._conversations:
+                    # A task, not a timer, because `asyncio.run` cancels it before the loop closes.
+                    self._lingering = asyncio.ensure_future(asyncio.sleep(_LINGER_SECONDS))
+                    self._lingering.add_done_callback(lambda done: self.hang_up() if done is self._lingering else None)
+
+    def hang_up(self) -> None:
+        """Close what the last search has kept open. The connector can still be used."""
+        if not self._searches:
+            lingering, self._lingering = self._lingering, None
+            if lingering is not None:
+                lingering.cancel()
+            while self._conversations:
+                self._conversations.popitem()[1].close()
 
     async def _keep_asking(self) -> None:
         """Ask all controllers again and again, without waiting for the slowest: the old leader may never answer."""
@@ -146,7 +169,7 @@ class Connector:
             await asyncio.sleep(pause / _OWN_TIMES)
 
     async def _ask(self, ip: str) -> None:
-        conversation = self._conversations.setdefault(ip, Conversation(self._dialer, ip))
+        conversation = self._conversations.setdefault(ip, Conversation(self._dialer, ip, patient=True))
         self._problems.pop("", None)
         self._problems.setdefault(ip, f"{ip} has not answered yet")
         try:

@@ -152,7 +152,7 @@ class PeerWatch:
         if record is None or record.conversation.ip != ip:
             if record is not None:
                 record.conversation.close()
-            record = self._records[controller_id] = _Record(Conversation(self._dialer, ip))
+            record = self._records[controller_id] = _Record(Conversation(self._dialer, ip, patient=True))
         asked_at = time.monotonic()
         try:
             answer = await record.conversation.ask()

@@ -22,6 +22,8 @@ from dbaccessor.tls.tlsfiles import BadCredentials
 # Established connections notice a silent peer within this time. The kernel's defaults are minutes.
 _SILENCE_SECONDS = 5
 _CLOSE_SECONDS = 1.0
+# A patient `Conversation` waits this many times `ask_seconds` for an answer, before it closes its connection.
+_PATIENCE = 4
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
@@ -93,6 +95,10 @@ class Dialer:
     keyring: tlscontext.Keyring | None = None
     _seen: dict[str, float] = field(default_factory=dict)
 
+    @property
+    def connect_seconds(self) -> float:
+        return self.timing.connect_seconds if self.keyring is None else self.timing.connect_tls_seconds
+
     def saw(self, controller_id: str) -> None:
         """Record that this controller was reached just now."""
         self._seen[controller_id] = time.monotonic()
@@ -139,7 +145,7 @@ class Dialer:
         ip = self.address_of(name)
         writer: asyncio.StreamWriter | None = None
         try:
-            async with asyncio.timeout(self.timing.connect_seconds):
+            async with asyncio.timeout(self.connect_seconds):
                 (reader, writer), peer = await self._open(ip, controller_of(name))
                 hello = self.caller.hello(purpose, target=name, request=request, token=token)
                 answer = await self._greet((reader, writer), peer, hello)
@@ -207,26 +213,36 @@ async def _open_tls(ip: str, port: int, context: ssl.SSLContext) -> Streams:
 
 
 class Conversation:
-    """Asks one controller for its identity, as often as needed. Uses one connection as long as it lasts."""
+    """Asks one controller for its identity, as often as needed. Uses one connection as long as it lasts.
 
-    def __init__(self, dialer: Dialer, ip: str) -> None:
+    With `patient`, a question under TLS goes on for a while after its caller has given up, and its late answer is
+    dropped. Otherwise each timeout would cost a new handshake, which keeps an overloaded machine overloaded.
+    """
+
+    def __init__(self, dialer: Dialer, ip: str, *, patient: bool = False) -> None:
         self.ip = ip
         self._dialer = dialer
+        self._patient = patient
         self._open: tuple[Streams, tlscontext.Peer | None] | None = None
+        self._exchange: asyncio.Task[Answer] | None = None
 
     async def ask(self, entry: int = 0) -> Answer:
         """Return the Answer, or raise DialError within `ask_seconds`. With `entry`, also ask about that log entry."""
         dialer = self._dialer
         try:
             async with asyncio.timeout(dialer.timing.ask_seconds):
-                answer = await self._ask(entry)
-        except BaseException as error:
-            self.close()
-            if isinstance(error, ssl.SSLError | preamble.WrongPeer):
-                raise Distrusted(f"{self.ip} port {dialer.book.port}: {describe(error)}") from error
-            if isinstance(error, (OSError, EOFError, TimeoutError, BadCredentials)):
-                raise DialError(f"{self.ip} port {dialer.book.port} does not answer: {describe(error)}") from error
-            raise
+                if self._exchange is not None and not self._exchange.done():
+                    await asyncio.wait([self._exchange])
+                if self._patient and dialer.keyring is not None:
+                    self._exchange = asyncio.create_task(self._ask(entry))
+                    self._exchange.add_done_callback(lambda done: done.cancelled() or done.exception())
+                    answer = await asyncio.shield(self._exchange)
+                else:
+                    answer = await self._ask(entry)
+        except (ssl.SSLError, preamble.WrongPeer) as error:
+            raise Distrusted(f"{self.ip} port {dialer.book.port}: {describe(error)}") from error
+        except (OSError, EOFError, BadCredentials) as error:
+            raise DialError(f"{self.ip} port {dialer.book.port} does not answer: {describe(error)}") from error
         if not answer.accepted:
             self.close()
             raise RefusedByPeer(f"{self.ip} port {dialer.book.port} refuses: {answer.reason}", answer)
@@ -237,15 +253,26 @@ class Conversation:
     async def _ask(self, entry: int) -> Answer:
         dialer = self._dialer
         hello = dialer.caller.hello("identity", entry=entry)
-        if self._open is not None:
-            try:
+        try:
+            async with asyncio.timeout(_PATIENCE * dialer.timing.ask_seconds):
+                if self._open is not None:
+                    try:
+                        return await dialer._greet(*self._open, hello)
+                    except (OSError, EOFError):
+                        self._hang_up()  # The old connection has ended. The controller may still answer on a new one.
+                self._open = await dialer._open(self.ip, None)
                 return await dialer._greet(*self._open, hello)
-            except (OSError, EOFError):
-                self.close()  # The old connection has ended. The controller may still answer on a new one.
-        self._open = await dialer._open(self.ip, None)
-        return await dialer._greet(*self._open, hello)
+        except BaseException:
+            self._hang_up()
+            raise
 
     def close(self) -> None:
+        """Do not call this while `ask` runs, unless that is cancelled."""
+        if self._exchange is not None:
+            self._exchange.cancel()
+        self._hang_up()
+
+    def _hang_up(self) -> None:
         if self._open is not None:
             transports.abort(self._open[0][1].transport)
             self._open = None

@@ -86,7 +86,7 @@ class RaftDialer:
         if ip is None:
             raise DialError(f"no address is known for controller {controller_of(name)}")
         try:
-            limit_seconds = 2 * self.dialer.timing.connect_seconds
+            limit_seconds = 2 * self.dialer.connect_seconds
             return self._thread.wait_for(self._open(name, ip, book.port), limit_seconds).detach()
         except (OSError, EOFError, BadCredentials) as error:
             if isinstance(error, DialError):
@@ -99,7 +99,7 @@ class RaftDialer:
         contexts = dialer.keyring.current() if dialer.keyring is not None else None
         stream = Stream(socket.socket(family(ip), socket.SOCK_STREAM))
         try:
-            async with asyncio.timeout(dialer.timing.connect_seconds):
+            async with asyncio.timeout(dialer.connect_seconds):
                 async with asyncio.timeout(dialer.timing.reach_seconds):
                     await asyncio.get_running_loop().sock_connect(stream.socket, (ip, port))
                 dial.prepare(stream.socket)

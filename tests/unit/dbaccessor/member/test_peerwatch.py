@@ -62,7 +62,7 @@ class Scripted:
 
     says: ClassVar[dict[str, Answer | DialError]] = {}
 
-    def __init__(self, _: object, ip: str) -> None:
+    def __init__(self, _: object, ip: str, patient: bool) -> None:
         self.ip = ip
 
     async def ask(self) -> Answer:

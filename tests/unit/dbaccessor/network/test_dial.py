@@ -5,14 +5,19 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
+import threading
 import time
 from pathlib import Path
 
 import pytest
 
 from dbaccessor import timing
+from dbaccessor.database import connectors
+from dbaccessor.database.connectors import OutsideConnector
+from dbaccessor.epoch import Epoch
 from dbaccessor.network import dial, preamble
 from dbaccessor.network.dial import AddressBook, Caller, Dialer, DialError
+from dbaccessor.network.preamble import Answer
 from dbaccessor.network.proxy import Proxy
 from dbaccessor.tls.tlscontext import Keyring
 from proxypair import EPOCH
@@ -84,3 +89,33 @@ def test_a_question_given_up_at_any_moment_leaves_nothing_for_the_loop_to_end(pr
     for part in range(50):
         asyncio.run(ask_for(whole * part / 50))
     gc.collect()
+
+
+def test_under_tls_neither_a_late_answer_nor_another_search_costs_a_handshake(
+    proxy: Proxy, tmp_path: Path, monkeypatch
+):
+    authority, handshakes, may_answer = TestAuthority(), [], threading.Event()
+    proxy.keyring = Keyring(authority.write(tmp_path / "1", "1"), "1")
+    proxy.facts = Answer(accepted=True, controller_id="1", epoch=Epoch(1, "a"), name="controller-1-7", leading=True)
+    keyring = Keyring(authority.write(tmp_path / "0", "0"), "0")
+    connector = OutsideConnector(lambda: {"1": "127.0.0.1"}, proxy.listening[1], keyring=keyring)
+    greet = proxy._greet
+
+    async def greet_late(*arguments):
+        handshakes.append(1)
+        await asyncio.to_thread(may_answer.wait, 30)
+        return await greet(*arguments)
+
+    monkeypatch.setattr(proxy, "_greet", greet_late)
+    monkeypatch.setattr(dial, "_PATIENCE", 60)
+    monkeypatch.setattr(connectors, "_LINGER_SECONDS", 30)
+    monkeypatch.setattr("dbaccessor.network.proxy._PREAMBLE_SECONDS", 30)
+
+    async def search() -> list[str]:
+        first = await connector.leader_name(deadline=time.monotonic() + 1.5 * connector.dialer.timing.ask_seconds)
+        may_answer.set()
+        return [first, *[await connector.leader_name(deadline=time.monotonic() + 30) for _ in range(2)]]
+
+    assert asyncio.run(search()) == ["", "controller-1-7", "controller-1-7"]
+    assert len(handshakes) == 1
+    gc.collect()  # An open connection would be reported now.

@@ -133,7 +133,7 @@ def test_a_peer_that_is_not_there_fails_within_the_time_for_connecting(pair):
         with pytest.raises(DialError, match="no answer in time"):
             zero.raft_dialer.connect(node_name("1", 1))
 
-    assert time.monotonic() - started < 2 * zero.dialer.timing.connect_seconds
+    assert time.monotonic() - started < 2 * zero.dialer.connect_seconds
 
 
 def test_a_stopped_proxy_fails_those_who_dial_through_it(authority, tmp_path):
