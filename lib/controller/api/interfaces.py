@@ -4,7 +4,7 @@ This module uses netlink. `ip -j addr` gives the same answer, but minimal images
 would start it four times a second. /proc lacks the interfaces' IPv4 addresses, and /sys lacks all addresses.
 
 The charm, controllerd and agents all go by this judgement. Many machines use the same networks for their containers, so
-10.0.3.1 is a different host on each machine. No controller binds or reports such an address, and no agent dials one.
+10.0.3.1 is a different host on each machine. No controller binds or reports such an address.
 """
 
 from __future__ import annotations
@@ -139,8 +139,13 @@ def reachable_addresses(interfaces: Iterable[Interface]) -> tuple[str, ...]:
 
 
 def container_networks(interfaces: Iterable[Interface]) -> tuple[Network, ...]:
-    """Return the networks of the container bridges. A connection to an address in them never leaves this machine."""
-    return tuple(sorted({a.network for i in interfaces if i.is_container_bridge for a in i.addresses}, key=str))
+    """Return the networks that an agent does not dial: those of the bridges that container managers create.
+
+    A bridge that an operator has named does not count. Its guests may be the controllers, and a dropped address costs
+    more than a wasted attempt.
+    """
+    managed = (i for i in interfaces if i.is_container_bridge and _BRIDGE.fullmatch(i.name))
+    return tuple(sorted({a.network for i in managed for a in i.addresses}, key=str))
 
 
 def _dump(netlink: socket.socket, kind: int, body: bytes) -> Iterator[bytes]:

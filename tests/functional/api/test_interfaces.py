@@ -64,4 +64,4 @@ def test_what_the_kernel_says_over_netlink_is_what_ip_says():
     }
     assert set(ours["all"]) == {"lo", "eth9", "far9", "lxdbr0", "guests", "guest1", "virbr7", "uplink"}
     assert ours["afar"] == ["10.8.0.5", "10.9.0.5", "10.9.0.6", "fd09::5"]
-    assert [n for n in ours["inside"] if not n.startswith("fe80")] == ["10.0.3.0/24", "10.0.4.0/24"]
+    assert [n for n in ours["inside"] if not n.startswith("fe80")] == ["10.0.3.0/24"], "controllers may be the guests"
