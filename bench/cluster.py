@@ -147,12 +147,12 @@ class Cluster:
     def answer(self, n: int) -> dict[str, Any]:
         return self._answer(n)
 
-    def settle(self, asked: int) -> None:
+    def settle(self, asked: int, seconds: float = 60) -> None:
         """Wait until the member `asked` reports that all members that were ever started are voters."""
-        deadline = time.monotonic() + 60
+        deadline = time.monotonic() + seconds
         while list(self.status(asked)["roles"].values()).count("voter") < len(self._processes):
             if time.monotonic() > deadline:
-                raise BenchError("not all members became voters")
+                raise BenchError(f"not all members became voters within {seconds:g} s")
             time.sleep(0.2)
 
     def state_dir(self, n: int) -> Path:

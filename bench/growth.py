@@ -18,6 +18,7 @@ from bench.promises import LARGE_MB, SMALL_MB
 
 _SIZES_MB = (10, SMALL_MB, LARGE_MB)
 _WRITES_PER_S = 50
+_JOIN_SECONDS = 300  # On two slow cores, a member needs more than two minutes for 1 GB.
 
 Note = Callable[[str, float], None]
 
@@ -41,7 +42,7 @@ def measure(note: Note, folder: Path) -> None:
 
 def _join(cluster: Cluster, n: int) -> None:
     cluster.start(n)
-    cluster.settle(n)
+    cluster.settle(n, _JOIN_SECONDS)
 
 
 def _note(note: Note, name: str, megabytes: int, seconds: float, pause_ms: float, cluster: Cluster) -> None:
