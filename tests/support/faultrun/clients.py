@@ -89,7 +89,7 @@ class Clients:
             }
             if asked >= wanted:
                 return
-            assert time.monotonic() < deadline, f"nobody has asked {sorted(wanted - asked)} yet"
+            assert time.monotonic() < deadline, f"no client has completed {sorted(wanted - asked)} yet"
             time.sleep(0.3)  # All that was written down is read again each time.
 
     def introduce(self, addresses: Mapping[str, str], *, certificates: str = "") -> None:
