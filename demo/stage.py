@@ -19,8 +19,8 @@ from typing import IO, Any, Self
 import msgspec
 from localjuju.client import Client, ClientError
 
+from controller.control.failure import Failure
 from controller.hactl import statusview
-from controller.hactl.output import Failure
 from dbaccessor import unixhttp
 from dbaccessor.dqlite.raft import raftlog
 from dbaccessor.status import Status

@@ -101,27 +101,15 @@ class ControllerCharm(ops.CharmBase):
         framework.observe(self.on.secret_remove, self._on_secret_remove)
         framework.observe(self.on.stop, self._on_stop)
         framework.observe(self.on.remove, self._on_remove)
-        self._actions = actions = unitactions.UnitActions(self, self._reconciler.reconcile)
-        framework.observe(self.on.get_cluster_action, actions.get_cluster)
-        framework.observe(self.on.switchover_action, actions.switchover)
-        framework.observe(self.on.pre_refresh_check_action, actions.pre_refresh_check)
-        framework.observe(self.on.resume_refresh_action, actions.resume_refresh)
-        framework.observe(self.on.rotate_certificates_action, actions.rotate_certificates)
-        framework.observe(self.on.rebuild_cluster_action, actions.rebuild_cluster)
-        framework.observe(self.on.stop_service_action, actions.stop_service)
-        framework.observe(self.on.start_service_action, actions.start_service)
-        self._user_actions = users = useractions.UserActions(self)
-        framework.observe(self.on.list_users_action, users.list_users)
-        framework.observe(self.on.add_user_action, users.add_user)
-        framework.observe(self.on.get_client_config_action, users.get_client_config)
-        framework.observe(self.on.disable_user_action, users.disable_user)
-        framework.observe(self.on.enable_user_action, users.enable_user)
-        framework.observe(self.on.remove_user_action, users.remove_user)
-        self._backup_actions = backups = backupactions.BackupActions(self)
-        framework.observe(self.on.create_backup_action, backups.create_backup)
-        framework.observe(self.on.list_backups_action, backups.list_backups)
-        framework.observe(self.on.restore_backup_action, actions.restore_backup)
-        framework.observe(self.on.recover_cluster_action, actions.recover_cluster)
+        self._actions = (
+            unitactions.UnitActions(self, self._reconciler.reconcile),
+            useractions.UserActions(self),
+            backupactions.BackupActions(self),
+        )
+        for action in self.meta.actions:  # The method `get_cluster` handles the action get-cluster, and so on.
+            name = action.replace("-", "_")
+            (handler,) = (getattr(group, name) for group in self._actions if hasattr(group, name))
+            framework.observe(self.on[action].action, handler)
         framework.observe(self.on.collect_unit_status, self._on_collect_unit_status)
         framework.observe(self.on.collect_app_status, self._on_collect_app_status)
 

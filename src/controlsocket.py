@@ -10,26 +10,23 @@ import contextlib
 import logging
 import time
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
 import dbaccessor.status
+from controller.control import controllerd
+from controller.control.failure import Failure, InDoubt
 from dbaccessor import unixhttp
 from dbaccessor.status import Line
 
 logger = logging.getLogger(__name__)
 
-_SOCKET = "control.socket"
 LEAVE_TIMEOUT_SECONDS = 40.0
-REBUILD_TIMEOUT_SECONDS = 70.0
-SWITCHOVER_TIMEOUT_SECONDS = 20.0
 # A hook waits for the node no longer than this, because `juju status` does not change meanwhile. If the node serves
 # later, controllerd requests another hook.
 SERVING_TIMEOUT_SECONDS = 5.0
 # The last hook of a unit waits longer for the node, because only a node that runs can leave the cluster.
 REVIVAL_TIMEOUT_SECONDS = 20.0
-USERS_TIMEOUT_SECONDS = 25.0
 _POLL_SECONDS = 0.2
 # A short timeout: a healthy controllerd answers in milliseconds, and the unit's status must soon report a frozen one.
 _ANSWER_SECONDS = 1.5
@@ -107,87 +104,26 @@ def has_shown(state_dir: Path, seen: Status | None, *, of_cluster: bool, clients
         shown |= {"controller": headline.controller} | ({"cluster": headline.cluster} if of_cluster else {})
     with contextlib.suppress(unixhttp.NoSocket, unixhttp.SocketTimeout):
         message = msgspec.json.encode(shown)
-        unixhttp.request(state_dir / _SOCKET, "POST", "/shown", message, timeout_seconds=_MESSAGE_SECONDS)
+        unixhttp.request(state_dir / unixhttp.CONTROL, "POST", "/shown", message, timeout_seconds=_MESSAGE_SECONDS)
 
 
 def unit_leaves(state_dir: Path) -> None:
     """Tell controllerd that this unit is leaving, so that it requests no more hooks. A failure is ignored."""
     with contextlib.suppress(unixhttp.NoSocket, unixhttp.SocketTimeout):
-        unixhttp.request(state_dir / _SOCKET, "POST", "/unit-leaves")
+        unixhttp.request(state_dir / unixhttp.CONTROL, "POST", "/unit-leaves")
 
 
 def leave(state_dir: Path) -> tuple[bool, str]:
     """Ask the node to leave its cluster. Return whether it certainly has, and the outcome in one sentence."""
     try:
-        code, body = unixhttp.request(state_dir / _SOCKET, "POST", "/leave", timeout_seconds=LEAVE_TIMEOUT_SECONDS)
-        answer = msgspec.json.decode(body, type=dict[str, object]) if code == 200 else {}
-    except (unixhttp.NoSocket, unixhttp.SocketTimeout) as error:
-        return False, f"{'may not have left' if error.sent else 'did not leave'} the cluster: {error}"
-    except msgspec.DecodeError as error:
-        return False, f"may not have left the cluster: its answer cannot be read: {error}"
-    if answer.get("left") is True:
-        return True, f"left the cluster: {answer.get('reason', '')}"
-    reason = dbaccessor.status.without_node_ids(str(answer.get("reason") or f"status {code}"))
-    return False, f"did not leave the cluster: {reason}"
-
-
-class NotDone(Exception):
-    """A command was not carried out, or its outcome is not known. The message says why, and what to do."""
-
-
-class NotYet(NotDone):
-    """Nothing was changed, because controllerd cannot answer now. Try again soon."""
-
-
-def rebuild(state_dir: Path, *, force: bool) -> str:
-    """Make this unit's node the only member of its cluster. Return what was done. Raises NotDone."""
-    return _command(state_dir, "/rebuild", {"force": force}, REBUILD_TIMEOUT_SECONDS)
-
-
-def switch_over(state_dir: Path) -> str:
-    """Hand the leadership of the database to another controller. Return what was done. Raises NotDone."""
-    return _command(state_dir, "/switchover", {}, SWITCHOVER_TIMEOUT_SECONDS)
-
-
-def _command(state_dir: Path, target: str, wanted: dict[str, object], timeout_seconds: float) -> str:
-    path, message = state_dir / _SOCKET, msgspec.json.encode(wanted)
-    try:
-        code, body = unixhttp.request(path, "POST", target, message, timeout_seconds=timeout_seconds)
-        answer = msgspec.json.decode(body, type=dict[str, object]) if code == 200 else {}
-    except (unixhttp.ConnectionLost, unixhttp.SocketTimeout, msgspec.DecodeError) as error:
-        raise NotDone(f"the outcome is unknown ({error}): see `hactl status`") from error
-    except unixhttp.NoSocket as error:
-        raise NotDone(f"{error}: see `journalctl -u ha-controller`") from error
-    reason = dbaccessor.status.without_node_ids(str(answer.get("reason") or f"controllerd answered {code}"))
-    if answer.get("done") is not True:
-        raise NotDone(reason)
-    return reason
-
-
-def ask_about_users(
-    state_dir: Path,
-    method: str,
-    target: str,
-    wanted: dict[str, str],
-    timeout_seconds: float = USERS_TIMEOUT_SECONDS,
-) -> dict[str, Any]:
-    """Return controllerd's answer to one request about the users who can log in. Raises NotDone."""
-    message, problem = msgspec.json.encode(wanted), NotYet if method == "GET" else NotDone
-    try:
-        code, body = unixhttp.request(state_dir / _SOCKET, method, target, message, timeout_seconds=timeout_seconds)
-        answer = msgspec.json.decode(body, type=dict[str, Any])
-    except unixhttp.NoSocket as error:
-        raise problem(f"{error}: see `journalctl -u ha-controller`") from error
-    except (unixhttp.SocketTimeout, msgspec.DecodeError) as error:
-        raise problem(f"the outcome is unknown ({error}): see `hactl users`") from error
-    if code != 200:
-        raise (NotYet if code == 503 else NotDone)(str(answer.get("reason") or f"controllerd answered {code}"))
-    return answer
+        return True, f"left the cluster: {controllerd.command(state_dir, '/leave', {}, LEAVE_TIMEOUT_SECONDS)}"
+    except Failure as error:
+        return False, f"{'may not have left' if isinstance(error, InDoubt) else 'did not leave'} the cluster: {error}"
 
 
 def _get(state_dir: Path, target: str) -> bytes | None:
     try:
-        code, body = unixhttp.request(state_dir / _SOCKET, "GET", target, timeout_seconds=_ANSWER_SECONDS)
+        code, body = unixhttp.request(state_dir / unixhttp.CONTROL, "GET", target, timeout_seconds=_ANSWER_SECONDS)
     except (unixhttp.NoSocket, unixhttp.SocketTimeout):
         return None
     return body if code == 200 else None

@@ -35,6 +35,7 @@ import msgspec
 
 from controller.api import scopes
 from dbaccessor import conf
+from dbaccessor.state.identity import DbState
 from options import LEASE_DEFAULT, Ports
 from tls.certificates import Papers
 
@@ -49,32 +50,6 @@ ID_STEP = 1000
 
 class BadBag(ValueError):
     """This version cannot read the databag. The message is one sentence that says what to do."""
-
-
-class Epoch(msgspec.Struct, frozen=True):
-    number: int
-    tag: str
-
-
-class DbState(msgspec.Struct, frozen=True, rename="kebab"):
-    """What a member reports about its cluster, as controllerd returns it."""
-
-    cluster_uuid: str
-    epoch: Epoch
-    controller_id: str
-    role: str
-    last_index: int
-    voters: tuple[str, ...]
-    last_term: int = 0
-
-    @classmethod
-    def parse(cls, text: str) -> DbState | None:
-        """Return the state; None for "" and for an invalid text, because a bad report must not fail the hook."""
-        try:
-            state = msgspec.json.decode(text, type=cls) if text else None
-        except msgspec.DecodeError:
-            return None
-        return state if state and state.cluster_uuid else None
 
 
 class PreviousCluster(msgspec.Struct, frozen=True):

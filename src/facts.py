@@ -25,6 +25,7 @@ import paths
 import workload
 from addresses import bindaddress, managementspace, ownaddresses
 from dbaccessor import conf
+from dbaccessor.epoch import Epoch
 from dbcluster import AppBag, UnitBag
 from monitoring import endpoint
 from options import Options, Ports
@@ -55,7 +56,7 @@ class Identity(msgspec.Struct, frozen=True, rename="kebab"):
     cluster_uuid: str = ""
     state: str = ""
     controller_id: str = ""
-    epoch: dbcluster.Epoch | None = None
+    epoch: Epoch | None = None
 
     @property
     def has_left(self) -> bool:

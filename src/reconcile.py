@@ -96,7 +96,8 @@ class Reconciler:
         if not isinstance(event, ops.InstallEvent):
             if storage.is_used() and (about_old_data := olddata.status(now, self._node)):
                 self.status.say(about_old_data)
-            self.status.say(unitstatus.of_node(self._node, storage.unused(self._charm.model), backup_note, api_note))
+            notes = (storage.unused(self._charm.model), olddata.note(self._node), backup_note, api_note)
+            self.status.say(unitstatus.of_node(self._node, *notes))
             controlsocket.has_shown(paths.STATE_DIR, self._node, of_cluster=self._unit.is_leader(), clients=clients)
             self._has_seen_node = True
             today = datetime.datetime.now(datetime.UTC).date()

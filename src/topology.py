@@ -30,7 +30,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from dbaccessor import conf, naturalorder
-from dbcluster import ID_STEP, SCHEMA, AppBag, DbState, PreviousCluster, UnitBag, controller_id
+from dbaccessor.state.identity import DbState
+from dbcluster import ID_STEP, SCHEMA, AppBag, PreviousCluster, UnitBag, controller_id
 
 
 @dataclass(frozen=True)

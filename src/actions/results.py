@@ -1,12 +1,17 @@
-"""Keeps the results of actions short enough: each is one argument of `action-set`, and Linux allows it 128 KiB."""
+"""The results and failures of actions."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import contextlib
+from collections.abc import Callable, Iterator, Sequence
 from typing import TypeVar
 
 import msgspec
+import ops
 
+from controller.control.failure import Failure
+
+# Each result is one argument of `action-set`, and Linux allows it 128 KiB.
 _MAX_ENTRIES = 300
 
 _T = TypeVar("_T")
@@ -21,3 +26,12 @@ def listing(name: str, entries: Sequence[_T], line: Callable[[_T], str]) -> dict
         "json": msgspec.json.encode(shown).decode(),
     }
     return results | ({"not-shown": str(len(entries) - len(shown))} if len(entries) > len(shown) else {})
+
+
+@contextlib.contextmanager
+def failing(event: ops.ActionEvent) -> Iterator[None]:
+    """If controllerd refuses the request, or if the disk fails, let the action fail with the reason."""
+    try:
+        yield
+    except (Failure, OSError) as error:
+        event.fail(str(error))

@@ -13,8 +13,9 @@ import facts
 import paths
 import unitstatus
 import workload
-from actions import datarepair, parameters, preparation
+from actions import datarepair, parameters, preparation, results
 from backup import archives
+from controller.control import controllerd
 from dbaccessor import conf
 from dbaccessor.state import hold
 from tls import certificates
@@ -43,10 +44,7 @@ class UnitActions(ops.Object):
         if problem := preparation.against_switchover(status, app.units):
             event.fail(problem)
             return
-        try:
-            event.set_results({"result": controlsocket.switch_over(paths.STATE_DIR)})
-        except controlsocket.NotDone as error:
-            event.fail(str(error))
+        _command(event, "/switchover", {}, controllerd.SWITCHOVER_SECONDS)
 
     def pre_refresh_check(self, event: ops.ActionEvent) -> None:
         units, _ = self._bags()
@@ -68,10 +66,7 @@ class UnitActions(ops.Object):
 
     def rebuild_cluster(self, event: ops.ActionEvent) -> None:
         force = event.load_params(parameters.RebuildCluster).force
-        try:
-            event.set_results({"result": controlsocket.rebuild(paths.STATE_DIR, force=force)})
-        except controlsocket.NotDone as error:
-            event.fail(str(error))
+        _command(event, "/rebuild", {"force": force}, controllerd.REBUILD_SECONDS)
 
     def _status(self) -> controlsocket.Status | str:
         """Return controllerd's status, or why it does not answer and what to do."""
@@ -170,3 +165,8 @@ class UnitActions(ops.Object):
             if not hold.is_held(paths.STATE_DIR):
                 controlsocket.wait_until_serving(paths.STATE_DIR, controlsocket.SERVING_TIMEOUT_SECONDS)
             self._reconcile(event)
+
+
+def _command(event: ops.ActionEvent, target: str, wanted: dict[str, object], timeout_seconds: float) -> None:
+    with results.failing(event):
+        event.set_results({"result": controllerd.command(paths.STATE_DIR, target, wanted, timeout_seconds)})

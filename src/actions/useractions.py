@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Iterator
 from typing import Any
 
 import ops
 
-import controlsocket
 import paths
 from actions import parameters, results
+from controller.control import controllerd
 from dbaccessor import files
 
 REGISTRATION = "registration"
@@ -22,18 +20,18 @@ class UserActions(ops.Object):
         self._unit = charm.unit.name
 
     def list_users(self, event: ops.ActionEvent) -> None:
-        with _failing(event):
-            found = controlsocket.ask_about_users(paths.STATE_DIR, "GET", "/users", {})["users"]
+        with results.failing(event):
+            found = controllerd.get(paths.STATE_DIR, "/users", dict[str, Any])["users"]
             event.set_results(results.listing("users", found, lambda u: f"{u['name']}  {u['access']}  {u['state']}"))
 
     def add_user(self, event: ops.ActionEvent) -> None:
         wanted = event.load_params(parameters.AddUser)
-        with _failing(event):
+        with results.failing(event):
             access = "superuser" if wanted.superuser else "login"
             self._keep_registration(event, _post("/users/add", user=wanted.user, access=access))
 
     def get_client_config(self, event: ops.ActionEvent) -> None:
-        with _failing(event):
+        with results.failing(event):
             user = event.load_params(parameters.GetClientConfig).user
             self._keep_registration(event, _post("/registration", user=user))
 
@@ -54,18 +52,9 @@ class UserActions(ops.Object):
 
 
 def _change(event: ops.ActionEvent, verb: str) -> None:
-    with _failing(event):
+    with results.failing(event):
         event.set_results(_post(f"/users/{verb}", user=event.load_params(parameters.KnownUser).user))
 
 
 def _post(target: str, **wanted: str) -> dict[str, Any]:
-    return controlsocket.ask_about_users(paths.STATE_DIR, "POST", target, wanted)
-
-
-@contextlib.contextmanager
-def _failing(event: ops.ActionEvent) -> Iterator[None]:
-    """If controllerd refuses the request, or if the disk fails, let the action fail with the reason."""
-    try:
-        yield
-    except (controlsocket.NotDone, OSError) as error:
-        event.fail(str(error))
+    return controllerd.post(paths.STATE_DIR, target, wanted, dict[str, Any])

@@ -25,6 +25,8 @@ import ops
 import controlsocket
 import dbcluster
 import paths
+from controller.control import controllerd
+from controller.control.failure import NO_QUORUM, UNREACHABLE, Failure
 from hookstatus import HookStatus
 
 logger = logging.getLogger(__name__)
@@ -58,12 +60,11 @@ def follow(charm: ops.CharmBase, node: controlsocket.Status | None, status: Hook
     try:
         users = {user["name"] for user in _read("/users")["users"] if user["name"].endswith(_DOMAIN)}
         told = _settle(charm, relations, users) if relations or users else None
-    except controlsocket.NotYet as error:
-        logger.info("the users of related applications stay as they are: %s", error)
-    except (controlsocket.NotDone, ops.ModelError) as error:
+    except (Failure, ops.ModelError) as error:
         problem = " ".join(str(error).split())
-        logger.warning("cannot update the users of related applications: %s", problem)
-        status.say(ops.WaitingStatus(f"related applications wait for access to the API: {problem}"))
+        logger.info("the users of related applications stay as they are: %s", problem)
+        if not (isinstance(error, Failure) and error.code in (NO_QUORUM, UNREACHABLE)):  # The node's status says that.
+            status.say(ops.WaitingStatus(f"related applications wait for access to the API: {problem}"))
     return told
 
 
@@ -147,8 +148,8 @@ def _label(relation_id: int | str) -> str:
 
 
 def _read(target: str) -> dict[str, Any]:
-    return controlsocket.ask_about_users(paths.STATE_DIR, "GET", target, {}, _READ_SECONDS)
+    return controllerd.get(paths.STATE_DIR, target, dict[str, Any], _READ_SECONDS)
 
 
 def _post(target: str, **wanted: str) -> None:
-    controlsocket.ask_about_users(paths.STATE_DIR, "POST", target, wanted)
+    controllerd.post(paths.STATE_DIR, target, wanted, dict[str, Any])

@@ -20,8 +20,9 @@ import paths
 from controlsocket import Status
 from dbaccessor import naturalorder
 from dbaccessor.state import hold
+from dbaccessor.state.identity import DbState
 from dbaccessor.status import Member
-from dbcluster import AppBag, DbState
+from dbcluster import AppBag
 from topology import Goal
 
 

@@ -83,7 +83,7 @@ def status(now: Facts, node: Status | None) -> ops.StatusBase | None:
     if node is not None and node.serves and cluster is not None:
         for folder, old in aside.items():
             # A leader has all that was committed in its epoch. A member left only after the others had its writes.
-            is_covered = old.has_left or msgspec.to_builtins(old.epoch) == msgspec.to_builtins(cluster.epoch)
+            is_covered = old.has_left or old.epoch == cluster.epoch
             if old.cluster_uuid and not (old.cluster_uuid == cluster.uuid and is_covered):
                 remedy = "go back to it with `hactl recover`, or move it away"
                 return ops.BlockedStatus(f"{folder} may hold writes that the cluster lacks: {remedy}")
@@ -101,6 +101,14 @@ def status(now: Facts, node: Status | None) -> ops.StatusBase | None:
     return ops.BlockedStatus(
         f"its storage {'may be' if is_member else 'is'} outdated: {attach}; if that is lost: {word}"
     )
+
+
+def note(node: Status | None) -> str:
+    """Return a note for the unit's status while data of an ended epoch, which controllerd put aside, is still there."""
+    epoch = node.cluster.epoch if node is not None and node.cluster is not None else None
+    folder = paths.STATE_DIR / _ASIDE
+    ended = any(facts.identity(old).epoch not in (None, epoch) for old in folder.glob("dqlite-*"))
+    return f"{folder} may hold writes that the cluster lacks: move it away when you are sure" if ended else ""
 
 
 def _read(name: str, kind: type[_T]) -> _T:

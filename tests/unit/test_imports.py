@@ -97,7 +97,10 @@ def test_the_charm_takes_from_lib_only_the_formats_of_files_and_the_socket():
     allowed = {
         "controller.api.interfaces",
         "controller.api.scopes",
+        "controller.control.controllerd",
+        "controller.control.failure",
         "dbaccessor.conf",
+        "dbaccessor.epoch",
         "dbaccessor.files",
         "dbaccessor.naturalorder",
         "dbaccessor.plaintext",

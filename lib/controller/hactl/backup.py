@@ -9,8 +9,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 import msgspec
 import typer
 
-from controller.hactl import controllerd, output, unitservice
-from controller.hactl.output import Failure, Format, FormatOption
+from controller.control import controllerd
+from controller.control.failure import Failure
+from controller.hactl import output, unitservice
+from controller.hactl.output import Format, FormatOption
 from dbaccessor import files, unixhttp
 from dbaccessor.backup import archive
 from dbaccessor.backup.archive import BadArchive, Manifest

@@ -16,16 +16,17 @@ from controller.api.client.store import REGISTER, Known, Store, StoreError
 from controller.api.dial import Pace
 from controller.api.messages import RequestFailed
 from controller.api.registration import BadRegistration
+from controller.control.failure import NO_QUORUM, REFUSED, UNREACHABLE, USAGE, Failure
 from controller.hactl import output
-from controller.hactl.output import Failure, Format, FormatOption, columns
+from controller.hactl.output import Format, FormatOption, columns
 
 # These timeouts are short, because a person waits for the answer. A running controller answers well within them.
 PACE = Pace(interval=0.25, attempt=3.5, total=3.5, retry=1.0)
 
 EXIT_CODES: dict[type[Exception], int] = {
-    **dict.fromkeys((ClientError, StoreError, BadRegistration), output.REFUSED),
-    NotNow: output.NO_QUORUM,
-    Unavailable: output.UNREACHABLE,
+    **dict.fromkeys((ClientError, StoreError, BadRegistration), REFUSED),
+    NotNow: NO_QUORUM,
+    Unavailable: UNREACHABLE,
 }
 
 _Name = Annotated[str, typer.Argument(help="The controller's name on this machine. Default: the current one.")]
@@ -195,6 +196,6 @@ def _ask_for(what: str, *, secret: bool = False, twice: bool = False) -> str:
     if not sys.stdin.isatty():
         line = sys.stdin.readline().rstrip("\r\n")
         if not line:
-            raise Failure(f"there is no {what} on stdin", output.USAGE)
+            raise Failure(f"there is no {what} on stdin", USAGE)
         return line
     return str(typer.prompt(what, hide_input=secret, confirmation_prompt=twice))

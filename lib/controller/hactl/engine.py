@@ -9,8 +9,10 @@ from typing import Any
 import msgspec
 import typer
 
-from controller.hactl import controllerd, output, statusview
-from controller.hactl.output import DEGRADED, HEALTHY, Format, FormatOption, columns
+from controller.control import controllerd
+from controller.control.failure import DEGRADED, HEALTHY
+from controller.hactl import output, statusview
+from controller.hactl.output import Format, FormatOption, columns
 from dbaccessor import decoding
 
 _FAILED = ("failed:", "fatal:")

@@ -9,8 +9,10 @@ from pathlib import Path
 import msgspec
 import typer
 
-from controller.hactl import controllerd, output, statusview
-from controller.hactl.output import Failure, Format, FormatOption, columns
+from controller.control import controllerd
+from controller.control.failure import HEALTHY, NO_QUORUM, Failure
+from controller.hactl import output, statusview
+from controller.hactl.output import Format, FormatOption, columns
 from controller.models.model import Model
 
 _SET = "(controllers)"
@@ -29,7 +31,7 @@ def leases(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
     else:
         cluster = statusview.parse(controllerd.ask(context.obj, "GET", "/status")).cluster
         output.say(*lines(found, _names(context.obj), "" if cluster is None else cluster.uuid))
-    raise typer.Exit(output.NO_QUORUM if found.problem else output.HEALTHY)
+    raise typer.Exit(NO_QUORUM if found.problem else HEALTHY)
 
 
 def _names(state_dir: Path) -> dict[str, str]:

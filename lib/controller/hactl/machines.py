@@ -8,8 +8,10 @@ from typing import Annotated, Any
 import typer
 
 from controller import ownmachine
-from controller.hactl import controllerd, output
-from controller.hactl.output import Failure, Format, FormatOption, columns
+from controller.control import controllerd
+from controller.control.failure import Failure
+from controller.hactl import output
+from controller.hactl.output import Format, FormatOption, columns
 from controller.machines import localprovider
 from controller.machines.machines import Machine
 from controller.models.model import CONTROLLER, new_uuid

@@ -9,8 +9,10 @@ from typing import Annotated
 
 import typer
 
-from controller.hactl import controllerd, output
-from controller.hactl.output import Failure, Format, FormatOption, columns
+from controller.control import controllerd
+from controller.control.failure import Failure
+from controller.hactl import output
+from controller.hactl.output import Format, FormatOption, columns
 from controller.models.model import DEAD, Model, new_uuid, no_such
 
 _LOOK_SECONDS = 0.2

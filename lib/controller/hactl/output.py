@@ -13,10 +13,8 @@ import typer
 from rich.console import Console
 from rich.text import Text
 
+from controller.control.failure import REFUSED, Failure
 from dbaccessor.plaintext import plain
-
-# The exit codes of all verbs.
-HEALTHY, REFUSED, USAGE, DEGRADED, NO_QUORUM, UNREACHABLE = range(6)
 
 _F = TypeVar("_F", bound=Callable[..., object])
 
@@ -27,14 +25,6 @@ class Format(enum.StrEnum):
 
 
 FormatOption = Annotated[Format, typer.Option("--format", help="How to print it.")]
-
-
-class Failure(Exception):
-    """The verb has failed. The message is one sentence, and `code` the exit code."""
-
-    def __init__(self, message: str, code: int = REFUSED) -> None:
-        super().__init__(message)
-        self.code = code
 
 
 def ends_program(verb: _F, codes: Mapping[type[Exception], int]) -> _F:

@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 from rich.text import Text
 
+from controller.control.failure import HEALTHY, REFUSED, Failure
 from controller.hactl import backup, output, unitservice
-from controller.hactl.output import Failure, Format, FormatOption
+from controller.hactl.output import Format, FormatOption
 
 if TYPE_CHECKING:  # Functions below import what they need, so that other verbs start without loading the C library.
     from dbaccessor.recover.comparison import Candidate, Plan
@@ -66,14 +67,14 @@ def recover(
         plan, where = _plan(paths, use, into, salvage=salvage, force=force, apply=apply)
         if not apply:
             _tell(plan, where, format, done=None)
-            raise typer.Exit(output.REFUSED if plan.refusal else output.HEALTHY)
+            raise typer.Exit(REFUSED if plan.refusal else HEALTHY)
         states = [c.state_dir for c in plan.candidates if c.state_dir is not None]
         changed = [*states, *([into] if into is not None else [])]
         with unitservice.stopped(changed), newcluster.owning(changed):
             plan, where = _plan(paths, use, into, salvage=salvage, force=force, apply=True)
             if where is None:
                 _tell(plan, None, format, done=None)
-                raise typer.Exit(output.REFUSED)
+                raise typer.Exit(REFUSED)
             done = newcluster.carry_out(plan, where)
             others = [c for c in plan.candidates if c.path.resolve() != where.store.state_dir.resolve()]
             newcluster.supersede(others, done)

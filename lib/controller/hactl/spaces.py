@@ -8,7 +8,8 @@ from typing import Annotated
 import typer
 
 from controller.addresses.spacemessages import Answer
-from controller.hactl import controllerd, output
+from controller.control import controllerd
+from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
 
 

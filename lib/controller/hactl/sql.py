@@ -13,8 +13,10 @@ from typing import Annotated, Any, TypeVar
 import msgspec
 import typer
 
-from controller.hactl import controllerd, output, statusview
-from controller.hactl.output import Failure, Format, FormatOption, columns
+from controller.control import controllerd
+from controller.control.failure import USAGE, Failure
+from controller.hactl import output, statusview
+from controller.hactl.output import Format, FormatOption, columns
 
 _HELP = """\
 End each statement with a semicolon. Statements can only read.
@@ -117,7 +119,7 @@ def sql(
         sys.stdin.reconfigure(errors="surrogateescape")  # Let `_check_text` report text that is not UTF-8.
     try:
         if write and statement is None:
-            raise Failure("--write takes one statement as its argument", output.USAGE)
+            raise Failure("--write takes one statement as its argument", USAGE)
         if write and statement is not None:
             _write(shell, statement, yes)
         elif statement is not None:
@@ -159,7 +161,7 @@ def _one(shell: Shell, text: str) -> None:
             made = shell.read(f"SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL{named} ORDER BY rowid")
             shell.tell(made, (line for (sql,) in made.rows for line in f"{sql};".expandtabs().splitlines()))
         case _ if word.startswith("."):
-            raise Failure(f"there is no command {word}; .help lists all commands", output.USAGE)
+            raise Failure(f"there is no command {word}; .help lists all commands", USAGE)
         case _:
             _show(shell, shell.read(text))
 
@@ -263,7 +265,7 @@ def _check_text(text: str) -> None:
     try:
         text.encode()
     except UnicodeEncodeError:
-        raise Failure("this is no UTF-8; write bytes as x'00ff'", output.USAGE) from None
+        raise Failure("this is no UTF-8; write bytes as x'00ff'", USAGE) from None
 
 
 def _literal(text: str) -> str:

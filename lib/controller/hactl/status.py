@@ -10,8 +10,10 @@ import msgspec
 import typer
 
 from controller.api.client.store import REGISTER
-from controller.hactl import client, controllerd, output, statusview
-from controller.hactl.output import DEGRADED, HEALTHY, NO_QUORUM, Format, FormatOption
+from controller.control import controllerd
+from controller.control.failure import DEGRADED, HEALTHY, NO_QUORUM
+from controller.hactl import client, output, statusview
+from controller.hactl.output import Format, FormatOption
 from dbaccessor.status import Status
 
 

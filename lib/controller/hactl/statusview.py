@@ -7,8 +7,9 @@ from collections.abc import Iterable, Iterator
 
 from rich.text import Text
 
-from controller.hactl import controllerd
-from controller.hactl.output import Failure, columns
+from controller.control import controllerd
+from controller.control.failure import Failure
+from controller.hactl.output import columns
 from dbaccessor import naturalorder
 from dbaccessor.status import NOT_HA, SCHEMA, Cluster, Member, Status, without_node_ids
 

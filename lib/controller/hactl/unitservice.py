@@ -14,8 +14,8 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from controller.control.controllerd import SERVICE
 from controller.hactl import output
-from controller.hactl.controllerd import SERVICE
 from dbaccessor.state import hold
 
 # The environment variables that the charm's `hactl` sets.

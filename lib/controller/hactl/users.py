@@ -7,7 +7,8 @@ from typing import Annotated
 import msgspec
 import typer
 
-from controller.hactl import controllerd, output
+from controller.control import controllerd
+from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
 
 _User = Annotated[str, typer.Argument(help="The user's name.")]

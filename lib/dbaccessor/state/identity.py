@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from dbaccessor import naturalorder
+from dbaccessor import decoding, naturalorder
 from dbaccessor.epoch import Epoch as Epoch
 
 SCHEMA = 1
@@ -100,6 +100,15 @@ class DbState(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     voters: tuple[str, ...]
     last_index: int
     last_term: int = 0
+
+    @classmethod
+    def parse(cls, text: str) -> DbState | None:
+        """Return the report in a databag's value; None if it is empty or invalid, which must not fail a hook."""
+        try:
+            state = decoding.from_json(text, cls)
+        except msgspec.DecodeError:
+            return None
+        return state if state.cluster_uuid else None
 
     def same_cluster_shape(self, other: DbState | None) -> bool:
         return other is not None and self == msgspec.structs.replace(

@@ -197,7 +197,7 @@ def test_a_registration_that_is_refused_fails_the_action_with_the_reason(machine
 
 
 def test_a_registration_without_controllerd_fails_with_a_remedy(machine: Machine):
-    with pytest.raises(testing.ActionFailed, match="journalctl"):
+    with pytest.raises(testing.ActionFailed, match="controller on this machine"):
         machine.run(machine.context.on.action("get-client-config"), state(relation(FOUNDED, OWN), "10.0.0.4/24"))
 
 
@@ -227,5 +227,5 @@ def test_users_are_listed_flat_and_changed_by_name(machine: Machine):
 
 
 def test_a_rebuild_without_controllerd_fails_with_a_remedy(machine: Machine):
-    with pytest.raises(testing.ActionFailed, match="journalctl"):
+    with pytest.raises(testing.ActionFailed, match="controller on this machine"):
         machine.run(machine.context.on.action("rebuild-cluster"), state(relation(FOUNDED, OWN), "10.0.0.4/24"))

@@ -180,7 +180,10 @@ def test_a_user_that_cannot_be_removed_yet_is_removed_by_another_hook_soon(machi
 
 @pytest.mark.parametrize(("code", "is_shown"), [(503, False), (400, True)])
 def test_an_application_waits_until_controllerd_can_answer(machine: Machine, code: int, is_shown: bool):
-    machine.controllerd.client_details = (code, {"error": "x", "reason": "the API\nis not \x1b[2Kserved"})
+    machine.controllerd.client_details = (
+        code,
+        {"error": "NotReady" if code == 503 else "Refused", "reason": "the API\nis not \x1b[2Kserved"},
+    )
 
     out = machine.run(machine.context.on.relation_created(BLOG), related(BLOG))
 

@@ -7,6 +7,8 @@ import pytest
 
 import controlsocket
 from charmmachine import Machine, with_headline
+from controller.control import controllerd
+from controller.control.failure import InDoubt
 from rawsocket import TORN, rawsocket
 
 
@@ -118,8 +120,8 @@ def test_no_hook_waits_until_a_member_lets_a_new_node_join(machine: Machine, mon
     [
         ((200, {"left": True, "reason": "removed"}), "left the cluster: removed"),
         ((200, {"left": False, "reason": "it is the last member"}), "did not leave the cluster: it is the last member"),
-        ((503, {}), "did not leave the cluster: status 503"),
-        ((200, []), "may not have left the cluster: its answer cannot be read"),
+        ((503, {}), "did not leave the cluster: controllerd answered 503"),
+        ((200, []), "may not have left the cluster: outcome unknown"),
     ],
 )
 def test_what_came_of_leaving_is_one_sentence(machine: Machine, answer: tuple[int, dict[str, object]], said: str):
@@ -135,11 +137,11 @@ def test_what_came_of_leaving_is_one_sentence(machine: Machine, answer: tuple[in
 def test_what_a_controllerd_that_is_killed_meanwhile_had_done_is_not_known(machine: Machine):
     with rawsocket(machine.state_dir / "control.socket", lambda _: TORN):
         assert controlsocket.leave(machine.state_dir)[1].startswith("may not have left the cluster: ")
-        with pytest.raises(controlsocket.NotDone, match="the outcome is unknown"):
-            controlsocket.rebuild(machine.state_dir, force=False)
+        with pytest.raises(InDoubt):
+            controllerd.command(machine.state_dir, "/rebuild", {}, 5)
 
 
 def test_leaving_without_a_controllerd_says_so(machine: Machine):
     assert controlsocket.leave(machine.state_dir)[1].startswith(
-        "did not leave the cluster: controllerd does not listen"
+        "did not leave the cluster: there is no controller on this machine"
     )

@@ -9,7 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dbaccessor.conf import ManagementSpace
-from dbcluster import AppBag, BadBag, DbState, UnitBag, assigned_id, digest
+from dbaccessor.state.identity import DbState
+from dbcluster import AppBag, BadBag, UnitBag, assigned_id, digest
 from options import Ports
 
 STATE = json.dumps(

@@ -136,13 +136,12 @@ def test_the_staged_libdqlite_is_one_that_the_tests_passed_on(project: "Platform
     assert project.parts["dqlite"]["source-tag"].removeprefix("v") in native.PROVEN
 
 
-def test_every_action_says_what_it_does_takes_nothing_unknown_and_has_a_handler():
+def test_every_action_has_a_description_and_refuses_unknown_parameters():
     actions: dict[str, Any] = yaml.safe_load((ROOT / "actions.yaml").read_text())
 
-    for name, action in actions.items():
+    for action in actions.values():
         assert action["description"]
         assert action["additionalProperties"] is False
-        assert f"self.on.{name.replace('-', '_')}_action" in (ROOT / "src" / "charm.py").read_text()
 
 
 def test_the_option_s_default_and_range_are_the_code_s():

@@ -272,3 +272,17 @@ def test_a_number_that_a_controller_brought_along_is_not_given_again():
     app = AppBag(units={"2": "new/0", "1": "new/1"}, departed=("3",))
 
     assert [assigned_id(f"new/{n}", app) for n in (0, 1, 2, 3, 4)] == ["0", "1", "1002", "1003", "4"]
+
+
+@pytest.mark.parametrize(("tag", "is_shown"), [("9f", False), ("00", True)])
+def test_data_that_controllerd_put_aside_is_noted_if_its_epoch_has_ended(machine: Machine, tag: str, is_shown: bool):
+    old = machine.state_dir / "aside" / "dqlite-20260101T000000Z-superseded"
+    old.mkdir(parents=True)
+    (old / "identity.json").write_text(json.dumps({"cluster-uuid": "u-1", "epoch": {"number": 1, "tag": tag}}))
+    machine.controllerd.serve()
+
+    with machine.controllerd:
+        out = machine.run(machine.context.on.start(), state(relation(FOUNDED, OWN), "10.0.0.4/24"))
+
+    assert isinstance(out.unit_status, ops.ActiveStatus)
+    assert ("aside may hold writes that the cluster lacks" in out.unit_status.message) == is_shown

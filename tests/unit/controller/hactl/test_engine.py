@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from controller.hactl import controllerd, engine
+from controller.control import controllerd
+from controller.hactl import engine
 
 NOW = datetime.datetime(2026, 11, 24, 10, 5, tzinfo=datetime.UTC)
 

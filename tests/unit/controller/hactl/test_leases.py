@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from controller.hactl import controllerd, leases
+from controller.control import controllerd
+from controller.hactl import leases
 
 
 def lease(name: str, holder: str = "1", **changes: Any) -> dict[str, Any]:

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
+from controller.control.failure import HEALTHY, Failure
 from controller.hactl import status, statusview
-from controller.hactl.output import HEALTHY, Failure
 
 NOW = datetime.datetime(2026, 11, 22, 10, 5, tzinfo=datetime.UTC)
 

@@ -11,8 +11,8 @@ import pytest
 from typer.testing import CliRunner, Result
 
 from controller.cli import app
-from controller.control import routes
-from controller.hactl import controllerd, sql
+from controller.control import controllerd, routes
+from controller.hactl import sql
 from dbaccessor import errors, unixhttp
 from rawsocket import TORN, Asked, answer, rawsocket
 

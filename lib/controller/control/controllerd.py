@@ -1,4 +1,4 @@
-"""Asks the controllerd of this machine. An error becomes a Failure with the reason and the remedy."""
+"""Asks this machine's controllerd, for hactl and the charm. Each error becomes a Failure with reason and remedy."""
 
 from __future__ import annotations
 
@@ -8,16 +8,18 @@ from typing import TypeVar
 
 import msgspec
 
-from controller.hactl.output import NO_QUORUM, REFUSED, UNREACHABLE, Failure
+from controller.control.failure import NO_QUORUM, REFUSED, UNREACHABLE, Failure, InDoubt
 from dbaccessor import conf, decoding, unixhttp
 from dbaccessor.state import directorylock
+from dbaccessor.status import without_node_ids
 from dbaccessor.unixhttp import ConnectionLost, NoSocket, SocketTimeout
 
 SERVICE = "ha-controller"
-IN_DOUBT = "outcome unknown, check before you retry"
 
 # controllerd may need this long for an answer from the database, because it waits for the leader for up to 20 s.
 DATABASE_SECONDS = 25.0
+REBUILD_SECONDS = 70.0
+SWITCHOVER_SECONDS = 20.0
 # How long `post` keeps repeating a request. After a restart, controllerd's workers may need this long to answer.
 _BACK_SECONDS = 10.0
 _BACK_LOOK_SECONDS = 0.2
@@ -32,11 +34,17 @@ class Refused(msgspec.Struct, frozen=True):
     error: str = ""
 
 
-class AfterDoubt(Failure):
+class _Outcome(msgspec.Struct, frozen=True):
+    reason: str = ""
+    done: bool = False
+    left: bool = False  # What POST /leave answers in place of `done`.
+
+
+class AfterDoubt(InDoubt):
     """controllerd refused a retry after an attempt with an unknown outcome. That attempt may have succeeded."""
 
     def __init__(self, doubt: str, reason: str) -> None:
-        super().__init__(f"{IN_DOUBT}: {doubt}; asked again: {reason}")
+        super().__init__(f"{doubt}; asked again: {reason}")
         self.reason = reason
 
 
@@ -61,19 +69,19 @@ def ask(
         status, answer = unixhttp.request(path, method, target, body, timeout_seconds)
     except (NoSocket, SocketTimeout) as error:
         if changes and error.sent:
-            raise Failure(f"{IN_DOUBT}: {error}") from error
+            raise InDoubt(str(error)) from error
         raise unreachable(path, error, instead) from error
     except KeyboardInterrupt:
         if changes:
-            raise Failure(f"{IN_DOUBT}: given up before the answer came") from None
+            raise InDoubt("given up before the answer came") from None
         raise
     if status != 200:
         raise refusal(status, answer)
     return answer
 
 
-def get(state_dir: Path, target: str, kind: type[_T]) -> _T:
-    return decoded(ask(state_dir, "GET", target, None, DATABASE_SECONDS), kind)
+def get(state_dir: Path, target: str, kind: type[_T], timeout_seconds: float = DATABASE_SECONDS) -> _T:
+    return decoded(ask(state_dir, "GET", target, None, timeout_seconds), kind)
 
 
 def post(state_dir: Path, target: str, document: object, kind: type[_T]) -> _T:
@@ -90,7 +98,7 @@ def post(state_dir: Path, target: str, document: object, kind: type[_T]) -> _T:
             if not doubt and not error.sent:
                 raise unreachable(path, error) from error
             if not doubt and not isinstance(error, ConnectionLost):
-                raise Failure(f"{IN_DOUBT}: {error}") from error
+                raise InDoubt(str(error)) from error
             latest = str(error)
         else:
             if status == 200:
@@ -101,13 +109,25 @@ def post(state_dir: Path, target: str, document: object, kind: type[_T]) -> _T:
                 raise AfterDoubt(doubt, refused(answer).reason) if doubt else refusal(status, answer)
             latest = refused(answer).reason
             if doubt and refused(answer).error == "NoQuorum":
-                raise Failure(f"{IN_DOUBT}: {latest}")
+                raise InDoubt(latest)
         if not doubt:
             doubt, deadline = latest, time.monotonic() + _BACK_SECONDS
             continue
         if time.monotonic() >= deadline:
-            raise Failure(f"{IN_DOUBT}: {doubt}; asked again: {latest}")
+            raise InDoubt(f"{doubt}; asked again: {latest}")
         time.sleep(_BACK_LOOK_SECONDS)
+
+
+def command(state_dir: Path, target: str, document: object, timeout_seconds: float) -> str:
+    """Give the node a command, such as POST /leave. Return the sentence that says what it did. Raises Failure."""
+    answer = ask(state_dir, "POST", target, document, timeout_seconds, changes=True)
+    try:
+        outcome = decoding.from_json(answer, _Outcome)
+    except msgspec.DecodeError as error:
+        raise InDoubt(f"controllerd's answer cannot be read: {error}") from error
+    if not (outcome.done or outcome.left):
+        raise Failure(without_node_ids(outcome.reason))
+    return without_node_ids(outcome.reason)
 
 
 def decoded(answer: bytes, kind: type[_T]) -> _T:
@@ -127,7 +147,7 @@ def refusal(status: int, answer: bytes) -> Failure:
         case "Overloaded":
             return Failure(f"not done, because the database is overloaded: {reason}; try again later")
         case "Indefinite":
-            return Failure(f"{IN_DOUBT}: {reason}")
+            return InDoubt(reason)
         case "Refused" | "ConstraintFailed" | "NoDatabase":
             return Failure(reason)
         case other:
