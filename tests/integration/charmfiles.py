@@ -31,15 +31,21 @@ def released(packed: Path, folder: Path, commit: str) -> Path:
 
 def model_count(packed: Path, folder: Path) -> Path:
     """Return the charm of docs/how-to/relate-an-application.md."""
-    source = ROOT / "tests" / "support" / "charms" / "modelcount"
+    return _support_charm(packed, folder, "modelcount")
+
+
+def s3_provider(packed: Path, folder: Path) -> Path:
+    return _support_charm(packed, folder, "s3provider")
+
+
+def _support_charm(packed: Path, folder: Path, name: str) -> Path:
+    source = ROOT / "tests" / "support" / "charms" / name
     described = yaml.safe_load((source / "charmcraft.yaml").read_text())
-    metadata = {key: described[key] for key in ("name", "summary", "description", "requires")}
-    files = {
-        "metadata.yaml": yaml.safe_dump(metadata).encode(),
-        "actions.yaml": yaml.safe_dump(described["actions"]).encode(),
-        "src/charm.py": (source / "src" / "charm.py").read_bytes(),
-    }
-    return _copy(packed, folder / "model-count.charm", ("src", *_DESCRIPTIONS), files)
+    metadata = {k: v for k, v in described.items() if k in ("name", "summary", "description", "requires", "provides")}
+    files = {f"{key}.yaml": yaml.safe_dump(described[key]).encode() for key in {"actions", "config"} & set(described)}
+    files["metadata.yaml"] = yaml.safe_dump(metadata).encode()
+    files["src/charm.py"] = (source / "src" / "charm.py").read_bytes()
+    return _copy(packed, folder / f"{described['name']}.charm", ("src", *_DESCRIPTIONS), files)
 
 
 def _copy(packed: Path, target: Path, without: tuple[str, ...], files: Mapping[str, bytes]) -> Path:

@@ -67,3 +67,24 @@ def test_a_storage_is_destroyed_only_after_a_new_unit_has_the_data(deployment: D
     deployment.wait("the old unit is gone", lambda units: f"{APP}/0" not in units)
     deployment.settle(1)
     deployment.check_rows()
+
+
+@pytest.mark.long
+def test_an_outdated_storage_that_is_attached_first_waits_for_the_newest(deployment: Deployment):
+    juju = deployment.juju
+    deployment.deploy(2, storage=STORAGE)
+    juju.remove_unit(f"{APP}/0")
+    deployment.settle(1)
+    deployment.check_rows()
+    juju.remove_application(APP)
+    until("the machines are gone", lambda: not juju.status().machines and not juju.status().apps)
+    for storage in ("data/0", "data/1"):
+        wait_until_detached(deployment, storage)
+
+    juju.deploy(deployment.charm, APP, attach_storage="data/0")
+    remedy = f"juju add-unit {APP} --attach-storage data/1"
+    deployment.wait(remedy, lambda units: any(remedy in unit.workload_status.message for unit in units.values()))
+    juju.cli(*remedy.split()[1:])
+
+    deployment.settle(2)
+    deployment.check_rows()

@@ -11,7 +11,6 @@ import select
 import socket
 import ssl
 import subprocess
-import sys
 import threading
 import urllib.parse
 import urllib.request
@@ -22,6 +21,8 @@ from xml.etree import ElementTree
 from charms.signer.src.companyca import CompanyCA, pem
 from dbaccessor.tls import outside
 
+BEHIND_PROXY = "s3.example.test"  # The server's second name. Only `Tunnel` knows where it leads.
+_PYTHON = str(Path(__file__).parents[2] / ".venv" / "bin" / "python")  # The integration suite's own lacks moto.
 # moto uses the libraries of AWS, which must neither find keys on this machine nor look for any elsewhere.
 _ENVIRONMENT = {
     "AWS_ACCESS_KEY_ID": "none",
@@ -36,9 +37,9 @@ _EVERYTHING = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Actio
 @contextlib.contextmanager
 def running(folder: Path) -> Iterator[dict[str, str]]:
     """Yield the settings for a user who may do everything, named as in the relation s3-credentials."""
-    authority, (key, request) = CompanyCA(), outside.request(["127.0.0.1"])
+    authority, (key, request) = CompanyCA(), outside.request(["127.0.0.1", BEHIND_PROXY])
     (folder / "s3.pem").write_text(f"{authority.sign(request)['certificate']}\n{key}")
-    command = [sys.executable, "-m", "moto.server", "-H", "127.0.0.1", "-p", "0"]
+    command = [_PYTHON, "-m", "moto.server", "-H", "127.0.0.1", "-p", "0"]
     command += ["-c", str(folder / "s3.pem"), "-k", str(folder / "s3.pem")]
     trust = ssl.create_default_context(cadata=pem(authority.certificate))
     with subprocess.Popen(command, env={**os.environ, **_ENVIRONMENT}, stderr=subprocess.PIPE, text=True) as server:
@@ -59,10 +60,12 @@ def running(folder: Path) -> Iterator[dict[str, str]]:
 
 
 @contextlib.contextmanager
-def serving(handler: type[http.server.BaseHTTPRequestHandler]) -> Iterator[http.server.HTTPServer]:
-    """Yield an HTTP server on loopback, with the attribute `url`."""
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
-        server.url = f"http://127.0.0.1:{server.server_port}"
+def serving(
+    handler: type[http.server.BaseHTTPRequestHandler], host: str = "127.0.0.1"
+) -> Iterator[http.server.HTTPServer]:
+    """Yield an HTTP server, with the attribute `url`."""
+    with http.server.ThreadingHTTPServer((host, 0), handler) as server:
+        server.url = f"http://{host}:{server.server_port}"
         threading.Thread(target=server.serve_forever, args=(0.05,)).start()
         try:
             yield server

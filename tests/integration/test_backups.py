@@ -1,0 +1,51 @@
+"""A backup goes through the model's proxy to an S3 server under TLS, and founds a new deployment."""
+
+import base64
+import json
+from pathlib import Path
+
+import charmfiles
+import pytest
+from deployment import APP, WAIT_SECONDS, Deployment, until
+from machines import ON_LOCALJUJU
+
+import s3server
+from backup import s3, s3settings
+
+pytestmark = [pytest.mark.long, pytest.mark.skipif(ON_LOCALJUJU, reason="localjuju has no juju-https-proxy")]
+
+
+def test_a_backup_in_s3_is_listed_and_restored_by_a_new_application(deployment: Deployment, tmp_path: Path):
+    juju, old, new = deployment.juju, f"{APP}/0", "second/0"
+    deployment.deploy(1)
+    this_machine = deployment.on(old, "ip", "route", "show", "default").split()[2]
+
+    with s3server.running(tmp_path) as server, s3server.serving(s3server.Tunnel, this_machine) as proxy:
+        proxy.tunnels = 0
+        with s3.opened(s3settings.parse({**server, "bucket": "backups"}, {})) as bucket:
+            bucket._client.create_bucket(Bucket="backups")
+        juju.model_config({"juju-https-proxy": proxy.url})
+        keys = juju.add_secret("s3-keys", {name: server[name] for name in ("access-key", "secret-key")})
+        settings = {
+            "endpoint": server["endpoint"].replace("127.0.0.1", s3server.BEHIND_PROXY),
+            "bucket": "backups",
+            "s3-uri-style": "path",
+            "tls-ca-chain": base64.b64encode(json.loads(server["tls-ca-chain"])[0].encode()).decode(),
+        }
+        juju.deploy(charmfiles.s3_provider(deployment.charm, tmp_path), "s3", config=settings, to="0")
+        juju.grant_secret(keys, "s3")
+        juju.config("s3", {"credentials": keys})
+        juju.deploy(deployment.charm, "second")
+        for app in (APP, "second"):
+            juju.integrate(app, "s3")
+        until("the new application", lambda: juju.status().apps["second"].is_active)
+
+        deployment.stop_writing()
+        made = until("a backup in S3", lambda: deployment.action(old, "create-backup").get("s3"))
+        name = made.rpartition("/")[2]
+        until("its listing", lambda: name in deployment.action(new, "list-backups").get("backups", ""))
+        juju.run(new, "restore-backup", {"file": name, "new-cluster": True, "apply": new}, wait=WAIT_SECONDS)
+
+    deployment.units()
+    assert deployment.rows(new) >= set(deployment.writers.acknowledged)
+    assert proxy.tunnels
