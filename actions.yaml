@@ -12,7 +12,12 @@ switchover:
   description: |
     If this unit leads the database, hand the leadership to another unit. Do this before you work on this unit's
     machine. Writes stop for a moment. The action is refused while a member does not answer, and while the cluster needs
-    this unit for its quorum.
+    this unit for its quorum. With `to`, you can run it on any unit.
+  params:
+    to:
+      type: string
+      default: ""
+      description: The unit that is to lead, such as controller/2. It must be a voter.
   additionalProperties: false
 pre-refresh-check:
   description: |
@@ -104,7 +109,7 @@ stop-service:
   description: |
     Stop this unit's controllerd for maintenance. It stays stopped, even after a hook or a reboot, until you run
     `start-service`. To stop several units, name them all. If half of the voters or more are stopped, nothing can be
-    written.
+    written. The result `careful` says so.
   additionalProperties: false
 start-service:
   description: |
@@ -166,4 +171,30 @@ recover-cluster:
       type: boolean
       default: false
       description: Recover even if another unit has a leader or newer data. That unit's newer data is then lost.
+  additionalProperties: false
+install-workers:
+  description: |
+    Install your workers on all units, also on those that you add later. The units restart one by one, so give `juju run`
+    the option `--wait 10m`. If a worker fails on the first unit, that unit goes back to the old packages, and the action
+    fails with the reason. The workers run as root.
+  params:
+    file:
+      type: string
+      description: |
+        The path on this unit of a wheel, or of a tar or zip file of wheels. All wheels together may have 32 MiB. To copy
+        a file there: juju scp FILE controller/0:/tmp/
+  required: [file]
+  additionalProperties: false
+list-workers:
+  description: |
+    List the installed packages of workers, and say which units run them.
+  additionalProperties: false
+remove-workers:
+  description: |
+    Remove packages of workers from all units. The units restart one by one. The workers' tables stay.
+  params:
+    names:
+      type: string
+      description: The packages that `list-workers` names, separated by spaces.
+  required: [names]
   additionalProperties: false

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import functools
+import json
 import math
 import time
 from collections.abc import Callable
 
-from demo import allowance, history, machinelog
+from demo import allowance, eventlog, history, machinelog
 from demo.report import Findings
 from demo.stage import APP, Failed, Stage
 from demo.telling import Check, Teller
@@ -48,6 +49,7 @@ class Story:
             self._five_units,
             self._shrink_in_order,
             self._lose_two_at_once,
+            self._history,
         ):
             chapter()
 
@@ -286,6 +288,23 @@ class Story:
         )
         self._until_roles("one voter", {"voter": 1})
         self._show_hactl()
+
+    def _history(self) -> None:
+        self._teller.chapter("The cluster tells its own story")
+        unit, seen = min(self._stage.units()), self._stage.events("members")
+        hactl = ("exec", "--unit", unit, "--", "hactl", "history", "--limit", "1000")
+        events = json.loads(self._stage.juju(*hactl, "--format", "json"))["events"]
+        for event in events:
+            if event["kind"] in ("leader", "member", "epoch"):
+                self._teller.say(f"{event['time'][11:19]}  {event['text']}")
+        leaders = [each["leader"] for each in seen if each["leader"] is not None]
+        joined = sorted({member for each in seen for member in each["roles"]} - {leaders[0]})
+        lacking = eventlog.missing([event["text"] for event in events], leaders, joined)
+        self._check(
+            "the history has every leader, every join and the forced reconfiguration",
+            not lacking,
+            f"it lacks: {'; '.join(lacking)}" if lacking else f"{len(events)} events",
+        )
 
     def count_rows(self) -> None:
         """Read all rows back, and compare them with the history. Raises Failed if they cannot be read."""

@@ -11,7 +11,7 @@ import tempfile
 import tomllib
 from pathlib import Path
 
-from controller import __version__
+from dbaccessor import __version__
 from dbaccessor.dqlite import native
 
 # The dependencies that dbaccessor itself imports.

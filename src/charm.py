@@ -21,7 +21,7 @@ import facts
 import paths
 import unitstatus
 import workload
-from actions import backupactions, unitactions, useractions
+from actions import backupactions, unitactions, useractions, workeractions
 from applications import clientrelation
 from backup import s3relation
 from dbaccessor.plaintext import PlainFormatter
@@ -105,6 +105,7 @@ class ControllerCharm(ops.CharmBase):
             unitactions.UnitActions(self, self._reconciler.reconcile),
             useractions.UserActions(self),
             backupactions.BackupActions(self),
+            workeractions.WorkerActions(self),
         )
         for action in self.meta.actions:  # The method `get_cluster` handles the action get-cluster, and so on.
             name = action.replace("-", "_")

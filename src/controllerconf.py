@@ -14,6 +14,7 @@ import jinja2
 import yaml
 
 from dbaccessor import conf, files
+from dbaccessor.text import reader
 
 _TEMPLATES = Path(__file__).parent / "templates"
 
@@ -51,8 +52,8 @@ def render(view: conf.ControllerConf) -> str:
 def read(state_dir: Path) -> conf.ControllerConf | None:
     """Return the values in the file; None if there is no file, or its content cannot be read."""
     try:
-        return conf.parse((state_dir / conf.FILE_NAME).read_text())
-    except (FileNotFoundError, UnicodeDecodeError, conf.BadConf):
+        return conf.parse(reader.read(state_dir / conf.FILE_NAME))
+    except (FileNotFoundError, reader.Unreadable, conf.BadConf):
         return None
 
 

@@ -46,6 +46,11 @@ class Status(dbaccessor.status.Status, frozen=True, rename="kebab", kw_only=True
         return self.state == "serving" and self.cluster is not None and self.cluster.leader is not None
 
     @property
+    def is_ready(self) -> bool:
+        """Whether the node serves, and the workers have opened their databases."""
+        return self.serves and self.workers.ready
+
+    @property
     def is_waiting(self) -> bool:
         """Whether this node waits for a leader, for another controller or for the charm."""
         return self.state in ("serving", "waiting") and not self.serves
@@ -69,7 +74,7 @@ def db_state(state_dir: Path) -> str | None:
 
 
 def wait_until_serving(state_dir: Path, timeout_seconds: float) -> Status | None:
-    """Return the status as soon as the node serves with a leader. At the deadline, return the last status.
+    """Return the status as soon as controllerd is ready. At the deadline, return the last status.
 
     Give up early if the node has been waiting for longer than an election takes. The hook should then end, so that the
     status can report unreachable members, or a later hook can write the controller.conf that the node needs. Also give
@@ -81,7 +86,7 @@ def wait_until_serving(state_dir: Path, timeout_seconds: float) -> Status | None
         asked_at = time.monotonic()
         seen, now = status(state_dir), time.monotonic()
         is_frozen = seen is None and now - asked_at >= _ANSWER_SECONDS
-        if (seen is not None and seen.serves) or is_frozen or now >= deadline:
+        if (seen is not None and seen.is_ready) or is_frozen or now >= deadline:
             return seen
         if seen is None or not seen.is_waiting:
             waits_since = None

@@ -256,6 +256,7 @@ class AppBag:
             metrics=metrics,
             provisional_address=provisional_address,
             failure_domain=failure_domain,
+            units={i: unit for i, unit in self.units.items() if unit},
             extra=dict(extra),
         )
 

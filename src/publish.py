@@ -170,7 +170,7 @@ def publish_node(charm: ops.CharmBase, now: Facts, node: controlsocket.Status | 
     if now.relation is None:
         return
     bag = now.relation.data[charm.unit]
-    if node is not None and node.serves and workload.due_seconds() is None:
+    if node is not None and node.is_ready and workload.due_seconds() is None:
         dbcluster.write(bag, {dbcluster.SERVES_WITH: workload.installed_code()})
     if node is not None and node.serves and now.own.former_members:
         dbcluster.write(bag, {dbcluster.FORMER_MEMBERS: ""})

@@ -102,8 +102,8 @@ class Reconciler:
             self._has_seen_node = True
             today = datetime.datetime.now(datetime.UTC).date()
             self.status.previous_note = unitstatus.after_loss(now.app.previous, self._node, today)
-        if self._node is not None and self._node.dqlite_version:
-            self._unit.set_workload_version(self._node.dqlite_version)
+        if self._node is not None and self._node.version:
+            self._unit.set_workload_version(self._node.version)
         if hold.is_held(paths.STATE_DIR):
             # Show only this status. All others can wait until the operator starts controllerd again.
             self.status.say_only(unitstatus.held(self._unit.name))

@@ -38,7 +38,6 @@ UNWELL_SECONDS = 10.0
 # How long one hook waits for the restart to become possible. This must exceed UNWELL_SECONDS, because each hook
 # counts those seconds from zero.
 PATIENCE_SECONDS = 15.0
-_VOTERS = 3
 
 
 @dataclass(frozen=True)
@@ -106,7 +105,7 @@ def decide(view: View) -> Restart | Wait | Pause:
         return before
     if earlier:
         return Pause(next((unit for unit in earlier[::-1] if view.peers[unit].serves_with == view.code), earlier[-1]))
-    if problem := without_margin(cluster):
+    if problem := cluster.restart_problem():
         return Restart(f"{problem}, but the deadline has passed") if view.expired else Wait(problem, soon=True)
     return Restart("it is its turn")
 
@@ -136,17 +135,3 @@ def _before(view: View, cluster: Cluster) -> Wait | None:
         if not view.expired:
             return Wait(f"{unit} first, for at most {DEADLINE_SECONDS / 60:g} minutes")
     return None
-
-
-def without_margin(cluster: Cluster) -> str:
-    """Return why this member must not stop now; "" if it may. In a cluster of one or two members, it always may."""
-    if len(cluster.members) <= 2:  # Any restart loses the quorum in such a cluster, so waiting would not help.
-        return ""
-    voters = [member for member in cluster.members if member.role == "voter"]
-    answering = sum(voter.answers for voter in voters)
-    wanted = min(_VOTERS, sum(member.answers for member in cluster.members))
-    if answering < wanted:
-        return f"{answering} of {wanted} voters"
-    if sum(voter.answers and not voter.problem for voter in voters if not voter.here) <= len(voters) // 2:
-        return "the quorum would be lost"
-    return ""

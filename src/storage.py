@@ -21,6 +21,7 @@ from dbcluster import UnitBag
 
 logger = logging.getLogger(__name__)
 
+REGISTRATIONS = "registrations"  # A folder in the state directory, with one file for each user.
 NAME = "data"
 DETACHED = ops.WaitingStatus(f"this unit's storage (name: {NAME}) is not attached")
 _FOLDER = "ha-controller"
@@ -63,8 +64,9 @@ def is_used() -> bool:
 
 
 def clean(folder: Path) -> None:
-    """Remove what belongs to one unit alone: its private key, and an operator's order to keep controllerd stopped."""
-    shutil.rmtree(folder / "tls", ignore_errors=True)
+    """Remove what belongs to one unit alone: its secrets, and an operator's order to keep controllerd stopped."""
+    for secrets in ("tls", REGISTRATIONS):
+        shutil.rmtree(folder / secrets, ignore_errors=True)
     hold.release(folder)
 
 

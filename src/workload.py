@@ -31,9 +31,7 @@ from topology import Goal
 logger = logging.getLogger(__name__)
 
 SERVICE = "ha-controller.service"
-# A file in the state directory. While it exists, controllerd may still run with an older unit file or with older code.
-# The file contains the digest of the code that controllerd ran before the change.
-RESTART_DUE = "restart-due"
+RESTART_DUE = hold.RESTART_DUE  # The file contains the digest of the code that controllerd ran before the change.
 # The mtime of RESTART_DUE records when the restart became due. `stop_count` sets it to this value to pause the count.
 _NOT_COUNTING = 0
 _KEPT = "data kept in {}, as long as this machine exists"

@@ -8,6 +8,8 @@ controllerd runs in the foreground under a service manager, logs to stderr, and 
 | 1 | an error that a restart can cure; the log has the reason |
 | 2 | wrong usage |
 | 75 | another controllerd uses the state directory |
+
+To load other packages of workers, it stops in order and executes itself again, under the same process id.
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ import math
 import os
 import shlex
 import signal
+import sys
 from collections import Counter
 from itertools import chain
 from pathlib import Path
@@ -30,14 +33,17 @@ from controller import __version__, domainschema, logs, manifolds, metrics, node
 from controller.apiserver import apiserver
 from controller.apiserver.apiserver import ApiServer
 from controller.apiserver.pages import Sources
-from controller.control import routes, workerroutes
+from controller.control import auditing, routes, workerroutes
 from controller.control.databaseroutes import DatabaseRoutes
 from controller.control.noderoutes import NodeRoutes
 from controller.control.routes import Sockets
 from controller.engine import Engine, Missing
+from controller.health import Health
 from controller.leases import store as leasestore
 from controller.node import Fatal, Node
 from controller.notifier import Notifier
+from controller.packages import installer
+from controller.packages.folder import Folder
 from controller.plugins import Plugins
 from dbaccessor import errors, process, unixhttp
 from dbaccessor import schema as patching
@@ -45,6 +51,7 @@ from dbaccessor.dqlite import native
 from dbaccessor.network.preamble import Outcome
 from dbaccessor.state import backuptimes, directorylock
 from dbaccessor.state.store import NewerFile
+from dbaccessor.status import Workers
 
 log = logging.getLogger("controllerd")
 
@@ -64,13 +71,16 @@ _ALREADY_RUNS = 75
 class Daemon:
     """The engine, sockets and signal handlers for one state directory. Create it inside the event loop that runs it."""
 
-    def __init__(self, state_dir: Path, start_permit: Path | None, library: native.Library) -> None:
+    def __init__(self, state_dir: Path, start_permit: Path | None, library: native.Library, folder: Folder) -> None:
         loop = asyncio.get_running_loop()
         self._loop = loop
         notifier = Notifier(shlex.split(os.environ.get("HA_CONTROLLER_NOTIFY", "")))
-        self._node = own = Node(state_dir, start_permit, notifier.ask)
+        self._plugins, model_plugins = Plugins(plugins.CONTROLLER_GROUP), Plugins(plugins.MODEL_GROUP)
+        self._health = Health(lambda: self._engine, (self._plugins, model_plugins))
+        self._node = own = Node(state_dir, start_permit, notifier.ask, self._workers)
+        code = os.environ.get("HA_CONTROLLER_CODE", "")
         facts = {
-            "code": os.environ.get("HA_CONTROLLER_CODE", ""),
+            "code": code,
             "version": __version__,
             "dqlite-version": library.version,
             "dqlite-proven": library.proven,
@@ -92,33 +102,45 @@ class Daemon:
             **DatabaseRoutes(own.worker, loop, __version__, library.version).routes(),
             **routes.handlers(workerroutes.ROUTES, lambda name: self._engine.output(name), loop, node_routes.status),
         }
-        control_sockets = Sockets(state_dir, node_routes.configchange(), control)
+        control_sockets = Sockets(state_dir, node_routes.configchange(), auditing.audited(control, state_dir))
         self._starts: Counter[tuple[str, ...]] = Counter()
         pages = Sources(node_routes.unwell, node_routes.metrics, node_routes.report, node_routes.status)
-        self._plugins = Plugins(plugins.CONTROLLER_GROUP)
         table = manifolds.controller_manifolds(
             own,
             control_sockets,
             notifier,
             pages,
-            Plugins(plugins.MODEL_GROUP),
+            model_plugins,
             lambda worker: self._starts.update([("model", worker)]),
         )
-        self._engine = Engine(
-            self._plugins.merge(table),
+        operating = manifolds.operating_manifolds(own, code, self._health, folder, self._restart)
+        self._engine: Engine = Engine(
+            self._plugins.merge({**table, **operating}),
             is_fatal=lambda error: isinstance(error, Fatal),
             on_start=lambda worker: self._starts.update([("controller", worker)]),
             abandon_seconds=lambda name: math.inf if name == node.NAME else _ABANDON_SECONDS,
         )
 
-    async def run(self) -> None:
-        """Run the engine until SIGTERM or SIGINT. Raises Fatal. Workers that did not stop in time may still run."""
+    async def run(self) -> bool:
+        """Run the engine until SIGTERM or SIGINT, or until a restart is due. Return True in the last case.
+
+        Raises Fatal. Workers that did not stop in time may still run.
+        """
         for number in (signal.SIGTERM, signal.SIGINT):
-            self._loop.add_signal_handler(number, self._end)
+            self._loop.add_signal_handler(number, self._stop)
         await self._engine.run()
+        return self._node.restarts
+
+    def _stop(self) -> None:
+        log.info("told to stop")
+        self._node.restarts = False
+        self._end()
+
+    def _restart(self) -> None:
+        self._node.restarts = True
+        self._end()
 
     def _end(self) -> None:
-        log.info("told to stop")
         gc.disable()  # Each collection takes a quarter of a second with 1,000 models, and the process ends anyway.
         self._engine.end()
 
@@ -140,6 +162,14 @@ class Daemon:
             self._engine.let_go(domainschema.NAME)
         return outcome
 
+    def _workers(self) -> Workers:
+        try:
+            found = self._engine.output(installer.NAME)
+        except Missing:
+            found = None
+        rollout = found.workers if isinstance(found, installer.Installer) else Workers()
+        return Workers(self._health.ready, self._health.problem or rollout.problem, rollout.note)
+
     def _address_notes(self) -> tuple[str, ...]:
         try:
             served = self._engine.output(apiserver.NAME)
@@ -160,6 +190,7 @@ def main(arguments: list[str] | None = None) -> int:
     )
     parser.add_argument("--log-level", default="info", choices=["debug", "info", "warning", "error"])
     options = parser.parse_args(arguments)
+    command = [sys.executable, "-P", "-m", "controller.daemon", *(sys.argv[1:] if arguments is None else arguments)]
     logs.start(options.log_level)
     # Without this, a crash in Dqlite's C code would leave nothing in the log.
     faulthandler.enable()
@@ -171,7 +202,9 @@ def main(arguments: list[str] | None = None) -> int:
         with directorylock.sole_owner(options.state_dir):
             log.info("controllerd %s, libdqlite %s, %s", __version__, library.version, options.state_dir)
             _read_patches()
-            asyncio.run(_run(options.state_dir, options.start_permit, library))
+            folder = Folder(options.state_dir)
+            folder.load()
+            asyncio.run(_run(options.state_dir, options.start_permit, library, folder, command))
             gc.freeze()  # Speeds up the exit: Python's last garbage collection then skips all existing objects.
     except directorylock.Owned as error:
         log.error("%s", error)
@@ -197,9 +230,15 @@ def _read_patches() -> None:
     leasestore.patches()
 
 
-async def _run(state_dir: Path, start_permit: Path | None, library: native.Library) -> None:
+async def _run(
+    state_dir: Path, start_permit: Path | None, library: native.Library, folder: Folder, command: list[str]
+) -> None:
     try:
-        await Daemon(state_dir, start_permit, library).run()
+        if await Daemon(state_dir, start_permit, library, folder).run():
+            # The node has stopped. Do not wait for the old package's tasks and threads, which may never end.
+            log.info("starting again")
+            os.execv(command[0], command)
+        folder.close()
     finally:
         # Cancel the remaining tasks. If one does not end, exit at once, because asyncio.run would wait for it for ever.
         # This loses nothing: the node has stopped already.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from controller import domainschema, leases, metricsserver, node
+from controller import domainschema, health, leases, metricsserver, node
 from controller.addresses import addressreporter
 from controller.addresses.addressreporter import AddressReporter
 from controller.addresses.addresssetter import AddressSetter
@@ -17,6 +17,7 @@ from controller.apiserver.pages import Sources
 from controller.apiserver.users import UserStore
 from controller.control.routes import Sockets
 from controller.engine import Getter, Manifold, Manifolds, Missing, Worker, offer
+from controller.history import recorder
 from controller.leases import FencedDatabase, Key, Manager
 from controller.leases import store as leasestore
 from controller.leases import timing as leasetiming
@@ -31,6 +32,10 @@ from controller.models.model import Model
 from controller.models.service import Models
 from controller.node import Databases, Node
 from controller.notifier import Notifier
+from controller.packages import installer
+from controller.packages.folder import Folder
+from controller.packages.service import Packages
+from controller.packages.store import RolloutStore
 from controller.plugins import Plugins
 from controller.pruner import Pruner
 from dbaccessor.conf import ControllerConf
@@ -82,6 +87,34 @@ def controller_manifolds(
             ("models", LEASES, "controller-config", "enrolment"),
         ),
         "pruner": once(Manifold(_pruner, ("models", LEASES))),
+    }
+
+
+def operating_manifolds(
+    own: Node, code: str, workers: health.Health, folder: Folder, restart: Callable[[], None]
+) -> Manifolds:
+    """Return the manifolds behind `hactl status`, `history` and `install-workers`. `code` is the charm's digest."""
+
+    def record(get: Getter) -> Worker:
+        controller_id = get(domainschema.NAME, Databases).identity.controller_id
+        return recorder.Recorder(_database(get), own.state_dir, controller_id, code, own.worker.status)
+
+    def install(get: Getter) -> Worker:
+        return installer.Installer(
+            store=RolloutStore(_database(get)),
+            folder=folder,
+            health=workers,
+            state_dir=own.state_dir,
+            controller_id=get(domainschema.NAME, Databases).identity.controller_id,
+            status=own.worker.status,
+            restart=restart,
+        )
+
+    return {
+        health.NAME: Manifold(lambda _: workers),
+        recorder.NAME: Manifold(record, (domainschema.NAME,)),
+        "packages": offer(lambda get: Packages(RolloutStore(_database(get)), folder), (domainschema.NAME,)),
+        installer.NAME: Manifold(install, (domainschema.NAME,)),
     }
 
 

@@ -39,6 +39,12 @@ def collect(report: Report, starts: Values) -> Iterator[Metric]:
             yield from metrics_of(own)
 
 
+def _health(health: Report) -> Iterator[Metric]:
+    yield gauge("workers_failing", "Workers that keep failing, and plugins that are not used.", health["failing"])
+    what = "Models that no controller is responsible for."
+    yield gauge("models_without_holder", what, health["models-without-holder"])
+
+
 def _addresses(setter: Report) -> Iterator[Metric]:
     without = "Controllers without an address"
     yield gauge("api_address_fallbacks", f"{without} in the management space.", len(setter["fallbacks"]))
@@ -108,6 +114,7 @@ def _machines(models: Report) -> Iterator[Metric]:
 _WORKERS = {
     "api-address-setter": _addresses,
     "api-server": _api,
+    "health": _health,
     "lease-manager": _leases,
     "model-worker-manager": _machines,
 }

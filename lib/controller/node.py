@@ -19,7 +19,9 @@ from controller.engine import Getter, Manifold, Missing, Worker
 from dbaccessor import errors
 from dbaccessor.epoch import Epoch
 from dbaccessor.member import worker as dbworker
+from dbaccessor.state import hold
 from dbaccessor.state.identity import Identity
+from dbaccessor.status import Absence, Workers
 
 log = logging.getLogger(__name__)
 
@@ -36,11 +38,16 @@ class Node:
     """The worker that runs the node. When cancelled, it hands its leader and voter roles to others, then stops."""
 
     def __init__(
-        self, state_dir: Path, start_permit: Path | None = None, request_hook: Callable[[], None] = lambda: None
+        self,
+        state_dir: Path,
+        start_permit: Path | None = None,
+        request_hook: Callable[[], None] = lambda: None,
+        workers: Callable[[], Workers] = Workers,
     ) -> None:
         self.state_dir = state_dir
-        self.worker = dbworker.Worker(state_dir, schema.VERSION, start_permit, request_hook)
+        self.worker = dbworker.Worker(state_dir, schema.VERSION, start_permit, request_hook, workers)
         self.databases = Databases(self.worker)
+        self.restarts = False  # Whether controllerd will start again by itself after it has stopped.
         self._started = False
 
     async def run(self) -> None:
@@ -59,12 +66,17 @@ class Node:
 
     async def _stop_in_order(self) -> None:
         log.info("stopping the node")
-        await self.worker.commands.stop()
+        await self.worker.commands.stop(self._absence())
         if self.worker.stuck:
             # A thread is blocked in libdqlite for ever, so the process cannot exit normally.
             log.error("the node does not stop; controllerd exits without waiting for it")
             logging.shutdown()
             os._exit(1)
+
+    def _absence(self) -> Absence:
+        if hold.is_held(self.state_dir):
+            return "hold"
+        return "restart" if self.restarts or (self.state_dir / hold.RESTART_DUE).exists() else "stop"
 
     def report(self) -> dict[str, Any]:
         return self.worker.report()

@@ -59,6 +59,12 @@ class Plugins:
             waiting = still
         return merged
 
+    def refusals(self) -> list[str]:
+        return [f"plugin {plugin.name} is not used: {plugin.why}" for plugin in self._plugins if plugin.why]
+
+    def manifolds(self) -> set[str]:
+        return {name for plugin in self._plugins for name in plugin.manifolds}
+
     def report(self) -> dict[str, dict[str, Any]]:
         return {
             plugin.name: {

@@ -32,6 +32,8 @@ if TYPE_CHECKING:
     )
     from dbaccessor.tls.tlscontext import Keyring
 
+__version__ = "0.3.0"
+
 __all__ = [
     "ChangesMissed",
     "ConstraintFailed",

@@ -20,6 +20,7 @@ from pathlib import Path
 import msgspec
 
 from dbaccessor import decoding, files
+from dbaccessor.text import pem, reader
 from dbaccessor.tls import signing, tlsfiles
 from dbaccessor.tls.signing import Authority
 
@@ -90,7 +91,7 @@ def _issue(kept: Kept, controller_id: str, folder: Path) -> datetime.datetime:
         each.mkdir(mode=0o700, parents=True, exist_ok=True)
     key_file, now = folder / tlsfiles.KEY, _now()
     try:
-        key = key_file.read_text() if key_file.exists() else signing.new_key()
+        key = pem.clean(reader.read(key_file)) if key_file.exists() else signing.new_key()
         leaf = signing.sign(kept.authority, signing.request(key), controller_id, now)
     except signing.BadClock as error:
         raise NotDone(str(error)) from error
@@ -116,10 +117,10 @@ def _load(directory: Path) -> Kept:
     """Read the authority from its folder, or from a copy of its file."""
     path = directory if directory.is_file() else directory / FILE_NAME
     try:
-        kept = decoding.from_json(path.read_bytes(), Kept)
+        kept = decoding.from_json(reader.read(path), Kept)
     except FileNotFoundError as error:
         raise NotDone(f"{directory} holds no authority: the command `found` makes one") from error
-    except msgspec.DecodeError as error:
+    except (msgspec.DecodeError, reader.Unreadable) as error:
         raise NotDone(f"{path} is damaged: restore it") from error
     if kept.schema > SCHEMA:
         raise NotDone(f"{path} has schema {kept.schema}, and this version knows {SCHEMA}: use a newer version")

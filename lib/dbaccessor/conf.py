@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Any, Final, Literal
 
 import msgspec
-import yaml
 
 from dbaccessor import decoding, naturalorder, timing
+from dbaccessor.text import reader, yamltext
 
 FILE_NAME = "controller.conf"
 SCHEMA = 1
@@ -60,11 +60,12 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
       epoch of the cluster, and the end of the reporting member's log (0: unknown). See
       `docs/decisions/8-two-advisory-keys.md`.
     - `generation` rises when one of the values in `covered()` changes. It stays the same when only other keys change:
-      the advisory keys, `leaving`, and the keys of this controller alone (`controller_id`, the ports, the latency,
-      `lease_seconds`, `tls`, `application`, `metrics`, `provisional_address`, `failure_domain`).
+      the advisory keys, `leaving`, `units`, and the keys of this controller alone (`controller_id`, the ports, the
+      latency, `lease_seconds`, `tls`, `application`, `metrics`, `provisional_address`, `failure_domain`).
     - `provisional_address` is this controller's address while `db_bind_addresses` has none for it. The charm sets it
       when a unit must join although Juju's leader unit may be unable to publish.
     - `failure_domain` names the zone or rack of this controller, "" if it is unknown. Voters spread over domains.
+    - `units` maps controller ids to Juju's units, for the status.
     - `leaving` are the controllers whose units Juju is removing, but still lists.
     - `management_space` is set if the charm's option names a space. Then only the charm may change the space.
     - `metrics` is None if the metrics are only on control.socket and in the API.
@@ -98,6 +99,7 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     metrics: MetricsEndpoint | None = None
     provisional_address: str | None = None
     failure_domain: str = ""
+    units: dict[str, str] = {}
     extra: dict[str, Any] = {}
 
     @property
@@ -176,11 +178,11 @@ class ConfReader:
         """Read the file again. Return whether `conf` or `problem` changed. Never raises."""
         before = (self.conf, self.problem)
         try:
-            text = self.path.read_text()
+            text = reader.read(self.path)
         except FileNotFoundError:
             self._text = None
             self.problem = None if self.conf is None else f"{self.path} is gone; its last good content stays in force"
-        except (OSError, UnicodeDecodeError) as error:
+        except (OSError, reader.Unreadable) as error:
             self._text = None
             self.problem = f"{self.path} cannot be read: {error}"
         else:
@@ -227,10 +229,9 @@ def is_loopback(address: str) -> bool:
 
 def _load(text: str) -> Mapping[str, Any]:
     try:
-        document = yaml.safe_load(text)
-    except (yaml.YAMLError, RecursionError, ValueError, TypeError, AttributeError, KeyError, OverflowError) as error:
-        # PyYAML raises RecursionError for text that is nested too deeply, and built-in errors for invalid dates.
-        raise BadConf(f"not YAML: {' '.join(str(error).split())}") from error
+        document = yamltext.load(text)
+    except yamltext.NotYaml as error:
+        raise BadConf(str(error)) from None
     if not isinstance(document, dict):
         raise BadConf("not a mapping of keys to values")
     for key in document:

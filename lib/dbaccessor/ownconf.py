@@ -15,6 +15,7 @@ import yaml
 from dbaccessor import conf, files, naturalorder, timing
 from dbaccessor.conf import BadConf, ControllerConf
 from dbaccessor.state.store import Store
+from dbaccessor.text import reader
 
 
 def write(
@@ -89,14 +90,18 @@ def write(
 
 def render(view: ControllerConf) -> str:
     """Return the text for `view`. `dbaccessor.conf.parse` turns it into the same value again."""
-    known = {key: value for key, value in msgspec.to_builtins(view).items() if key != "extra" and value is not None}
+    known = {
+        key: value
+        for key, value in msgspec.to_builtins(view).items()
+        if key not in ("extra", "units") and value is not None
+    }
     return yaml.safe_dump({**known, **view.extra}, sort_keys=False)
 
 
 def _read(path: Path) -> ControllerConf | None:
     try:
-        return conf.parse(path.read_text())
+        return conf.parse(reader.read(path))
     except FileNotFoundError:
         return None
-    except (UnicodeDecodeError, BadConf) as error:
+    except (reader.Unreadable, BadConf) as error:
         raise BadConf(f"{path} is not valid ({error}): correct it, or delete it to get a new one") from error

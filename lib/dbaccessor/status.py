@@ -17,9 +17,12 @@ from dbaccessor.epoch import Epoch
 SCHEMA = 1
 NOT_HA = "not HA: may lose 0"  # How `Cluster.advice` begins if the cluster is healthy but not highly available.
 
+_VOTERS = 3
 _NODE_NAME = re.compile(r"\bcontroller-(\d+)-\d+\b")
 
 Health = Literal["healthy", "degraded", "no-quorum", "down"]
+# Why a controller stops in order. "stop" is any other SIGTERM, which may be followed by a start or not.
+Absence = Literal["restart", "hold", "stop"]
 Level = Literal["active", "waiting", "blocked"]
 
 
@@ -55,6 +58,10 @@ class Member(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     here: bool = False
     failure_domain: str = ""
     problem: str = ""  # Why the member cannot do its part, although it answers.
+    unit: str = ""
+    version: str = ""
+    lag: int | None = None  # How many log entries it lacks. None for a spare, and if the leader has not said.
+    absence: str = ""  # The `Absence` that it announced before it stopped.
 
 
 class Cluster(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
@@ -75,6 +82,29 @@ class Cluster(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     @property
     def silent(self) -> tuple[str, ...]:
         return tuple(member.controller_id for member in self.members if not member.answers)
+
+    def restart_problem(self) -> str | None:
+        """Return why this member must not restart now. In a cluster of one or two members, it always may."""
+        if len(self.members) <= 2:  # Any restart loses the quorum in such a cluster, so waiting would not help.
+            return None
+        answering = sum(member.answers for member in self.members if member.role == "voter")
+        wanted = min(_VOTERS, sum(member.answers for member in self.members))
+        if answering < wanted:
+            return f"{answering} of {wanted} voters"
+        return None if self.has_quorum_without_this_member else "the quorum would be lost"
+
+    @property
+    def has_quorum_without_this_member(self) -> bool:
+        voters = [member for member in self.members if member.role == "voter"]
+        return sum(voter.answers and not voter.problem for voter in voters if not voter.here) > len(voters) // 2
+
+
+class Workers(msgspec.Struct, frozen=True):
+    """How controllerd's workers fare. `ready`: they have opened their databases. `note` needs no action at once."""
+
+    ready: bool = True
+    problem: str | None = None
+    note: str | None = None
 
 
 class Line(msgspec.Struct, frozen=True):
@@ -104,6 +134,7 @@ class Status(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     waits: Sequence[Wait] = []
     conf: Conf = Conf()
     cluster: Cluster | None = None
+    workers: Workers = Workers()
     headline: Headline | None = None  # None if an earlier version has sent the document.
     address_notes: Sequence[str] = []
     api_addresses: Sequence[str] = []  # Where other machines can connect to this controller.

@@ -11,12 +11,14 @@ import http.client
 import http.server
 import logging
 import os
+import pwd
 import select
 import socket
 import socketserver
 import struct
 import threading
 import time
+import urllib.parse
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
@@ -88,7 +90,7 @@ def request(
         try:
             # Ignore a failed send: a server that rejects the headers does not read the body, but still responds.
             with contextlib.suppress(BrokenPipeError, ConnectionResetError):
-                connection.request(method, target, body=body)
+                connection.request(method, target, body=body, headers={"From": urllib.parse.quote(actor())})
             response = connection.getresponse()
             if write is None or response.status != 200:
                 return response.status, response.read()
@@ -102,6 +104,24 @@ def request(
             if isinstance(error, TimeoutError):
                 raise SocketTimeout(f"no answer from {path} within {timeout_seconds:g} s") from error
             raise ConnectionLost(f"the connection to {path} ended before the answer came") from error
+
+
+def actor() -> str:
+    """Return on whose behalf this process acts. `request` sends it, for the history. It grants nothing."""
+    if action := os.environ.get("JUJU_ACTION_NAME"):
+        return f"action {action}"
+    if "JUJU_CONTEXT_ID" in os.environ:
+        return "Juju"
+    try:
+        name = os.environ.get("SUDO_USER") or pwd.getpwuid(os.getuid()).pw_name
+    except KeyError:
+        return f"uid {os.getuid()}"
+    return name.encode(errors="replace").decode()
+
+
+def caller() -> str:
+    """Return the `actor` of the client. Call this in a handler."""
+    return urllib.parse.unquote(getattr(_current, "actor", "")) or "root"
 
 
 def client_gone() -> bool:
@@ -203,7 +223,7 @@ class _RequestHandler(http.server.BaseHTTPRequestHandler):
     timeout = 60  # Seconds that a client may be silent. Others do not wait for it: each client has its own thread.
 
     def do_GET(self) -> None:
-        _current.connection = self.connection
+        _current.connection, _current.actor = self.connection, self.headers.get("From", "")
         status, kind, body = self._respond()
         self.close_connection = True
         with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # The client has gone.

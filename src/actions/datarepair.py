@@ -1,4 +1,4 @@
-"""Runs `hactl restore` and `hactl recover` for the charm's actions, and turns their answers into results.
+"""Runs hactl for the charm's actions, and turns the answers of `restore` and `recover` into results.
 
 hactl stops and starts the service, and checks everything. It runs as a process of its own, so no hook loads Dqlite.
 """
@@ -44,8 +44,10 @@ def restore(unit: str, file: str, *, new_cluster: bool, apply: bool, say: Callab
         answer = hactl(words, [file], say)
         count = len(answer["rows"])
         return {"done": f"{file} is restored: {count} databases, {sum(answer['rows'].values())} rows", **_after(unit)}
-    saved = hactl([*words, "--dry-run"], [file], say)["archive"]
+    plan = hactl([*words, "--dry-run"], [file], say)
+    saved, workers = plan["archive"], ", ".join(plan.get("workers", ()))
     return {
+        **({"careful": f"every unit will run the backup's workers as root: {workers}"} if workers else {}),
         "would-do": f"replace the data of all units with {len(saved['databases'])} databases from {file}",
         "lost": f"everything that was written after {saved['made']}",
         "next": _again(unit, "restore-backup", {"new-cluster": new_cluster, "file": file}),

@@ -45,3 +45,18 @@ class RecoverCluster:
     directories: str = dataclasses.field(default="", metadata={"alias": "from"})
     salvage: bool = False
     force: bool = False
+
+
+@dataclass(frozen=True)
+class Switchover:
+    to: str = ""
+
+
+@dataclass(frozen=True)
+class InstallWorkers:
+    file: str
+
+
+@dataclass(frozen=True)
+class RemoveWorkers:
+    names: str

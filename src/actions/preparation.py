@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-import restarts
 from controlsocket import Status
 from dbaccessor import naturalorder
 from dbaccessor.status import Cluster
@@ -21,6 +20,8 @@ def against_refresh(status: Status | str, units: Mapping[str, UnitBag]) -> list[
         problems.append(status)
     elif problem := _against_any(status.cluster):
         problems.append(problem)
+    elif status.workers.problem:
+        problems.append(status.workers.problem)
     for unit, bag in sorted(units.items(), key=lambda item: naturalorder.key(item[0])):
         if bag.refused:
             problems.append(f"{unit} uses the machine of another unit: remove {unit}")
@@ -48,6 +49,16 @@ def against_switchover(status: Status | str, units: Mapping[str, str]) -> str:
     return f"this unit does not lead the database; to move the leader: juju run {unit or 'UNIT'} switchover"
 
 
+def cost_of_stop(status: Status | str) -> str | None:
+    """Return what the cluster loses if this unit's controllerd stops now."""
+    cluster = None if isinstance(status, str) else status.cluster
+    if cluster is None or cluster.leader is None or not any(m.here and m.role == "voter" for m in cluster.members):
+        return None
+    if not cluster.has_quorum_without_this_member:
+        return "this costs the quorum: nothing can be read or written until you start this unit, or another voter"
+    return "stopping one more voter costs the quorum" if cluster.may_lose == 1 and len(cluster.members) <= 3 else None
+
+
 def _against_any(cluster: Cluster | None) -> str:
     if cluster is None:
         return "this unit is in no cluster"
@@ -55,6 +66,6 @@ def _against_any(cluster: Cluster | None) -> str:
         return f"the cluster has no leader: {cluster.advice or 'see `hactl status`'}"
     if cluster.silent:
         return f"controller {', '.join(cluster.silent)} does not answer: revive it, or remove its unit"
-    if problem := restarts.without_margin(cluster):
+    if problem := cluster.restart_problem():
         return f"{problem}: wait until the members' roles are settled"
     return ""

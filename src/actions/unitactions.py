@@ -40,11 +40,11 @@ class UnitActions(ops.Object):
             event.set_results(unitstatus.action_results(status, json=event.load_params(parameters.GetCluster).json))
 
     def switchover(self, event: ops.ActionEvent) -> None:
-        status, (_, app) = self._status(), self._bags()
-        if problem := preparation.against_switchover(status, app.units):
+        status, (_, app), target = self._status(), self._bags(), event.load_params(parameters.Switchover).to.strip()
+        if not target and (problem := preparation.against_switchover(status, app.units)):
             event.fail(problem)
             return
-        _command(event, "/switchover", {}, controllerd.SWITCHOVER_SECONDS)
+        _command(event, "/switchover", {"to": target or None}, controllerd.SWITCHOVER_SECONDS)
 
     def pre_refresh_check(self, event: ops.ActionEvent) -> None:
         units, _ = self._bags()
@@ -110,6 +110,7 @@ class UnitActions(ops.Object):
     # The service
 
     def stop_service(self, event: ops.ActionEvent) -> None:
+        cost = preparation.cost_of_stop(self._status())
         try:
             hold.hold(paths.STATE_DIR)
             workload.stop()
@@ -121,6 +122,7 @@ class UnitActions(ops.Object):
             {
                 "result": "controllerd is stopped; neither a hook nor a reboot starts it",
                 "next": f"juju run {self._unit} start-service",
+                **({"careful": cost} if cost else {}),
             }
         )
 

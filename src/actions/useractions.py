@@ -7,11 +7,10 @@ from typing import Any
 import ops
 
 import paths
+import storage
 from actions import parameters, results
 from controller.control import controllerd
 from dbaccessor import files
-
-REGISTRATION = "registration"
 
 
 class UserActions(ops.Object):
@@ -46,9 +45,13 @@ class UserActions(ops.Object):
 
     def _keep_registration(self, event: ops.ActionEvent, opened: dict[str, Any]) -> None:
         # Write the secret registration string to a file, because anyone who can see the model can read action results.
-        path = paths.STATE_DIR / REGISTRATION
-        files.replace(path, f"{opened['registration']}\n".encode())
-        event.set_results({"file": str(path), "next": f"juju ssh {self._unit} sudo cat {path}"})
+        folder = paths.STATE_DIR / storage.REGISTRATIONS
+        folder.mkdir(mode=0o700, exist_ok=True)
+        path = folder / opened["user"]
+        with files.replacing(path, temporary=folder / ".new") as file:  # A user's name can fill a whole file name.
+            file.write(f"{opened['registration']}\n".encode())
+        (paths.STATE_DIR / "registration").unlink(missing_ok=True)  # Up to 0.2.0, all users shared this file.
+        event.set_results({"user": opened["user"], "file": str(path), "next": f"juju ssh {self._unit} sudo cat {path}"})
 
 
 def _change(event: ops.ActionEvent, verb: str) -> None:

@@ -5,6 +5,7 @@ import json
 from pathlib import Path
 
 import charmfiles
+import jubilant
 import pytest
 from deployment import APP, WAIT_SECONDS, Deployment, until
 from machines import ON_LOCALJUJU
@@ -29,6 +30,7 @@ def test_a_backup_in_s3_is_listed_and_restored_by_a_new_application(deployment: 
         settings = {
             "endpoint": server["endpoint"].replace("127.0.0.1", s3server.BEHIND_PROXY),
             "bucket": "backups",
+            "path": "prod",
             "s3-uri-style": "path",
             "tls-ca-chain": base64.b64encode(json.loads(server["tls-ca-chain"])[0].encode()).decode(),
         }
@@ -38,10 +40,10 @@ def test_a_backup_in_s3_is_listed_and_restored_by_a_new_application(deployment: 
         juju.deploy(deployment.charm, "second")
         for app in (APP, "second"):
             juju.integrate(app, "s3")
-        until("the new application", lambda: juju.status().apps["second"].is_active)
+        juju.wait(lambda status: jubilant.all_active(status) and jubilant.all_agents_idle(status))
 
         deployment.stop_writing()
-        made = until("a backup in S3", lambda: deployment.action(old, "create-backup").get("s3"))
+        made = deployment.action(old, "create-backup")["s3"]
         name = made.rpartition("/")[2]
         until("its listing", lambda: name in deployment.action(new, "list-backups").get("backups", ""))
         juju.run(new, "restore-backup", {"file": name, "new-cluster": True, "apply": new}, wait=WAIT_SECONDS)

@@ -77,14 +77,16 @@ def test_an_outdated_storage_that_is_attached_first_waits_for_the_newest(deploym
     deployment.settle(1)
     deployment.check_rows()
     juju.remove_application(APP)
-    until("the machines are gone", lambda: not juju.status().machines and not juju.status().apps)
+    until("the machines are gone", lambda: not juju.status().machines)
     for storage in ("data/0", "data/1"):
         wait_until_detached(deployment, storage)
 
-    juju.deploy(deployment.charm, APP, attach_storage="data/0")
-    remedy = f"juju add-unit {APP} --attach-storage data/1"
-    deployment.wait(remedy, lambda units: any(remedy in unit.workload_status.message for unit in units.values()))
+    # Another name, because Juju 4.0.12 keeps a removed application while its storages exist.
+    juju.deploy(deployment.charm, "second", attach_storage="data/0")
+    remedy = "juju add-unit second --attach-storage data/1"
+    juju.wait(lambda status: any(remedy in u.workload_status.message for u in status.apps["second"].units.values()))
     juju.cli(*remedy.split()[1:])
 
-    deployment.settle(2)
-    deployment.check_rows()
+    juju.wait(lambda status: [u.is_active for u in status.apps["second"].units.values()] == [True, True])
+    deployment.machines.learn(juju.status())
+    assert deployment.rows("second/0") >= set(deployment.writers.acknowledged)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from controller.api.client.client import Client
 from controller.api.client.store import Store
-from controller.hactl.client import PACE
+from controller.hactl.verbs.client import PACE
 
 
 async def come_in(folder: str) -> None:

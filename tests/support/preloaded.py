@@ -207,6 +207,8 @@ def _serve(control: socket.socket) -> tuple[str, list[str], dict[str, str]]:
 
 def _import(module: str) -> None:
     importlib.import_module(module)
+    if "controller.cli" in sys.modules:
+        importlib.import_module("controller.hactl.app")
     for late in _LATE:
         if late.partition(".")[0] in sys.modules:
             with contextlib.suppress(ImportError):  # Another version has it elsewhere.

@@ -110,6 +110,7 @@ def test_the_charm_takes_from_lib_only_the_formats_of_files_and_the_socket():
         "dbaccessor.state.freespace",
         "dbaccessor.state.hold",
         "dbaccessor.state.identity",
+        "dbaccessor.text.reader",
         "dbaccessor.tls.outside",
         "dbaccessor.tls.signing",
         "dbaccessor.tls.tlsfiles",
@@ -142,7 +143,7 @@ FOLDERS = ["dqlite", "state", "tls", "policy", "network", "database", "schema", 
 FOLDERS += ["blocking", "accessor", "authority", "ownconf", "process", "embedded", "dbapi", "frameworks", "shell"]
 # On top: what every folder may import. The other modules on top are what programs import, and import the folders.
 FOUNDATION = ["errors", "epoch", "status", "decoding", "timing", "ticks"]
-FOUNDATION += ["conf", "files", "naturalorder", "plaintext", "transports", "unixhttp"]
+FOUNDATION += ["conf", "files", "naturalorder", "plaintext", "text", "transports", "unixhttp"]
 
 
 def test_imports_between_the_folders_of_dbaccessor_go_one_way():

@@ -16,6 +16,7 @@ from pathlib import Path
 from cryptography.hazmat.primitives import serialization
 
 from dbaccessor import files
+from dbaccessor.text import pem, reader
 from dbaccessor.tls import tlsfiles
 from dbaccessor.tls.tlscontext import Contexts, Keyring, load_chain
 
@@ -42,9 +43,9 @@ class OutsideCertificate:
     def _read(self) -> ssl.SSLContext | None:
         context = _server_context()
         try:
-            pem = self._path.read_bytes()
-            own = tlsfiles.certificates(pem)[0]
-            load_chain(context, pem)
+            chain = pem.clean(reader.read(self._path)).encode()
+            own = tlsfiles.certificates(chain)[0]
+            load_chain(context, chain)
         except (OSError, ValueError, IndexError) as error:  # ssl.SSLError is an OSError.
             log.warning("%s is not used: %s", self._path, error)
             return None

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import zlib
+from collections.abc import Iterable
 
 import msgspec
 
@@ -20,6 +21,10 @@ _MOST_BYTES = 1 << 20
 
 class BadRegistration(ValueError):
     """The text is no valid registration string. The message says why, and what to do."""
+
+
+class _Incomplete(BadRegistration):
+    pass
 
 
 class Registration(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
@@ -38,6 +43,26 @@ def render(registration: Registration) -> str:
     return _FORM + base64.urlsafe_b64encode(packed).decode().rstrip("=")
 
 
+def find(lines: Iterable[str]) -> str:
+    """Take the string from these lines, and no line after it. It may be wrapped, or quoted as in a mail.
+
+    Blank lines and comments are skipped. If the lines have no valid string, `parse` refuses the result.
+    """
+    text = ""
+    for line in lines:
+        if not line.lstrip().startswith(("#", "hactl:")):
+            text += "".join(line.split()).lstrip(">")
+        try:
+            parse(text)
+        except _Incomplete:
+            continue
+        except BadRegistration:
+            if not text:
+                continue
+        break
+    return text
+
+
 def parse(text: str) -> Registration:
     """Return the content of a registration string. Ignores spaces and line breaks. Raises BadRegistration."""
     packed = "".join(text.split())
@@ -54,4 +79,4 @@ def parse(text: str) -> Registration:
         data = unpacker.decompress(base64.urlsafe_b64decode(body + "=" * (-len(body) % 4)), _MOST_BYTES)
         return decoding.from_json(data if unpacker.eof else b"", Registration)
     except (zlib.error, ValueError) as error:  # base64 and msgspec raise ValueErrors.
-        raise BadRegistration("the registration string is incomplete: copy all of it") from error
+        raise _Incomplete("the registration string is incomplete: copy all of it") from error

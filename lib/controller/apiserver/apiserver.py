@@ -26,6 +26,7 @@ from controller.apiserver.pages import Sources
 from controller.apiserver.server import Server, listen
 from controller.apiserver.users import UserStore
 from controller.engine import Bounce
+from controller.history import events
 from controller.machines.agentsecrets import AgentSecrets
 from controller.models.service import Models
 from controller.node import Databases
@@ -110,7 +111,10 @@ class ApiServer:
         certificate = ServerCertificate(Keyring(tls, now.controller_id), outside)
         database = databases.database(CONTROLLER)
         self._controller = ThisController(databases, certificate)
-        self._users = UserStore(database)
+        self._users = UserStore(
+            database,
+            lambda user: events.spool(state_dir, events.new(events.Kind.USER, "set a password", f"user {user}")),
+        )
         self._addresses = PublishedAddresses(database, now.api_port)
         self._details = DetailsForCharm(self._controller, self._addresses, hooks)
         domain = Domain(

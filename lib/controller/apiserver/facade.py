@@ -15,6 +15,7 @@ from controller.api.messages import FacadeVersions, RPCError
 if TYPE_CHECKING:
     from controller.apiserver.session import Session
 
+ONLY_SUPERUSERS = "only a superuser may do this, such as admin, or root on a controller"
 SUPERUSER = "superuser"
 
 
@@ -97,7 +98,9 @@ class Facades:
         if asked.version != facade.version:
             raise RPCError(f'unknown version ({asked.version}) of interface "{asked.type}"', messages.NOT_IMPLEMENTED)
         if not facade.serves(identity):
-            raise RPCError("permission denied", messages.UNAUTHORIZED)
+            is_user = identity is not None and not identity.is_agent
+            reason = ONLY_SUPERUSERS if is_user and facade.users else f"only {'agents' if is_user else 'users'} may"
+            raise RPCError(f"permission denied: {reason}", messages.UNAUTHORIZED)
         if asked.request not in facade.methods:
             where = f"{asked.type}({asked.version}).{asked.request[:80]}"
             raise RPCError(f"no such request - method {where} is not implemented", messages.NOT_IMPLEMENTED)

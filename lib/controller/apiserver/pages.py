@@ -12,6 +12,7 @@ from websockets.headers import parse_authorization_basic
 
 from controller.api.messages import TRY_AGAIN, RPCError
 from controller.apiserver import login
+from controller.apiserver.facade import ONLY_SUPERUSERS
 from controller.apiserver.login import Logins
 from dbaccessor import errors
 
@@ -71,4 +72,4 @@ class Pages:
             return Page(status, body=f"{error}\n".encode(), headers=(_CHALLENGE,) if status == 401 else ())
         except errors.DbAccessorError as error:
             return Page(503, body=f"{login.refusal(error)}\n".encode())
-        return None if identity.is_superuser else Page(403, body=b"permission denied\n")
+        return None if identity.is_superuser else Page(403, body=f"permission denied: {ONLY_SUPERUSERS}\n".encode())

@@ -94,7 +94,7 @@ class Session:
         try:
             for wanted in asked.changes:
                 if wanted.tag != self.identity.tag:
-                    raise RPCError("permission denied", messages.UNAUTHORIZED)
+                    raise RPCError("permission denied: you can change only your own password", messages.UNAUTHORIZED)
                 self._new_hash = new_hash = await hashed(wanted.password)
                 if not await write(new_hash, self.identity.secret_hash):
                     sentence = f"the password that {wanted.tag} logged in with is not valid any more: log in again"

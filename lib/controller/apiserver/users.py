@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import re
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -46,10 +47,14 @@ class User:
 
 
 class UserStore:
-    """The users of one cluster. Registrations expire by the wall clock, so any controller can check them."""
+    """The users of one cluster. Registrations expire by the wall clock, so any controller can check them.
 
-    def __init__(self, database: Transactor) -> None:
+    `on_password` is called with the name of each user who has set a password.
+    """
+
+    def __init__(self, database: Transactor, on_password: Callable[[str], None] = lambda _: None) -> None:
         self._database = database
+        self._on_password = on_password
 
     async def user(self, name: str) -> User | None:
         return await self._database.run(lambda tx: _find(tx, name), read_only=True)
@@ -134,7 +139,9 @@ class UserStore:
             await _set(tx, name, hash)
             return True
 
-        return await run_idempotent(self._database, change)
+        if is_set := await run_idempotent(self._database, change):
+            self._on_password(name)
+        return is_set
 
     async def open_registration(self, name: str, secret_hash: str, valid_seconds: int) -> None:
         """Let this user set a password once, with this secret. Earlier secrets become invalid. Raises Refused."""
@@ -165,7 +172,9 @@ class UserStore:
             await _set(tx, name, password_hash)
             return True
 
-        return await run_idempotent(self._database, change)
+        if is_set := await run_idempotent(self._database, change):
+            self._on_password(name)
+        return is_set
 
 
 async def _all(tx: Transaction) -> tuple[User, ...]:

@@ -8,8 +8,9 @@ from typing import TypeVar
 
 import msgspec
 
-from controller.control.failure import NO_QUORUM, REFUSED, UNREACHABLE, Failure, InDoubt
+from controller.control.failure import NO_QUORUM, REFUSED, UNREACHABLE, USAGE, Failure, InDoubt
 from dbaccessor import conf, decoding, unixhttp
+from dbaccessor.shell import interrupts
 from dbaccessor.state import directorylock
 from dbaccessor.status import without_node_ids
 from dbaccessor.unixhttp import ConnectionLost, NoSocket, SocketTimeout
@@ -64,17 +65,15 @@ def ask(
     a controller. If the request `changes` something, the Failure for a lost answer says that the outcome is unknown.
     """
     path = state_dir / unixhttp.CONTROL
+    body = b"" if document is None else _encode(document)
+    if changes:
+        interrupts.defer()
     try:
-        body = b"" if document is None else msgspec.json.encode(document)
         status, answer = unixhttp.request(path, method, target, body, timeout_seconds)
     except (NoSocket, SocketTimeout) as error:
         if changes and error.sent:
             raise InDoubt(str(error)) from error
         raise unreachable(path, error, instead) from error
-    except KeyboardInterrupt:
-        if changes:
-            raise InDoubt("given up before the answer came") from None
-        raise
     if status != 200:
         raise refusal(status, answer)
     return answer
@@ -84,16 +83,19 @@ def get(state_dir: Path, target: str, kind: type[_T], timeout_seconds: float = D
     return decoded(ask(state_dir, "GET", target, None, timeout_seconds), kind)
 
 
-def post(state_dir: Path, target: str, document: object, kind: type[_T]) -> _T:
+def post(
+    state_dir: Path, target: str, document: object, kind: type[_T], timeout_seconds: float = DATABASE_SECONDS
+) -> _T:
     """Post an idempotent request, and return the answer as `kind`. Retry while the outcome is unknown.
 
     Raises Failure, or its subclass AfterDoubt if a retry was refused.
     """
-    path, body = state_dir / unixhttp.CONTROL, msgspec.json.encode(document)
+    path, body = state_dir / unixhttp.CONTROL, _encode(document)
     doubt, deadline = "", 0.0
+    interrupts.defer()
     while True:
         try:
-            status, answer = unixhttp.request(path, "POST", target, body, DATABASE_SECONDS)
+            status, answer = unixhttp.request(path, "POST", target, body, timeout_seconds)
         except (NoSocket, SocketTimeout) as error:
             if not doubt and not error.sent:
                 raise unreachable(path, error) from error
@@ -128,6 +130,13 @@ def command(state_dir: Path, target: str, document: object, timeout_seconds: flo
     if not (outcome.done or outcome.left):
         raise Failure(without_node_ids(outcome.reason))
     return without_node_ids(outcome.reason)
+
+
+def _encode(document: object) -> bytes:
+    try:
+        return msgspec.json.encode(document)
+    except UnicodeEncodeError:
+        raise Failure("an argument is not text in UTF-8: save its file with the encoding UTF-8", USAGE) from None
 
 
 def decoded(answer: bytes, kind: type[_T]) -> _T:

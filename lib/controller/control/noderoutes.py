@@ -36,6 +36,10 @@ class _Rebuild(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     force: bool = False
 
 
+class _Switchover(msgspec.Struct, frozen=True):
+    to: str | None = None
+
+
 class NodeRoutes:
     """Handles requests about the node and the engine. `facts` are fixed fields of the status document.
 
@@ -78,9 +82,7 @@ class NodeRoutes:
             ("POST", "/unit-leaves"): _order(lambda _: self._worker.charm_hooks.end()),
             ("POST", "/leave"): self._leave,
             ("POST", "/rebuild"): self._rebuild,
-            ("POST", "/switchover"): lambda _: _answer(
-                self._call(self._worker.commands.switch_over(), _SWITCHOVER_SECONDS)
-            ),
+            ("POST", "/switchover"): self._switch_over,
         }
         return {request: with_errors(handler) for request, handler in handlers.items()}
 
@@ -125,6 +127,10 @@ class NodeRoutes:
         except FutureTimeout:
             return as_json({"left": False, "reason": f"not done within {_LEAVE_LIMIT_SECONDS:g} s"})
         return as_json({"left": outcome.done, "reason": outcome.reason})
+
+    def _switch_over(self, body: bytes) -> Response:
+        target = decoding.from_json(body or b"{}", _Switchover).to
+        return _answer(self._call(self._worker.commands.switch_over(target), _SWITCHOVER_SECONDS))
 
     def _rebuild(self, body: bytes) -> Response:
         wanted = decoding.from_json(body or b"{}", _Rebuild)

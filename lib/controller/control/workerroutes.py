@@ -13,10 +13,13 @@ from controller.apiserver import apiserver
 from controller.apiserver.apiserver import ApiServer
 from controller.apiserver.users import UserStore
 from controller.control.routes import Route
+from controller.history import recorder
+from controller.history.recorder import Recorder
 from controller.leases import Manager
 from controller.machines.machineservice import Machines
 from controller.models.model import CONTROLLER
 from controller.models.service import Models
+from controller.packages.service import Packages
 
 # The fields of request bodies. Each has a name, a type, and a default value if the field is optional.
 _NAME: Final = ("name", str)
@@ -26,6 +29,10 @@ _SETTING: Final = (("key", str), ("value", str))
 _MODEL: Final = ("model", str)  # A model's name or uuid.
 _OF_MODEL: Final = (*_MODEL, CONTROLLER)  # The model that the machines belong to; by default the controller model.
 _NUMBERS: Final = ("numbers", Annotated[tuple[int, ...], msgspec.Meta(min_length=1)])
+_ID: Final = ("id", Annotated[str, msgspec.Meta(min_length=1, max_length=64)])
+_NAMES: Final = ("names", Annotated[tuple[str, ...], msgspec.Meta(min_length=1)])
+_LIMIT: Final = ("limit", Annotated[int, msgspec.Meta(ge=1, le=100_000)], 100)
+_EVENTS: Final = (_LIMIT, ("since", str, ""), ("kind", str, ""))
 # The caller chooses the uuids of new machines, so that a repeated request adds the same machines, and no others.
 _ADD_MACHINES: Final = (("uuids", tuple[str, ...]), ("manual", bool, False), _OF_MODEL)
 
@@ -40,6 +47,10 @@ async def _set_config(config: ControllerConfig, key: str, value: str) -> dict[st
 
 
 ROUTES: Final = (
+    Route("GET", "/history", recorder.NAME, Recorder.events, _EVENTS, key="events"),
+    Route("GET", "/workers", "packages", Packages.rollout),
+    Route("POST", "/workers/install", "packages", Packages.install, (_ID, ("file", str)), limit_seconds=150.0),
+    Route("POST", "/workers/remove", "packages", Packages.remove, (_ID, _NAMES), limit_seconds=150.0),
     Route("GET", "/leases", "lease-manager", _leases),
     Route("GET", "/models", "models", Models.all, key="models"),
     Route("POST", "/models/add", "models", Models.add, (_NAME, ("uuid", str, ""))),

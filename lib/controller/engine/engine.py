@@ -40,6 +40,7 @@ log = logging.getLogger(__name__)
 _T = TypeVar("_T")
 
 _PATIENCE_SECONDS = 10.0
+_MIN_RECOVERY_SECONDS = 10.0
 
 
 @dataclass(frozen=True)
@@ -58,6 +59,15 @@ class Delays:
 
     def after(self, recent_errors: int) -> float:
         return float(min(self.error * self.factor ** max(0, recent_errors - 1), self.longest))
+
+
+@dataclass(frozen=True)
+class Failure:
+    """A worker has failed `count` times in a row. It has recovered once it runs for `recovery_seconds`."""
+
+    count: int
+    reason: str
+    recovery_seconds: float
 
 
 @dataclass
@@ -107,6 +117,7 @@ class Engine:
         self._abandon_seconds = abandon_seconds
         self.abandoned: tuple[str, ...] = ()
         self._dice = dice or random.Random()
+        self._failures: dict[str, Failure] = {}
         self._fatal: Exception | None = None
         self._ending = asyncio.Event()
         self._running = False
@@ -134,6 +145,15 @@ class Engine:
             "state": "started" if self._running else "stopped",
             "manifolds": {name: self._report_of(node) for name, node in sorted(self._nodes.items())},
             **({"error": str(self._fatal)} if self._fatal is not None else {}),
+        }
+
+    def failures(self) -> dict[str, Failure]:
+        """Return the workers that have failed, and have neither recovered nor ended in another way since."""
+        now = asyncio.get_running_loop().time()
+        return {
+            name: failure
+            for name, failure in self._failures.items()
+            if self._nodes[name].worker is None or now - self._nodes[name].started_at < failure.recovery_seconds
         }
 
     def end(self) -> None:
@@ -202,6 +222,10 @@ class Engine:
     def _ended(self, name: str, node: _Node, error: Exception | None, *, told_to_stop: bool) -> None:
         lived = asyncio.get_running_loop().time() - node.started_at
         meant = error is None or isinstance(error, Missing | Bounce | Uninstall)
+        earlier = self._failures.pop(name, None)
+        count = earlier.count if earlier is not None and lived < earlier.recovery_seconds else 0
+        if earlier is not None and count and told_to_stop:
+            self._failures[name] = earlier
         if error is not None and not meant and self._is_fatal(error):
             self._say(node, "stopped", f"fatal: {error}")
             self._fatal = self._fatal or error
@@ -231,6 +255,8 @@ class Engine:
             reason = sentence(error)
             log.error("%s failed, starting it again in %.1f s: %s", name, delay, reason, exc_info=error)
             self._say(node, "stopped", f"failed: {reason}")
+            recovery_seconds = min(max(2 * lived, _MIN_RECOVERY_SECONDS), self._delays.reset_after)
+            self._failures[name] = Failure(count + 1, reason, recovery_seconds)
             self._begin(name, delay)
 
     def _bounce_dependants(self, name: str) -> None:

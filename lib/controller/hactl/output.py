@@ -15,6 +15,11 @@ from rich.text import Text
 
 from controller.control.failure import REFUSED, Failure
 from dbaccessor.plaintext import plain
+from dbaccessor.shell import interrupts
+from dbaccessor.text.reader import Unreadable
+
+# A longer cell shifts the rest of its own row, so that it does not multiply the size of the whole table.
+_MAX_PADDING = 200
 
 _F = TypeVar("_F", bound=Callable[..., object])
 
@@ -30,12 +35,16 @@ FormatOption = Annotated[Format, typer.Option("--format", help="How to print it.
 def ends_program(verb: _F, codes: Mapping[type[Exception], int]) -> _F:
     """Wrap the command `verb`, so that a Failure or an error in `codes` ends the program with its exit code."""
 
-    errors: tuple[type[Exception], ...] = (Failure, *codes)
+    errors: tuple[type[Exception], ...] = (Failure, interrupts.Interrupted, Unreadable, *codes)
 
     @functools.wraps(verb)
     def run(*arguments: Any, **options: Any) -> object:
         try:
-            return verb(*arguments, **options)
+            with interrupts.reported():
+                try:
+                    return verb(*arguments, **options)
+                except typer.Abort:  # Ctrl-C or Ctrl-D at a prompt.
+                    raise KeyboardInterrupt from None
         except errors as error:
             warn(str(error))
             raise typer.Exit(error.code if isinstance(error, Failure) else codes.get(type(error), REFUSED)) from error
@@ -75,7 +84,7 @@ def show(lines: Iterable[Text]) -> None:
 def columns(head: Sequence[str], rows: Iterable[Sequence[str]], *, underlined: bool = False) -> Iterator[str]:
     """Yield one line for the head and one for each row. In the rows, non-printable characters are escaped."""
     table = [tuple(head), *(tuple(plain(cell, None) for cell in row) for row in rows)]
-    widths = [max(len(row[i]) for row in table) for i in range(len(head))]
+    widths = [min(max(len(row[i]) for row in table), _MAX_PADDING) for i in range(len(head))]
     if underlined:
         table.insert(1, tuple("-" * width for width in widths))
     for row in table:

@@ -13,6 +13,7 @@ from controller.hactl.output import columns
 from dbaccessor import naturalorder
 from dbaccessor.status import NOT_HA, SCHEMA, Cluster, Member, Status, without_node_ids
 
+_ABSENT = {"restart": "restarting", "hold": "stopped on purpose"}
 _STYLES: dict[str, str] = {"healthy": "green", "degraded": "yellow", "no-quorum": "red", "down": "red"}
 
 
@@ -88,6 +89,10 @@ def _problems(status: Status, now: datetime.datetime) -> Iterator[tuple[str, str
     serves = status.state == "serving" and cluster is not None and cluster.leader is not None
     if status.reason not in shown and not serves:  # While serving, `reason` names the leader, not a problem.
         yield status.reason, ""
+    workers = status.workers
+    if workers.problem and not (cluster is not None and workers.problem in cluster.problem):
+        yield workers.problem, "see `hactl engine`"
+    yield workers.note or "", ""
     if conf.problem:
         yield f"a newer controller.conf was refused: {conf.problem}", ""
     if cluster is not None and cluster.dropped:
@@ -102,18 +107,26 @@ def _problems(status: Status, now: datetime.datetime) -> Iterator[tuple[str, str
 
 def _members(members: Iterable[Member], verbose: bool) -> Iterator[Text]:
     members = sorted(members, key=lambda member: naturalorder.key(member.controller_id))
-    head = ["CONTROLLER", "ROLE", "ADDRESS", *(["DQLITE ID"] if verbose else []), "STATE"]
-    rows = [
-        (m.controller_id, m.role, m.address, *([str(m.dqlite_id)] if verbose else []), _member_state(m))
-        for m in members
-    ]
+    table = {
+        "CONTROLLER": [m.controller_id for m in members],
+        "UNIT": [m.unit for m in members],
+        "ROLE": [m.role for m in members],
+        "ADDRESS": [m.address for m in members],
+        "ZONE": [m.failure_domain for m in members],
+        "VERSION": [m.version for m in members],
+        "LAG": ["" if m.lag is None else str(m.lag) for m in members],
+        "DQLITE ID": [str(m.dqlite_id) if verbose else "" for m in members],
+        "STATE": [_member_state(m) for m in members],
+    }
+    head = [title for title, cells in table.items() if any(cells)]
+    rows = zip(*([cell or "-" for cell in table[title]] for title in head), strict=True)
     styles = ["dim", *("" if m.answers else "red" for m in members)]
     for line, style in zip(columns(head, rows), styles, strict=True):
         yield Text(line, style=style)
 
 
 def _member_state(member: Member) -> str:
-    words = ["answers" if member.answers else "does not answer"]
+    words = ["answers" if member.answers else _ABSENT.get(member.absence, "does not answer")]
     words += ["leader"] if member.leader else []
     words += ["here"] if member.here else []
     words += [member.problem] if member.problem else []

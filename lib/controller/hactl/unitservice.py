@@ -42,9 +42,18 @@ def stopped(directories: Iterable[Path]) -> Iterator[None]:
             yield
     finally:
         if own_hold:
-            hold.release(state_dir)
-            if not _systemctl("start"):
-                output.warn(f"{SERVICE} does not start: see `journalctl -u {SERVICE}`")
+            _release(state_dir)
+
+
+def _release(state_dir: Path) -> None:
+    """End the hold, and start the service. Ctrl-C takes effect only afterwards."""
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
+    try:
+        hold.release(state_dir)
+        if not _systemctl("start"):
+            output.warn(f"{SERVICE} does not start: see `journalctl -u {SERVICE}`")
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
 def next_step() -> str:

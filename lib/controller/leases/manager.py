@@ -86,6 +86,7 @@ class Manager:
         # For each lease with an unanswered claim: the highest token count that such a claim contains.
         self._doubtful: dict[Key, int] = {}
         self._given_up = asyncio.Event()
+        self._aside_until = -math.inf
         self._ended = False
 
     async def run(self) -> None:
@@ -167,6 +168,30 @@ class Manager:
         while (mine := self.held(key)) is not None:
             await mine.lost()
         await self._observer.wait_until_free(key)
+        while (left := self._aside_until - self._clock.monotonic()) > 0:
+            await asyncio.sleep(left)
+            await self._observer.wait_until_free(key)
+
+    def step_aside(self, seconds: float) -> None:
+        """Give up all leases, and let other controllers claim every free lease first, for this long."""
+        self._aside_until = self._clock.monotonic() + seconds
+        for held in list(self._keeper.held.values()):
+            self.give_up(held.responsibility)
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the leases have been read once."""
+        return self._observer.looked_at is not None
+
+    @property
+    def holds_any(self) -> bool:
+        return bool(self._keeper.held)
+
+    def is_vacant(self, key: Key) -> bool:
+        """Return whether the last successful read showed that no controller holds this lease."""
+        looked_at, sightings = self._observer.looked_at, self._observer.sightings
+        is_known = sightings.complete and not self._observer.problem
+        return is_known and looked_at is not None and self.held(key) is None and sightings.free_at(key) <= looked_at
 
     def report(self) -> dict[str, Any]:
         """Return all leases as this controller last read them, which of them it holds, and the counters."""

@@ -20,6 +20,7 @@ from controller.api import scopes
 from controller.machines.provider import Gone, Instance, NotDone, ProviderError, Refused, Spec, TryAgain
 from dbaccessor import decoding, transports
 from dbaccessor.plaintext import MOST_IN_REASON, plain
+from dbaccessor.text import pem
 
 # Python in the image of new instances. It has the packages that agentd needs (docs/reference/localjuju-cloud.md).
 PYTHON = "/var/lib/cloud/python3"
@@ -71,7 +72,7 @@ def parse_ca(text: str) -> ssl.SSLContext:
     if "PRIVATE KEY" in text:
         raise ValueError("this text has a private key, which every user could read: give only the certificates")
     try:
-        return ssl.create_default_context(cadata=text or None)
+        return ssl.create_default_context(cadata=pem.clean(text) or None)
     except (ssl.SSLError, ValueError) as error:
         raise ValueError("this is not the certificate of an authority in PEM format") from error
 

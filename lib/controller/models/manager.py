@@ -129,6 +129,9 @@ class ModelWorkerManager:
         finally:
             self._running.pop(model.uuid, None)
 
+    def engines(self) -> list[tuple[Model, Engine]]:
+        return [(each.watch.model, each.engine) for each in self._running.values() if each.engine is not None]
+
     def report(self) -> dict[str, Any]:
         return {
             "models": {

@@ -6,16 +6,21 @@ end, and the manifest comes last. If the end of an archive was cut off, the mani
 
 from __future__ import annotations
 
+import errno
 import functools
+import gzip
 import hashlib
+import lzma
+import os
 import re
 import shutil
 import sqlite3
 import tarfile
 import tempfile
+import zlib
 from contextlib import closing
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 import msgspec
 
@@ -28,6 +33,7 @@ _MANIFEST = "manifest.json"
 _CHECKSUM = "manifest.json.sha256"
 _FOLDER = "databases/"
 _SUFFIX = ".sqlite"
+_SCRATCH = Path("/var/tmp")
 _MOST_MANIFEST_BYTES = 16 << 20
 
 
@@ -82,16 +88,16 @@ def _header(name: str, size: int) -> bytes:
     return info.tobuf(tarfile.GNU_FORMAT)
 
 
-def unpack(path: Path, folder: Path | None) -> tuple[Manifest, dict[str, Path]]:
+def unpack(path: Path, folder: Path | None, only: str | None = None) -> tuple[Manifest, dict[str, Path]]:
     """Check the whole archive. Return its manifest, and its databases as files in `folder` (None: only check).
 
-    Raises BadArchive or OSError.
+    With `only`, write just that database. The archive may be compressed. Raises BadArchive or OSError.
     """
     sums: dict[str, str] = {}
     files: dict[str, Path] = {}
     texts: dict[str, bytes] = {}
     try:
-        with tarfile.open(path, "r:") as tar:
+        with tarfile.open(path, "r:*") as tar:
             for member in tar:
                 content = tar.extractfile(member) if member.isreg() else None
                 name = member.name.removeprefix(_FOLDER).removesuffix(_SUFFIX)
@@ -101,15 +107,14 @@ def unpack(path: Path, folder: Path | None) -> tuple[Manifest, dict[str, Path]]:
                     texts[member.name] = content.read(_MOST_MANIFEST_BYTES)
                 elif member.name == f"{_FOLDER}{name}{_SUFFIX}" and statements.is_database_name(name):
                     files[name] = (folder or Path()) / f"{name}{_SUFFIX}"
-                    sums[name] = hashlib.file_digest(content, "sha256").hexdigest()  # type: ignore[arg-type]
-                    if folder is not None:
-                        content.seek(0)
-                        with files[name].open("wb") as file:
-                            shutil.copyfileobj(content, file)
+                    is_wanted = folder is not None and only in (None, name)
+                    if is_wanted and member.size > shutil.disk_usage(files[name].parent).free:
+                        raise OSError(errno.ENOSPC, f"{files[name].parent} has no room for {member.size} bytes")
+                    sums[name] = _copy(content, files[name] if is_wanted else Path(os.devnull))
                 else:
                     raise BadArchive(f"{path} holds {member.name!r}, which no backup has")
-    except (tarfile.TarError, EOFError, UnicodeError) as error:
-        raise BadArchive(f"{path} is no backup, or its end is missing: {error}") from error
+    except (tarfile.TarError, EOFError, UnicodeError, zlib.error, gzip.BadGzipFile, lzma.LZMAError) as error:
+        raise BadArchive(f"{path} is no backup, or its end is missing: {str(error).splitlines()[0]}") from error
     manifest = _manifest(path, texts)
     for entry in manifest.databases:
         if entry.name not in sums:
@@ -121,9 +126,25 @@ def unpack(path: Path, folder: Path | None) -> tuple[Manifest, dict[str, Path]]:
     return manifest, files
 
 
-def check(path: Path) -> Manifest:
-    """Check the whole archive, and let SQLite check each database in a temporary copy. Raises BadArchive or OSError."""
-    with tempfile.TemporaryDirectory(prefix=".check-", dir=path.parent) as folder:
+def _copy(content: IO[bytes], target: Path) -> str:
+    """Return the SHA-256 of what was copied. It is read once, because seeking back in a compressed file is slow."""
+    digest = hashlib.sha256()
+    with target.open("wb") as file:
+        while chunk := content.read(1 << 20):
+            digest.update(chunk)
+            file.write(chunk)
+    return digest.hexdigest()
+
+
+def scratch_folder(within: Path | None = None) -> tempfile.TemporaryDirectory[str]:
+    """Return a folder for copies of databases. By default it is in $TMPDIR or /var/tmp, because /tmp may be memory."""
+    default = _SCRATCH if "TMPDIR" not in os.environ and os.access(_SCRATCH, os.W_OK) else None
+    return tempfile.TemporaryDirectory(prefix=".check-", dir=within or default)
+
+
+def check(path: Path, scratch: Path | None = None) -> Manifest:
+    """Check the whole archive, and let SQLite check a copy of each database in `scratch`. Raises as `unpack`."""
+    with scratch_folder(scratch) as folder:
         manifest, files = unpack(path, Path(folder))
         for name, file in files.items():
             check_database(name, file)

@@ -16,8 +16,8 @@ from dbaccessor import errors
 _TOKEN: Final = re.compile(
     r"""
       (?P<space>   [\ \t\r\n\f][\ \t\r\n\f\v]* | \ufeff | --[^\n]* | /\*.*?(?:\*/|\Z) )
-    | (?P<quoted>  '(?:[^']|'')*' | "(?:[^"]|"")*" | `(?:[^`]|``)*` | \[[^\]]*\] )
-    | (?P<open>    ['"`\[] )
+    | (?P<quoted>  '(?:[^']++|'')*+' | "(?:[^"]++|"")*+" | `(?:[^`]++|``)*+` | \[[^\]]*\] )
+    | (?P<open>    ['"`\[].* )
     | (?P<number>  0[xX][0-9A-Fa-f]+ | (?:[0-9]|\.[0-9])[A-Za-z0-9_.$\x80-\U0010ffff]* )
     | (?P<word>    [A-Za-z_\x80-\U0010ffff][A-Za-z0-9_$\x80-\U0010ffff]* )
     | (?P<named>   [:@\#$](?:[A-Za-z0-9_$\x80-\U0010ffff]|::)*\(? )
@@ -57,7 +57,7 @@ def split(sql: str) -> list[Token]:
         if ended:
             raise errors.Refused("several statements in one text; send them one by one, or as a script")
         if kind == "open":
-            raise errors.Refused(f"the statement ends inside {text} quotes")
+            raise errors.Refused(f"the statement ends inside {text[0]} quotes")
         if kind == "word" and text.isascii():
             text = text.upper()  # Only ASCII: upper() would turn the name "ſelect", with a long s, into SELECT.
         elif kind == "quoted":
@@ -83,20 +83,34 @@ def split_script(text: str) -> Iterator[str]:
 
 def _scan(text: str) -> Iterator[tuple[re.Match[str], bool]]:
     """Yield each token that is not space, and whether it is a semicolon that ends a statement."""
-    head: list[str] = []
-    before = last = ""
+    end = StatementEnd()
     for match in _TOKEN.finditer(text):
-        if match.lastgroup == "space":
-            continue
-        token = match[0].upper() if match.lastgroup == "word" and match[0].isascii() else match[0]
+        if match.lastgroup != "space":
+            yield match, end.is_reached_by(match[0])
+
+
+class StatementEnd:
+    """Finds the semicolons that end a statement. Pass it every token that is not space or a comment."""
+
+    def __init__(self) -> None:
+        self._head: list[str] = []
+        self._last = ("", "")
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether a statement has begun, and has not ended."""
+        return bool(self._head)
+
+    def is_reached_by(self, token: str) -> bool:
+        token = token[:16].upper() if token.isascii() else "?"  # Only keywords matter here.
         # A trigger's own statements end with semicolons too. Only "; END ;" ends the trigger.
-        ends = token == ";" and ((before, last) == (";", "END") or not _TRIGGER.match(" ".join(head)))
+        ends = token == ";" and (self._last == (";", "END") or not _TRIGGER.match(" ".join(self._head)))
         if ends:
-            head.clear()
-        elif len(head) < 4:
-            head.append(token)
-        before, last = last, token
-        yield match, ends
+            self._head.clear()
+        elif len(self._head) < 4:
+            self._head.append(token)
+        self._last = self._last[1], token
+        return ends
 
 
 def quoted(name: str) -> str:

@@ -30,6 +30,7 @@ class ClusterView:
 
     `answers` has the other controllers' recent answers, by id. `own` is what this controller answers to them.
     `outdated` are the controllers that have not answered since the leader changed: they may name the previous one.
+    `last_answers` and `absences` are those of `PeerWatch`.
     """
 
     identity: Identity | None = None
@@ -38,6 +39,8 @@ class ClusterView:
     remembered_role: str = ""
     own: Answer = field(default_factory=lambda: Answer(accepted=True))
     outdated: frozenset[str] = frozenset()
+    last_answers: Mapping[str, Answer] = field(default_factory=dict)
+    absences: Mapping[str, str] = field(default_factory=dict)
 
     @cached_property
     def leader(self) -> str:

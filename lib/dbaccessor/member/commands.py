@@ -18,6 +18,7 @@ from dataclasses import dataclass
 import msgspec
 
 from dbaccessor import errors, naturalorder
+from dbaccessor.database.connectors import Connector
 from dbaccessor.dqlite import quorum
 from dbaccessor.dqlite.connection import Role
 from dbaccessor.dqlite.localnode import LocalNode
@@ -36,8 +37,9 @@ from dbaccessor.policy import forcedrebuild
 from dbaccessor.policy.actions import Reconfigure
 from dbaccessor.policy.decide import restart_problem
 from dbaccessor.schema.namespaces import Databases
-from dbaccessor.state.identity import Identity
+from dbaccessor.state.identity import Identity, controller_of
 from dbaccessor.state.store import Store
+from dbaccessor.status import Absence
 
 log = logging.getLogger(__name__)
 
@@ -57,6 +59,7 @@ class Commands:
     presence: Presence
     own: OwnNode
     peers: PeerWatch
+    connector: Connector
     databases: Databases
     monitor: Monitor
     executor: Executor
@@ -69,9 +72,12 @@ class Commands:
         # The error after which only a new process can continue, else None. A command sets it, and the worker raises it.
         self.failure: RuntimeError | None = None
 
-    async def stop(self) -> None:
+    async def stop(self, absence: Absence = "stop") -> None:
         """Hand leadership and vote to other members, and stop the node. The caller then cancels `Worker.run`."""
         self.departure.stopping = True
+        if self.own.running:
+            self.monitor.publish()  # Until this node is `retiring`, the others would take its answers for its return.
+            await self.peers.announce(absence)
         async with self.acting:
             self.status_record.set_state("stopped", "it was told to stop")
             self.databases.close()
@@ -177,13 +183,37 @@ class Commands:
             return Outcome(True, f"{done} (epoch {now.epoch}), but it does not run yet: {problem}; see its status")
         return Outcome(True, done)
 
-    async def switch_over(self) -> Outcome:
-        """Hand leadership to another voter. The outcome names the new leader, or says why there is none."""
+    async def switch_over(self, target: str | None = None) -> Outcome:
+        """Hand leadership to another voter. The outcome names the new leader, or says why there is none.
+
+        `target` is a controller's id or its unit. Without it, this node must be the leader.
+        """
         try:
+            if target is not None:
+                return await self._switch_to(target)
             heir = await self.give_leadership_away()
         except (errors.DbAccessorError, OSError) as error:
             return Outcome(False, f"leadership was not handed over: {error}")
         return Outcome(bool(heir), f"{heir} leads now" if heir else "no other voter could keep the leadership")
+
+    async def _switch_to(self, target: str) -> Outcome:
+        view, units = self.monitor.cluster_view(), self.roster.conf.units if self.roster.conf is not None else {}
+        members = {controller_of(member.name): member for member in view.members}
+        heir = members.get(next((i for i, unit in units.items() if unit == target), target))
+        if not view.leader:
+            return Outcome(False, "the cluster has no leader: see `hactl status`")
+        if heir is not None and heir.name == view.leader:
+            return Outcome(True, f"{heir.name} leads already")
+        sound = view.alive - view.ailing.keys()
+        fit = {i: m for i, m in members.items() if m.role is Role.VOTER and m.dqlite_id in sound}
+        if heir is None or heir not in fit.values():
+            choices = ", ".join(units.get(i, i) for i in naturalorder.sort(fit))
+            return Outcome(False, f"{target} is no sound voter of this cluster; choose one of {choices}")
+        deadline = asyncio.get_running_loop().time() + _PATIENCE_SECONDS
+        with closing(await self.connector.to_member(view.leader, deadline=deadline)) as connection:
+            log.info("handing leadership to %s", heir.name)
+            await connection.transfer(heir.dqlite_id)
+        return Outcome(True, f"{heir.name} leads now")
 
     async def give_leadership_away(self) -> str:
         """Hand leadership over. Return the new leader, "" if none could keep it. Raises DbAccessorError or OSError."""

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from dbaccessor import naturalorder
+from dbaccessor import __version__, naturalorder
 from dbaccessor.dqlite.roles.manager import RoleManager
 from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.member.ownnode import OwnNode
@@ -22,6 +22,7 @@ from dbaccessor.state.diskhealth import Disk
 from dbaccessor.state.identity import Identity
 from dbaccessor.state.startpermit import StartPermit
 from dbaccessor.state.store import Store
+from dbaccessor.status import Workers
 
 
 @dataclass(kw_only=True)
@@ -38,6 +39,7 @@ class Monitor:
     departure: Departure
     start_permit: StartPermit
     cluster_view: Callable[[], ClusterView]
+    workers: Callable[[], Workers]
 
     def __post_init__(self) -> None:
         self._log_end = LogEnd(self.store.data_dir)
@@ -62,6 +64,7 @@ class Monitor:
         """Update what this controller tells other controllers about itself."""
         running, end = self.own.running, self._log_end.of(self.identity, running=self.own.running)
         leader = self.cluster_view().leader if running else ""
+        health = self.roles.health
         state = Answer(
             accepted=True,
             holds_data=running or self.store.has_files(),
@@ -72,7 +75,9 @@ class Monitor:
             empty=end.empty,
             ailing=self.disk.problem,
             retiring=self.departure.stopping or self.departure.leaving,
-            roles=RolesReport(self.roles.health.lagging, self.roles.pending, self.roles.health.left_behind),
+            roles=RolesReport(health.lagging, self.roles.pending, health.left_behind, health.lags),
+            version=__version__,
+            workers=self.workers(),
             copied=self._copied(),
         )
         self.presence.publish(state)

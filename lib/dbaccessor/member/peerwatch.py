@@ -8,6 +8,7 @@ was stopped, or the machine suspended), and the silence of every controller is t
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -15,7 +16,7 @@ from dataclasses import dataclass
 from dbaccessor import naturalorder, ticks
 from dbaccessor.dqlite.raft.raftlog import LastEntry
 from dbaccessor.network.dial import Conversation, Dialer, DialError, Distrusted
-from dbaccessor.network.preamble import Answer
+from dbaccessor.network.preamble import Answer, Hello
 from dbaccessor.policy.situation import Peer
 
 _FRESH_ROUNDS = 3
@@ -25,6 +26,9 @@ _QUESTIONS = 3
 _OWN_DELAY_SECONDS = 0.25
 # If a round begins this much too late, this process was stopped, or the machine was suspended.
 _PAUSE_SECONDS = 1.0
+# A controller that has announced a restart or a stop counts as failed after this time. A hold has no limit.
+_ABSENCE_SECONDS = 60.0
+_ANNOUNCE_SECONDS = 0.25
 
 
 @dataclass
@@ -37,6 +41,8 @@ class _Record:
     unanswered: int = 0
     problem: str = ""
     distrusted: bool = False
+    absence: str = ""
+    absent_since: float = float("-inf")
 
 
 class PeerWatch:
@@ -111,9 +117,26 @@ class PeerWatch:
         fresh = self.answers()
         return tuple(self._peer(i, r, fresh.get(i), cluster_uuid, now) for i, r in self._in_order())
 
-    def record_call(self, controller_id: str) -> None:
+    def last_answers(self) -> dict[str, Answer]:
+        """Return the last answer of each controller, however old it is."""
+        return {i: record.answer for i, record in self._records.items() if record.answer is not None}
+
+    def absences(self) -> dict[str, str]:
+        """Return the absences that controllers have announced, and have not returned from."""
+        since = time.monotonic() - _ABSENCE_SECONDS
+        return {i: r.absence for i, r in self._records.items() if r.absence == "hold" or r.absent_since > since}
+
+    async def announce(self, absence: str) -> None:
+        """Tell all controllers that this one is about to stop. Only their status depends on it, so wait briefly."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_ANNOUNCE_SECONDS):
+                await asyncio.gather(*(self._dialer.announce(ip, absence) for ip in self._targets().values()))
+
+    def record_call(self, hello: Hello) -> None:
         """Restart the silence timer of a controller that has connected to us. This does not count as an answer."""
-        record = self._records.get(controller_id)
+        record = self._records.get(hello.controller_id)
+        if record is not None and hello.absence:
+            record.absence, record.absent_since = hello.absence, time.monotonic()
         if record is not None and record.silent_since is not None:
             self._loop.call_soon_threadsafe(_begin_anew, record)
 
@@ -129,7 +152,7 @@ class PeerWatch:
             silent = None if record.silent_since is None else now - record.silent_since
             if silent is not None and record.unanswered < _QUESTIONS:
                 silent = 0.0
-            return Peer(controller_id, silent_seconds=silent)
+            return Peer(controller_id, silent_seconds=silent, absence=self.absences().get(controller_id, ""))
         same = bool(answer.cluster_uuid) and answer.cluster_uuid == uuid
         return Peer(
             controller_id,
@@ -171,6 +194,8 @@ class PeerWatch:
             return
         record.answer, record.asked_at, record.answered_at = answer, asked_at, time.monotonic()
         record.silent_since, record.unanswered, record.problem = None, 0, ""
+        if answer.running and not answer.retiring and asked_at > record.absent_since:
+            record.absence, record.absent_since = "", float("-inf")
 
     @staticmethod
     def _silent(record: _Record, since: float, problem: str) -> None:

@@ -25,7 +25,7 @@ from dbaccessor.network.dial import AddressBook, Dialer
 from dbaccessor.policy import remedies
 from dbaccessor.state.diskhealth import Disk
 from dbaccessor.state.identity import Identity, Known, controller_of
-from dbaccessor.status import NOT_HA, Cluster, Conf, Health, without_node_ids
+from dbaccessor.status import NOT_HA, Cluster, Conf, Health, Workers, without_node_ids
 from dbaccessor.status import Member as ShownMember
 
 
@@ -38,6 +38,7 @@ class StatusDocument:
     wal: WalWatch
     status_record: StatusRecord
     cluster_view: Callable[[], ClusterView]
+    workers: Callable[[], Workers] = Workers
 
     def build(self) -> dict[str, Any]:
         """Return the worker's part of the status document. Call this on the worker's loop."""
@@ -46,7 +47,8 @@ class StatusDocument:
         section = None
         if view.identity is not None:
             verdict = _verdict(view, view.identity, conf, status_record["waits"], running=self.own.running)
-            section = _section(view, view.identity, verdict, self.dialer.book, self.roster.known.dropped)
+            units = conf.units if conf is not None else {}
+            section = _section(view, view.identity, verdict, self.dialer.book, self.roster.known.dropped, units)
         in_force = Conf(problem=self.roster.conf_problem)
         if conf is not None:
             in_force = Conf(
@@ -64,6 +66,7 @@ class StatusDocument:
             "certificate-expiry": expiry.isoformat() if expiry is not None else None,
             "conf": msgspec.to_builtins(in_force),
             "cluster": msgspec.to_builtins(section),
+            "workers": msgspec.to_builtins(self.workers()),
         }
 
 
@@ -87,16 +90,19 @@ def _verdict(
             return "no-quorum", wait["reason"], wait["remedy"]
         if absent and not quorum.has_quorum(members, view.alive):
             missing = [controller_of(m.name) for m in absent]
-            return "no-quorum", *remedies.no_quorum(conf, missing, missing)
+            return "no-quorum", *remedies.no_quorum(conf, missing, missing, view.absences)
         return "no-quorum", "", ""  # With a quorum, an election needs no help.
     if rivals := naturalorder.sort(view.rivals):
         return "degraded", *remedies.split(rivals)
     ailments = [f"controller {controller_of(m.name)}: {ailing[m.dqlite_id]}" for m in members if m.dqlite_id in ailing]
     if silent := [controller_of(m.name) for m in absent if m.dqlite_id not in ailing]:
-        problem, remedy = remedies.silence(conf, silent)
+        problem, remedy = remedies.silence(conf, silent, view.absences)
         return "degraded", problem, "; ".join(filter(None, [remedy, *ailments]))
     if ailments:
         return "degraded", "", "; ".join(ailments)
+    for member in members:
+        if problem := view.running[member.dqlite_id].workers.problem or "":
+            return "degraded", f"controller {controller_of(member.name)}: {problem}", "see `hactl engine` there"
     if off_target := quorum.off_target(members):
         return "degraded", "", f"the roles are still changing: {without_node_ids(view.roles.pending) or off_target}"
     if len(members) <= 2:
@@ -105,11 +111,17 @@ def _verdict(
 
 
 def _section(
-    view: ClusterView, identity: Identity, verdict: tuple[Health, str, str], book: AddressBook, dropped: Iterable[Known]
+    view: ClusterView,
+    identity: Identity,
+    verdict: tuple[Health, str, str],
+    book: AddressBook,
+    dropped: Iterable[Known],
+    units: Mapping[str, str],
 ) -> Cluster:
     members = sorted(view.members, key=lambda m: naturalorder.key(m.name))
     health, problem, advice = verdict
-    leader, ailing, ids, domains, addresses = view.leader, view.ailing, view.alive, view.domains, book.addresses
+    leader, ailing, ids, addresses = view.leader, view.ailing, view.alive, book.addresses
+    lags, last = dict(view.roles.lags), {a.dqlite_id: a for a in view.last_answers.values()} | view.running
     may_lose = quorum.may_lose(members, ids - ailing.keys()) if leader else 0
     return Cluster(
         uuid=identity.cluster_uuid,
@@ -132,7 +144,11 @@ def _section(
                 leader=m.name == leader,
                 answers=m.dqlite_id in ids,
                 here=m.dqlite_id == identity.dqlite_id,
-                failure_domain=domains.get(m.dqlite_id, ""),
+                failure_domain=last[m.dqlite_id].failure_domain if m.dqlite_id in last else "",
+                version=last[m.dqlite_id].version if m.dqlite_id in last else "",
+                unit=units.get(controller_of(m.name), ""),
+                lag=lags.get(m.dqlite_id),
+                absence="" if m.dqlite_id in ids else view.absences.get(controller_of(m.name), ""),
                 problem=ailing.get(m.dqlite_id, ""),
             )
             for m in members

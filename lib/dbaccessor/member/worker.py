@@ -47,7 +47,7 @@ from dbaccessor.member.ownnode import OwnNode
 from dbaccessor.member.peerwatch import PeerWatch
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure, Problems, StatusRecord
-from dbaccessor.network.preamble import MembershipRequest, Outcome
+from dbaccessor.network.preamble import Hello, MembershipRequest, Outcome
 from dbaccessor.network.presence import Presence
 from dbaccessor.policy import actions, decide
 from dbaccessor.schema.namespaces import CONTROLLER, Databases
@@ -56,6 +56,7 @@ from dbaccessor.state.diskhealth import Disk
 from dbaccessor.state.identity import Identity
 from dbaccessor.state.startpermit import StartPermit
 from dbaccessor.state.store import Store
+from dbaccessor.status import Workers
 from dbaccessor.tls import tlsfiles
 
 log = logging.getLogger(__name__)
@@ -71,7 +72,7 @@ class Worker:
     `application` is the version of the program that embeds this package. Each controller writes its version into the
     database, where the others read it. The attribute `databases` holds the cluster's databases, and `commands` carries
     out what operators and the service manager want. For `start_permit` see `dbaccessor.state.startpermit`.
-    `request_hook` asks the charm to run a hook.
+    `request_hook` asks the charm to run a hook. `workers` returns the state of the program's own workers.
     """
 
     def __init__(
@@ -80,6 +81,7 @@ class Worker:
         application: int = 0,
         start_permit: Path | None = None,
         request_hook: Callable[[], None] = lambda: None,
+        workers: Callable[[], Workers] = Workers,
     ) -> None:
         self._loop = asyncio.get_running_loop()
         self._conf_due = self._retry_at = 0.0
@@ -144,6 +146,7 @@ class Worker:
             departure=departure,
             start_permit=StartPermit(start_permit, store.data_dir),
             cluster_view=view,
+            workers=workers,
         )
         self._executor = Executor(
             store=store,
@@ -163,6 +166,7 @@ class Worker:
             presence=presence,
             own=own,
             peers=peers,
+            connector=connector,
             databases=self.databases,
             monitor=monitor,
             executor=self._executor,
@@ -176,7 +180,14 @@ class Worker:
 
         # What others are told.
         self._document = statusdocument.StatusDocument(
-            roster=roster, dialer=dialer, own=own, disk=disk, wal=wal, status_record=status_record, cluster_view=view
+            roster=roster,
+            dialer=dialer,
+            own=own,
+            disk=disk,
+            wal=wal,
+            status_record=status_record,
+            cluster_view=view,
+            workers=workers,
         )
         self.charm_hooks = CharmHooks(
             store=store,
@@ -211,8 +222,9 @@ class Worker:
         presence, role = self._presence, self._roster.known.members.role
         # The other members hear of a new leader within one heartbeat.
         outdated = self._peers.asked_before(self._own.leader_since + presence.dialer.timing.heartbeat_seconds)
-        answers = self._peers.answers()
-        return ClusterView(presence.identity, self._own.probe, answers, role, presence.proxy.facts, outdated)
+        answers, last, absences = self._peers.answers(), self._peers.last_answers(), self._peers.absences()
+        facts = presence.proxy.facts
+        return ClusterView(presence.identity, self._own.probe, answers, role, facts, outdated, last, absences)
 
     async def _look(self) -> ClusterView:
         cluster_view = await self._monitor.look()
@@ -293,8 +305,8 @@ class Worker:
             if self._roster.read_conf():
                 self._peers.ask_now()
 
-    def _on_call(self, controller_id: str) -> None:
-        self._peers.record_call(controller_id)
+    def _on_call(self, hello: Hello) -> None:
+        self._peers.record_call(hello)
 
     async def _on_request(self, request: MembershipRequest) -> Outcome:
         """Carry out a membership request on the worker's loop. The proxy calls this on its own loop."""

@@ -112,6 +112,15 @@ class Dialer:
         with contextlib.closing(Conversation(self, ip)) as conversation:
             return await conversation.ask(entry)
 
+    async def announce(self, ip: str, absence: str) -> None:
+        """Tell the controller at `ip` that this one is about to stop. A failure is ignored. Has no deadline."""
+        with contextlib.suppress(OSError, EOFError):
+            opened = await self._open(ip, None)
+            try:
+                await self._greet(*opened, Hello(purpose="identity", absence=absence, **vars(self.caller)))
+            finally:
+                transports.abort(opened[0][1].transport)
+
     async def open_client(self, name: str, token: int = 0) -> Streams:
         """Return a stream to the Dqlite node `name`. A failure raises DialError, or OSError for the local node."""
         if name == self.caller.name:

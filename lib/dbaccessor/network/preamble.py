@@ -29,6 +29,7 @@ from dbaccessor.dqlite.localnode import MemberFact
 from dbaccessor.dqlite.raft.logcomparison import Entry
 from dbaccessor.dqlite.raft.raftlog import LastEntry
 from dbaccessor.state.identity import Epoch
+from dbaccessor.status import Workers
 from dbaccessor.tls.tlscontext import Peer
 
 MAGIC = b"HAC1"
@@ -66,7 +67,8 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
     A caller of another version may send a `purpose` that this version does not know. `entry` is the index of the log
     entry that the Answer must describe, or 0. `token` names a client's connection, so that the proxy can interrupt its
-    query when the connection ends (`dbaccessor.dqlite.workarounds.interrupts`).
+    query when the connection ends (`dbaccessor.dqlite.workarounds.interrupts`). `absence` announces that the caller
+    is about to stop (`dbaccessor.status.Absence`).
     """
 
     purpose: str
@@ -78,6 +80,7 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     request: MembershipRequest | None = None
     entry: int = 0
     token: int = 0
+    absence: str = ""
 
 
 class RolesReport(msgspec.Struct, frozen=True, rename="kebab"):
@@ -86,6 +89,7 @@ class RolesReport(msgspec.Struct, frozen=True, rename="kebab"):
     lagging: frozenset[int] = frozenset()
     pending: str = ""
     left_behind: frozenset[int] = frozenset()
+    lags: tuple[tuple[int, int], ...] = ()
 
 
 class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
@@ -128,6 +132,8 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     failure_domain: str = ""
     roles: RolesReport | None = None
     copied: bool = False
+    version: str = ""
+    workers: Workers = Workers()
     # In the JSON, this field is still called "bereft-at", because earlier versions know only that name.
     log_end_without_leader: LastEntry | None = msgspec.field(default=None, name="bereft-at")
     entry: Entry | None = None

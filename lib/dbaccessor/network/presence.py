@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 class Presence:
     """Owns this controller's identity, dialers and proxy. Use it on the worker's loop, unless a method says otherwise.
 
-    The proxy's loop calls `on_request` to carry out a membership request, and `on_member` with the id of each
+    The proxy's loop calls `on_request` to carry out a membership request, and `on_member` with the Hello of each
     known controller that connects and is in this node's epoch. `wake` is called when the worker has to decide again.
     `Proxy` describes the keyword arguments.
     """
@@ -42,7 +42,7 @@ class Presence:
     def __init__(
         self,
         on_request: Callable[[MembershipRequest], Awaitable[Outcome]],
-        on_member: Callable[[str], None],
+        on_member: Callable[[Hello], None],
         wake: Callable[[], None],
         credentials: Path,
         *,
@@ -197,7 +197,7 @@ class Presence:
         if hello.controller_id in self.targets():
             self.dialer.saw(hello.controller_id)
             if hello.epoch == identity.epoch:
-                self._on_member(hello.controller_id)
+                self._on_member(hello)
         elif hello.epoch == identity.epoch and hello.controller_id not in ("", identity.controller_id):
             self.strangers |= {hello.controller_id}
         self._hear(hello.cluster_uuid, hello.epoch)

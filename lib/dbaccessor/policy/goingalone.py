@@ -106,7 +106,8 @@ def _configuration_names_others(view: View, conf: ControllerConf) -> Wait | None
         # The message also lists silent peers that are missing from the configuration, unless they have departed.
         asked = named | {p.controller_id for p in view.peers} - set(conf.departed)
         silent = [i for i in asked if not view.peer(i).answers]
-        return Wait("leader", *remedies.no_quorum(conf, silent, [controller_of(name) for name in view.members]))
+        members, absences = [controller_of(name) for name in view.members], {i: view.peer(i).absence for i in silent}
+        return Wait("leader", *remedies.no_quorum(conf, silent, members, absences))
     # Require a configuration newer than the last join, or it might omit the controller that joined. Accept the same
     # generation if the configuration names all controllers that joined in it: they have no data, as checked above.
     names_all = bool(view.recorded_by) and set(view.recorded_by) <= conf.others.keys()

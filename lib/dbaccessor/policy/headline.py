@@ -43,7 +43,12 @@ def _controller(status: Mapping[str, Any]) -> Line:
         return Line("blocked" if blocked else "waiting", without_node_ids(next(filter(None, text))))
     if blocked:
         return Line("blocked", notes[0])
-    return Line("active", "; ".join([_own_part(cluster), *notes[:1]]))
+    workers = status.get("workers", {})
+    if workers.get("problem"):
+        return Line("blocked", _sentence(workers["problem"], "see `hactl engine`"))
+    if not workers.get("ready", True):
+        return Line("waiting", "the workers are opening their databases")
+    return Line("active", "; ".join(filter(None, [_own_part(cluster), *notes[:1], workers.get("note")])))
 
 
 def _own_part(cluster: Mapping[str, Any]) -> str:

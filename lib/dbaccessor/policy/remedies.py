@@ -7,7 +7,7 @@ the name of a Juju application, a charm has written it.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -15,6 +15,11 @@ from dbaccessor import naturalorder
 from dbaccessor.conf import ControllerConf
 
 RECOVER: Final = "hactl recover"  # This command works on files, so it is a remedy with or without a charm.
+_ABSENT: Final = {
+    "restart": "is restarting",
+    "hold": "is stopped on purpose",
+    "stop": "does not answer: it was shut down, and may be restarting",
+}
 
 
 @dataclass(frozen=True)
@@ -68,20 +73,28 @@ SERVICE: Final = Remedies(
 )
 
 
-def silence(conf: ControllerConf | None, silent: Collection[str]) -> tuple[str, str]:
+def silence(conf: ControllerConf | None, silent: Collection[str], absences: Mapping[str, str] = {}) -> tuple[str, str]:
     """Return what is wrong if these controllers do not answer, and the remedy, "" if there is none.
 
     A controller whose unit is being removed cannot be revived, so it is named only if no other controller is silent.
     """
     leaving = (*conf.departed, *conf.leaving) if conf is not None else ()
-    if missing := naturalorder.sort(i for i in silent if i not in leaving):
+    staying = naturalorder.sort(i for i in silent if i not in leaving)
+    if missing := [i for i in staying if not absences.get(i)]:
         verb = "does" if len(missing) == 1 else "do"
         return f"controller {', '.join(missing)} {verb} not answer", of(conf).revive(missing)
+    if staying:
+        units = conf.units if conf is not None else {}
+        held = " ".join(units.get(i, "UNIT") for i in staying if absences[i] == "hold")
+        problem = "; ".join(f"controller {i} {_ABSENT.get(absences[i], _ABSENT['stop'])}" for i in staying)
+        return problem, f"to start it: juju run {held} start-service" if held else ""
     verb = "is" if len(silent) == 1 else "are"
     return f"controller {', '.join(naturalorder.sort(silent))} {verb} being removed", ""
 
 
-def no_quorum(conf: ControllerConf | None, silent: Collection[str], members: Collection[str]) -> tuple[str, str]:
+def no_quorum(
+    conf: ControllerConf | None, silent: Collection[str], members: Collection[str], absences: Mapping[str, str] = {}
+) -> tuple[str, str]:
     """Return a problem and its remedy, for a cluster that has no quorum because `silent` controllers do not answer.
 
     A silent controller that is not in `members` has not joined yet, so it is reported as starting, not as failed.
@@ -89,7 +102,7 @@ def no_quorum(conf: ControllerConf | None, silent: Collection[str], members: Col
     if not silent:
         return "no quorum, though every controller that was not removed answers", of(conf).rebuild
     if lost := [i for i in silent if i in members]:
-        reason, remedy = silence(conf, lost)
+        reason, remedy = silence(conf, lost, absences)
         return f"no quorum: {reason}", remedy
     verb = "has" if len(silent) == 1 else "have"
     return f"no quorum until controller {', '.join(naturalorder.sort(silent))} {verb} started", ""

@@ -62,6 +62,7 @@ class Peer:
     - `name`: its node's raft name
     - `votes`: whether it is a voter according to its own log; None if the log does not say
     - `copied`: its data directory is a copy, so its node does not start in this epoch
+    - `absence`: what it announced before it went silent (`dbaccessor.status.Absence`). This only words the status
     """
 
     controller_id: str
@@ -78,6 +79,7 @@ class Peer:
     name: str = ""
     votes: bool | None = None
     copied: bool = False
+    absence: str = ""
 
 
 @dataclass(frozen=True)

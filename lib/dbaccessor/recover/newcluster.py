@@ -140,6 +140,19 @@ def begin_anew(
         raise CannotRecover(f"{failure}, and nothing was changed: {error}") from error
 
 
+def outcome_in(state_dir: Path) -> Callable[[], str]:
+    """Return a function that says whether `begin_anew` has replaced this directory's data since now."""
+    highest = diskchanges.highest_epoch(state_dir)
+
+    def outcome() -> str:
+        with contextlib.suppress(NewerFile, OSError):
+            if (identity := Store(state_dir).identity()) is not None and identity.epoch.number > highest:
+                return f"the data in {state_dir} was replaced, in epoch {identity.epoch}; the old data is in aside/"
+        return "nothing was changed"
+
+    return outcome
+
+
 def supersede(others: Sequence[Candidate], winner: Identity) -> None:
     """Mark the other state directories as superseded by the new epoch, so that no node starts on their present data.
 

@@ -22,9 +22,13 @@ from dbaccessor import errors
 from dbaccessor.database.transaction import Transaction, check_references
 from dbaccessor.dqlite import statements, tokens
 from dbaccessor.dqlite.tokens import quoted as quoted
+from dbaccessor.text import reader
 
-_FILE: Final = re.compile(r"(\d{4})-[\w-]+\.sql")
-_NEEDS: Final = re.compile(r"--[ \t]*needs version ([0-9]+)[ \t\r]*(?:\n|\Z)")
+_FILE: Final = re.compile(r"(\d{4})-[\w-]+\.sql", re.IGNORECASE)
+# Some editors append .txt. Such a file is refused, so that no patch is left out in silence.
+_MEANT_AS_PATCH: Final = re.compile(r"[^.].*\.sql(\.txt)?", re.IGNORECASE)
+_MAX_PATCH_BYTES: Final = 64 << 20
+_NEEDS: Final = re.compile(r"\s*--[ \t]*needs version ([0-9]+)[ \t\r]*(?:\n|\Z)")
 # Matches misspelled "needs version" comments, so that `parse` can reject them. Otherwise the patch would not wait for
 # older controllers to be upgraded.
 _MEANT: Final = re.compile(r"needs?[\W_]*version", re.IGNORECASE)
@@ -56,9 +60,9 @@ class Patch:
 
 
 def load(folder: Path | Traversable) -> tuple[Patch, ...]:
-    """Return the patches of a folder in order. Raises ValueError if names or numbers are wrong."""
-    files = sorted((f for f in folder.iterdir() if f.name.endswith(".sql")), key=lambda f: f.name)
-    patches = tuple(parse(file.name, file.read_text()) for file in files)
+    """Return the patches of a folder in order. Raises ValueError if a name, number or encoding is wrong."""
+    files = sorted((f for f in folder.iterdir() if _MEANT_AS_PATCH.fullmatch(f.name)), key=lambda f: f.name)
+    patches = tuple(parse(file.name, reader.read(file, _MAX_PATCH_BYTES)) for file in files)
     check_numbers(patches)
     return patches
 

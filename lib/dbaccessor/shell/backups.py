@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import cast
 
-from dbaccessor import errors, files
+from dbaccessor import __version__, errors, files
 from dbaccessor.backup import archive, backupstream, restoring, sqlitefiles
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.database.confirm import Confirmer
@@ -26,6 +26,7 @@ from dbaccessor.epoch import Epoch
 from dbaccessor.recover import newcluster
 from dbaccessor.schema import namespaces
 from dbaccessor.schema.namespaces import OWN_TABLES, Databases
+from dbaccessor.shell import interrupts
 
 
 @dataclass(frozen=True)
@@ -38,6 +39,8 @@ class Target:
 
 
 def back_up(directory: Path, file: Path) -> str:
+    before = files.stamp(file)
+    interrupts.describe(lambda: interrupts.UNCHANGED if files.stamp(file) == before else f"{file} was written")
     manifest = asyncio.run(_back_up(directory, file, None))
     return f"{file} has the databases {', '.join(entry.name for entry in manifest.databases)}, and is checked"
 
@@ -56,12 +59,14 @@ def export(directory: Path, file: Path, database: str) -> str:
             raise errors.Refused(f"{database} cannot be exported: {error}") from error
         unpacked.chmod(0o600)
         files.sync(unpacked)
+        interrupts.defer()
         unpacked.rename(file)
     return f"{file} is a plain SQLite file with the content of {database}"
 
 
 def restore(directory: Path, file: Path, target: Target) -> str:
     _prepare(directory, target)
+    interrupts.describe(newcluster.outcome_in(directory))
     with newcluster.owning([directory]):
         done = restoring.restore(
             file,
@@ -127,5 +132,5 @@ def _manifest(member: str, cluster: str, epoch: Epoch) -> Manifest:
     made = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
     library = native.load().version
     return Manifest(
-        made=made, version="0", dqlite_version=library, controller_id=member, cluster_uuid=cluster, epoch=epoch
+        made=made, version=__version__, dqlite_version=library, controller_id=member, cluster_uuid=cluster, epoch=epoch
     )

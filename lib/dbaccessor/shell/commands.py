@@ -6,12 +6,13 @@ import argparse
 import sys
 from pathlib import Path
 
-from dbaccessor import dbapi, errors
+from dbaccessor import __version__, dbapi, errors
 from dbaccessor.backup.archive import BadArchive
 from dbaccessor.dbapi.connecting import DEFAULT_DATABASE
 from dbaccessor.plaintext import plain
 from dbaccessor.recover.newcluster import CannotRecover
-from dbaccessor.shell import backups, sql, statusview
+from dbaccessor.shell import backups, interrupts, sql, statusview
+from dbaccessor.text.reader import Unreadable
 
 _FAILED, _NO_QUORUM = 1, 4
 
@@ -25,13 +26,14 @@ def main(arguments: list[str] | None = None) -> int:
     if rest:
         parser.error(f"unrecognized arguments: {' '.join(rest)}")
     try:
-        return _carry_out(options)
+        with interrupts.reported():
+            return _carry_out(options)
     except (errors.NotReady, dbapi.Unavailable) as error:
         return _fail(error, _NO_QUORUM)
     except (errors.DbAccessorError, dbapi.Error, BadArchive, CannotRecover, OSError) as error:
         return _fail(error, _FAILED)
-    except KeyboardInterrupt:
-        return _fail("interrupted; a change that was under way may have been made", _FAILED)
+    except (interrupts.Interrupted, Unreadable) as error:
+        return _fail(error, _FAILED)
 
 
 def _fail(error: object, status: int) -> int:
@@ -66,6 +68,7 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="dbaccessor", description="Operate a service that embeds a replicated SQLite."
     )
+    parser.add_argument("--version", action="version", version=f"dbaccessor {__version__}")
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
 
     def add(name: str, what: str, file: str = "") -> argparse.ArgumentParser:

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import contextlib
+import io
 import json
-import sqlite3
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 from dbaccessor import dbapi, errors
-from dbaccessor.dqlite import statements, tokens
+from dbaccessor.dqlite import statements
 from dbaccessor.plaintext import plain
-from dbaccessor.shell import table
+from dbaccessor.shell import interrupts, sqlscript, table
+from dbaccessor.text import reader
 
+_MAX_STATEMENT_CHARACTERS = 256 << 20
 _COMMANDS = {
     ".tables": "SELECT name FROM sqlite_schema WHERE type IN ('table', 'view') ORDER BY name",
     ".schema": "SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY rowid",
@@ -28,17 +30,21 @@ class Shell:
         self._database = database
         self._may_write = may_write
         self._as_json = as_json
+        self._done = 0
 
     def run(self, script: str | None) -> None:
         """Run `script`, or else what comes from stdin. Only on a terminal does the shell go on after an error."""
         with contextlib.closing(self._connection):
             if script is not None or not sys.stdin.isatty():
-                self._run_script(sys.stdin.read() if script is None else script)
+                limit = _MAX_STATEMENT_CHARACTERS
+                lines = reader.lines(sys.stdin.buffer, "stdin", limit) if script is None else io.StringIO(script)
+                for text in sqlscript.statements(lines, limit):
+                    self._run(text)
             else:
                 print(f"End each statement with a semicolon. There are also {', '.join(_COMMANDS)}, and Ctrl-D.")
                 for typed in self._typed():
                     try:
-                        self._run_script(typed)
+                        self._run(typed)
                     except (errors.DbAccessorError, dbapi.Error) as error:
                         print(plain(str(error)), file=sys.stderr)
             if self._connection.in_transaction:
@@ -47,20 +53,24 @@ class Shell:
     def _typed(self) -> Iterator[str]:
         with contextlib.suppress(ImportError):
             import readline  # noqa: F401 -- importing it gives input() its history and keys.
-        text = ""
+        splitter = sqlscript.Splitter(_MAX_STATEMENT_CHARACTERS)
         with contextlib.suppress(EOFError):
             while True:
-                text += input("… " if text.strip() else f"{self._database}> ") + "\n"
-                if text.lstrip().startswith(".") or sqlite3.complete_statement(text):
-                    yield text
-                    text = ""
+                yield from splitter.feed(input("… " if splitter.pending else f"{self._database}> ") + "\n")
 
-    def _run_script(self, script: str) -> None:
-        for text in tokens.split_script(script):
-            sql = _COMMANDS.get(text, text)
-            if not self._may_write and (statement := statements.read(sql)).kind is not statements.Kind.READ:
+    def _run(self, text: str) -> None:
+        sql = _COMMANDS.get(text.rstrip("; "), text)
+        statement = statements.read(sql)
+        if statement.kind is not statements.Kind.READ:
+            if not self._may_write:
                 raise errors.Refused(f"{statement.verb} may change something: to allow that, add --write")
-            self._show(self._connection.execute(sql))
+            interrupts.defer()
+        self._show(self._connection.execute(sql))
+        self._done += 1
+        if self._may_write:
+            undone = ", but the open transaction was rolled back" if self._connection.in_transaction else ""
+            outcome = f"the statements up to number {self._done} were carried out{undone}"
+            interrupts.describe(lambda: outcome)
 
     def _show(self, cursor: dbapi.Cursor) -> None:
         columns = [name for name, *_ in cursor.description or ()]

@@ -7,6 +7,8 @@ from pathlib import Path
 from dbaccessor import files
 
 FILE_NAME = "held"
+# While this file exists, the charm has yet to restart controllerd, because its code or its options have changed.
+RESTART_DUE = "restart-due"
 
 
 def is_held(state_dir: Path) -> bool:

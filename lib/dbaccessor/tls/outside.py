@@ -17,6 +17,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
+from dbaccessor.text import pem
 from dbaccessor.tls import signing, tlsfiles
 from dbaccessor.tls.tlscontext import load_chain
 
@@ -107,7 +108,7 @@ def refusal(shown: str, trusted: str) -> str:
 def _load(text: str) -> list[x509.Certificate]:
     """Return the certificates in PEM, or in PEM that is encoded with base64 once more. Raises Unusable."""
     try:
-        data = text.encode() if "-----" in text else base64.b64decode(text)
+        data = pem.clean(text).encode() if "-----" in text else base64.b64decode(text)
         found = x509.load_pem_x509_certificates(data) if text.strip() else []
         for one in found:
             _ = one.subject, one.issuer, one.extensions, one.public_key()  # They are parsed at their first use.

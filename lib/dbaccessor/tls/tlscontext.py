@@ -23,12 +23,12 @@ from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
 from dbaccessor import files
+from dbaccessor.text import pem, reader
 from dbaccessor.tls import tlsfiles
 from dbaccessor.tls.tlsfiles import BadCredentials, Credentials
 
 log = logging.getLogger(__name__)
 
-_MOST_BYTES = 1 << 20
 _DER = 2  # _ssl.ENCODING_DER
 
 # OpenSSL's names for the alerts that the other side sends before it disconnects, and their meaning.
@@ -147,9 +147,11 @@ class Keyring:
                 with path.open("rb") as file:
                     if name == tlsfiles.KEY and stat.S_IMODE(os.fstat(file.fileno()).st_mode) & 0o077:
                         raise BadCredentials(f"{path} may be read by others than its owner", f"chmod 600 {path}")
-                    found[name] = file.read(_MOST_BYTES)
+                    found[name] = pem.clean(reader.decode(file.read(reader.MAX_BYTES + 1), str(path))).encode()
             except FileNotFoundError:
                 continue
+            except reader.Unreadable as error:
+                raise BadCredentials(str(error), "replace the file") from None
             except OSError as error:
                 problem = f"{path} cannot be read: {error.strerror}"
                 raise BadCredentials(problem, "see the folder's owner and modes") from error
@@ -193,15 +195,15 @@ def verifying(protocol: int, anchors: str) -> ssl.SSLContext:
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
     context.verify_flags |= ssl.VERIFY_X509_STRICT
-    context.load_verify_locations(cadata=anchors)
+    context.load_verify_locations(cadata=pem.clean(anchors))
     return context
 
 
-def load_chain(context: ssl.SSLContext, pem: bytes) -> None:
+def load_chain(context: ssl.SSLContext, chain: bytes) -> None:
     """Load certificate, chain and key from memory, because files could be replaced between two reads."""
     fd = os.memfd_create("tls", os.MFD_CLOEXEC)
     try:
-        os.write(fd, pem)
+        os.write(fd, chain)
         context.load_cert_chain(f"/proc/self/fd/{fd}")
     finally:
         os.close(fd)

@@ -28,7 +28,7 @@ class Person:
     def run(self, *words: str, types: str = "", patience_seconds: float = 0) -> subprocess.CompletedProcess[str]:
         """Run hactl; `types` is what stands on its stdin. `patience_seconds`: for the controllers, else its own."""
         environment = preloaded.environment(HA_CONTROLLER_DATA=str(self.data))
-        constants = {"controller.hactl.client.PACE.total": patience_seconds} if patience_seconds else {}
+        constants = {"controller.hactl.verbs.client.PACE.total": patience_seconds} if patience_seconds else {}
         told = ["hactl", json.dumps({"constants": constants, "packages": []})]
         return preloaded.Run("hurried", [*told, *words], environment, types).end(60)
 

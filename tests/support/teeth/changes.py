@@ -561,7 +561,7 @@ def changed(ca_cert):
     ),
     Change(
         "hactl status ends with 0 whatever is wrong",
-        "controller.hactl.status:exit_code",
+        "controller.hactl.verbs.status:exit_code",
         "lambda status: HEALTHY",
         "tests/unit/controller/hactl/test_statusview.py::test_exit_code_follows_health",
     ),

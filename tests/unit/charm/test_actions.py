@@ -180,8 +180,8 @@ def test_a_registration_is_in_a_file_for_root_and_not_in_what_the_action_returns
 
     results = machine.context.action_results
     assert results is not None
-    path = machine.state_dir / "registration"
-    assert results == {"file": str(path), "next": f"juju ssh {APP}/0 sudo cat {path}"}
+    path = machine.state_dir / "registrations" / "admin"
+    assert results == {"user": "admin", "file": str(path), "next": f"juju ssh {APP}/0 sudo cat {path}"}
     assert path.read_text() == "hac1_secret\n"
     assert path.stat().st_mode & 0o777 == 0o600
 
@@ -193,7 +193,7 @@ def test_a_registration_that_is_refused_fails_the_action_with_the_reason(machine
     with machine.controllerd, pytest.raises(testing.ActionFailed, match="there are: admin"):
         machine.run(action, state(relation(FOUNDED, OWN), "10.0.0.4/24"))
 
-    assert not (machine.state_dir / "registration").exists()
+    assert not (machine.state_dir / "registrations").exists()
 
 
 def test_a_registration_without_controllerd_fails_with_a_remedy(machine: Machine):
@@ -201,14 +201,58 @@ def test_a_registration_without_controllerd_fails_with_a_remedy(machine: Machine
         machine.run(machine.context.on.action("get-client-config"), state(relation(FOUNDED, OWN), "10.0.0.4/24"))
 
 
-def test_a_new_user_s_registration_is_in_the_file_too(machine: Machine):
-    action = machine.context.on.action("add-user", params={"user": "ann", "superuser": True})
+@pytest.mark.parametrize("user", ["ann", "a" * 251])
+def test_each_user_has_a_registration_file_of_their_own(machine: Machine, user: str):
+    given = state(relation(FOUNDED, OWN), "10.0.0.4/24")
+    (machine.state_dir / "registration").write_text("hac1_of_0.2.0")
+
+    with machine.controllerd:
+        machine.run(machine.context.on.action("get-client-config"), given)
+        machine.controllerd.registration = 200, {"registration": "hac1_other", "user": user}
+        machine.run(machine.context.on.action("add-user", params={"user": user, "superuser": True}), given)
+
+    assert machine.controllerd.changed_users == [("add", {"user": user, "access": "superuser"})]
+    found = {path.name: path.read_text() for path in (machine.state_dir / "registrations").iterdir()}
+    assert found == {"admin": "hac1_secret\n", user: "hac1_other\n"}
+    assert not (machine.state_dir / "registration").exists()
+
+
+@pytest.mark.parametrize(
+    ("members", "silent", "careful"),
+    [(1, 0, "this costs the quorum"), (3, 1, "this costs the quorum"), (3, 0, "stopping one more"), (5, 0, "")],
+)
+def test_stop_service_says_when_it_costs_the_quorum(machine: Machine, members: int, silent: int, careful: str):
+    machine.controllerd.serve(members=members)
+    machine.controllerd.status["cluster"]["members"][-1]["answers"] = not silent
+
+    with machine.controllerd:
+        machine.run(machine.context.on.action("stop-service"), state(relation(FOUNDED, OWN), "10.0.0.4/24"))
+
+    results = machine.context.action_results
+    assert results.get("careful", "").startswith(careful) and ("careful" in results) == bool(careful)
+
+
+def test_a_switchover_with_a_target_runs_on_a_follower(machine: Machine):
+    machine.controllerd.serve(leader="2", members=3)
+    action = machine.context.on.action("switchover", params={"to": f"{APP}/1"})
 
     with machine.controllerd:
         machine.run(action, state(relation(FOUNDED, OWN), "10.0.0.4/24"))
 
-    assert machine.controllerd.changed_users == [("add", {"user": "ann", "access": "superuser"})]
-    assert (machine.state_dir / "registration").read_text() == "hac1_secret\n"
+    assert machine.context.action_results == {"result": "controller 1 leads now"}
+
+
+@pytest.mark.parametrize("is_ready", [False, True])
+def test_the_next_unit_restarts_only_when_the_workers_have_their_databases(machine: Machine, is_ready: bool):
+    machine.controllerd.serve()
+    machine.controllerd.status["workers"] = {"ready": is_ready}
+    given = state(peers := relation(FOUNDED, OWN), "10.0.0.4/24")
+
+    with machine.controllerd:
+        out = machine.run(machine.context.on.start(), given)
+
+    assert ("serves-with" in out.get_relation(peers.id).local_unit_data) == is_ready
+    assert out.unit_status.name == ("active" if is_ready else "waiting")
 
 
 def test_users_are_listed_flat_and_changed_by_name(machine: Machine):

@@ -58,6 +58,11 @@ SITUATIONS: dict[str, tuple[Series, set[str]]] = {
         HEALTHY | {f'ha_controller_db_quorum_margin{{instance="{n}"}}': 0 for n in range(3)},
         {"HAControllerNotHighlyAvailable"},
     ),
+    "a failing worker": (HEALTHY | {'ha_controller_workers_failing{instance="2"}': 1}, {"HAControllerWorkerFailing"}),
+    "a model without a holder": (
+        HEALTHY | {f'ha_controller_models_without_holder{{instance="{n}"}}': 1 for n in range(3)},
+        {"HAControllerModelWithoutHolder"},
+    ),
     "a small disk": (
         HEALTHY | {'ha_controller_disk_free_bytes{instance="2"}': 500 << 20},
         {"HAControllerDiskNearlyFull"},

@@ -88,7 +88,10 @@ def test_another_error_still_fails_the_hook(machine: Machine, given: testing.Sta
 def test_a_file_of_an_action_that_does_not_fit_on_the_disk_fails_the_action_alone(
     machine: Machine, given: testing.State, monkeypatch: pytest.MonkeyPatch
 ):
-    broken_disk(monkeypatch, errno.ENOSPC, machine.state_dir)
+    def full(*_, **__):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr("dbaccessor.files.replacing", full)
 
     with machine.controllerd, pytest.raises(testing.ActionFailed, match="No space left"):
         machine.run(machine.context.on.action("get-client-config"), given)

@@ -20,6 +20,7 @@ import yaml
 from controller.api import epoch, scopes
 from controller.api.scopes import HostPort
 from dbaccessor.epoch import Epoch
+from dbaccessor.text import yamltext
 
 FILE_NAME = "agent.conf"
 FORMAT = (2, 0)
@@ -207,15 +208,11 @@ def _entries(text: str, loader: Any = yaml.SafeLoader) -> dict[str, _Entry]:
 
 def _compose(text: str, loader: Any) -> yaml.Node | None:
     try:
-        return yaml.compose(text, Loader=loader)
-    except yaml.MarkedYAMLError as error:
-        # Leave out the snippet that the error quotes from the file: it may show a password.
-        line = f" in line {error.problem_mark.line + 1}" if error.problem_mark else ""
-        raise BadAgentConf(f"not YAML{line}: {error.problem or 'unreadable'}") from None
-    except yaml.YAMLError:
-        raise BadAgentConf("not YAML: it has characters that YAML does not allow") from None
-    except RecursionError:
-        raise BadAgentConf("nested too deeply") from None
+        with yamltext.safe_errors():
+            node: yaml.Node | None = yaml.compose(text, Loader=loader)
+    except yamltext.NotYaml as error:
+        raise BadAgentConf(str(error)) from None
+    return node
 
 
 def _without_trailing_comments(lines: str) -> str:

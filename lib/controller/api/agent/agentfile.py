@@ -21,11 +21,10 @@ import filelock
 from controller.api.agent import agentconf
 from controller.api.agent.agentconf import ENROL, AgentConf, BadAgentConf
 from dbaccessor import files
+from dbaccessor.text import reader
 
 log = logging.getLogger(__name__)
 
-# A generous size limit: a real agent.conf has only a few kilobytes, certificates included.
-_MOST_BYTES = 1 << 20
 _LOOK_SECONDS = 0.02
 
 
@@ -39,22 +38,18 @@ class AgentConfFile:
 
     def read(self) -> AgentConf:
         try:
-            with self.path.open("rb") as file:
-                raw = file.read(_MOST_BYTES + 1)
+            text = reader.read(self.path)
+        except reader.Unreadable as error:
+            raise BadAgentConf(str(error)) from None
         except FileNotFoundError:
             raise BadAgentConf(f"{self.path} is not there: {ENROL}") from None
         except OSError as error:
             raise BadAgentConf(f"{self.path} cannot be read: {error.strerror}") from error
-        if len(raw) > _MOST_BYTES:
-            raise BadAgentConf(f"{self.path} is larger than {_MOST_BYTES} bytes: that is no agent.conf")
         last = self._last
         try:
-            text = raw.decode()
             if last is None or last.text != text:
                 last = self._last = agentconf.parse(text)
             return last
-        except UnicodeDecodeError:
-            raise BadAgentConf(f"{self.path} is not text") from None
         except BadAgentConf as error:
             raise BadAgentConf(f"{self.path}: {error}") from error
 

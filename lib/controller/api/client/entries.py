@@ -17,6 +17,7 @@ from controller.api.messages import Servers
 from controller.api.scopes import Scope
 from dbaccessor import decoding
 from dbaccessor.epoch import Epoch
+from dbaccessor.text import yamltext
 
 _T = TypeVar("_T", bound=msgspec.Struct)
 
@@ -61,9 +62,9 @@ class Content(msgspec.Struct, Generic[_T], frozen=True):
 def parse(text: str, kind: type[_T]) -> Content[_T]:
     """Parse the text of a file, which may be empty. Raises BadStore."""
     try:
-        found = yaml.safe_load(text)
-    except (yaml.YAMLError, RecursionError, ValueError, TypeError, AttributeError, KeyError) as error:
-        raise BadStore(f"it is not YAML ({' '.join(str(error).split())})") from error
+        found = yamltext.load(text)
+    except yamltext.NotYaml as error:
+        raise BadStore(f"it is {error}") from None
     rest = {} if found is None else found
     if not isinstance(rest, dict) or not all(isinstance(key, str) for key in rest):
         raise BadStore("it is not a mapping of names to values")

@@ -25,6 +25,7 @@ from controller.api.client.entries import Account, Content, Entry
 from controller.api.messages import Servers
 from dbaccessor import files
 from dbaccessor.epoch import Epoch
+from dbaccessor.text import reader
 
 ENVIRONMENT = "HA_CONTROLLER_DATA"
 CONTROLLERS = "controllers.yaml"
@@ -175,14 +176,12 @@ class Store:
     def _read(self, name: str, kind: type[_T]) -> Content[_T]:
         path = self.directory / name
         try:
-            with path.open("rb") as file:
-                raw = file.read(_MOST_BYTES + 1)
-            if len(raw) > _MOST_BYTES:
-                raise StoreError(f"{path} is larger than {_MOST_BYTES} bytes")
-            return entries.parse(raw.decode(), kind)
+            return entries.parse(reader.read(path, _MOST_BYTES), kind)
         except FileNotFoundError:
             return Content()
-        except (OSError, UnicodeDecodeError) as error:
+        except reader.Unreadable as error:
+            raise StoreError(str(error)) from None
+        except OSError as error:
             raise StoreError(f"{path} cannot be read: {error}") from error
         except entries.BadStore as error:
             raise StoreError(f"{path} is not valid: {error}; correct the file, or move it away") from error

@@ -10,7 +10,7 @@ import msgspec
 from controller.api import messages, quorum
 from controller.api.messages import Entities, Nothing, RPCError
 from controller.apiserver.domain import Domain
-from controller.apiserver.facade import Facade, Method, constant
+from controller.apiserver.facade import ONLY_SUPERUSERS, Facade, Method, constant
 from controller.apiserver.facades.modelmanager import user_models
 from controller.apiserver.session import Session
 
@@ -32,7 +32,7 @@ def facades(domain: Domain, status: quorum.Status) -> tuple[Facade, ...]:
 
     async def config_set(caller: Session, asked: ConfigSet) -> Nothing:
         if not caller.identity.is_superuser:
-            raise RPCError("permission denied", messages.UNAUTHORIZED)
+            raise RPCError(f"permission denied: {ONLY_SUPERUSERS}", messages.UNAUTHORIZED)
         fixed = sorted(set(asked.config) & set(_DERIVED))
         if fixed:
             raise RPCError(f"{fixed[0]} cannot be changed", messages.BAD_REQUEST)
@@ -71,7 +71,7 @@ def facades(domain: Domain, status: quorum.Status) -> tuple[Facade, ...]:
 
 async def _access(domain: Domain, caller: Session, tag: str) -> dict[str, Any]:
     if tag != caller.identity.tag and not caller.identity.is_superuser:
-        return {"error": {"message": "permission denied", "code": messages.UNAUTHORIZED}}
+        return {"error": {"message": f"permission denied: {ONLY_SUPERUSERS}", "code": messages.UNAUTHORIZED}}
     user = await domain.users.user(tag.removeprefix("user-"))
     if user is None:
         return {"error": {"message": f"user {tag} not found", "code": messages.NOT_FOUND}}

@@ -9,7 +9,7 @@ import msgspec
 from controller.api import messages
 from controller.api.messages import EntityPasswords, ErrorResults, SomeEntities
 from controller.apiserver.domain import Domain
-from controller.apiserver.facade import Facade, Method
+from controller.apiserver.facade import ONLY_SUPERUSERS, Facade, Method
 from controller.apiserver.session import Session
 from controller.apiserver.users import User
 
@@ -43,7 +43,7 @@ def facade(domain: Domain) -> Facade:
 
 def _info(user: User | None, tag: str, caller: Session) -> dict[str, Any]:
     if tag != caller.identity.tag and not caller.identity.is_superuser:
-        return {"error": {"message": "permission denied", "code": messages.UNAUTHORIZED}}
+        return {"error": {"message": f"permission denied: {ONLY_SUPERUSERS}", "code": messages.UNAUTHORIZED}}
     if user is None:
         return {"error": {"message": f"{tag} not found", "code": messages.NOT_FOUND}}
     return {

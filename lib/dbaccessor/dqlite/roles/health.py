@@ -54,15 +54,17 @@ class _Record:
 
 
 class HealthWatch:
-    """Call `judge` about twice a second. It updates two sets of Dqlite ids:
+    """Call `judge` about twice a second. It updates these attributes, which name members by Dqlite id:
 
     - `lagging`: the members that answer, but store no new entries
     - `left_behind`: the failed members without which the leader commits
+    - `lags`: how many entries each member has not acknowledged, if that is known
     """
 
     def __init__(self) -> None:
         self.lagging: frozenset[int] = frozenset()
         self.left_behind: frozenset[int] = frozenset()
+        self.lags: tuple[tuple[int, int], ...] = ()
         self._records: dict[int, _Record] = {}
         self._term = 0
 
@@ -73,6 +75,10 @@ class HealthWatch:
         self._records = {m.dqlite_id: earlier.get(m.dqlite_id) or _Record() for m in survey.members}
         for member in survey.members:
             self._measure(member, survey, last_index, now)
+        stored = survey.progress.stored if survey.progress is not None else {}
+        followers = (m.dqlite_id for m in survey.members if m.role is not Role.SPARE and m.dqlite_id in stored)
+        lags = {i: max(0, last_index - stored[i].last_index) for i in followers}
+        self.lags = tuple((lags | {survey.leader_id: 0}).items())
         late = (i for i, record in self._records.items() if now - record.due_since >= survey.timing.lag_seconds)
         self.lagging = frozenset(late)
         cluster = [self._standing(member, survey, now) for member in survey.members]

@@ -73,3 +73,14 @@ def test_a_string_that_is_nested_too_deeply_is_none():
 def test_whatever_is_pasted_is_a_registration_or_none(text: str):
     with pytest.raises(BadRegistration):
         registration.parse("hac1_" + text)
+
+
+@pytest.mark.parametrize("width", [5, 72, 10_000])
+@pytest.mark.parametrize("quote", ["", "> "])
+def test_find_takes_a_wrapped_string_and_leaves_the_password(width: int, quote: str):
+    fields = dict.fromkeys(("user", "secret", "controller_name", "controller_uuid", "ca_cert"), "ann")
+    text = registration.render(registration.Registration(**fields, addresses=()))
+    wrapped = [f"{quote}{text[start : start + width]}\n" for start in range(0, len(text), width)]
+    lines = iter(["# for Ann\n", "\n", *wrapped, "password\n"])
+
+    assert (registration.find(lines), list(lines)) == (text, ["password\n"])

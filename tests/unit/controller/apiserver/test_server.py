@@ -225,9 +225,15 @@ def test_a_user_and_an_agent_change_their_own_password_and_nobody_elses(tmp_path
         served.fakes.agents.give("machine-1", SECRET)
         async with await served.enter() as connection:
             assert await change(connection, "UserManager", 3, "SetPassword", "user-admin", "other") == ""
-            assert await change(connection, "UserManager", 3, "SetPassword", "user-bob", "x") == "permission denied"
+            assert (
+                await change(connection, "UserManager", 3, "SetPassword", "user-bob", "x")
+                == "permission denied: you can change only your own password"
+            )
         async with await served.enter("machine-0", SECRET) as connection:
-            assert await change(connection, "Agent", 3, "SetPasswords", "machine-1", fresh) == "permission denied"
+            assert (
+                await change(connection, "Agent", 3, "SetPasswords", "machine-1", fresh)
+                == "permission denied: you can change only your own password"
+            )
             assert "characters" in await change(connection, "Agent", 3, "SetPasswords", "machine-0", "short")
             assert await change(connection, "Agent", 3, "SetPasswords", "machine-0", fresh) == ""
         await refused(served.enter(), messages.UNAUTHORIZED)

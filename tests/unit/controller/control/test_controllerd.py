@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner, Result
 
-from controller.cli import app
 from controller.control import controllerd, routes
-from controller.hactl import sql
+from controller.hactl.app import app
+from controller.hactl.verbs import sql
 from dbaccessor import errors, unixhttp
 from rawsocket import TORN, Asked, answer, rawsocket
 

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from controller.cli import app
-from controller.hactl import backup
+from controller.hactl.app import app
+from controller.hactl.verbs import backup
 from dbaccessor import unixhttp
 from dbaccessor.backup import archive
 from dbaccessor.backup.archive import Manifest

@@ -20,8 +20,9 @@ from typer.main import get_command
 from typer.testing import CliRunner
 
 import preloaded
-from controller.cli import VERBS, app
-from controller.hactl import client, machines
+from controller.hactl.app import VERBS, app
+from controller.hactl.verbs import client, machines
+from dbaccessor import unixhttp
 
 STATUS: dict[str, Any] = {
     "schema": 1,
@@ -202,3 +203,31 @@ def test_help_says_hactl_when_started_as_on_a_unit():
     )
 
     assert shown.stdout.startswith("Usage: hactl ")
+
+
+@pytest.mark.parametrize(("words", "offered"), [("hactl inst", "install-workers"), ("hactl status --wa", "--watch")])
+def test_bash_completes_verbs_and_options(words: str, offered: str):
+    asked = {"_HACTL_COMPLETE": "complete_bash", "COMP_WORDS": words, "COMP_CWORD": str(words.count(" "))}
+
+    done = preloaded.Run("controller.cli", [], preloaded.environment(**asked)).end(60)
+
+    assert done.stdout.split() == [offered]
+
+
+def test_watch_outlasts_a_restart_of_controllerd_and_ends_at_control_c(monkeypatch: pytest.MonkeyPatch):
+    body = json.dumps({"state": "starting"}).encode()
+    answers = iter([(200, body), unixhttp.ConnectionLost("it ended"), (200, body), KeyboardInterrupt()])
+
+    def request(*_: object) -> tuple[int, bytes]:
+        if isinstance(answer := next(answers), BaseException):
+            raise answer
+        return answer
+
+    monkeypatch.setattr("dbaccessor.unixhttp.request", request)
+    monkeypatch.setattr("controller.hactl.verbs.status._WATCH_SECONDS", 0)
+    monkeypatch.setattr("controller.hactl.verbs.client.is_current", lambda: False)
+
+    done = CliRunner().invoke(app, ["status", "--watch", "--format", "json"])
+
+    assert [json.loads(line)["state"] for line in done.stdout.splitlines()] == ["starting"] * 2
+    assert (done.exit_code, "it ended" in done.stderr) == (0, True)

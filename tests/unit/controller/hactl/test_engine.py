@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from controller.control import controllerd
-from controller.hactl import engine
+from controller.hactl.verbs import engine
 
 NOW = datetime.datetime(2026, 11, 24, 10, 5, tzinfo=datetime.UTC)
 

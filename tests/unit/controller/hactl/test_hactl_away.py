@@ -15,8 +15,8 @@ from controller.api.client.entries import Account, Entry
 from controller.api.client.store import Store
 from controller.api.dial import Pace
 from controller.api.registration import Registration
-from controller.cli import app
-from controller.hactl import client
+from controller.hactl.app import app
+from controller.hactl.verbs import client
 from testauthority import TestAuthority
 
 ON_A_CONTROLLER = [
@@ -43,6 +43,12 @@ ON_A_CONTROLLER = [
     "disable-user ann",
     "enable-user ann",
     "remove-user ann",
+    "history",
+    "switchover",
+    "switchover 1",
+    "workers",
+    "install-workers a.whl",
+    "remove-workers a",
 ]
 REGISTERED = ["login", "logout", "switch prod", "show-controller", "show-controller --no-ask"]
 REGISTER = "run `hactl registration` as root on a controller's machine, then `hactl register` here"

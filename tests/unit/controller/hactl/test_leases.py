@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 from controller.control import controllerd
-from controller.hactl import leases
+from controller.hactl.verbs import leases
 
 
 def lease(name: str, holder: str = "1", **changes: Any) -> dict[str, Any]:

@@ -12,25 +12,31 @@ from typing import Any, cast
 import pytest
 from typer.testing import CliRunner
 
-from controller.cli import app
 from controller.control import databaseroutes
-from controller.hactl import sql
-from controller.hactl.output import Format
-from controller.hactl.sql import Answer
+from controller.hactl.app import app
+from controller.hactl.verbs import sql
+from controller.hactl.verbs.sql import Answer
 from dbaccessor import errors
 from sqlitedatabase import SqliteDatabase
 
 
-def test_statements_end_at_semicolons_and_dot_commands_at_the_line():
-    typed = ["SELECT 1;\n", "\n", ".tables\n", "SELECT ';'\n", "  , 2; -- done\n", "SELECT 3"]
+def test_csv_keeps_text_apart_from_numbers_nulls_and_formulas():
+    rows = ((7, "7"), (None, ""), (-1.5, 'a "b",\nc'), ({"blob": "00"}, "=1+1"), (" @x", "'y"))
 
-    assert list(sql._statements(iter(typed))) == ["SELECT 1;", ".tables", "SELECT ';'\n  , 2; -- done", "SELECT 3"]
+    assert list(sql.csv(Answer(("n", "-t"), rows))) == [
+        '"n","\'-t"',
+        '7,"7"',
+        ',""',
+        '-1.5,"a ""b"",\nc"',
+        "x'00',\"'=1+1\"",
+        '"\' @x","\'\'y"',
+    ]
 
 
-def test_a_statement_that_is_given_up_half_typed_is_gone():
-    typed = ["SELECT '\n", None, "SELECT 1;\n", "SELECT", None]
+def test_one_long_cell_does_not_widen_every_row():
+    lines = list(sql.table(Answer(("a", "b"), (("x" * 100_000, 1), *[("y", 2)] * 100))))
 
-    assert list(sql._statements(iter(typed))) == ["SELECT 1;"]
+    assert sum(map(len, lines)) < 200_000
 
 
 def test_in_the_shell_control_c_gives_up_what_was_typed_and_control_d_runs_nothing(monkeypatch):
@@ -50,7 +56,7 @@ def test_in_the_shell_control_c_gives_up_what_was_typed_and_control_d_runs_nothi
     monkeypatch.setattr("builtins.input", keyboard)
     monkeypatch.setattr("dbaccessor.unixhttp.request", request)
 
-    sql._interactive(sql.Shell(Path("/nowhere"), "controller", Format.TEXT, 10, 1.0, False))
+    sql._interactive(sql.Shell(Path("/nowhere"), "controller", sql.SqlFormat.TEXT, 10, 1.0, False))
 
     assert asked == ["SELECT 1;"]
     assert list(typed) == []
@@ -292,4 +298,4 @@ def test_what_is_no_utf8_is_refused_in_a_sentence(monkeypatch, words: tuple[str,
 
     done = CliRunner().invoke(app, ["--state-dir", "/nowhere", "sql", *words], input=b"SELECT '\xff';\n")
 
-    assert (done.exit_code, "this is no UTF-8" in done.stderr, asked) == (2, True, [])
+    assert (done.exit_code, "UTF-8" in done.stderr, asked) == (2, True, [])

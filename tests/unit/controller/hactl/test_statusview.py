@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 from controller.control.failure import HEALTHY, Failure
-from controller.hactl import status, statusview
+from controller.hactl import statusview
+from controller.hactl.verbs import status
 
 NOW = datetime.datetime(2026, 11, 22, 10, 5, tzinfo=datetime.UTC)
 
@@ -255,3 +256,14 @@ def test_anything_else_than_a_status_is_refused_in_one_sentence(body: bytes):
 )
 def test_age_is_short_and_survives_a_clock_set_back(since: str, age: str):
     assert f"has been serving for {age}; " in text(since=since)
+
+
+def test_members_show_unit_zone_version_and_lag_as_far_as_they_are_known():
+    known = {"unit": "controller/4", "failure-domain": "a", "version": "0.3.0", "lag": 12}
+    members = [member("0", **known), member("1", answers=False, absence="restart")]
+
+    lines = [line.plain.split() for line in statusview.lines(parsed(cluster=cluster(members=members)), NOW)]
+
+    assert ["CONTROLLER", "UNIT", "ROLE", "ADDRESS", "ZONE", "VERSION", "LAG", "STATE"] in lines
+    assert ["0", "controller/4", "voter", "10.6.6.10:17666", "a", "0.3.0", "12", "answers,", "leader,", "here"] in lines
+    assert ["1", "-", "voter", "10.6.6.11:17666", "-", "-", "-", "restarting"] in lines

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import gzip
 import hashlib
+import os
 import sqlite3
 from contextlib import closing
 from pathlib import Path
@@ -114,3 +116,22 @@ def test_a_database_is_opened_whatever_its_folder_is_called_and_no_other_file_is
         with pytest.raises(sqlite3.OperationalError, match="readonly"):
             opened.execute("INSERT INTO t VALUES (1)")
     assert [p.name for p in tmp_path.iterdir()] == [name]
+
+
+def test_a_gzipped_archive_is_read_and_a_torn_one_refused(tmp_path: Path):
+    packed = gzip.compress(CONTENT)
+    (tmp_path / "a.tgz").write_bytes(packed)
+    (tmp_path / "torn.tgz").write_bytes(packed[: len(packed) // 2])
+
+    assert archive.unpack(tmp_path / "a.tgz", tmp_path)[1]["controller"].read_bytes() == b"x" * 700
+    with pytest.raises(BadArchive, match="torn.tgz"):
+        archive.unpack(tmp_path / "torn.tgz", None)
+
+
+def test_check_writes_nothing_beside_the_archive(tmp_path: Path):
+    (tmp_path / "a.tar").write_bytes(whole({"t": b""}))
+    os.utime(tmp_path, ns=(1, 1))
+
+    archive.check(tmp_path / "a.tar")
+
+    assert tmp_path.stat().st_mtime_ns == 1

@@ -50,7 +50,7 @@ def commands(store: Store) -> Commands:
         executor=SimpleNamespace(stop_node=never, go_on_alone=never, damage=""),
         departure=Departure(),
         wake=asyncio.Event(),
-        **{unused: Mock() for unused in ("roster", "presence", "peers", "databases", "status_record")},
+        **{unused: Mock() for unused in ("roster", "presence", "peers", "connector", "databases", "status_record")},
     )
 
 

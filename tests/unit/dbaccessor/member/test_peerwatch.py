@@ -14,7 +14,7 @@ from dbaccessor import timing
 from dbaccessor.member import peerwatch
 from dbaccessor.member.peerwatch import PeerWatch
 from dbaccessor.network.dial import DialError
-from dbaccessor.network.preamble import Answer
+from dbaccessor.network.preamble import Answer, Hello
 
 DIALER: Any = SimpleNamespace(timing=timing.for_latency())
 
@@ -163,7 +163,7 @@ def test_the_call_of_a_silent_one_is_heard_on_any_thread(says: dict[str, Answer 
             await made.round()
         record = made._records["1"]
         record.silent_since = time.monotonic() - 60
-        await asyncio.to_thread(made.record_call, "1")
+        await asyncio.to_thread(made.record_call, Hello(purpose="identity", controller_id="1"))
         await asyncio.sleep(0)
         assert made.peers("u")[0].silent_seconds == 0
 
@@ -189,3 +189,23 @@ def test_a_pause_of_this_process_does_not_count_as_silence_of_the_others(
 
     assert silent is not None
     assert silent < 1 if paused_seconds else silent >= 30
+
+
+@pytest.mark.parametrize(("absence", "is_kept"), [("restart", False), ("hold", True)])
+def test_an_absence_ends_with_the_return_and_only_a_hold_outlasts_a_minute(says, monkeypatch, absence, is_kept):
+    async def play() -> None:
+        made = watch({"1": "10.0.0.1"})
+        says["10.0.0.1"] = Answer(accepted=True, controller_id="1", running=True, retiring=True)
+        await made.round()
+        made.record_call(Hello(purpose="identity", controller_id="1", absence=absence))
+        await made.round()
+        assert made.absences() == {"1": absence}
+
+        monkeypatch.setattr("dbaccessor.member.peerwatch._ABSENCE_SECONDS", 0.0)
+        assert bool(made.absences()) == is_kept
+
+        says["10.0.0.1"] = Answer(accepted=True, controller_id="1", running=True)
+        await made.round()
+        assert made.absences() == {}
+
+    asyncio.run(play())

@@ -68,7 +68,7 @@ def answer(epoch: Epoch, *, superseded: Epoch | None = None, cluster_uuid: str =
 def test_a_member_that_calls_has_been_seen_and_wakes_nobody(tmp_path: Path):
     made = play(tmp_path, lambda presence: presence._hello(hello(EPOCH)))
 
-    assert made.members == ["1"]
+    assert made.members == [hello(EPOCH)]
     assert "1" in made.presence.dialer._seen
     assert (made.hops, made.woken) == (0, 0)
 

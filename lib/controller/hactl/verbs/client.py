@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
+from collections.abc import Iterator
 from typing import Annotated, Any
 
 import typer
@@ -19,6 +20,8 @@ from controller.api.registration import BadRegistration
 from controller.control.failure import NO_QUORUM, REFUSED, UNREACHABLE, USAGE, Failure
 from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
+from dbaccessor.shell import interrupts
+from dbaccessor.text import reader
 
 # These timeouts are short, because a person waits for the answer. A running controller answers well within them.
 PACE = Pace(interval=0.25, attempt=3.5, total=3.5, retry=1.0)
@@ -40,7 +43,7 @@ def register(
     """Log in for the first time, and set your password.
 
     From then on, this machine knows the controllers. hactl asks for the string that `hactl registration` printed, and
-    for a new password. Without a terminal, hactl reads both from stdin, each from its own line.
+    for a new password. Without a terminal, hactl reads both from stdin: first the string, then the password.
 
     \b
     Examples:
@@ -49,9 +52,11 @@ def register(
     """
     if text:
         output.warn("others on this machine can read arguments: next time, leave the string out, and hactl asks for it")
-    text = text or _ask_for("registration string")
-    registrations.parse(text)  # Report an invalid string before the user has to think of a password.
-    password = _ask_for("new password", secret=True, twice=True)
+    lines = _input("registration string")
+    if not (text := text or registrations.find(lines)):
+        raise Failure("there is no registration string on stdin", USAGE)
+    user = registrations.parse(text).user  # Report an invalid string before the user has to think of a password.
+    password = _password(f"new password of {user}", lines, twice=True)
     if len(password) < passwords.SHORT:
         output.warn(f"this password is easy to guess: a good one has {passwords.SHORT} characters or more")
 
@@ -60,7 +65,8 @@ def register(
         async with await registering as client:
             return client.name
 
-    output.say(f"you are logged in to {asyncio.run(log_in())}, which is the current controller now")
+    interrupts.defer()
+    output.say(f"{user} is logged in to {asyncio.run(log_in())}, which is the current controller now")
 
 
 def login(
@@ -72,14 +78,16 @@ def login(
     """
     known = Store().find(name)
     user = user or (known.account.user if known.account is not None else "admin")
-    password = _ask_for(f"password of {user} at {known.name}", secret=True)
+    password = _password(f"password of {user} at {known.name}", _input("password"))
 
     async def log_in() -> str:
         async with await Client.connect(Store(), known.name, user=user, password=password, pace=PACE) as client:
             info = client.login.user_info
             return info.controller_access if info is not None else ""
 
-    Store().set_account(known.name, Account(user, password, asyncio.run(log_in())))
+    access = asyncio.run(log_in())
+    interrupts.defer()
+    Store().set_account(known.name, Account(user, password, access))
     output.say(f"{user} is logged in to {known.name}")
 
 
@@ -89,6 +97,7 @@ def logout(name: _Name = "") -> None:
     This machine keeps the controller's addresses.
     """
     known = Store().find(name)
+    interrupts.defer()
     had = Store().set_account(known.name, None)
     output.say(f"you are logged out of {known.name}" if had else f"you were not logged in to {known.name}")
 
@@ -117,6 +126,7 @@ def controllers(format: FormatOption = Format.TEXT) -> None:
 
 def switch(name: Annotated[str, typer.Argument(help="The controller to use from now on.")]) -> None:
     """Make a controller the current one."""
+    interrupts.defer()
     before = Store().switch(name)
     output.say(f"{before} -> {name}" if before and before != name else name)
 
@@ -192,10 +202,24 @@ def _word(value: object) -> str:
     return " ".join(map(str, value)) if isinstance(value, list) else str(value)
 
 
-def _ask_for(what: str, *, secret: bool = False, twice: bool = False) -> str:
+def _input(prompt: str) -> Iterator[str]:
+    """Yield the lines of stdin. On a terminal, show the prompt before the first one, and end at a blank line."""
     if not sys.stdin.isatty():
-        line = sys.stdin.readline().rstrip("\r\n")
-        if not line:
-            raise Failure(f"there is no {what} on stdin", USAGE)
-        return line
-    return str(typer.prompt(what, hide_input=secret, confirmation_prompt=twice))
+        yield from reader.lines(sys.stdin.buffer, "stdin")
+        return
+    yield typer.prompt(prompt)
+    while line := typer.prompt("its next line", default="", show_default=False):
+        yield line
+
+
+def _password(prompt: str, lines: Iterator[str], *, twice: bool = False) -> str:
+    """Ask on the terminal. Without one, return the next line that is not blank."""
+    if sys.stdin.isatty():
+        password = str(typer.prompt(prompt, hide_input=True, confirmation_prompt=twice))
+        if not reader.is_text(password):
+            raise Failure("the password is not text in UTF-8: set the terminal's encoding to UTF-8", USAGE)
+        return password
+    for line in lines:
+        if line != "\n":
+            return line.removesuffix("\n")
+    raise Failure(f"there is no {prompt} on stdin", USAGE)

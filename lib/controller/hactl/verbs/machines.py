@@ -30,7 +30,8 @@ def machines(
 
     Also shows what each machine waits for. Every controller gives the same answer, because it asks the leader.
     """
-    found = _ask(context.obj, "/machines", {"model": model})
+    answer = controllerd.ask(context.obj, "POST", "/machines", {"model": model}, controllerd.DATABASE_SECONDS)
+    found = controllerd.decoded(answer, dict[str, tuple[Machine, ...]])["machines"]
     shown = tuple(machine for machine in found if all or machine.state != "stopped")
     head = ("MACHINE", "STATE", "INSTANCE", "ADDRESS", "REASON")
     rows = ((str(m.number), m.state, m.instance, m.address, _reason(m)) for m in shown)

@@ -11,8 +11,12 @@ import typer
 from rich.text import Text
 
 from controller.control.failure import HEALTHY, REFUSED, Failure
-from controller.hactl import backup, output, unitservice
+from controller.hactl import output, unitservice
 from controller.hactl.output import Format, FormatOption
+from controller.hactl.verbs import backup
+from controller.history import events
+from dbaccessor import unixhttp
+from dbaccessor.shell import interrupts
 
 if TYPE_CHECKING:  # Functions below import what they need, so that other verbs start without loading the C library.
     from dbaccessor.recover.comparison import Candidate, Plan
@@ -70,12 +74,16 @@ def recover(
             raise typer.Exit(REFUSED if plan.refusal else HEALTHY)
         states = [c.state_dir for c in plan.candidates if c.state_dir is not None]
         changed = [*states, *([into] if into is not None else [])]
+        if where is not None:
+            interrupts.describe(newcluster.outcome_in(where.store.state_dir))
         with unitservice.stopped(changed), newcluster.owning(changed):
             plan, where = _plan(paths, use, into, salvage=salvage, force=force, apply=True)
             if where is None:
                 _tell(plan, None, format, done=None)
                 raise typer.Exit(REFUSED)
             done = newcluster.carry_out(plan, where)
+            text = f"recover {plan.chosen.path if plan.chosen else ''}"
+            events.spool(where.store.state_dir, events.new(events.Kind.RESTORE, text, unixhttp.actor()))
             others = [c for c in plan.candidates if c.path.resolve() != where.store.state_dir.resolve()]
             newcluster.supersede(others, done)
     except newcluster.CannotRecover as error:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import datetime
-import io
+import enum
 import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -16,7 +16,10 @@ import typer
 from controller.control import controllerd
 from controller.control.failure import USAGE, Failure
 from controller.hactl import output, statusview
-from controller.hactl.output import Format, FormatOption, columns
+from controller.hactl.output import Format, columns
+from dbaccessor.plaintext import plain
+from dbaccessor.shell import sqlscript
+from dbaccessor.text import reader
 
 _HELP = """\
 End each statement with a semicolon. Statements can only read.
@@ -30,6 +33,15 @@ Ctrl-C cancels a statement, and Ctrl-D ends the shell.
 
 # hactl waits this much longer than the deadline in the request, because the answer may be on its way.
 _GRACE_SECONDS = 5.0
+_MAX_STATEMENT_CHARACTERS = 4 << 20  # control.socket takes no larger request.
+# A spreadsheet takes a cell that begins with one of these for a formula. An apostrophe before it keeps it text.
+_FORMULA = ("=", "+", "-", "@", "\t", "\r", "\n", "'")
+
+
+class SqlFormat(enum.StrEnum):
+    TEXT = "text"
+    JSON = "json"
+    CSV = "csv"
 
 
 class Answer(msgspec.Struct, frozen=True):
@@ -53,7 +65,7 @@ class Shell:
 
     state_dir: Path
     namespace: str
-    format: Format
+    format: SqlFormat
     limit: int
     seconds: float
     unlisted: bool
@@ -71,7 +83,7 @@ class Shell:
         return Answer(("namespace",), tuple((name,) for name in found["databases"]))
 
     def tell(self, document: object, lines: Iterable[str]) -> None:
-        output.tell(self.format, document, lines, self.indent)
+        output.tell(Format.JSON if self.format is SqlFormat.JSON else Format.TEXT, document, lines, self.indent)
 
     def _request(self, statement: str) -> dict[str, Any]:
         _check_text(statement)
@@ -99,7 +111,7 @@ def sql(
     limit: Annotated[int, typer.Option(help="The most rows to show.", min=1, max=100_000)] = 1000,
     timeout: Annotated[float, typer.Option(help="Wait so many seconds for a statement.", min=0.1)] = 10.0,
     unlisted: Annotated[bool, typer.Option(help="Allow a database that .namespaces does not list.")] = False,
-    format: FormatOption = Format.TEXT,
+    format: Annotated[SqlFormat, typer.Option(help="How to print it.")] = SqlFormat.TEXT,
 ) -> None:
     """Read the databases, or change one with --write.
 
@@ -111,27 +123,27 @@ def sql(
       hactl sql                                            a shell
       hactl sql "SELECT controller_id, name FROM controller_node"
       hactl sql --format json .namespaces
+      hactl sql --format csv "SELECT * FROM model" > models.csv
       hactl sql --write "DELETE FROM controller_dropped WHERE controller_id='4'"
     """
     _check_text(namespace)
     shell = Shell(context.obj, namespace, format, limit, timeout, unlisted)
-    if isinstance(sys.stdin, io.TextIOWrapper):
-        sys.stdin.reconfigure(errors="surrogateescape")  # Let `_check_text` report text that is not UTF-8.
-    try:
-        if write and statement is None:
-            raise Failure("--write takes one statement as its argument", USAGE)
-        if write and statement is not None:
-            _write(shell, statement, yes)
-        elif statement is not None:
-            _one(shell, statement)
-        elif sys.stdin.isatty():
-            _interactive(shell)
-        else:
-            shell.indent = 0
-            for text in _statements(iter(sys.stdin)):
+    if write and statement is None:
+        raise Failure("--write takes one statement as its argument", USAGE)
+    if write and statement is not None:
+        _write(shell, statement, yes)
+    elif statement is not None:
+        _one(shell, statement)
+    elif sys.stdin.isatty():
+        _interactive(shell)
+    else:
+        shell.indent = 0
+        lines = reader.lines(sys.stdin.buffer, "stdin", _MAX_STATEMENT_CHARACTERS)
+        try:
+            for text in sqlscript.statements(lines, _MAX_STATEMENT_CHARACTERS):
                 _one(shell, text)
-    except KeyboardInterrupt:
-        raise Failure("given up") from None
+        except reader.Unreadable as error:
+            raise Failure(str(error), USAGE) from None
 
 
 def _one(shell: Shell, text: str) -> None:
@@ -194,55 +206,46 @@ def _interactive(shell: Shell) -> None:
     except ImportError:
         pass
     output.say("this shell only reads; .help lists its commands")
-
-    def typed() -> Iterator[str | None]:
-        while True:
-            try:
-                yield input(f"{shell.namespace}> ")
-            except EOFError:
-                output.say()
-                yield None
-                return
-            except KeyboardInterrupt:
-                output.say()
-                yield None
-
-    for text in _statements(typed()):
+    splitter = sqlscript.Splitter(_MAX_STATEMENT_CHARACTERS)
+    while True:
         try:
-            _one(shell, text)
+            texts = list(splitter.feed(input(f"{shell.namespace}> ") + "\n"))
+        except EOFError:
+            output.say()
+            return
+        except KeyboardInterrupt:
+            output.say()
+            texts, splitter = [], sqlscript.Splitter(_MAX_STATEMENT_CHARACTERS)
+        try:
+            for text in texts:
+                _one(shell, text)
         except Failure as error:
             output.warn(str(error))
         except KeyboardInterrupt:
-            output.warn("given up; the node may still run the statement")
-
-
-def _statements(typed: Iterator[str | None]) -> Iterator[str]:
-    """Yield whole statements and dot-commands from lines. The last statement needs no semicolon.
-
-    If `typed` yields None instead of a line, the incomplete statement before it is discarded.
-    """
-    import sqlite3
-
-    text = ""
-    for line in typed:
-        if line is None:
-            text = ""
-            continue
-        if not text.strip() and line.lstrip().startswith("."):
-            yield line.strip()
-            continue
-        text += line if line.endswith("\n") else f"{line}\n"
-        if sqlite3.complete_statement(text.encode(errors="replace").decode()):  # `_one` later refuses invalid UTF-8.
-            yield text.strip()
-            text = ""
-    if text.strip():
-        yield text.strip()
+            output.warn("the statement was cancelled")
 
 
 def _show(shell: Shell, answer: Answer) -> None:
-    shell.tell(answer, table(answer))
-    if answer.truncated and shell.format is Format.TEXT:
+    if shell.format is SqlFormat.CSV:
+        for line in csv(answer):
+            sys.stdout.write(f"{plain(line, None) if sys.stdout.isatty() else line}\r\n")
+    else:
+        shell.tell(answer, table(answer))
+    if answer.truncated and shell.format is not SqlFormat.JSON:
         output.warn(f"only the first {len(answer.rows)} rows are shown; ask for less, or give --limit")
+
+
+def csv(answer: Answer) -> Iterator[str]:
+    """Yield the records of RFC 4180. Only text is quoted, so 7 differs from "7", and NULL from ""."""
+    for row in (answer.columns, *answer.rows):
+        yield ",".join(map(_field, row))
+
+
+def _field(value: object) -> str:
+    if not isinstance(value, str):
+        return "" if value is None else _cell(value)
+    is_formula = value.startswith(_FORMULA) or value.lstrip().startswith(_FORMULA)
+    return '"{}"'.format((f"'{value}" if is_formula else value).replace('"', '""'))
 
 
 def table(answer: Answer) -> Iterator[str]:

@@ -13,9 +13,11 @@ from controller.control import controllerd
 from controller.control.failure import Failure
 from controller.hactl import output, unitservice
 from controller.hactl.output import Format, FormatOption
+from controller.history import events
 from dbaccessor import files, unixhttp
 from dbaccessor.backup import archive
 from dbaccessor.backup.archive import BadArchive, Manifest
+from dbaccessor.shell import interrupts
 
 if TYPE_CHECKING:  # At run time, `hactl backup` must not load the C library.
     from dbaccessor.recover.newcluster import Target
@@ -77,7 +79,9 @@ def _write(state_dir: Path, file: Path, namespaces: list[str] | None, unlisted: 
         with files.replacing(file) as out:
             _download(state_dir, {"databases": namespaces, "unlisted": unlisted}, out.write)
             out.flush()
-            return _check(Path(out.name))
+            manifest = _check(Path(out.name), file.parent)
+            interrupts.defer()
+            return manifest
     except OSError as error:
         raise Failure(f"{file} was not written: {error.strerror or error}") from error
 
@@ -96,9 +100,9 @@ def _download(state_dir: Path, wanted: dict[str, Any], write: Callable[[bytes], 
         raise Failure(f"no backup was made: {controllerd.refused(answer).reason}", code)
 
 
-def _check(file: Path) -> Manifest:
+def _check(file: Path, scratch: Path | None = None) -> Manifest:
     try:
-        return archive.check(file)
+        return archive.check(file, scratch)
     except BadArchive as error:
         raise Failure(str(error)) from error
     except OSError as error:
@@ -107,7 +111,7 @@ def _check(file: Path) -> Manifest:
 
 def restore(
     context: typer.Context,
-    file: Annotated[Path, typer.Argument(help="The archive.", exists=True, dir_okay=False)],
+    file: Annotated[Path, typer.Argument(help="The archive, which may be compressed.", exists=True, dir_okay=False)],
     into: Annotated[
         Path | None, typer.Option(help="The state directory. Default: this machine's own.", show_default=False)
     ] = None,
@@ -139,14 +143,19 @@ def restore(
     try:
         # Find every reason to refuse before controllerd is stopped.
         manifest, where = restoring.prepare(file, place, put_aside=put_aside, new_cluster=new_cluster, force=force)
+        if workers := _workers_in(file):
+            output.warn(f"the backup has workers, which every controller will run: {', '.join(workers)}")
         if dry_run:
-            _tell_plan(file, manifest, where, format)
+            _tell_plan(file, manifest, where, workers, format)
             return
         place.mkdir(mode=0o700, parents=True, exist_ok=True)
+        interrupts.describe(newcluster.outcome_in(place))
         with unitservice.stopped([place]), newcluster.owning([place]):
             done = restoring.restore(
                 file, place, put_aside=put_aside, new_cluster=new_cluster, force=force, progress=output.warn
             )
+            text = f"restore {file.name}, made {manifest.made} by {manifest.version}"
+            events.spool(place, events.new(events.Kind.RESTORE, text, unixhttp.actor()))
     except (newcluster.CannotRecover, BadArchive) as error:
         raise Failure(str(error)) from error
     except OSError as error:
@@ -168,6 +177,15 @@ def restore(
     output.tell(format, document, [head, *rows, unitservice.next_step()])
 
 
+def _workers_in(file: Path) -> list[str]:
+    """Return the packages that the backup brings. Ask its database, because the manifest could hide them."""
+    from controller.packages import store
+
+    with archive.scratch_folder() as folder:
+        database = archive.unpack(file, Path(folder), only="controller")[1].get("controller")
+        return [] if database is None else store.wheels_in(database)
+
+
 def require_access(directories: Iterable[Path]) -> None:
     """Raise Failure if this user may not read one of these state directories."""
     for directory in directories:
@@ -179,8 +197,9 @@ def require_access(directories: Iterable[Path]) -> None:
             pass  # The caller reports a path that is missing or is not a directory.
 
 
-def _tell_plan(file: Path, manifest: Manifest, where: Target, format: Format) -> None:
+def _tell_plan(file: Path, manifest: Manifest, where: Target, workers: list[str], format: Format) -> None:
     document = {
+        "workers": workers,
         "into": str(where.store.state_dir),
         "controller-id": where.controller_id,
         "cluster-uuid": where.cluster_uuid,

@@ -14,6 +14,7 @@ from controller.control.failure import Failure
 from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
 from controller.models.model import DEAD, Model, new_uuid, no_such
+from dbaccessor.shell import interrupts
 
 _LOOK_SECONDS = 0.2
 
@@ -69,6 +70,7 @@ def destroy_model(
     if not wait:
         output.tell(format, dying, [f"model {dying.name} is being destroyed"])
         return
+    interrupts.describe(lambda: f"model {dying.name} is being destroyed all the same")
     deadline = time.monotonic() + timeout
     while any(m.uuid == dying.uuid for m in _models(context.obj)):
         if time.monotonic() >= deadline:

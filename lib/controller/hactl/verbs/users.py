@@ -63,8 +63,7 @@ def registration(
       hactl registration
       hactl registration admin
     """
-    answer = controllerd.ask(context.obj, "POST", "/registration", {"user": user}, controllerd.DATABASE_SECONDS)
-    _tell(controllerd.decoded(answer, _Opened), format)
+    _tell(controllerd.post(context.obj, "/registration", {"user": user}, _Opened), format)
 
 
 def _tell(opened: _Opened, format: Format) -> None:

@@ -1,0 +1,107 @@
+"""hactl's command line: its options, and the table of its verbs."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+from typer.core import TyperGroup
+
+import controller
+from controller.hactl import output
+from controller.hactl.verbs import (
+    backup,
+    client,
+    engine,
+    history,
+    leases,
+    machines,
+    models,
+    recover,
+    spaces,
+    sql,
+    status,
+    users,
+    workers,
+)
+
+STATE_DIR = Path("/var/lib/ha-controller")
+
+
+class _ByPurpose(TyperGroup):
+    """Lists the verbs by purpose in `hactl --help`, one line each."""
+
+    def format_commands(self, ctx: Any, formatter: Any) -> None:
+        width = max(map(len, self.commands))
+        panels: dict[str | None, list[tuple[str, str]]] = {}
+        for name, command in self.commands.items():
+            summary = command.get_short_help_str(formatter.width - width - 4)  # An indent of two, and a gap of two.
+            panels.setdefault(getattr(command, "rich_help_panel", None), []).append((name.ljust(width), summary))
+        for title, rows in panels.items():
+            with formatter.section(title):
+                formatter.write_dl(rows)
+
+
+app = typer.Typer(
+    cls=_ByPurpose,
+    help="Look after the controllers, as root on a controller's machine. On any other machine, register first: then "
+    "`hactl status` works there, too.",
+    no_args_is_help=True,
+    pretty_exceptions_enable=False,
+    rich_markup_mode=None,  # Rich would draw boxes around help texts, which break commands copied from them.
+)
+
+
+def run() -> None:
+    os.umask(0o077)  # Files of recovered and restored data are for their owner only.
+    # Silence the API client's warnings: they are for programs that embed it, and hactl prints errors itself.
+    logging.getLogger("controller.api").setLevel(logging.ERROR)
+    app(prog_name="hactl")  # On a unit, this runs as `python -m controller.cli`.
+
+
+def _print_version(wanted: bool) -> None:
+    if wanted:
+        typer.echo(f"hactl {controller.__version__}")
+        raise typer.Exit
+
+
+@app.callback()
+def options(
+    context: typer.Context,
+    state_dir: Annotated[
+        Path, typer.Option(help="Where controllerd keeps its sockets.", file_okay=False, readable=False)
+    ] = STATE_DIR,
+    version: Annotated[
+        bool, typer.Option("--version", help="Print the version and exit.", callback=_print_version, is_eager=True)
+    ] = False,
+) -> None:
+    context.obj = state_dir
+
+
+# The subcommands (verbs), grouped and ordered as in `hactl --help`. Each is named after its function.
+VERBS: dict[str, tuple[Callable[..., None], ...]] = {
+    "The cluster": (status.status, history.history, status.switchover, engine.engine, leases.leases),
+    "Your workers": (workers.workers, workers.install_workers, workers.remove_workers),
+    "Its data": (sql.sql, backup.backup, backup.restore, recover.recover),
+    "Models and machines": (
+        *(models.models, models.add_model, models.destroy_model),
+        *(machines.machines, machines.add_machine, machines.enrol_machine, machines.remove_machine),
+        machines.retry_provisioning,
+    ),
+    "Settings": (machines.controller_config, spaces.spaces, spaces.add_space, spaces.remove_space),
+    "Users": (
+        *(users.users, users.add_user, users.registration),
+        *(users.disable_user, users.enable_user, users.remove_user),
+    ),
+    "On any machine, without root": (
+        *(client.register, client.login, client.logout),
+        *(client.controllers, client.switch, client.show_controller),
+    ),
+}
+for purpose, verbs in VERBS.items():
+    for verb in verbs:
+        app.command(rich_help_panel=purpose)(output.ends_program(verb, client.EXIT_CODES))

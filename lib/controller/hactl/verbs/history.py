@@ -1,0 +1,58 @@
+"""`hactl history`."""
+
+from __future__ import annotations
+
+import datetime
+import re
+from typing import Annotated
+
+import typer
+
+from controller.control import controllerd
+from controller.control.failure import USAGE, Failure
+from controller.hactl import output
+from controller.hactl.output import Format, FormatOption, columns
+from controller.history import events
+from controller.history.events import Event, Kind
+
+_AGO = re.compile(r"(\d{1,5}) ?(s|m|min|h|d)")
+_SECONDS = {"s": 1, "m": 60, "min": 60, "h": 3600, "d": 86400}
+
+
+def history(
+    context: typer.Context,
+    since: Annotated[str, typer.Option(help="A duration such as 12h, or a time in UTC: 2026-11-22T03:00.")] = "",
+    kind: Annotated[
+        Kind | None, typer.Option(help=f"One of: {', '.join(Kind)}.", metavar="KIND", show_default=False)
+    ] = None,
+    limit: Annotated[int, typer.Option(help="The most events to show.", min=1, max=10_000)] = 100,
+    format: FormatOption = Format.TEXT,
+) -> None:
+    """What has happened, when, and who did it?
+
+    Shows the newest events, the oldest first. Every controller gives the same answer, because it asks the leader.
+
+    \b
+    Examples:
+      hactl history --since 12h
+      hactl history --kind leader
+    """
+    wanted = {"limit": limit + 1, "since": since and events.timestamp(_time(since)), "kind": kind or ""}
+    answer = controllerd.ask(context.obj, "GET", "/history", wanted, controllerd.DATABASE_SECONDS)
+    found = controllerd.decoded(answer, dict[str, list[Event]])["events"]
+    shown = found[-limit:]
+    rows = ((e.time[:19].replace("T", " "), e.controller_id, e.actor, e.kind, e.text) for e in shown)
+    table = columns(("TIME (UTC)", "ON", "ACTOR", "KIND", "EVENT"), rows)
+    output.tell(format, {"events": shown, "truncated": len(found) > limit}, table)
+    if len(found) > limit and format is Format.TEXT:
+        output.warn(f"only the last {limit} events are shown; give --limit for more")
+
+
+def _time(text: str) -> datetime.datetime:
+    if ago := _AGO.fullmatch(text.strip().lower()):
+        return datetime.datetime.now(datetime.UTC) - datetime.timedelta(seconds=int(ago[1]) * _SECONDS[ago[2]])
+    try:
+        time = datetime.datetime.fromisoformat(text.strip())
+        return (time if time.tzinfo else time.replace(tzinfo=datetime.UTC)).astimezone(datetime.UTC)
+    except (ValueError, OverflowError):
+        raise Failure(f"--since {text}: give a duration such as 12h, or a time: 2026-11-22T03:00", USAGE) from None

@@ -1,0 +1,130 @@
+"""`hactl status` and `hactl switchover`: how the cluster fares, and which controller leads it."""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+import sys
+import time
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+import typer
+
+from controller.api.client.client import NotNow, Unavailable
+from controller.api.client.store import REGISTER
+from controller.control import controllerd
+from controller.control.failure import DEGRADED, HEALTHY, NO_QUORUM, UNREACHABLE, Failure
+from controller.hactl import output, statusview
+from controller.hactl.output import Format, FormatOption
+from controller.hactl.verbs import client
+from dbaccessor.status import Status
+
+_WATCH_SECONDS = 1.0
+
+
+def status(
+    context: typer.Context,
+    format: FormatOption = Format.TEXT,
+    controller: Annotated[str, typer.Option("--controller", "-c", help="Ask this one of `hactl controllers`.")] = "",
+    verbose: Annotated[
+        bool, typer.Option("--verbose", "-v", help="Also show the ids of the cluster, its epoch and the Dqlite nodes.")
+    ] = False,
+    watch: Annotated[bool, typer.Option("--watch", "-w", help="Show it every second, until Ctrl-C.")] = False,
+) -> None:
+    """Is the cluster healthy, and what can it lose?
+
+    Exits 0 healthy, 3 degraded, 4 no quorum, 5 no answer.
+
+    On a controller's machine, this command asks the controller there. On any other machine, it asks the current
+    controller, which `hactl controllers` shows.
+
+    \b
+    Examples:
+      hactl status
+      hactl status --controller prod
+    """
+    if not watch:
+        raise typer.Exit(_show(_ask(context.obj, controller), format, verbose))
+    with contextlib.suppress(KeyboardInterrupt):
+        while True:
+            _refresh(context.obj, controller, format, verbose)
+            time.sleep(_WATCH_SECONDS)
+
+
+def switchover(
+    context: typer.Context,
+    target: Annotated[
+        str | None, typer.Argument(help="A controller's id, or its unit. Default: any other voter.")
+    ] = None,
+    format: FormatOption = Format.TEXT,
+) -> None:
+    """Let another controller lead the database.
+
+    Writes pause for a moment. Without a target, run this on the leader.
+
+    \b
+    Examples:
+      hactl switchover
+      hactl switchover controller/2
+    """
+    if target is None:
+        cluster = statusview.parse(controllerd.ask(context.obj, "GET", "/status")).cluster
+        if cluster is None or not any(member.here and member.leader for member in cluster.members):
+            raise Failure("this controller does not lead: name the controller that is to lead")
+    result = controllerd.command(context.obj, "/switchover", {"to": target}, controllerd.SWITCHOVER_SECONDS)
+    output.tell(format, {"result": result}, [result])
+
+
+def _ask(state_dir: Path, controller: str) -> bytes:
+    if controller or (not _is_here(state_dir) and client.is_current()):
+        return msgspec.json.encode(client.ask_status(controller))
+    return controllerd.ask(state_dir, "GET", "/status", instead=f"Or log in from here: {REGISTER}")
+
+
+def _show(body: bytes, format: Format, verbose: bool, indent: int = 2) -> int:
+    document = statusview.parse(body)
+    if format is Format.JSON:
+        # Print the original text. Encoding the parsed document again would lose fields that this hactl does not know.
+        output.print_json(msgspec.Raw(body), indent)
+    else:
+        output.show(statusview.lines(document, datetime.datetime.now(datetime.UTC), verbose))
+    return exit_code(document)
+
+
+def _refresh(state_dir: Path, controller: str, format: Format, verbose: bool) -> None:
+    """Show the status once, as one line if it is JSON. A controller that does not answer does not end the watch."""
+    try:
+        body: bytes | Exception = _ask(state_dir, controller)
+    except (Failure, NotNow, Unavailable) as error:
+        if isinstance(error, Failure) and error.code != UNREACHABLE:
+            raise
+        body = error
+    if format is Format.TEXT:
+        typer.echo("\x1b[H\x1b[J" if sys.stdout.isatty() else "\n", nl=False)
+        output.say(f"{datetime.datetime.now(datetime.UTC):%Y-%m-%d %H:%M:%S} UTC")
+    if isinstance(body, bytes):
+        _show(body, format, verbose, indent=0)
+    else:
+        output.warn(str(body))
+
+
+def exit_code(status: Status) -> int:
+    """Return 0 if healthy (even with one controller), 3 if degraded, not serving or in no cluster, 4 if no quorum."""
+    if status.cluster is None:
+        return DEGRADED
+    match status.cluster.health:
+        case "healthy":
+            return HEALTHY if status.state == "serving" and not status.workers.problem else DEGRADED
+        case "degraded":
+            return DEGRADED
+        case "no-quorum" | "down":
+            return NO_QUORUM
+
+
+def _is_here(state_dir: Path) -> bool:
+    try:
+        return controllerd.is_controller(state_dir)
+    except PermissionError:
+        return False

@@ -1,0 +1,139 @@
+"""`hactl workers`, `install-workers` and `remove-workers`: the operator's own packages on all controllers."""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from controller.control import controllerd
+from controller.control.failure import Failure
+from controller.hactl import output
+from controller.hactl.output import Format, FormatOption, columns
+from controller.packages.rollout import Rollout
+from dbaccessor import naturalorder
+from dbaccessor.shell import interrupts
+
+# controllerd checks the import and stores the wheels before it answers.
+_ANSWER_SECONDS = 160.0
+_POLL_SECONDS = 0.5
+
+_Wait = Annotated[bool, typer.Option(help="Wait until all controllers have restarted.")]
+_Timeout = Annotated[float, typer.Option(help="Wait so many seconds at most.", min=1.0)]
+
+
+def workers(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
+    """Which packages of workers are installed?
+
+    Also shows how far a change has come. `hactl engine` shows the workers that run.
+    """
+    rollout = controllerd.get(context.obj, "/workers", Rollout)
+    output.tell(format, _document(rollout), _lines(rollout))
+
+
+def install_workers(
+    context: typer.Context,
+    file: Annotated[Path, typer.Argument(help="A wheel, or a tar or zip file of wheels. At most 32 MiB.")],
+    wait: _Wait = True,
+    timeout: _Timeout = 600.0,
+    format: FormatOption = Format.TEXT,
+) -> None:
+    """Install your workers on all controllers.
+
+    Each wheel replaces the installed one of its name. The controllers restart one by one. If a worker fails on the
+    first controller, that one goes back to the old packages, and the others never load the new ones.
+
+    \b
+    Examples:
+      hactl install-workers census-1-py3-none-any.whl
+    """
+    _change(context.obj, "/workers/install", {"file": str(file.absolute())}, timeout if wait else None, format)
+
+
+def remove_workers(
+    context: typer.Context,
+    names: Annotated[list[str], typer.Argument(help="Packages that `hactl workers` lists.", metavar="NAME…")],
+    wait: _Wait = True,
+    timeout: _Timeout = 600.0,
+    format: FormatOption = Format.TEXT,
+) -> None:
+    """Remove packages of workers from all controllers.
+
+    The controllers restart one by one. The workers' tables stay.
+    """
+    _change(context.obj, "/workers/remove", {"names": names}, timeout if wait else None, format)
+
+
+def _change(state_dir: Path, target: str, body: dict[str, Any], wait_seconds: float | None, format: Format) -> None:
+    release_id = secrets.token_hex(8)
+    rollout = controllerd.post(state_dir, target, {"id": release_id, **body}, Rollout, _ANSWER_SECONDS)
+    interrupts.describe(lambda: "the change was stored, and the controllers go on with it: see `hactl workers`")
+    if wait_seconds is not None:
+        rollout = _await_end(state_dir, rollout, release_id, wait_seconds)
+    output.tell(format, _document(rollout), _lines(rollout))
+
+
+def _await_end(state_dir: Path, rollout: Rollout, release_id: str, seconds: float) -> Rollout:
+    began, shown = time.monotonic(), set[str]()
+    stale = rollout.controllers  # A failure in these may be one of an earlier command.
+    while True:
+        if rollout.rejection is not None and rollout.rejection.release.id == release_id:
+            raise Failure(f"{rollout.rejection}; all controllers keep {rollout.installed}")
+        if rollout.target.id != release_id:
+            raise Failure("another command has replaced this change: see `hactl workers`")
+        pending = {i: state for i, state in _states(rollout).items() if state != "up to date"}
+        if not pending:
+            return rollout
+        summary = "; ".join(f"controller {i}: {state}" for i, state in pending.items())
+        if all(rollout.controllers[i].has_failed and rollout.controllers[i] != stale.get(i) for i in pending):
+            raise Failure(f"{rollout.installed} is installed, but {summary}")
+        if time.monotonic() - began >= seconds:
+            raise Failure(f"the change was stored, and is not complete after {seconds:g} s: {summary}")
+        for line in (f"controller {i}: {state}" for i, state in pending.items() if state != "waits for its turn"):
+            if line not in shown:
+                shown.add(line)
+                output.warn(line)
+        time.sleep(_POLL_SECONDS)
+        try:
+            rollout = controllerd.get(state_dir, "/workers", Rollout)
+        except Failure:
+            continue  # This controller restarts too.
+
+
+def _states(rollout: Rollout) -> dict[str, str]:
+    states = {}
+    for controller_id in naturalorder.sort(rollout.controllers):
+        progress = rollout.controllers[controller_id]
+        if controller_id == rollout.turn:
+            states[controller_id] = f"trying {rollout.candidate}" if rollout.on_trial else "restarting"
+        elif rollout.candidate is None and controller_id not in rollout.behind:
+            states[controller_id] = "up to date"
+        elif progress.note is not None:
+            states[controller_id] = f"{'failed' if progress.has_failed else 'waits'}: {progress.note}"
+        else:
+            states[controller_id] = "waits for its turn"
+    return states
+
+
+def _document(rollout: Rollout) -> dict[str, Any]:
+    return {
+        "installed": rollout.installed.wheels,
+        "candidate": None if rollout.candidate is None else rollout.candidate.wheels,
+        "rejected": None if rollout.rejection is None else str(rollout.rejection),
+        "controllers": _states(rollout),
+    }
+
+
+def _lines(rollout: Rollout) -> Iterator[str]:
+    rows = [(w.name, w.version, str(w.size), w.sha256[:16]) for w in rollout.installed.wheels]
+    yield from columns(("PACKAGE", "VERSION", "BYTES", "SHA256"), rows) if rows else ["no packages are installed"]
+    if rollout.candidate is not None:
+        yield f"changing to: {rollout.candidate}"
+    if rollout.rejection is not None:
+        yield f"the last change failed: {rollout.rejection}"
+    yield ""
+    yield from columns(("CONTROLLER", "STATE"), _states(rollout).items())

@@ -1,0 +1,109 @@
+"""Judges whether this controller's workers are well, for the status, the alerts and the trial of a package."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final
+
+from controller import domainschema
+from controller.engine import Engine, Missing
+from controller.engine.engine import Failure
+from controller.leases import Manager
+from controller.models.manager import ModelWorkerManager
+from controller.models.manifolds import key_of
+from controller.models.model import DEAD, Model
+from controller.plugins import Plugins
+from dbaccessor import ticks
+from dbaccessor.plaintext import MOST_IN_REASON, plain
+
+NAME: Final = "health"
+
+# A worker keeps failing after this many failures in a row, which take about seven seconds.
+_FAILURES = 3
+# A free lease is normally claimed within a second.
+_VACANT_SECONDS = 15.0
+_POLL_SECONDS = 0.5
+_STARTING_POLL_SECONDS = 0.1
+
+
+class Health:
+    """A worker that polls the engines.
+
+    `ready` turns true when all workers have opened their databases, and stays true. A refresh waits for that, so it
+    stops at code that cannot use a database.
+    """
+
+    def __init__(self, engine: Callable[[], Engine], plugins: Sequence[Plugins]) -> None:
+        self.ready = False
+        self._failing: list[str] = []
+        self._vacant: list[str] = []
+        self._engine = engine
+        self._plugins = plugins
+        self._vacant_since: dict[Model, float] = {}
+
+    async def run(self) -> None:
+        while True:
+            self.poll()
+            is_starting = not self.ready and self._output(domainschema.NAME) is not None and not self._failing
+            await ticks.following_tick(_STARTING_POLL_SECONDS if is_starting else _POLL_SECONDS)
+
+    def poll(self) -> None:
+        leases, now = self.leases, asyncio.get_running_loop().time()
+        self.ready = self.ready or self._has_opened_databases()
+        failing = (f"{worker} keeps failing: {f.reason}" for _, worker, f in self._failures() if f.count >= _FAILURES)
+        self._failing = [*failing, *self._refusals()]
+        vacant = (model for model, _ in self._models() if leases is not None and leases.is_vacant(key_of(model)))
+        self._vacant_since = {model: self._vacant_since.get(model, now) for model in vacant}
+        self._vacant = sorted(m.name for m, since in self._vacant_since.items() if now - since >= _VACANT_SECONDS)
+
+    @property
+    def problem(self) -> str | None:
+        if self._failing:
+            return plain(self._failing[0], MOST_IN_REASON)
+        return f"no controller is responsible for model {self._vacant[0]}" if self._vacant else None
+
+    @property
+    def leases(self) -> Manager | None:
+        found = self._output("lease-manager")
+        return found if isinstance(found, Manager) else None
+
+    def plugin_problem(self) -> str | None:
+        """Return why a plugin is not used, or how one of its workers has failed, even if only once."""
+        names = {name for plugins in self._plugins for name in plugins.manifolds()}
+        failed = (f"{worker} failed: {failure.reason}" for name, worker, failure in self._failures() if name in names)
+        return next((plain(problem, MOST_IN_REASON) for problem in (*self._refusals(), *failed)), None)
+
+    def report(self) -> dict[str, Any]:
+        return {"ready": self.ready, "failing": len(self._failing), "models-without-holder": len(self._vacant)}
+
+    def _has_opened_databases(self) -> bool:
+        leases, models = self.leases, self._models()
+        if leases is None or not leases.is_ready or not models:
+            return False
+        return all(model.life == DEAD or _output(engine, "model-database") is not None for model, engine in models)
+
+    def _refusals(self) -> list[str]:
+        return [refusal for plugins in self._plugins for refusal in plugins.refusals()]
+
+    def _failures(self) -> Iterator[tuple[str, str, Failure]]:
+        """Yield the manifold's name, the worker in words, and its failure."""
+        for name, failure in self._engine().failures().items():
+            yield name, f"worker {name}", failure
+        for model, engine in self._models():
+            for name, failure in engine.failures().items():
+                yield name, f"worker {name} of model {model.name}", failure
+
+    def _models(self) -> list[tuple[Model, Engine]]:
+        manager = self._output("model-worker-manager")
+        return manager.engines() if isinstance(manager, ModelWorkerManager) else []
+
+    def _output(self, name: str) -> object:
+        return _output(self._engine(), name)
+
+
+def _output(engine: Engine, name: str) -> object:
+    with contextlib.suppress(Missing):
+        return engine.output(name)
+    return None

@@ -1,0 +1,1 @@
+"""What has happened in the cluster, for `hactl history`. No event waits for its record."""

@@ -1,0 +1,56 @@
+"""Imports the plugins in a folder of unpacked wheels, in a process of its own, which they may crash or hang."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import sys
+from importlib import metadata
+from pathlib import Path
+
+from controller import plugins
+from dbaccessor import errors
+from dbaccessor.plaintext import MOST_IN_REASON, plain
+
+_LIMIT_SECONDS = 60.0
+_GROUPS = (plugins.MODEL_GROUP, plugins.CONTROLLER_GROUP)
+_NO_PLUGINS = 3
+
+
+async def check(folder: Path, *, needs_plugins: bool) -> None:
+    """Raise Refused if a plugin cannot be imported."""
+    silent, pipe = asyncio.subprocess.DEVNULL, asyncio.subprocess.PIPE
+    command = (sys.executable, "-P", "-m", __name__, folder)
+    process = await asyncio.create_subprocess_exec(*command, stdin=silent, stdout=pipe, stderr=silent)
+    try:
+        async with asyncio.timeout(_LIMIT_SECONDS):
+            said, _ = await process.communicate()
+    except TimeoutError:
+        raise errors.Refused(f"the import has not ended within {_LIMIT_SECONDS:g} s") from None
+    finally:
+        if process.returncode is None:
+            process.kill()
+            await process.wait()
+    if process.returncode == _NO_PLUGINS and not said:
+        if needs_plugins:
+            raise errors.Refused(f"no wheel has an entry point in {' or '.join(_GROUPS)}")
+    elif process.returncode:
+        reason = said.decode(errors="replace") or f"the import ends its process with status {process.returncode}"
+        raise errors.Refused(plain(reason, MOST_IN_REASON))
+
+
+def main(folder: str) -> None:
+    logging.disable()
+    verdict = os.dup(1)
+    os.dup2(2, 1)  # The verdict must not mix with what a package prints.
+    sys.path.append(folder)
+    found = [point for distribution in metadata.distributions(path=[folder]) for point in distribution.entry_points]
+    points = [point for point in found if point.group in _GROUPS]
+    refusals = plugins.Plugins("", points).refusals()
+    os.write(verdict, "; ".join(refusals).replace("is not used", "cannot be imported").encode(errors="replace"))
+    os._exit(1 if refusals else 0 if points else _NO_PLUGINS)  # A package may have started threads.
+
+
+if __name__ == "__main__":
+    main(sys.argv[1])

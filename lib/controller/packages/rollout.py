@@ -1,0 +1,95 @@
+"""Which wheels are installed, and how far a change of them has come. Pure."""
+
+from __future__ import annotations
+
+import hashlib
+
+import msgspec
+from msgspec.structs import replace
+
+
+class Wheel(msgspec.Struct, frozen=True):
+    name: str
+    version: str
+    sha256: str
+    size: int
+
+    def __str__(self) -> str:
+        return f"{self.name} {self.version}"
+
+
+class Release(msgspec.Struct, frozen=True):
+    """All wheels that a controller loads. `id` names the command that asked for them, so a new command is a new try."""
+
+    id: str = ""
+    wheels: tuple[Wheel, ...] = ()
+
+    @property
+    def digest(self) -> str:
+        """Name the content, with "" for no wheels."""
+        sums = "".join(sorted(wheel.sha256 for wheel in self.wheels))
+        return sums and hashlib.sha256(sums.encode()).hexdigest()[:16]
+
+    def __str__(self) -> str:
+        return ", ".join(map(str, self.wheels)) or "no packages"
+
+
+class Rejection(msgspec.Struct, frozen=True, rename="kebab"):
+    """A candidate that has failed its trial. `time` is in seconds since 1970."""
+
+    release: Release
+    controller_id: str
+    reason: str
+    time: float
+
+    def __str__(self) -> str:
+        return f"controller {self.controller_id} went back from {self.release}: {self.reason}"
+
+
+class Progress(msgspec.Struct, frozen=True):
+    """What one controller has loaded. If that is not the installed release, `note` says why."""
+
+    digest: str = ""
+    note: str | None = None
+    has_failed: bool = False
+
+
+class Rollout(msgspec.Struct, frozen=True, rename="kebab"):
+    """The state that all controllers share.
+
+    - `candidate` becomes `installed` when one controller has run it without a failure. Until then, no other loads it.
+    - `turn` is the controller that may restart.
+    - `on_trial`: the controller with the turn runs the candidate, and waits for leases.
+    """
+
+    installed: Release = Release()
+    candidate: Release | None = None
+    turn: str | None = None
+    on_trial: bool = False
+    rejection: Rejection | None = None
+    controllers: dict[str, Progress] = {}
+
+    @property
+    def target(self) -> Release:
+        return self.candidate or self.installed
+
+    @property
+    def behind(self) -> list[str]:
+        """The controllers that do not run the installed release."""
+        return [i for i, progress in self.controllers.items() if progress.digest != self.installed.digest]
+
+    def accept(self, release_id: str) -> Rollout:
+        if self.candidate is None or self.candidate.id != release_id:
+            return self
+        return replace(self, installed=self.candidate, candidate=None, on_trial=False)
+
+    def reject(self, release_id: str, controller_id: str, reason: str, time: float) -> Rollout:
+        if self.candidate is None or self.candidate.id != release_id:
+            return self
+        rejection = Rejection(self.candidate, controller_id, reason, time)
+        return replace(self, candidate=None, on_trial=False, rejection=rejection)
+
+    def report(self, controller_id: str, progress: Progress) -> Rollout:
+        """Record a controller's progress, and end its turn."""
+        ended = replace(self, turn=None, on_trial=False) if self.turn == controller_id else self
+        return replace(ended, controllers={**self.controllers, controller_id: progress})

@@ -1,0 +1,70 @@
+"""Makes a command say after Ctrl-C whether its change was made. For hactl and `dbaccessor`, on the main thread.
+
+A command runs inside `reported`. Until it calls `defer` or `describe`, Ctrl-C ends it with "nothing was changed".
+Outside of `reported`, as in the charm, these two functions do nothing.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import threading
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Final
+
+UNCHANGED: Final = "nothing was changed"
+
+
+class Interrupted(Exception):
+    """The message says what the command has changed."""
+
+
+@dataclass
+class _Command:
+    outcome: Callable[[], str] = lambda: UNCHANGED
+    is_deferring: bool = False
+    was_interrupted: bool = False
+
+    def on_signal(self, *_: object) -> None:
+        if self.was_interrupted or not self.is_deferring:
+            raise KeyboardInterrupt
+        self.was_interrupted = True
+        os.write(2, b"\nthe change is under way: waiting for its outcome; Ctrl-C again stops waiting\n")
+
+
+_running: list[_Command] = []
+
+
+@contextlib.contextmanager
+def reported() -> Iterator[None]:
+    """Turn Ctrl-C in the block into Interrupted."""
+    before = signal.getsignal(signal.SIGINT)
+    _running.append(command := _Command())
+    try:
+        yield
+    except KeyboardInterrupt:
+        raise Interrupted(f"interrupted; {command.outcome()}") from None
+    finally:
+        _running.pop()
+        if signal.getsignal(signal.SIGINT) == command.on_signal:
+            signal.signal(signal.SIGINT, before)
+
+
+def defer() -> None:
+    """Call this just before a change that ends within seconds. The command then goes on after the first Ctrl-C."""
+    for command in _running:
+        command.is_deferring = True
+        command.outcome = lambda: "outcome unknown, check before you retry"
+        is_main = threading.current_thread() is threading.main_thread()
+        if is_main and signal.getsignal(signal.SIGINT) is signal.default_int_handler:
+            signal.signal(signal.SIGINT, command.on_signal)
+
+
+def describe(outcome: Callable[[], str]) -> None:
+    """From now on, let Ctrl-C end the command at once with this text. A Ctrl-C that was deferred does that now."""
+    for command in _running:
+        command.outcome, command.is_deferring = outcome, False
+        if command.was_interrupted:
+            raise KeyboardInterrupt

@@ -1,0 +1,1 @@
+"""Reads the text that people give us, however their editors and mail programs have saved it."""

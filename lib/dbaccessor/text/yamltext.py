@@ -1,0 +1,37 @@
+"""Parses YAML with errors that are safe to show. PyYAML's own quote the line, which may hold a password."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Iterator
+from typing import Any, Final
+
+import yaml
+
+_QUOTED: Final = re.compile(r""" ?(?!'<[a-z ]+>'|'[:,\]}]')(?<!\S)['"].*""", re.DOTALL)
+
+
+class NotYaml(ValueError):
+    """The message begins with "not YAML", and names the line."""
+
+
+def load(text: str) -> Any:
+    with safe_errors():
+        return yaml.safe_load(text)
+
+
+@contextlib.contextmanager
+def safe_errors() -> Iterator[None]:
+    """Turn each error of PyYAML in the block into NotYaml."""
+    try:
+        yield
+    except yaml.MarkedYAMLError as error:
+        line = f" in line {error.problem_mark.line + 1}" if error.problem_mark else ""
+        raise NotYaml(f"not YAML{line}: {_QUOTED.sub('', error.problem or 'unreadable')}") from None
+    except yaml.YAMLError:
+        raise NotYaml("not YAML: it has characters that YAML does not allow") from None
+    except RecursionError:
+        raise NotYaml("not YAML: it is nested too deeply") from None
+    except (ValueError, TypeError, AttributeError, KeyError, OverflowError):
+        raise NotYaml("not YAML: a value looks like a date or a number, but is none; put it in quotes") from None

@@ -1,0 +1,108 @@
+"""`hactl install-workers` on real controllers: the worker of the manual, new versions of it, and broken ones."""
+
+import itertools
+import os
+
+import pytest
+
+import hactl
+import wheelfiles
+from loopback import Cluster
+
+
+def install(cluster: Cluster, wheel):
+    return hactl.run(cluster.state_dir(0), "install-workers", str(wheel), "--timeout", "120")
+
+
+def holders(cluster: Cluster, n: int = 0) -> list[list[str]]:
+    """Return the holder and the token of each row of the census, in order."""
+    status, found = cluster.request(n, "GET", "/models", 25)
+    database = f"model-{found['models'][0]['uuid']}" if status == 200 else ""
+    question = {"namespace": database, "sql": "SELECT holder, token FROM census ORDER BY number", "limit": 100_000}
+    return cluster.request(n, "POST", "/sql", 25, question)[1].get("rows", [])
+
+
+def assert_counts(cluster: Cluster, n: int = 0) -> None:
+    before = len(holders(cluster, n))
+    cluster.wait(lambda: len(holders(cluster, n)) > before, "the worker writes")
+    tokens = [tuple(map(int, token.split("."))) for (_, token), _ in itertools.groupby(holders(cluster, n))]
+    assert tokens == sorted(set(tokens))
+
+
+def loaded(cluster: Cluster, n: int) -> list[str]:
+    return [path.name for path in (cluster.state_dir(n) / "workers").glob("*/census-*.dist-info")]
+
+
+def starts(cluster: Cluster, n: int) -> int:
+    return (cluster.root / f"{n}.log").read_text().count(", libdqlite ")
+
+
+def form(cluster: Cluster, count: int) -> None:
+    cluster.form(count)
+    cluster.wait(lambda: all(cluster.status(n)["workers"]["ready"] for n in range(count)), "the workers are ready")
+
+
+@pytest.mark.slow
+def test_a_worker_that_fails_at_its_start_stops_at_the_first_controller(cluster: Cluster, tmp_path):
+    form(cluster, 3)
+
+    refused = install(cluster, wheelfiles.census(tmp_path, "0", at_import="import absent"))
+    failed = install(cluster, wheelfiles.census(tmp_path, "1", at_start="raise OSError('no cloud')"))
+
+    assert (refused.returncode, "cannot be imported" in refused.stderr) == (1, True)
+    assert failed.returncode == 1
+    assert "went back from census 1: worker census of model controller failed: OSError: no cloud" in failed.stderr
+    assert sorted(starts(cluster, n) for n in range(3)) == [1, 1, 3]
+    first = max(range(3), key=lambda n: starts(cluster, n))
+    cluster.wait(lambda: "no cloud" in (cluster.status(first)["workers"]["note"] or ""), "its status says why")
+    cluster.wait(lambda: hactl.run(cluster.state_dir(0), "status").returncode == 0, "healthy")
+    assert hactl.ask(cluster.state_dir(0), "sql", "SELECT count(*) FROM controller_wheel")["rows"] == [[0]]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(400)
+def test_install_upgrade_join_and_remove(cluster: Cluster, tmp_path):
+    form(cluster, 3)
+    assert install(cluster, wheelfiles.census(tmp_path)).returncode == 0
+    assert_counts(cluster)
+    large = wheelfiles.wheel(tmp_path, "ballast", "1", {"ballast.bin": os.urandom(31 << 20)})
+    assert (done := install(cluster, large)).returncode == 0, done.stderr
+
+    cluster.kill(2)
+    waiting = hactl.run(
+        cluster.state_dir(0), "install-workers", str(wheelfiles.census(tmp_path, "2")), "--timeout", "4"
+    )
+    assert "waits: the quorum would be lost" in waiting.stderr
+    cluster.configure(range(4))
+    cluster.start(2, 3)
+    cluster.wait(lambda: all(loaded(cluster, n) == ["census-2.dist-info"] for n in range(4)), "all have version 2", 120)
+    assert_counts(cluster, 3)
+
+    assert hactl.ask(cluster.state_dir(3), "remove-workers", "Census", "ballast")["installed"] == []
+    assert [loaded(cluster, n) for n in range(4)] == [[]] * 4
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_a_crash_goes_back_and_a_backup_brings_the_package_back(cluster: Cluster, tmp_path):
+    form(cluster, 1)
+    state, backup = cluster.state_dir(0), str(tmp_path / "backup.tar")
+    assert install(cluster, wheelfiles.census(tmp_path)).returncode == 0
+    hactl.ask(state, "backup", backup)
+
+    crashing = wheelfiles.census(tmp_path, "2", at_start="import os; os.abort()")
+    hactl.ask(state, "install-workers", str(crashing), "--no-wait")
+    cluster.wait(lambda: not cluster.alive(0), "the crash")
+    cluster.start(0)  # As the service manager does.
+    cluster.wait(lambda: "crashed" in hactl.run(state, "workers").stdout, "the rejection")
+    assert_counts(cluster)
+
+    hactl.ask(state, "remove-workers", "census")
+    cluster.terminate(0)
+    assert hactl.ask(state, "restore", backup, "--put-aside", "--dry-run")["workers"] == ["census 1"]
+    assert "every controller will run: census 1" in hactl.run(state, "restore", backup, "--put-aside").stderr
+    cluster.start(0)
+    cluster.wait(lambda: loaded(cluster, 0) and hactl.run(state, "engine").stdout.count("census") > 1, "it is back")
+    cluster.wait(lambda: "up to date" in hactl.run(state, "workers").stdout, "its restart has ended")
+    assert_counts(cluster)
+    assert "restore backup.tar" in hactl.run(state, "history").stdout

@@ -1,0 +1,43 @@
+"""The engine counts a worker's failures in a row, until the worker has recovered."""
+
+import asyncio
+
+import pytest
+
+import jumpingloop
+from controller.engine import Engine, Manifold, Missing
+
+
+class Scripted:
+    def __init__(self, steps):
+        self._steps = steps
+
+    async def run(self):
+        seconds, error = next(self._steps, (1e9, None))
+        await asyncio.sleep(seconds)
+        raise error
+
+
+@pytest.mark.parametrize(
+    ("steps", "seconds", "count"),
+    [
+        ([(0, OSError())] * 3, 12, 3),
+        ([(0, OSError())] * 3, 30, 0),
+        ([(8, OSError())] * 3, 45, 3),
+        ([(70, OSError())] * 3, 220, 1),
+        ([(0, OSError()), (0, Missing())], 5, 0),
+    ],
+    ids=["at once", "recovered", "after some seconds", "seldom", "an input is gone"],
+)
+def test_failures_counts_those_in_a_row(steps, seconds, count):
+    async def play():
+        script = iter(steps)
+        engine = Engine({"w": Manifold(lambda _: Scripted(script))})
+        running = asyncio.create_task(engine.run())
+        await asyncio.sleep(seconds)
+        found = engine.failures()
+        engine.end()
+        await running
+        return found
+
+    assert sum(failure.count for failure in jumpingloop.run(play()).values()) == count

@@ -1,0 +1,35 @@
+"""Certificates as people paste them."""
+
+import pytest
+
+from controller.machines import localprovider
+from dbaccessor.text import pem
+from dbaccessor.tls import signing, tlsfiles
+from testauthority import TestAuthority
+
+FORMS = {
+    "a comment": lambda text: f"# Autorité\n\n{text}",
+    "a byte order mark": lambda text: f"\ufeff{text}",
+    "one line": lambda text: text.replace("\n", " "),
+    "from JSON": lambda text: text.replace("\n", "\\n"),
+    "quoted in a mail": lambda text: text.replace("\n", "\r\n> "),
+    "indented, with blank lines": lambda text: text.replace("\n", "\n\n    "),
+}
+
+
+@pytest.fixture(scope="module")
+def clean(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("pem") / "tls"
+    TestAuthority().write(folder, "0")
+    return signing.pem(tlsfiles.certificates((folder / tlsfiles.CA).read_bytes())[0])
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_each_form_gives_the_clean_text(clean, form):
+    assert pem.clean(FORMS[form](clean * 2)) == clean * 2
+    assert len(localprovider.parse_ca(FORMS[form](clean)).get_ca_certs()) == 1
+
+
+def test_a_torn_second_certificate_is_not_dropped_in_silence(clean):
+    with pytest.raises(ValueError):
+        localprovider.parse_ca(clean + clean[:200])
