@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import typer
-from demo import resultfile
+from demo import pace, resultfile
 from rich.console import Console
 
-from bench import cutoff, etcd, growth, pace, promises, scale, steal, table, wakeups
+from bench import cutoff, etcd, growth, promises, scale, steal, table, wakeups
 from bench.cluster import BenchError, Cluster
 from bench.drivers import comparison
 from bench.numbers import ratio, spread

@@ -24,8 +24,8 @@ from typing import Any, Self
 
 from bench.cluster import ROOT, BenchError
 from bench.controllers import Controllers
-from controller.api.agent.agent import Agent
 from controller.api.agent.agentconf import FILE_NAME
+from controller.api.agent.runner import Agent
 from dbaccessor import transports
 
 _PROCESSES = 4
@@ -34,7 +34,7 @@ _AT_ONCE = 100  # The most machines that one request may add.
 _OTHER_PORT = 17071
 _MOVES = 5
 _READY_SECONDS = 300.0
-_LOOK_SECONDS = 0.25
+_POLL_SECONDS = 0.25
 _KILLS = 3
 _SAMPLES = 3
 _IDLE_SECONDS = 20.0
@@ -147,7 +147,7 @@ class _Fleet:
         while (there := sum(counted(answer) for answer in self._ask(question)) - before) < self._count:
             if time.monotonic() - began > _READY_SECONDS:
                 raise BenchError(f"only {there} of {self._count} within {_READY_SECONDS:g} s: {what}")
-            time.sleep(_LOOK_SECONDS)
+            time.sleep(_POLL_SECONDS)
         return round(time.monotonic() - began, 2)
 
     def _ask(self, question: str) -> list[Any]:

@@ -19,7 +19,7 @@ from dbaccessor import unixhttp
 
 _READY_SECONDS = 120.0
 _STOP_SECONDS = 60.0
-_LOOK_SECONDS = 0.1
+_POLL_SECONDS = 0.1
 
 
 class Controllers(Cluster):
@@ -66,7 +66,7 @@ class Controllers(Cluster):
                     return time.monotonic() - began
             except (OSError, BenchError):
                 pass
-            time.sleep(_LOOK_SECONDS)
+            time.sleep(_POLL_SECONDS)
         raise BenchError(f"not within {_READY_SECONDS:g} s: {what}")
 
     def _until_ready(self, n: int) -> None:

@@ -33,7 +33,7 @@ _BATCH = Batch(
     rising=True,
 )
 _VALUE = "x" * 64
-_LONGEST_GAP_SECONDS = 60.0
+_MAX_GAP_SECONDS = 60.0
 # Enough to copy and load 1 GB of data.
 _READY_SECONDS = 300.0
 
@@ -103,8 +103,8 @@ class Member:
             try:
                 await self._database.run(write, deadline_seconds=10)
             except errors.DbAccessorError as error:
-                if time.monotonic() > last + _LONGEST_GAP_SECONDS:
-                    raise errors.NotReady(f"no row in {_LONGEST_GAP_SECONDS:g} s: {error}") from error
+                if time.monotonic() > last + _MAX_GAP_SECONDS:
+                    raise errors.NotReady(f"no row in {_MAX_GAP_SECONDS:g} s: {error}") from error
                 continue
             now = time.monotonic()
             longest = max(longest, now - last)

@@ -10,7 +10,9 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from bench import agents, moreleases, pace
+from demo import pace
+
+from bench import agents, moreleases
 from bench.cluster import ROOT, BenchError
 from bench.controllers import Controllers
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from bench import pace
+from demo import pace
 
 
 def quick_enough(took: float, limit: float, slowness: Callable[[], float] = pace.slowness) -> tuple[bool, str]:

@@ -22,7 +22,7 @@ from dbaccessor.database.connectors import OutsideConnector
 from dbaccessor.database.database import Database, Transaction
 from dbaccessor.dqlite.connection import Connection
 from dbaccessor.state.identity import controller_of
-from dbaccessor.tls import tlscontext
+from dbaccessor.tls import handshake
 from demo import history
 
 DATABASE = "demo"
@@ -43,7 +43,7 @@ class Outsider:
     def __init__(self) -> None:
         self._addresses: dict[str, str] = {}
         # It has no certificate of its own, so it uses that of a unit, as a program on that unit would.
-        self._keyring = tlscontext.Keyring(Path())
+        self._keyring = handshake.Keyring(Path())
         self._connector = OutsideConnector(lambda: self._addresses, keyring=self._keyring)
         self._database = Database(self._connector, DATABASE)
         self._writing = asyncio.Event()
@@ -127,7 +127,7 @@ class Outsider:
                 if connection is None:
                     deadline = asyncio.get_running_loop().time() + 1.0
                     connection = await self._connector.to_leader(deadline=deadline)
-                now = await _look(connection)
+                now = await _poll(connection)
             except errors.DbAccessorError:
                 now = {"leader": None, "roles": seen.get("roles", {})}
             if now["leader"] is None and connection is not None:
@@ -139,7 +139,7 @@ class Outsider:
             await asyncio.sleep(_WATCH_SECONDS)
 
 
-async def _look(connection: Connection) -> dict[str, Any]:
+async def _poll(connection: Connection) -> dict[str, Any]:
     leader = await connection.leader()
     roles = {controller_of(m.name): str(m.role) for m in await connection.cluster()}
     return {"leader": controller_of(leader[1]) if leader else None, "roles": dict(sorted(roles.items()))}

@@ -24,8 +24,8 @@ _GREY: Final = "#555"
 _RED: Final = "#c92a2a"
 _COLOURS: Final = {"leader": "#d9480f", "voter": "#1c7ed6", "stand-by": "#a5d8ff", "spare": "#ced4da"}
 # The scale of the waits is logarithmic, between these limits.
-_SHORTEST_MS: Final = 10.0
-_LONGEST_MS: Final = 10_000.0
+_MIN_MS: Final = 10.0
+_MAX_MS: Final = 10_000.0
 _SCALE: Final = ((100.0, "0.1 s"), (1000.0, "1 s"), (10_000.0, "10 s"))
 
 _STYLE: Final = """
@@ -59,10 +59,10 @@ def svg(events: Sequence[Mapping[str, Any]], marks: Sequence[Mark]) -> str:
     """Draw the events that the outsider has reported. Raises ValueError if there are none."""
     waited = waits(history.attempts(events))
     looks = [event for event in events if event["event"] == "members"]
-    moments = [*(mark.at for mark in marks), *(look["at"] for look in looks), *(done for _, done in waited)]
+    moments = [*(mark.at for mark in marks), *(poll["at"] for poll in looks), *(done for _, done in waited)]
     if not moments:
         raise ValueError("nothing has happened that could be drawn")
-    controllers = sorted({i for look in looks for i in look["roles"]}, key=lambda i: (len(i), i))
+    controllers = sorted({i for poll in looks for i in poll["roles"]}, key=lambda i: (len(i), i))
     drawing = _Drawing(min(moments), max(moments), controllers, [mark.text for mark in marks if not mark.is_fault])
     drawing.chapters(marks)
     drawing.roles(looks)
@@ -139,14 +139,14 @@ class _Drawing:
         for controller, y in self._lanes.items():
             self._text(_LEFT - 8, y + 14, f"controller {controller}", anchor="end")
         shown: dict[str, tuple[str, float]] = {}  # Controller -> its colour now, and since when.
-        for look in [*looks, {"at": self._end, "leader": None, "roles": {}}]:
-            now = {i: _COLOURS["leader" if i == look["leader"] else role] for i, role in look["roles"].items()}
+        for poll in [*looks, {"at": self._end, "leader": None, "roles": {}}]:
+            now = {i: _COLOURS["leader" if i == poll["leader"] else role] for i, role in poll["roles"].items()}
             for controller, (colour, since) in list(shown.items()):
                 if now.get(controller) != colour:
                     x = self._x(since)
-                    self._box(x, self._lanes[controller] + 2, self._x(look["at"]) - x, _LANE - 4, colour)
+                    self._box(x, self._lanes[controller] + 2, self._x(poll["at"]) - x, _LANE - 4, colour)
                     del shown[controller]
-            shown = {i: shown.get(i, (colour, look["at"])) for i, colour in now.items()}
+            shown = {i: shown.get(i, (colour, poll["at"])) for i, colour in now.items()}
 
     def waits(self, waits: Sequence[tuple[float, float]]) -> None:
         """Draw how long each row had to wait. Width and height both show it, the height on a logarithmic scale."""
@@ -183,8 +183,8 @@ class _Drawing:
         return _LEFT + part * (_RIGHT - _LEFT)
 
     def _height_of(self, wait_ms: float) -> float:
-        within = min(max(wait_ms, _SHORTEST_MS), _LONGEST_MS)
-        return self._floor - _WAITS * math.log(within / _SHORTEST_MS) / math.log(_LONGEST_MS / _SHORTEST_MS)
+        within = min(max(wait_ms, _MIN_MS), _MAX_MS)
+        return self._floor - _WAITS * math.log(within / _MIN_MS) / math.log(_MAX_MS / _MIN_MS)
 
     def _box(self, x: float, y: float, width: float, height: float, colour: str) -> None:
         self._add("rect", x=f"{x:.1f}", y=f"{y:.1f}", width=f"{width:.1f}", height=f"{height:.1f}", fill=colour)

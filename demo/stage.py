@@ -22,7 +22,7 @@ from localjuju.client import Client, ClientError
 from controller.control.failure import Failure
 from controller.hactl import statusview
 from dbaccessor import unixhttp
-from dbaccessor.dqlite.raft import raftlog
+from dbaccessor.dqlite.raft import disklog
 from dbaccessor.status import Status
 from demo import history
 from demo.telling import Teller
@@ -175,7 +175,7 @@ class Stage:
 
     def last_index(self, unit: str) -> int:
         """Return the last index in the raft log on the unit's disk."""
-        last = raftlog.last_entry_on_disk(self._state_dir(unit) / "dqlite")
+        last = disklog.last_entry_on_disk(self._state_dir(unit) / "dqlite")
         assert last is not None, "the demo runs on a libdqlite whose files are known"
         return last.index
 

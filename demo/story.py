@@ -18,7 +18,7 @@ _FAILOVER_LIMIT_MS = 1000.0
 _THREE_VOTERS_LIMIT_SECONDS = 10.0
 _MACHINES = 12
 _AGENTS = 4
-_MOST_AGENTS = 12
+_MAX_AGENTS = 12
 _FIND_LIMIT_SECONDS = 5.0
 _TAKEOVER_LIMIT_SECONDS = 10.0  # Six seconds are promised. The rest is for the command and the machine's load.
 
@@ -145,8 +145,8 @@ class Story:
         machines: list[int] = []
         # Agents choose controllers at random. Add more until one is connected to the client's controller.
         while len(machines) < _AGENTS or hers not in _talk_to(visitors.agents()):
-            if len(machines) == _MOST_AGENTS:
-                raise Failed(f"none of {_MOST_AGENTS} agents came to controller {hers}")
+            if len(machines) == _MAX_AGENTS:
+                raise Failed(f"none of {_MAX_AGENTS} agents came to controller {hers}")
             machines.append(self._stage.add_agent(unit))
             self._stage.until("the agent to be connected", self._all_connected, _RECOVER_SECONDS)
         before = visitors.agents()

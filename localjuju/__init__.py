@@ -4,11 +4,11 @@ It is for development and trials, and is not part of the charm. These modules le
 
 - `localjuju.cli` and `localjuju.client` send the command to the daemon. So does `localjuju.jujucommand`, the program
   `juju` for tools that call it.
-- `localjuju.daemon` and `localjuju.verbs` carry it out, and change `localjuju.model`.
-- `localjuju.agent` runs the hooks of one unit. `localjuju.events` decides which hook is next.
-- `localjuju.hookrun` runs one hook in a process of its own.
-- `localjuju.hooktools` answers the hook's commands, which it gets from toolclient.
-- `localjuju.hookcontext` collects the hook's writes, and applies them if the hook exits with 0.
+- `localjuju.server.daemon` and `localjuju.server.verbs` carry it out, and change `localjuju.state.model`.
+- `localjuju.server.agent` runs the hooks of one unit. `localjuju.state.events` decides which hook is next.
+- `localjuju.server.hookrun` runs one hook in a process of its own.
+- `localjuju.hooks.tools` answers the hook's commands, which it gets from toolclient.
+- `localjuju.hooks.context` collects the hook's writes, and applies them if the hook exits with 0.
 
 `localjuju.versions` has the differences between Juju 3.6 and Juju 4.0.
 
@@ -18,7 +18,7 @@ It is for development and trials, and is not part of the charm. These modules le
 
 `localjuju.lxd` has hosts that are LXD containers, for runs that ask for them.
 
-`localjuju.watcher`, `localjuju.init` and the daemon create the namespaces of the run. `localjuju.host`,
-`localjuju.hostinit` and `localjuju.supervisor` create those of one unit. In a run that preloads packages,
+`localjuju.watcher`, `localjuju.init` and the daemon create the namespaces of the run. `localjuju.hosts.host`,
+`localjuju.hosts.pid1` and `localjuju.systemd.supervisor` create those of one unit. In a run that preloads packages,
 `localjuju.forkserver` creates the processes of hooks and services, and `localjuju.forks` asks it to.
 """

@@ -8,10 +8,11 @@ import os
 import sys
 from pathlib import Path
 
-from localjuju import daemon, verbs, versions
 from localjuju import home as homes
-from localjuju.entities import ModelSettings
-from localjuju.model import Model
+from localjuju import versions
+from localjuju.server import daemon, verbs
+from localjuju.state.entities import ModelSettings
+from localjuju.state.model import Model
 
 
 def main() -> int:

@@ -13,7 +13,8 @@ import typer
 import yaml
 
 from localjuju import client as clients
-from localjuju import versions, view
+from localjuju import versions
+from localjuju.server import view
 
 app = typer.Typer(
     help="Run N units of a charm on this machine, each a host of its own. A stand-in for Juju, not Juju.",

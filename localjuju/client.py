@@ -179,7 +179,7 @@ class Client:
             if predicate(status):
                 return status
             if time.monotonic() > deadline:
-                from localjuju import view
+                from localjuju.server import view
 
                 raise WaitTimeout(f"not within {timeout_seconds:.0f} s: {what}\n{view.text(status)}")
             select.select([], [], [], 0.1)

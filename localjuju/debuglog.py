@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-_MOST = 50_000
+_MAX_RECORDS = 50_000
 LEVELS = ("TRACE", "DEBUG", "INFO", "WARNING", "ERROR", "CRITICAL")
 
 
@@ -32,7 +32,7 @@ class DebugLog:
     """Keeps the newest records in memory, and writes all of them to the file."""
 
     def __init__(self, path: Path, clock: Callable[[], float] = time.time) -> None:
-        self._records: collections.deque[Record] = collections.deque(maxlen=_MOST)
+        self._records: collections.deque[Record] = collections.deque(maxlen=_MAX_RECORDS)
         self._file = path.open("a", buffering=1)
         self._clock = clock
         self._next = 1

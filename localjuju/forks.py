@@ -23,7 +23,7 @@ _PASSES_ON = re.compile(rb'#!/bin/sh\nexec (\S+) "\$@"\n')
 # The kernel shows a process' command from where it began, so the server begins with room for those of its forks.
 ROOM = 4096
 _SECONDS = 20.0
-_LARGEST = 1 << 20
+_MAX_MESSAGE_BYTES = 1 << 20
 
 
 class ForkFailed(Exception):
@@ -99,7 +99,7 @@ def receive(connection: socket.socket) -> tuple[Program, list[int]]:
     """Return what is asked for, and its standard files."""
     text, files = b"", list[int]()
     while not text.endswith(b"\n"):
-        part, some, _, _ = socket.recv_fds(connection, _LARGEST, 3)
+        part, some, _, _ = socket.recv_fds(connection, _MAX_MESSAGE_BYTES, 3)
         if not part:
             raise EOFError("the request ended early")
         text, files = text + part, files + some

@@ -31,7 +31,7 @@ class Range:
 
 
 @dataclass(frozen=True)
-class Wish:
+class StorageRequest:
     """What each new unit of an application gets under one name: `--storage NAME=POOL,COUNT,SIZE`."""
 
     pool: str = ROOTFS
@@ -66,7 +66,7 @@ def parse_range(text: object) -> Range:
     return Range(int(least), int(most) if most else None if sign else int(least))
 
 
-def parse_wish(text: str) -> Wish:
+def parse_request(text: str) -> StorageRequest:
     """Return what `POOL,COUNT,SIZE` asks for, in any order, each part optional. Raises BadStorage."""
     pool, count, mebibytes = ROOTFS, 1, 1024
     for word in filter(None, text.split(",")):
@@ -78,7 +78,7 @@ def parse_wish(text: str) -> Wish:
             pool = word
         else:
             raise BadStorage(f'pool "{word}" not found; localjuju has {", ".join(POOLS)}')
-    return Wish(pool, count, mebibytes)
+    return StorageRequest(pool, count, mebibytes)
 
 
 @dataclass
@@ -97,10 +97,10 @@ class Storages:
     def of(self, unit: str) -> list[Storage]:
         return [storage for storage in self.known.values() if storage.unit == unit]
 
-    def provide(self, unit: str, ranges: Mapping[str, Range], wishes: Mapping[str, Wish]) -> None:
+    def provide(self, unit: str, ranges: Mapping[str, Range], wishes: Mapping[str, StorageRequest]) -> None:
         """Create what the unit still lacks."""
         for name, limits in ranges.items():
-            wish = wishes.get(name, Wish())
+            wish = wishes.get(name, StorageRequest())
             has = sum(storage.name == name for storage in self.of(unit))
             for _ in range(has, limits.least if wish.count is None else wish.count):
                 storage = Storage(f"{name}/{self.next_number}", wish.pool, wish.mebibytes)

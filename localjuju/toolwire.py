@@ -8,7 +8,7 @@ import socket
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 
-_MOST_BYTES = 16 * 1024 * 1024
+_MAX_BYTES = 16 * 1024 * 1024
 
 
 @dataclass(frozen=True)
@@ -60,7 +60,7 @@ async def serve(server: socket.socket, handler: Handler) -> asyncio.Server:
         try:
             async with asyncio.timeout(10):
                 size = int.from_bytes(await reader.readexactly(4), "big")
-            if size > _MOST_BYTES:
+            if size > _MAX_BYTES:
                 raise ValueError("too long")
             async with asyncio.timeout(10):
                 call = decode(await reader.readexactly(size))

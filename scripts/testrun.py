@@ -22,7 +22,7 @@ LOG = Path("build/test.log")
 JUNIT = Path("build/junit")  # tox.ini has pytest write ENVIRONMENT.xml there.
 TOX = Path(sys.executable).with_name("tox")
 
-LOOK_SECONDS = 0.2
+POLL_SECONDS = 0.2
 # How often a long environment says how far it is: on a terminal, in one line that is written anew, and in a CI's log.
 TERMINAL_SECONDS = 1
 LOG_SECONDS = 60
@@ -188,7 +188,7 @@ def follow(arguments: Sequence[str]) -> tuple[int, list[Environment]]:
                     progress.line(line)
                     line = ""
             progress.tick()
-            time.sleep(LOOK_SECONDS if running else 0)
+            time.sleep(POLL_SECONDS if running else 0)
     if not progress.ended:
         print(LOG.read_text(errors="replace"), end="")
     return tox.returncode, progress.ended

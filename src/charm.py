@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Flow 1, hops 1 to 3: the charm. Most events lead to `Reconciler.reconcile`, which does all the work of a hook.
+"""The charm. Most events lead to `Reconciler.reconcile`, which does all the work of a hook.
 
 The event handlers contain no logic.
 """
@@ -17,11 +17,12 @@ from ops import hookcmds
 from ops.log import JujuLogHandler
 
 import dbcluster
-import facts
+import hookfacts
 import paths
 import unitstatus
 import workload
-from actions import backupactions, unitactions, useractions, workeractions
+from actions import backups, users, workers
+from actions import cluster as unitactions
 from applications import clientrelation
 from backup import s3relation
 from dbaccessor.plaintext import PlainFormatter
@@ -59,7 +60,7 @@ class ControllerCharm(ops.CharmBase):
         for handler in logging.getLogger().handlers:
             if isinstance(handler, JujuLogHandler):
                 handler.setFormatter(PlainFormatter())
-        if other_unit := workload.other_unit(self.unit.name, lambda: facts.goal_state()):
+        if other_unit := workload.other_unit(self.unit.name, lambda: hookfacts.goal_state()):
             self._shared_machine = SharedMachine(self, other_unit)
             return
         self._reconciler = Reconciler(self)
@@ -103,9 +104,9 @@ class ControllerCharm(ops.CharmBase):
         framework.observe(self.on.remove, self._on_remove)
         self._actions = (
             unitactions.UnitActions(self, self._reconciler.reconcile),
-            useractions.UserActions(self),
-            backupactions.BackupActions(self),
-            workeractions.WorkerActions(self),
+            users.UserActions(self),
+            backups.BackupActions(self),
+            workers.WorkerActions(self),
         )
         for action in self.meta.actions:  # The method `get_cluster` handles the action get-cluster, and so on.
             name = action.replace("-", "_")
@@ -130,9 +131,9 @@ class ControllerCharm(ops.CharmBase):
     def _on_secret_changed(self, event: ops.SecretChangedEvent) -> None:
         from tls import certificatesecret
 
-        certificatesecret.follow_newest_revision(event)
+        certificatesecret.track_newest_revision(event)
         with self._reconciler.status.writing():
-            s3relation.follow(self, self._reconciler.s3_library)
+            s3relation.sync(self, self._reconciler.s3_library)
 
     def _on_secret_remove(self, event: ops.SecretRemoveEvent) -> None:
         from tls import certificatesecret

@@ -1,4 +1,4 @@
-"""Flow 1, hop 3: the values for one controller -> the text of controller.conf -> the file.
+"""Renders and writes controller.conf.
 
 `dbaccessor.conf` reads this file and defines its format. Before `write` replaces the file, it parses the new text. The
 old file stays if the result is not exactly the intended values. It also stays if the new values must not replace the

@@ -1,4 +1,4 @@
-"""Flow 1, hop 3, the way back: what controllerd reports on control.socket -> typed values for the charm.
+"""Reads what controllerd reports on control.socket, as typed values for the charm.
 
 Reading never fails a hook. If controllerd does not answer, the result is None, and the unit's status says so.
 `dbaccessor.unixhttp.reload` tells controllerd that controller.conf has changed.
@@ -101,7 +101,7 @@ def has_shown(state_dir: Path, seen: Status | None, *, of_cluster: bool, clients
     """Tell controllerd what `juju status` shows after this hook. When that is outdated, controllerd requests a hook.
 
     `seen` is None if controllerd did not answer. The message is sent anyway, because a frozen controllerd reads it when
-    it resumes. `clients` is the result of `clientrelation.follow`. A failure is ignored.
+    it resumes. `clients` is the result of `clientrelation.sync`. A failure is ignored.
     """
     headline = seen.headline if seen is not None else None
     shown: dict[str, Line | str] = {} if clients is None else {"clients": clients}

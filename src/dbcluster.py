@@ -1,4 +1,4 @@
-"""Flow 1, hop 2: the databags of the peer relation `db-cluster` -> typed values, and back.
+"""Parses and writes the databags of the peer relation `db-cluster`.
 
 A unit bag contains what only that unit knows. The app bag contains what the leader has decided (`src/topology.py`).
 `parse` takes what the hook has read, and `dump` returns what it must write.
@@ -37,7 +37,7 @@ from controller.api import scopes
 from dbaccessor import conf
 from dbaccessor.state.identity import DbState
 from options import LEASE_DEFAULT, Ports
-from tls.certificates import Papers
+from tls.certificates import PublishedCertificates
 
 ENDPOINT = "db-cluster"
 SCHEMA = 1
@@ -146,7 +146,7 @@ class AppBag:
     departed: tuple[str, ...] = ()
     units: Mapping[str, str] = field(default_factory=dict[str, str])
     db_state: str = ""
-    papers: Papers = field(default_factory=Papers)
+    pki: PublishedCertificates = field(default_factory=PublishedCertificates)
     management_space: conf.ManagementSpace | None = None
     ports: Ports = field(default_factory=Ports)
     previous: PreviousCluster | None = None
@@ -179,7 +179,7 @@ class AppBag:
                 departed=departed,
                 units=units,
                 db_state=raw.get("db-state", ""),
-                papers=Papers.parse(raw.get("certificates", "")),
+                pki=PublishedCertificates.parse(raw.get("certificates", "")),
                 management_space=msgspec.json.decode(
                     raw.get("management-space") or "null", type=conf.ManagementSpace | None
                 ),
@@ -208,7 +208,7 @@ class AppBag:
             "storages": json.dumps(dict(self.storages), sort_keys=True) if self.storages else "",
             "first-id": str(self.first_id or ""),
             "db-state": self.db_state,
-            "certificates": self.papers.dump(),
+            "certificates": self.pki.dump(),
             "management-space": ""
             if self.management_space is None
             else json.dumps(msgspec.to_builtins(self.management_space), sort_keys=True),

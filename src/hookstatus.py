@@ -26,17 +26,17 @@ class HookStatus:
         self.of_unit: list[ops.StatusBase] = []  # In the order in which they were found.
         self.map_problem = ""
         self.space_note = ""
-        self.previous_note = ""
+        self.previous_note: str | None = None
 
     @property
     def notes(self) -> str:
         """The notes for the application's status."""
         return "; ".join(note for note in (self.previous_note, self.map_problem, self.space_note) if note)
 
-    def say(self, status: ops.StatusBase) -> None:
+    def add(self, status: ops.StatusBase) -> None:
         self.of_unit.append(unitstatus.one_line(status))
 
-    def say_only(self, status: ops.StatusBase) -> None:
+    def replace(self, status: ops.StatusBase) -> None:
         self.of_unit = [unitstatus.one_line(status)]
 
     @contextlib.contextmanager
@@ -49,4 +49,4 @@ class HookStatus:
             if status is None:
                 raise
             logger.error("%s", status.message)
-            self.say(status)
+            self.add(status)

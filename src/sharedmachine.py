@@ -10,9 +10,9 @@ import logging
 import ops
 
 import dbcluster
-import facts
+import hookfacts
 import leader
-from facts import Facts
+from hookfacts import Facts
 from hookstatus import HookStatus
 
 logger = logging.getLogger(__name__)
@@ -39,8 +39,8 @@ class SharedMachine(ops.Object):
     def _publish(self, event: ops.EventBase) -> None:
         """Publish that no controller runs for this unit. If the unit is the leader, publish its decisions, too."""
         charm = self._charm
-        relation, goal = charm.model.get_relation(dbcluster.ENDPOINT), facts.goal_state()
-        if relation is None or facts.leaving(charm, event, goal):
+        relation, goal = charm.model.get_relation(dbcluster.ENDPOINT), hookfacts.goal_state()
+        if relation is None or hookfacts.leaving(charm, event, goal):
             return
         own = dbcluster.UnitBag(refused=True)
         dbcluster.write(relation.data[charm.unit], own.dump())
@@ -51,7 +51,7 @@ class SharedMachine(ops.Object):
         except dbcluster.BadBag as error:
             logger.error("%s", error)
             return
-        peers, wanted = facts.peers(relation, charm.unit, goal), facts.checked_options(charm)
-        space = facts.management(charm, wanted.space)
-        now = Facts(charm.unit.name, facts.Network(None), space, wanted, relation, app, peers=peers, goal=goal)
+        peers, wanted = hookfacts.peers(relation, charm.unit, goal), hookfacts.checked_options(charm)
+        space = hookfacts.management(charm, wanted.space)
+        now = Facts(charm.unit.name, hookfacts.Network(None), space, wanted, relation, app, peers=peers, goal=goal)
         leader.publish(charm, now, own, HookStatus())

@@ -40,7 +40,7 @@ def adopt(model: ops.Model) -> bool:
     return True
 
 
-def follow(model: ops.Model, own: UnitBag) -> bool:
+def sync(model: ops.Model, own: UnitBag) -> bool:
     """If this unit's storage is attached again at another place, point the link there and return True.
 
     The storage must hold the data of the controller and cluster that the unit has published in `own`.
@@ -84,10 +84,10 @@ def absence(model: ops.Model) -> ops.StatusBase | None:
     return None if paths.STATE_DIR.exists() else DETACHED
 
 
-def unused(model: ops.Model) -> str:
-    """Return a note for the unit's status if the unit has a storage, but its data is on the machine; "" otherwise."""
+def unused(model: ops.Model) -> str | None:
+    """Return a note for the unit's status if the unit has a storage, but its data is on the machine; None otherwise."""
     if is_used() or not model.storages[NAME]:
-        return ""
+        return None
     remedy = f"to move it: juju add-unit {model.app.name}, then juju remove-unit {model.unit.name}"
     return f"its data is not in the storage {NAME}, but on the machine; {remedy}"
 

@@ -1,4 +1,4 @@
-"""Flow 1, hop 2 to 3: what the leader unit sees -> what it publishes in the app bag, with a reason for each change.
+"""Decides what the leader unit publishes in the app bag, with a reason for each change.
 
 Pure. Every hook of the leader computes the whole bag again from all facts, so it does not matter which unit led before.
 The rules are:

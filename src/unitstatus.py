@@ -1,4 +1,4 @@
-"""Flow 1, seen from outside: the status of controllerd -> one short line in `juju status`.
+"""Turns the status of controllerd into one short line for `juju status`.
 
 Pure. A unit is blocked only if a person must act, and then the line says what to do.
 """
@@ -22,7 +22,7 @@ _LOSS_SHOWN = datetime.timedelta(days=7)
 _STATUSES = {"active": ops.ActiveStatus, "waiting": ops.WaitingStatus, "blocked": ops.BlockedStatus}
 
 
-def of_node(status: Status | None, *notes: str) -> ops.StatusBase:
+def of_node(status: Status | None, *notes: str | None) -> ops.StatusBase:
     """Return the unit's status, as far as its node determines it. `notes` are added to the status of a healthy node."""
     if status is None:
         return ops.WaitingStatus("controllerd does not answer yet")
@@ -73,14 +73,14 @@ def of_cluster(status: Status | None, notes: str = "") -> ops.StatusBase:
     return type(shown)(f"{shown.message}; {notes}") if notes else shown
 
 
-def after_loss(previous: PreviousCluster | None, status: Status | None, today: datetime.date) -> str:
-    """Return a note for the application's status if this cluster began empty, in place of another one; else "".
+def after_loss(previous: PreviousCluster | None, status: Status | None, today: datetime.date) -> str | None:
+    """Return a note for the application's status if this cluster began empty, in place of another one; else None.
 
     The note ends after a week, or with the cluster's first epoch: restoring or recovering data begins a new one.
     """
     epoch = status.cluster.epoch.number if status is not None and status.cluster is not None else 1
     if previous is None or epoch > 1 or today - previous.ended > _LOSS_SHOWN:
-        return ""
+        return None
     return (
         f"new, empty cluster since {previous.ended}: the data of cluster {previous.uuid[:8]} left with its last unit;"
         " to get it back, restore a backup"

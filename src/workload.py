@@ -196,18 +196,18 @@ def stop() -> None:
         systemd.service_stop(SERVICE)
 
 
-def other_unit(unit: str, goal_state: Callable[[], Goal | None]) -> str:
-    """Return the other unit that the service and the data on this machine belong to; "" if there is none.
+def other_unit(unit: str, goal_state: Callable[[], Goal | None]) -> str | None:
+    """Return the other unit that the service and the data on this machine belong to; None if there is none.
 
     A unit that is gone does not count: its charm's folder is deleted, or Juju does not know it any more.
     """
     owner, charm_dir = _owner()
     if owner in ("", unit) or not charm_dir.exists():
-        return ""
+        return None
     if owner.rpartition("/")[0] == unit.rpartition("/")[0]:  # goal-state names only units of this application.
         goal = goal_state()
         if goal is not None and owner not in goal.alive | goal.dying:
-            return ""
+            return None
     return owner
 
 

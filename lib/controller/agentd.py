@@ -27,8 +27,8 @@ from typing import Any
 import msgspec
 
 from controller import __version__, logs, ownmachine
-from controller.api.agent.agent import STATE_FILE, Agent
 from controller.api.agent.agentconf import FILE_NAME
+from controller.api.agent.runner import STATE_FILE, Agent
 from dbaccessor import decoding
 from dbaccessor.state import directorylock
 

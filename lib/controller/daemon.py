@@ -64,7 +64,7 @@ _ABANDON_SECONDS = 12.0
 _LEFT_SECONDS = 1.0
 # Before this controller leaves the cluster, its workers get this much time to give up their leases.
 _WITHDRAW_SECONDS = 4.0
-_LOOK_SECONDS = 0.05
+_POLL_SECONDS = 0.05
 _ALREADY_RUNS = 75
 
 
@@ -156,7 +156,7 @@ class Daemon:
             if self._loop.time() >= deadline:
                 log.warning("leaving the cluster, although some leases are still held after %g s", _WITHDRAW_SECONDS)
                 break
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
         outcome = await self._node.worker.commands.leave()
         if not outcome.done:
             self._engine.let_go(domainschema.NAME)

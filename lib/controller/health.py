@@ -11,12 +11,12 @@ from controller import domainschema
 from controller.engine import Engine, Missing
 from controller.engine.engine import Failure
 from controller.leases import Manager
-from controller.models.manager import ModelWorkerManager
-from controller.models.manifolds import key_of
 from controller.models.model import DEAD, Model
+from controller.modelworkers.manager import ModelWorkerManager
+from controller.modelworkers.manifolds import key_of
 from controller.plugins import Plugins
 from dbaccessor import ticks
-from dbaccessor.plaintext import MOST_IN_REASON, plain
+from dbaccessor.plaintext import MAX_REASON_CHARACTERS, plain
 
 NAME: Final = "health"
 
@@ -47,7 +47,7 @@ class Health:
         while True:
             self.poll()
             is_starting = not self.ready and self._output(domainschema.NAME) is not None and not self._failing
-            await ticks.following_tick(_STARTING_POLL_SECONDS if is_starting else _POLL_SECONDS)
+            await ticks.next_tick(_STARTING_POLL_SECONDS if is_starting else _POLL_SECONDS)
 
     def poll(self) -> None:
         leases, now = self.leases, asyncio.get_running_loop().time()
@@ -61,7 +61,7 @@ class Health:
     @property
     def problem(self) -> str | None:
         if self._failing:
-            return plain(self._failing[0], MOST_IN_REASON)
+            return plain(self._failing[0], MAX_REASON_CHARACTERS)
         return f"no controller is responsible for model {self._vacant[0]}" if self._vacant else None
 
     @property
@@ -73,7 +73,7 @@ class Health:
         """Return why a plugin is not used, or how one of its workers has failed, even if only once."""
         names = {name for plugins in self._plugins for name in plugins.manifolds()}
         failed = (f"{worker} failed: {failure.reason}" for name, worker, failure in self._failures() if name in names)
-        return next((plain(problem, MOST_IN_REASON) for problem in (*self._refusals(), *failed)), None)
+        return next((plain(problem, MAX_REASON_CHARACTERS) for problem in (*self._refusals(), *failed)), None)
 
     def report(self) -> dict[str, Any]:
         return {"ready": self.ready, "failing": len(self._failing), "models-without-holder": len(self._vacant)}

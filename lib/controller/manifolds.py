@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from controller import domainschema, health, leases, metricsserver, node
-from controller.addresses import addressreporter
-from controller.addresses.addressreporter import AddressReporter
-from controller.addresses.addresssetter import AddressSetter
+from controller.addresses import reporter
 from controller.addresses.controllerconfig import ControllerConfig
+from controller.addresses.reporter import AddressReporter
+from controller.addresses.setter import AddressSetter
 from controller.addresses.spacekeeper import SpaceKeeper
 from controller.addresses.spaces import SpaceService
 from controller.apiserver import apiserver
@@ -24,12 +24,12 @@ from controller.leases import timing as leasetiming
 from controller.leases.lease import SINGULAR_CONTROLLER
 from controller.leases.store import LeaseStore
 from controller.machines.enrolment import Enrolment
-from controller.machines.machineservice import Machines
+from controller.machines.service import Machines
 from controller.metricsserver import MetricsServer
-from controller.models import manifolds as modelmanifolds
-from controller.models.manager import ModelWatch, ModelWorkerManager
 from controller.models.model import Model
 from controller.models.service import Models
+from controller.modelworkers import manifolds as modelmanifolds
+from controller.modelworkers.manager import ModelWatch, ModelWorkerManager
 from controller.node import Databases, Node
 from controller.notifier import Notifier
 from controller.packages import installer
@@ -152,7 +152,7 @@ def _api_server(get: Getter, own: Node, pages: Sources) -> ApiServer:
 
 def _address_reporter(get: Getter, own: Node) -> AddressReporter:
     controller_id = get(domainschema.NAME, Databases).identity.controller_id
-    return AddressReporter(_database(get), controller_id, lambda: addressreporter.own_endpoints(own.worker.conf))
+    return AddressReporter(_database(get), controller_id, lambda: reporter.own_endpoints(own.worker.conf))
 
 
 def _address_setter(get: Getter, own: Node) -> AddressSetter:
@@ -167,7 +167,7 @@ def _space_keeper(get: Getter, own: Node) -> SpaceKeeper:
 
 
 def _model_worker_manager(get: Getter, plugins: Plugins, on_start: Callable[[str], None]) -> ModelWorkerManager:
-    models, manager, turns = get("models", Models), get(LEASES, Manager), modelmanifolds.Turns()
+    models, manager, turns = get("models", Models), get(LEASES, Manager), modelmanifolds.ConcurrencyLimits()
     config, enrolment = get("controller-config", ControllerConfig), get("enrolment", Enrolment)
 
     def table(watch: ModelWatch) -> Manifolds:

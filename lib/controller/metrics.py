@@ -11,7 +11,7 @@ from typing import Any
 
 from prometheus_client.metrics_core import HistogramMetricFamily, Metric
 
-from dbaccessor.member.membermetrics import Values, counter, gauge
+from dbaccessor.member.reporting.metrics import Values, counter, gauge
 from dbaccessor.state.backuptimes import BackupTimes
 
 Report = Mapping[str, Any]

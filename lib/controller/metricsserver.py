@@ -21,10 +21,10 @@ log = logging.getLogger(__name__)
 NAME: Final = "metrics-server"
 PATH: Final = "/metrics"
 
-_LOOK_SECONDS: Final = 2.0
+_POLL_SECONDS: Final = 2.0
 _ANSWER_SECONDS: Final = 10.0
 _REQUEST_BYTES: Final = 16 * 1024
-_MOST_CONNECTIONS: Final = 32
+_MAX_CONNECTIONS: Final = 32
 
 
 class MetricsServer:
@@ -54,7 +54,7 @@ class MetricsServer:
         group = asyncio.TaskGroup()
 
         def connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            if len(self._callers) >= _MOST_CONNECTIONS:
+            if len(self._callers) >= _MAX_CONNECTIONS:
                 transports.abort(writer.transport)
                 return
             task = group.create_task(self._answer(reader, writer))
@@ -99,4 +99,4 @@ class MetricsServer:
 
     async def _until_moved(self) -> None:
         while self._endpoint() == self._served_endpoint:
-            await ticks.following_tick(_LOOK_SECONDS)
+            await ticks.next_tick(_POLL_SECONDS)

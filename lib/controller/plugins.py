@@ -41,7 +41,7 @@ class Plugins:
         self._plugins = [_load(entry_point) for entry_point in sorted(found, key=lambda e: (e.name, e.value))]
         for plugin in self._plugins:
             if plugin.why:
-                self._tell(plugin)
+                self._log_refusal(plugin)
 
     def merge(self, table: Manifolds, *arguments: object) -> dict[str, Manifold]:
         """Call each plugin with `arguments`. Return `table` plus the manifolds of every usable plugin.
@@ -54,7 +54,7 @@ class Plugins:
             still = [(plugin, offered) for plugin, offered in waiting if not self._fits(plugin, offered, merged)]
             if len(still) == len(waiting):
                 for plugin, _ in still:
-                    self._tell(plugin)
+                    self._log_refusal(plugin)
                 break
             waiting = still
         return merged
@@ -88,10 +88,10 @@ class Plugins:
             return dict(offered)
         except (Exception, SystemExit) as error:  # noqa: BLE001 - An error in a plugin leaves out only that plugin.
             plugin.why = engine.sentence(error)
-            self._tell(plugin, error)
+            self._log_refusal(plugin, error)
             return None
 
-    def _tell(self, plugin: _Plugin, error: BaseException | None = None) -> None:
+    def _log_refusal(self, plugin: _Plugin, error: BaseException | None = None) -> None:
         """Log why a plugin is not used. Log each reason once, not for every model."""
         if plugin.why != plugin.logged:
             plugin.logged = plugin.why

@@ -13,22 +13,22 @@ DEADLINE_SECONDS = 5.0
 
 
 class Poller:
-    problem = ""  # The error of the last call of `look`, or "" if it succeeded.
-    without = ""  # The consequence if `look` fails, such as "rows of deleted models stay". Logged before the error.
-    look_seconds = 1.0
+    problem = ""  # The error of the last call of `poll`, or "" if it succeeded.
+    without = ""  # The consequence if `poll` fails, such as "rows of deleted models stay". Logged before the error.
+    poll_seconds = 1.0
 
-    async def look(self) -> bool:
+    async def poll(self) -> bool:
         raise NotImplementedError
 
     async def run(self) -> None:
-        """Call `look` periodically until cancelled. Raises Lost or Fenced if another controller is responsible."""
+        """Call `poll` periodically until cancelled. Raises Lost or Fenced if another controller is responsible."""
         while True:
             try:
-                await self.look()
+                await self.poll()
                 self.problem = ""
             except (errors.DbAccessorError, OSError) as error:
-                # Only log the error, even if a write's outcome is unknown: the next `look` reads the rows again.
+                # Only log the error, even if a write's outcome is unknown: the next `poll` reads the rows again.
                 if str(error) != self.problem:
                     log.warning("%s: %s", self.without, error)
                 self.problem = str(error)
-            await ticks.following_tick(self.look_seconds)
+            await ticks.next_tick(self.poll_seconds)

@@ -39,7 +39,7 @@ class Pruner(Poller):
     without = "rows of deleted models stay"
 
     def __init__(self, responsibility: Responsibility, models: Models, leases: Manager) -> None:
-        self.look_seconds = _EVERY_SECONDS
+        self.poll_seconds = _EVERY_SECONDS
         self._responsibility = responsibility
         self._models = models
         self._leases = leases
@@ -47,7 +47,7 @@ class Pruner(Poller):
         self._controller = responsibility.fenced(models.databases.database(CONTROLLER))
         self._pruned = {"leases": 0, "fences": 0}
 
-    async def look(self) -> bool:
+    async def poll(self) -> bool:
         # Read the leases before the models. A model's row is written before its lease, so in this order a new model's
         # lease is never mistaken for that of a deleted model.
         rows = await self._table.read(

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
         Overloaded,
         Refused,
     )
-    from dbaccessor.tls.tlscontext import Keyring
+    from dbaccessor.tls.handshake import Keyring
 
 __version__ = "0.3.0"
 
@@ -60,7 +60,7 @@ __all__ = [
 _HOMES = {
     "Database": "dbaccessor.database.database",
     "DbAccessor": "dbaccessor.accessor",
-    "Keyring": "dbaccessor.tls.tlscontext",
+    "Keyring": "dbaccessor.tls.handshake",
     "OutsideConnector": "dbaccessor.database.connectors",
     "Result": "dbaccessor.dqlite.results",
     "Row": "dbaccessor.dqlite.rows",

@@ -20,12 +20,12 @@ from pathlib import Path
 from typing import Any, cast
 
 from dbaccessor import decoding, errors
-from dbaccessor.backup import backupstream as backup
+from dbaccessor.backup import streaming as backup
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.database import retry
 from dbaccessor.database.database import Database
 from dbaccessor.dqlite import native
-from dbaccessor.member import statussocket
+from dbaccessor.member.reporting import statussocket
 from dbaccessor.member.worker import Worker
 from dbaccessor.schema import Patch
 from dbaccessor.state import directorylock
@@ -33,7 +33,7 @@ from dbaccessor.status import Status
 
 log = logging.getLogger(__name__)
 
-_LOOK_SECONDS = 0.05
+_POLL_SECONDS = 0.05
 
 
 class DbAccessor:
@@ -171,7 +171,10 @@ class DbAccessor:
             return await backup.to_file(file, parts)
 
     def metrics(self) -> bytes:
-        """Return the metrics for Prometheus. Their content type is `dbaccessor.member.membermetrics.CONTENT_TYPE`."""
+        """Return the metrics for Prometheus.
+
+        Their content type is `dbaccessor.member.reporting.metrics.CONTENT_TYPE`.
+        """
         library = native.load()
         facts = {"version": str(self._version), "dqlite-version": library.version, "dqlite-proven": library.proven}
         return self._running.metrics.text({**facts, **self.status()})
@@ -219,7 +222,7 @@ class DbAccessor:
         while (status := worker.status())["state"] != "serving":
             if retry.left(deadline) <= 0:
                 raise errors.NotReady(f"not ready after {self._ready_seconds:g} s: {_reasons(status)}")
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
 
 
 def _reasons(status: dict[str, Any]) -> str:

@@ -21,20 +21,20 @@ import msgspec
 
 from dbaccessor import decoding, files
 from dbaccessor.text import pem, reader
-from dbaccessor.tls import signing, tlsfiles
+from dbaccessor.tls import certfiles, signing
 from dbaccessor.tls.signing import Authority
 
 FILE_NAME = "authority.json"
 SCHEMA = 1
 # The maximum length of the list of trusted authorities, and of the list of retired ones. The charm has the same limit.
-_MOST = 8
+_MAX_AUTHORITIES = 8
 
 
 class NotDone(Exception):
     """A command failed and has changed nothing. The message says why, in one sentence."""
 
 
-class Kept(msgspec.Struct, frozen=True, kw_only=True):
+class Stored(msgspec.Struct, frozen=True, kw_only=True):
     """The content of the file: the authority that signs, and the authorities that members trust or consider retired."""
 
     key: str
@@ -54,7 +54,7 @@ def found(directory: Path) -> None:
         raise NotDone(f"{directory} holds an authority already")
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     new = signing.found(_now())
-    _save(directory, Kept(key=new.key, certificate=new.certificate, trusted=(new.certificate,)))
+    _save(directory, Stored(key=new.key, certificate=new.certificate, trusted=(new.certificate,)))
 
 
 def sign(directory: Path, controller_id: str, state_dir: Path) -> datetime.datetime:
@@ -64,7 +64,7 @@ def sign(directory: Path, controller_id: str, state_dir: Path) -> datetime.datet
     """
     if not controller_id:
         raise NotDone("a controller's id is not empty")
-    return _issue(_load(directory), controller_id, state_dir / tlsfiles.DIRECTORY)
+    return _issue(_load(directory), controller_id, state_dir / certfiles.DIRECTORY)
 
 
 def sign_client(directory: Path, folder: Path) -> datetime.datetime:
@@ -74,22 +74,22 @@ def sign_client(directory: Path, folder: Path) -> datetime.datetime:
 
 def rotate(directory: Path) -> None:
     kept = _load(directory)
-    new = signing.succeed(kept.authority, _now(), _MOST)
-    trusted = (new.certificate, *kept.trusted)[:_MOST]
+    new = signing.succeed(kept.authority, _now(), _MAX_AUTHORITIES)
+    trusted = (new.certificate, *kept.trusted)[:_MAX_AUTHORITIES]
     signer = {"key": new.key, "certificate": new.certificate, "chain": new.chain}
     _save(directory, msgspec.structs.replace(kept, trusted=trusted, **signer))
 
 
 def retire(directory: Path) -> None:
     kept = _load(directory)
-    retired = (*(c for c in kept.trusted if c != kept.certificate), *kept.retired)[:_MOST]
+    retired = (*(c for c in kept.trusted if c != kept.certificate), *kept.retired)[:_MAX_AUTHORITIES]
     _save(directory, msgspec.structs.replace(kept, trusted=(kept.certificate,), retired=retired))
 
 
-def _issue(kept: Kept, controller_id: str, folder: Path) -> datetime.datetime:
+def _issue(kept: Stored, controller_id: str, folder: Path) -> datetime.datetime:
     for each in (folder.parent, folder):  # mkdir applies the mode only to the last part of a path.
         each.mkdir(mode=0o700, parents=True, exist_ok=True)
-    key_file, now = folder / tlsfiles.KEY, _now()
+    key_file, now = folder / certfiles.KEY, _now()
     try:
         key = pem.clean(reader.read(key_file)) if key_file.exists() else signing.new_key()
         leaf = signing.sign(kept.authority, signing.request(key), controller_id, now)
@@ -98,26 +98,26 @@ def _issue(kept: Kept, controller_id: str, folder: Path) -> datetime.datetime:
     except (ValueError, TypeError) as error:  # Also BadRequest. Omit the error's text: it may quote the key.
         raise NotDone(f"{key_file} holds no key that can be signed: move it away, and sign again") from error
     contents = {
-        tlsfiles.KEY: key.encode(),
+        certfiles.KEY: key.encode(),
         # Replace the authorities before the certificate: nodes refuse a certificate whose authority they do not trust.
-        tlsfiles.CA: "".join(kept.trusted).encode(),
-        tlsfiles.RETIRED: "".join(kept.retired).encode(),
-        tlsfiles.CERTIFICATE: "".join((leaf, *kept.chain)).encode(),
+        certfiles.CA: "".join(kept.trusted).encode(),
+        certfiles.RETIRED: "".join(kept.retired).encode(),
+        certfiles.CERTIFICATE: "".join((leaf, *kept.chain)).encode(),
     }
     try:
-        tlsfiles.check(contents, controller_id or None).at(now)
-    except tlsfiles.BadCredentials as error:
+        certfiles.check(contents, controller_id or None).at(now)
+    except certfiles.BadCredentials as error:
         raise NotDone(f"members would not accept the new files: {error}") from error
     for name, content in contents.items():
         files.replace(folder / name, content)
     return signing.ends(leaf)
 
 
-def _load(directory: Path) -> Kept:
+def _load(directory: Path) -> Stored:
     """Read the authority from its folder, or from a copy of its file."""
     path = directory if directory.is_file() else directory / FILE_NAME
     try:
-        kept = decoding.from_json(reader.read(path), Kept)
+        kept = decoding.from_json(reader.read(path), Stored)
     except FileNotFoundError as error:
         raise NotDone(f"{directory} holds no authority: the command `found` makes one") from error
     except (msgspec.DecodeError, reader.Unreadable) as error:
@@ -127,7 +127,7 @@ def _load(directory: Path) -> Kept:
     return kept
 
 
-def _save(directory: Path, kept: Kept) -> None:
+def _save(directory: Path, kept: Stored) -> None:
     files.replace(directory / FILE_NAME, msgspec.json.encode(kept))
 
 
@@ -155,7 +155,7 @@ def _carry_out(options: argparse.Namespace) -> str:
             return f"{directory / FILE_NAME} is the authority now: anyone who has this file can make members"
         case "sign":
             ends = sign(directory, options.controller_id, options.state_dir)
-            where = options.state_dir / tlsfiles.DIRECTORY
+            where = options.state_dir / certfiles.DIRECTORY
             return f"{where} is valid for controller {options.controller_id} until {ends:%Y-%m-%d}: sign again before"
         case "client":
             ends = sign_client(directory, options.folder)

@@ -1,4 +1,4 @@
-"""Flow 1, hop 3 to 4: the text of controller.conf -> a checked, frozen ControllerConf.
+"""Parses and checks controller.conf, and returns a frozen ControllerConf.
 
 This module defines the file's format (see `docs/flows/1-bind-address.md`). The charm and the worker of dbaccessor both
 read this file with `parse`, so they always understand it in the same way.
@@ -24,8 +24,8 @@ LEASE_DEFAULT_SECONDS: Final = 5
 # Juju's name for the space with all subnets that belong to no other space.
 DEFAULT_SPACE: Final = "alpha"
 # The largest number that the database can store.
-_LARGEST: Final = 2**63 - 1
-_MOST_IN_SPACE: Final = 250
+_MAX_INTEGER: Final = 2**63 - 1
+_MAX_SPACE_CHARACTERS: Final = 250
 _SPACE: Final = re.compile(r"[a-z0-9]+(-[a-z0-9]+)*")
 
 
@@ -206,14 +206,15 @@ class ConfReader:
             self.problem = f"{self.path} is refused: {problem}"
 
 
-def space_problem(name: str) -> str:
-    """Return a sentence that says why a space cannot have this name, "" if it can."""
-    if len(name) <= _MOST_IN_SPACE and _SPACE.fullmatch(name):
-        return ""
-    return f"{name[:80]!r} is no name of a space: up to {_MOST_IN_SPACE} lower case letters, digits and single hyphens"
+def space_problem(name: str) -> str | None:
+    """Return a sentence that says why a space cannot have this name, None if it can."""
+    if len(name) <= _MAX_SPACE_CHARACTERS and _SPACE.fullmatch(name):
+        return None
+    form = f"up to {_MAX_SPACE_CHARACTERS} lower case letters, digits and single hyphens"
+    return f"{name[:80]!r} is no name of a space: {form}"
 
 
-def own_space_problem(name: str) -> str:
+def own_space_problem(name: str) -> str | None:
     """Like `space_problem`, but also refuse Juju's default space, to which no subnets can be assigned."""
     if name == DEFAULT_SPACE:
         return f"{name!r} has no subnets of its own, because Juju puts all other subnets there: choose another name"
@@ -244,8 +245,8 @@ def _check(conf: ControllerConf) -> None:
     numbers = (conf.generation, conf.db_last_index, conf.db_last_term, conf.db_epoch)
     if conf.schema < 1 or min(numbers) < 0:
         raise BadConf("schema, generation, db-last-index, db-last-term and db-epoch must not be negative")
-    if max(numbers) > _LARGEST:
-        raise BadConf(f"generation, db-last-index, db-last-term and db-epoch must not be larger than {_LARGEST}")
+    if max(numbers) > _MAX_INTEGER:
+        raise BadConf(f"generation, db-last-index, db-last-term and db-epoch must not be larger than {_MAX_INTEGER}")
     if not conf.controller_id:
         raise BadConf("controller-id is empty")
     for key, port in (("dqlite-port", conf.dqlite_port), ("api-port", conf.api_port)):

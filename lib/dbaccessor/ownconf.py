@@ -1,4 +1,4 @@
-"""Flow 1, hop 3, without a charm: writes `controller.conf` from the members that a program names.
+"""Writes `controller.conf` from the members that a program names.
 
 A program that embeds the database calls `write` at each start, and whenever its members change.
 """

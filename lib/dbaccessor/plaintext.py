@@ -7,12 +7,12 @@ import time
 from collections.abc import Mapping
 from typing import Any, Final
 
-MOST_CHARACTERS: Final = 2000
+MAX_CHARACTERS: Final = 2000
 # The length limit for an error text from another service. It leaves room for the message in which we quote the text.
-MOST_IN_REASON: Final = 500
+MAX_REASON_CHARACTERS: Final = 500
 
 
-def plain(text: str, most: int | None = MOST_CHARACTERS) -> str:
+def plain(text: str, most: int | None = MAX_CHARACTERS) -> str:
     """Return the text with line breaks and control characters escaped, and shortened to `most` characters."""
     if not text.isprintable():
         text = "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)

@@ -23,7 +23,7 @@ def following(now: float, seconds: float) -> float:
     return tick if tick - now >= _NEAREST * seconds else tick + seconds
 
 
-async def following_tick(seconds: float, urgent: asyncio.Event | None = None) -> None:
+async def next_tick(seconds: float, urgent: asyncio.Event | None = None) -> None:
     """Sleep until the next multiple of `seconds` on the clock, or until `urgent` is set.
 
     All callers with the same period wake up at the same moment.

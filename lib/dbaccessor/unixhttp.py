@@ -1,4 +1,4 @@
-"""Flow 1, hop 3: HTTP over controllerd's unix sockets, for hactl and the charm. Only root can use them.
+"""HTTP over controllerd's unix sockets, for hactl and the charm. Only root can use them.
 
 With `reload`, the charm tells controllerd that controller.conf has changed. If this message is lost, controllerd
 notices the change within seconds.
@@ -36,7 +36,7 @@ _MAX_BODY = 4 << 20
 _CHUNK = 1 << 18
 # How many connections may wait until the server accepts them. A script may call hactl many times at once.
 _QUEUE = 128
-_LONGEST_PATH = 107  # The kernel's limit for the path of a unix socket.
+_MAX_PATH = 107  # The kernel's limit for the path of a unix socket.
 _FULL_SECONDS = 0.05  # How long the server pauses when no file descriptor is free.
 
 _current = threading.local()  # `connection` is the socket of the request that this thread answers.
@@ -148,7 +148,7 @@ def reload(state_dir: Path) -> bool:
 
 def require_short(state_dir: Path) -> None:
     """Raise OSError if the sockets in this directory would have longer paths than the kernel accepts."""
-    most = _LONGEST_PATH - len(f"/{CONFIG_CHANGE}")
+    most = _MAX_PATH - len(f"/{CONFIG_CHANGE}")
     if len(os.fsencode(state_dir)) > most:
         raise OSError(f"{state_dir} is too long, because it will hold sockets: use a path of up to {most} bytes")
 

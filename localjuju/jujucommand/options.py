@@ -108,7 +108,7 @@ def pairs(words: Sequence[str]) -> dict[str, str]:
 
 def duration(text: str) -> float:
     """Return the seconds of a duration such as `1m30s`. Raises BadUsage."""
-    from localjuju import unitfile
+    from localjuju.systemd import unitfile
 
     try:
         return unitfile.seconds(text)

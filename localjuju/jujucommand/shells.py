@@ -9,9 +9,9 @@ import sys
 import tempfile
 from pathlib import Path, PurePosixPath
 
-from localjuju import sshkeys
 from localjuju.client import Client, ClientError
 from localjuju.jujucommand import options
+from localjuju.state import sshkeys
 
 # The machine's shell reads the paths that `juju scp` gets. Each special character gets a backslash, except those of
 # patterns: `*`, `?`, `[` and `]`.

@@ -12,7 +12,7 @@ def storage(words: list[str]) -> None:
     chosen = parser.parse_intermixed_args(words)
     shape = options.client(chosen.model).call("storage")
     if chosen.format == "tabular":
-        from localjuju import view
+        from localjuju.server import view
 
         options.show(shape, "text", view.storage_text(shape))
     else:

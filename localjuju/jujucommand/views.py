@@ -21,7 +21,7 @@ def status(words: list[str]) -> None:
         machines = {unit["machine"] for app in shape["applications"].values() for unit in app["units"].values()}
         shape["machines"] = {number: m for number, m in shape["machines"].items() if number in machines}
     if chosen.format == "tabular":
-        from localjuju import view
+        from localjuju.server import view
 
         options.show(shape, "text", view.text(shape))
     else:

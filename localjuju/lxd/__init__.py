@@ -2,5 +2,5 @@
 
 - `image` makes the containers' image from the machine's own distribution. Only that needs a network.
 - `server` runs LXD inside the run's namespaces, which have no route out. It ends with them.
-- `container` is a host, as `localjuju.host` has them, for the agent and the commands.
+- `container` is a host, as `localjuju.hosts.host` has them, for the agent and the commands.
 """

@@ -12,12 +12,12 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from localjuju import home as homes
-from localjuju import network
-from localjuju.host import Host, HostFailed
+from localjuju.hosts import network
+from localjuju.hosts.host import Host, HostFailed
 from localjuju.lxd.server import IMAGE, Server
 
 _BOOT_SECONDS = 60.0
-_LOOK_SECONDS = 0.05
+_POLL_SECONDS = 0.05
 _UNITS = "/etc/systemd/system"
 
 
@@ -43,7 +43,7 @@ class Container(Host):
                     _, state = await self.systemctl("is-system-running", "--wait")
                     if state in ("running", "degraded"):  # The second if a service has failed: the charm's concern.
                         break
-                    await asyncio.sleep(_LOOK_SECONDS)
+                    await asyncio.sleep(_POLL_SECONDS)
         except (TimeoutError, HostFailed, network.NetworkFailed) as error:
             await self.kill()
             raise HostFailed(f"host of {self.unit} did not boot: {str(error) or 'no answer in time'}") from None
@@ -65,7 +65,7 @@ class Container(Host):
                 return int(state["pid"])
             with contextlib.suppress(HostFailed):  # It is still busy with the end of the last boot.
                 await self._server.lxc("start", self.hostname)
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
 
     async def wait_down(self) -> None:
         if self.pid:
@@ -89,7 +89,7 @@ class Container(Host):
                         await self._server.lxc("delete", "--force", self.hostname)
                         self._made = False
                     except HostFailed:  # It is still busy with the end of the container.
-                        await asyncio.sleep(_LOOK_SECONDS)
+                        await asyncio.sleep(_POLL_SECONDS)
         await super().discard()
 
     async def start(

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from localjuju import home as homes
 from localjuju import namespaces
-from localjuju.host import HostFailed
+from localjuju.hosts.host import HostFailed
 
 _PRESEED = """
 config: {}

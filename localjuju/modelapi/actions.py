@@ -9,7 +9,7 @@ from localjuju.modelapi import facade, shapes
 from localjuju.modelapi.facade import APIError, Caller, Facade, Params
 
 # The hook timeout of the model ends an action before.
-_LONGEST_SECONDS = 3600.0
+_MAX_SECONDS = 3600.0
 _ANSWER_SECONDS = 10.0
 
 
@@ -20,7 +20,7 @@ async def enqueue(caller: Caller, params: Params) -> dict[str, Any]:
         known = await _known(caller, unit.partition("/")[0])
         if name not in known:
             raise APIError(f'action "{name}" not defined on unit "{unit}"', facade.NOT_FOUND)
-        waits = {"deadline_seconds": _LONGEST_SECONDS, "wait_seconds": _LONGEST_SECONDS}
+        waits = {"deadline_seconds": _MAX_SECONDS, "wait_seconds": _MAX_SECONDS}
         run = functools.partial(caller.model.ask, "run", **waits, unit=unit, action=name, params=parameters, typed=True)
         return shapes.action_result(caller.model.operations.start(unit, name, parameters, run))
 
@@ -33,7 +33,7 @@ async def run_commands(caller: Caller, params: Params) -> dict[str, Any]:
     for name in params.get("applications") or ():
         units += (await caller.model.application(name))["units"]
     # The API counts a timeout in nanoseconds.
-    seconds = (params.get("timeout") or 0) / 1e9 or _LONGEST_SECONDS
+    seconds = (params.get("timeout") or 0) / 1e9 or _MAX_SECONDS
 
     async def one(unit: str) -> dict[str, Any]:
         asked = {"unit": unit, "command": params["commands"], "wait_seconds": seconds}

@@ -12,7 +12,7 @@ from localjuju.client import Client, ClientError
 from localjuju.modelapi.operations import Operations
 from localjuju.models import Models
 
-_LONGEST_ANSWER = 64 << 20
+_MAX_ANSWER = 64 << 20
 
 
 class ModelRun:
@@ -87,7 +87,7 @@ async def ask(client: Client, verb: str, deadline_seconds: float, params: dict[s
         async with asyncio.timeout(deadline_seconds):
             connection = homes.connect(client.home.path / "api.socket", deadline_seconds)
             connection.setblocking(False)
-            reader, writer = await asyncio.open_unix_connection(sock=connection, limit=_LONGEST_ANSWER)
+            reader, writer = await asyncio.open_unix_connection(sock=connection, limit=_MAX_ANSWER)
             try:
                 writer.write(json.dumps({"verb": verb, "params": params}).encode() + b"\n")
                 return clients.result(verb, await reader.readline())

@@ -10,7 +10,7 @@ from localjuju.client import NotRunning
 from localjuju.modelapi import facade, modelconfig, shapes
 from localjuju.modelapi.facade import APIError, Caller, Facade, Params
 
-_LONGEST_WAIT_SECONDS = 20.0
+_MAX_WAIT_SECONDS = 20.0
 _ANSWER_SECONDS = 10.0
 # python-libjuju fails if it is told that one of these is gone.
 _NEVER_REMOVED = ("model", "action")
@@ -55,8 +55,8 @@ class AllWatcher:
 
     async def _change(self, revision: int, operations: asyncio.Event) -> None:
         """Return when the model or an operation changes."""
-        wait = {"revision": revision, "wait_seconds": _LONGEST_WAIT_SECONDS}
-        deadline = _LONGEST_WAIT_SECONDS + _ANSWER_SECONDS
+        wait = {"revision": revision, "wait_seconds": _MAX_WAIT_SECONDS}
+        deadline = _MAX_WAIT_SECONDS + _ANSWER_SECONDS
         waits = {
             asyncio.create_task(self._caller.model.ask("changed", deadline_seconds=deadline, **wait)),
             asyncio.create_task(operations.wait()),

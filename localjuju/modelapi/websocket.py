@@ -12,7 +12,7 @@ from websockets.protocol import State
 from websockets.server import ServerProtocol
 
 _CHUNK = 256 << 10
-_LARGEST_MESSAGE = 16 << 20
+_MAX_MESSAGE = 16 << 20
 
 # The library logs every connection.
 _QUIET = logging.getLogger("localjuju.websocket")
@@ -25,7 +25,7 @@ class WebSocket:
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, head: bytes) -> None:
         self._reader = reader
         self._writer = writer
-        self._protocol = ServerProtocol(max_size=_LARGEST_MESSAGE, logger=_QUIET)
+        self._protocol = ServerProtocol(max_size=_MAX_MESSAGE, logger=_QUIET)
         self._protocol.receive_data(head)
 
     async def open(self) -> None:

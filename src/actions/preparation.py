@@ -32,8 +32,8 @@ def against_refresh(status: Status | str, units: Mapping[str, UnitBag]) -> list[
     return problems
 
 
-def against_switchover(status: Status | str, units: Mapping[str, str]) -> str:
-    """Return why this unit must not hand leadership over, "" if it may. `units` maps controller ids to units.
+def against_switchover(status: Status | str, units: Mapping[str, str]) -> str | None:
+    """Return why this unit must not hand leadership over, None if it may. `units` maps controller ids to units.
 
     `status` is controllerd's status, or a string that says why controllerd does not answer.
     """
@@ -44,7 +44,7 @@ def against_switchover(status: Status | str, units: Mapping[str, str]) -> str:
     assert status.cluster is not None
     leader = next((member for member in status.cluster.members if member.leader), None)
     if leader is not None and leader.here:
-        return "" if len(status.cluster.members) > 2 else "with two controllers, both must run: add a unit first"
+        return None if len(status.cluster.members) > 2 else "with two controllers, both must run: add a unit first"
     unit = units.get(leader.controller_id, "") if leader is not None else ""
     return f"this unit does not lead the database; to move the leader: juju run {unit or 'UNIT'} switchover"
 
@@ -59,7 +59,7 @@ def cost_of_stop(status: Status | str) -> str | None:
     return "stopping one more voter costs the quorum" if cluster.may_lose == 1 and len(cluster.members) <= 3 else None
 
 
-def _against_any(cluster: Cluster | None) -> str:
+def _against_any(cluster: Cluster | None) -> str | None:
     if cluster is None:
         return "this unit is in no cluster"
     if cluster.leader is None:
@@ -68,4 +68,4 @@ def _against_any(cluster: Cluster | None) -> str:
         return f"controller {', '.join(cluster.silent)} does not answer: revive it, or remove its unit"
     if problem := cluster.restart_problem():
         return f"{problem}: wait until the members' roles are settled"
-    return ""
+    return None

@@ -1,4 +1,4 @@
-"""Flow 1, hop 1: the addresses of a binding -> the one address that Dqlite may use, or why there is not exactly one.
+"""Chooses the one address of a binding that Dqlite may use, or says why there is not exactly one.
 
 Pure. An address can be used if its scope is *local-cloud*, and if no other machine has the same address. If the unit
 has already published such an address to the other units (`shared`), it keeps that address. Otherwise, it prefers

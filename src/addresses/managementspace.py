@@ -1,4 +1,4 @@
-"""Flow 1, hop 1: the option juju-mgmt-space and the addresses of the binding `management` -> this unit's subnets.
+"""Finds this unit's subnets in the space `juju-mgmt-space`, from the addresses of the binding `management`.
 
 Pure. The option names the space. The subnets are those of this unit's addresses on the binding, as network-get returns
 them. Nothing is guessed: if Juju does not answer, the unit adds no subnet, and its status says so.
@@ -23,7 +23,7 @@ _NOT_FROM_AFAR = (Scope.LOCAL_MACHINE, Scope.LINK_LOCAL, Scope.UNKNOWN)
 
 
 @dataclass(frozen=True)
-class Wish:
+class SpaceRequest:
     """The management space that the operator wants, as this unit sees it.
 
     - `name`: the space; "" if none is wanted; None if the option is invalid, which leaves the current space unchanged
@@ -41,8 +41,8 @@ class Wish:
 
 def find(
     name: str, app: str, candidates: Sequence[Candidate], failure: str = "", others: Sequence[Candidate] = ()
-) -> Wish:
-    """Return a `Wish` for the space `name`, with the subnets of this unit's addresses on the binding `management`.
+) -> SpaceRequest:
+    """Return the space `name`, with the subnets of this unit's addresses on the binding `management`.
 
     `candidates` are these addresses, in any order, repeated or not. If network-get failed, `failure` is its error
     message. `others` are the addresses on the binding `db-cluster`.
@@ -52,13 +52,17 @@ def find(
         "or give this unit an address in the space"
     )
     if failure or not candidates:
-        return Wish(name, waiting=f"{OPTION} is {name}: {failure or f'no address on the {BINDING} binding'}; {remedy}")
+        return SpaceRequest(
+            name, waiting=f"{OPTION} is {name}: {failure or f'no address on the {BINDING} binding'}; {remedy}"
+        )
     usable = [c for c in candidates if scope_of(c.address) not in _NOT_FROM_AFAR and c.subnet and not c.everywhere]
     if not usable:
         named = "; ".join(f"{c}: {c.kind}" for c in sorted(set(candidates)))
-        return Wish(name, blocked=f"{OPTION} is {name}: no address that agents could dial among {named}; {remedy}")
+        return SpaceRequest(
+            name, blocked=f"{OPTION} is {name}: no address that agents could dial among {named}; {remedy}"
+        )
     subnets = tuple(sorted({c.subnet for c in usable}))
     if {c.address for c in candidates} != {c.address for c in others}:
-        return Wish(name, subnets)
+        return SpaceRequest(name, subnets)
     note = f"{OPTION} is {name}: agents dial {', '.join(subnets)}, the subnets of db-cluster"
-    return Wish(name, subnets, note=f"{note}; for others run `juju bind {app} {BINDING}=<space>`")
+    return SpaceRequest(name, subnets, note=f"{note}; for others run `juju bind {app} {BINDING}=<space>`")

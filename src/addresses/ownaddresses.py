@@ -24,13 +24,13 @@ class OwnAddresses:
     def of(cls, found: Iterable[Interface]) -> OwnAddresses:
         homes = {ip: i for i in found for ip in (*(str(address.ip) for address in i.addresses), *i.passing)}
         return cls(
-            {ip: i.everywhere for ip, i in homes.items()}, {ip: i.passing.get(ip, "") for ip, i in homes.items()}
+            {ip: i.everywhere or "" for ip, i in homes.items()}, {ip: i.passing.get(ip, "") for ip, i in homes.items()}
         )
 
     def mark(self, candidate: Candidate) -> Candidate:
         """If the kernel does not know the address, go by the name of its interface."""
         everywhere = self.everywhere.get(candidate.address, Interface(candidate.interface, ()).everywhere)
-        return replace(candidate, everywhere=everywhere, passing=self.passing.get(candidate.address, ""))
+        return replace(candidate, everywhere=everywhere or "", passing=self.passing.get(candidate.address, ""))
 
 
 def read() -> OwnAddresses:

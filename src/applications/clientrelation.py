@@ -37,12 +37,12 @@ _USER = "user"
 _SECRET = "user-secret"
 _DOMAIN = "@relation"
 _NAME = re.compile(r".+-(\d+)-[0-9a-f]{8}" + _DOMAIN)
-_MOST_CHARACTERS = 60
+_MAX_CHARACTERS = 60
 # A short timeout: without a quorum, controllerd cannot answer a read, and the hook must go on with its other work.
 _READ_SECONDS = 2.0
 
 
-def follow(charm: ops.CharmBase, node: controlsocket.Status | None, status: HookStatus) -> str | None:
+def sync(charm: ops.CharmBase, node: controlsocket.Status | None, status: HookStatus) -> str | None:
     """Update the users, secrets and databags, so that they match the relations.
 
     This happens only if this unit leads and its node serves. The result is
@@ -64,7 +64,7 @@ def follow(charm: ops.CharmBase, node: controlsocket.Status | None, status: Hook
         problem = " ".join(str(error).split())
         logger.info("the users of related applications stay as they are: %s", problem)
         if not (isinstance(error, Failure) and error.code in (NO_QUORUM, UNREACHABLE)):  # The node's status says that.
-            status.say(ops.WaitingStatus(f"related applications wait for access to the API: {problem}"))
+            status.add(ops.WaitingStatus(f"related applications wait for access to the API: {problem}"))
     return told
 
 
@@ -85,7 +85,7 @@ def _exists(charm: ops.CharmBase, relation: ops.Relation) -> bool:
 
 
 def _settle(charm: ops.CharmBase, relations: Sequence[ops.Relation], users: set[str]) -> str | None:
-    """Do the updates for `follow`, and return the digest. `users` are the applications' users now in the database."""
+    """Do the updates for `sync`, and return the digest. `users` are the applications' users now in the database."""
     details = _read("/client-details") if relations else {}
     wanted = {_offer(charm, relation, details, users) for relation in relations}
     _remove(charm.model, users - wanted, {str(relation.id) for relation in relations})
@@ -139,7 +139,7 @@ def _credentials(charm: ops.CharmBase, relation: ops.Relation) -> tuple[str, dic
 
 def new_name(application: str, relation_id: int) -> str:
     """Return the name of a new user. In `application`, everything except letters and digits becomes hyphens."""
-    safe = re.sub(r"[^a-z0-9]+", "-", application.lower()).strip("-")[:_MOST_CHARACTERS]
+    safe = re.sub(r"[^a-z0-9]+", "-", application.lower()).strip("-")[:_MAX_CHARACTERS]
     return f"{safe or 'application'}-{relation_id}-{secrets.token_hex(4)}{_DOMAIN}"
 
 

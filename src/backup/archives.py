@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING
 import msgspec
 
 import controlsocket
+import hactlprocess
 import paths
-from actions import datarepair
-from actions.datarepair import NotDone
 from backup import duetimes, lastbackup, names
 from backup.s3settings import Access
+from controller.control.failure import Failure
 from dbaccessor import files
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ _LOCK_SECONDS = 600
 
 
 @dataclass(frozen=True)
-class Made:
+class NewBackup:
     """A new backup. `copy` is the URL of its copy in S3, "" without a bucket."""
 
     file: Path
@@ -36,7 +36,7 @@ class Made:
     copy: str
 
 
-class Found(msgspec.Struct, frozen=True):
+class ListedBackup(msgspec.Struct, frozen=True):
     """A backup, and where it is: on this unit, in S3, or in both."""
 
     file: str
@@ -46,8 +46,8 @@ class Found(msgspec.Struct, frozen=True):
     s3: bool
 
 
-def make(unit: str, say: Callable[[str], None], *, keep: int = 0) -> Made:
-    """Save all databases in a new file, and copy it to S3. Keep the outcome for the unit's status. Raises NotDone.
+def make(unit: str, say: Callable[[str], None], *, keep: int = 0) -> NewBackup:
+    """Save all databases in a new file, and copy it to S3. Keep the outcome for the unit's status. Raises Failure.
 
     If `keep` is not 0, this is a scheduled backup. Then delete all scheduled backups except the newest `keep`.
     """
@@ -55,20 +55,20 @@ def make(unit: str, say: Callable[[str], None], *, keep: int = 0) -> Made:
         with _folder():
             lastbackup.remember(lastbackup.UNFINISHED)
             made = _make(unit, say, keep)
-    except (NotDone, OSError) as error:
+    except (Failure, OSError) as error:
         lastbackup.remember(str(error))
-        raise NotDone(str(error)) from error
+        raise Failure(str(error)) from error
     lastbackup.remember()
     return made
 
 
-def _make(unit: str, say: Callable[[str], None], keep: int) -> Made:
+def _make(unit: str, say: Callable[[str], None], keep: int) -> NewBackup:
     status = controlsocket.status(paths.STATE_DIR)
     if status is None or status.cluster is None:
-        raise NotDone(f"controllerd on {unit} is in no cluster, or does not answer: see `journalctl -u ha-controller`")
+        raise Failure(f"controllerd on {unit} is in no cluster, or does not answer: see `journalctl -u ha-controller`")
     uuid, now = status.cluster.uuid, datetime.datetime.now(datetime.UTC)
     file = paths.BACKUPS / names.new(now, uuid, unit, scheduled=keep > 0)
-    manifest = datarepair.hactl(["backup"], [str(file)], say)
+    manifest = hactlprocess.run(["backup"], [str(file)], say)
     copy = ""
     for name in names.expired(_sizes(), uuid, keep) if keep else ():
         (paths.BACKUPS / name).unlink(missing_ok=True)
@@ -80,23 +80,23 @@ def _make(unit: str, say: Callable[[str], None], keep: int) -> Made:
                 for name in names.expired(bucket.sizes(), uuid, keep) if keep else ():
                     bucket.delete(name)
                 bucket.abort_uploads(lambda name: names.is_abandoned(name, file.name))
-    except NotDone as error:
+    except Failure as error:
         what = "an old copy in S3 is not deleted" if copy else "it is not in S3"
-        raise NotDone(f"{file} is made, but {what}: {error}") from error
+        raise Failure(f"{file} is made, but {what}: {error}") from error
     duetimes.made()
-    return Made(file, len(manifest["databases"]), file.stat().st_size, copy)
+    return NewBackup(file, len(manifest["databases"]), file.stat().st_size, copy)
 
 
-def listed() -> tuple[list[Found], str]:
+def listed() -> tuple[list[ListedBackup], str]:
     """Return all backups, the newest first, and why the S3 bucket could not be listed ("" if there was no error)."""
     here, there, problem = _sizes(), dict[str, int](), ""
     try:
         with _bucket() as bucket:
             there = bucket.sizes() if bucket is not None else {}
-    except NotDone as error:
+    except Failure as error:
         problem = str(error)
     found = [
-        Found(name.text, name.made.isoformat(), (here | there)[name.text], name.text in here, name.text in there)
+        ListedBackup(name.text, name.made.isoformat(), (here | there)[name.text], name.text in here, name.text in there)
         for text in sorted(here | there, reverse=True)
         if (name := names.parse(text))
     ]
@@ -104,7 +104,7 @@ def listed() -> tuple[list[Found], str]:
 
 
 def fetched(file: str) -> str:
-    """Return the path of the backup with this name. Fetch it from S3 if this unit does not have it. Raises NotDone.
+    """Return the path of the backup with this name. Fetch it from S3 if this unit does not have it. Raises Failure.
 
     If `file` is not a backup's name (a path, for example), return it unchanged.
     """
@@ -116,21 +116,21 @@ def fetched(file: str) -> str:
             with _folder(), _bucket() as bucket, files.replacing(path) as copy:
                 assert bucket is not None
                 bucket.get(file, copy.write)
-        except (NotDone, OSError) as error:
-            raise NotDone(f"{file} is not fetched from S3: {error}") from error
+        except (Failure, OSError) as error:
+            raise Failure(f"{file} is not fetched from S3: {error}") from error
     return str(path)
 
 
 def _bucket() -> contextlib.AbstractContextManager[s3.Bucket | None]:
-    """Open the bucket whose settings the last hook has stored, if there is one. Raises NotDone."""
+    """Open the bucket whose settings the last hook has stored, if there is one. Raises Failure."""
     try:
         access = msgspec.json.decode(paths.S3_ACCESS.read_bytes(), type=Access)
     except FileNotFoundError:
         return contextlib.nullcontext()
     except msgspec.DecodeError as error:
-        raise NotDone(f"{paths.S3_ACCESS} cannot be read: the next hook writes it again") from error
+        raise Failure(f"{paths.S3_ACCESS} cannot be read: the next hook writes it again") from error
     if access.problem:
-        raise NotDone(access.problem)
+        raise Failure(access.problem)
     from backup import s3
 
     return s3.opened(access)

@@ -12,7 +12,7 @@ from dbaccessor.state import backuptimes
 _DAILY = "*-*-* %H:%M:%S UTC"
 
 
-def follow(calendar: str) -> None:
+def sync(calendar: str) -> None:
     """Store the schedule (`options.Backups.calendar`). If it has changed, recompute when the next backup is due."""
     times = backuptimes.read(paths.STATE_DIR)
     if calendar != times.calendar:

@@ -13,9 +13,9 @@ from options import Options
 logger = logging.getLogger(__name__)
 
 
-def follow(charm: ops.CharmBase, s3_library: object, options: Options) -> str:
+def sync(charm: ops.CharmBase, s3_library: object, options: Options) -> str | None:
     """Update the S3 keys and the schedule of backups. Return a note for the unit's status. Raises OSError."""
-    notes = [s3relation.follow(charm, s3_library)]
+    notes = [s3relation.sync(charm, s3_library)]
     try:
         schedule.apply(options.backups, charm.charm_dir, charm.unit.name)
     except systemd.SystemdError as error:

@@ -46,9 +46,9 @@ def forget() -> None:
     (paths.BACKUPS / _FILE).unlink(missing_ok=True)
 
 
-def note() -> str:
-    """Return the note for the unit's status, "" if there is nothing to say."""
+def note() -> str | None:
+    """Return the note for the unit's status, None if there is nothing to say."""
     try:
         return msgspec.json.decode((paths.BACKUPS / _FILE).read_bytes(), type=LastBackup).note
     except (OSError, msgspec.DecodeError):
-        return ""
+        return None

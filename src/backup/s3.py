@@ -18,9 +18,9 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 from botocore.utils import conditionally_calculate_md5
 
-from actions.datarepair import NotDone
 from backup.s3settings import Access
-from dbaccessor.plaintext import MOST_IN_REASON, plain
+from controller.control.failure import Failure
+from dbaccessor.plaintext import MAX_REASON_CHARACTERS, plain
 
 ATTEMPTS = 5
 _TRANSFER = TransferConfig(multipart_threshold=64 << 20, multipart_chunksize=16 << 20, max_concurrency=2)
@@ -31,7 +31,7 @@ for chatty in ("boto3", "botocore", "s3transfer", "urllib3"):
 
 @contextlib.contextmanager
 def opened(access: Access, *, in_hook: bool = False) -> Iterator[Bucket]:
-    """Any error in the block becomes NotDone, without a key in its message. A hook tries only once, and briefly."""
+    """Any error in the block becomes Failure, without a key in its message. A hook tries only once, and briefly."""
     seconds, attempts = (3, 1) if in_hook else (60, ATTEMPTS)
     try:
         with tempfile.NamedTemporaryFile("w") as authorities:
@@ -56,7 +56,7 @@ def opened(access: Access, *, in_hook: bool = False) -> Iterator[Bucket]:
         reason = str(error) or type(error).__name__
         for key in (access.secret_key, access.access_key):
             reason = reason.replace(key, "…")
-        raise NotDone(plain(reason, MOST_IN_REASON)) from None
+        raise Failure(plain(reason, MAX_REASON_CHARACTERS)) from None
 
 
 class Bucket:
@@ -74,7 +74,7 @@ class Bucket:
             elif header in known:
                 self._upload[known[header]] = value
             else:
-                raise NotDone(f"`attributes` has {header}, which is no header of an upload")
+                raise Failure(f"`attributes` has {header}, which is no header of an upload")
         self._download = {name: value for name, value in self._upload.items() if name.startswith("SSECustomer")}
 
     def put(self, name: str, file: Path) -> None:
@@ -86,7 +86,7 @@ class Bucket:
         self.get(name, copied.update)
         with file.open("rb") as content:
             if copied.digest() != hashlib.file_digest(content, "sha256").digest():
-                raise NotDone(f"{name} is not what was sent: the copy is damaged")
+                raise Failure(f"{name} is not what was sent: the copy is damaged")
 
     def get(self, name: str, write: Callable[[bytes], object]) -> None:
         sink = SimpleNamespace(write=write)

@@ -14,9 +14,9 @@ import msgspec
 import ops
 
 import paths
-from actions.datarepair import NotDone
 from backup import s3settings
 from backup.s3settings import Access
+from controller.control.failure import Failure
 from dbaccessor import files
 
 logger = logging.getLogger(__name__)
@@ -36,22 +36,22 @@ def requirer(charm: ops.CharmBase) -> Any:
         def _on_relation_changed_event(self, event: ops.RelationChangedEvent) -> None:
             try:
                 super()._on_relation_changed_event(event)
-            except (ValueError, RecursionError, ops.ModelError) as error:  # `follow` reports what is missing.
+            except (ValueError, RecursionError, ops.ModelError) as error:  # `sync` reports what is missing.
                 logger.warning("%s has a value that cannot be used: %s", ENDPOINT, type(error).__name__)
 
         def _on_secret_changed_event(self, _: ops.SecretChangedEvent) -> None:
-            """`follow` reads the secret."""
+            """`sync` reads the secret."""
 
     return Requirer(charm, ENDPOINT)
 
 
-def follow(charm: ops.CharmBase, library: Any) -> str:
-    """Update the file. Return a note for the unit's status, "" if there is no problem."""
+def sync(charm: ops.CharmBase, library: Any) -> str | None:
+    """Update the file. Return a note for the unit's status, None if there is no problem."""
     relation = next(iter(charm.model.relations[ENDPOINT]), None)
     verdict = paths.S3_ACCESS.with_name("s3-problem")
     if relation is None or library is None:
         forget()
-        return ""
+        return None
     paths.S3_ACCESS.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
     try:
         # Not `get_storage_connection_info`: it turns a key such as 1e5 into a number.
@@ -62,7 +62,7 @@ def follow(charm: ops.CharmBase, library: Any) -> str:
         files.replace(verdict, _try_out(access, charm.unit.name).encode())
     elif verdict.read_text() and not 0 <= time.time() - verdict.stat().st_mtime < RETRY_SECONDS:
         verdict.write_text(_try_out(access, charm.unit.name))
-    return (problem := verdict.read_text()) and f"no backups go to S3: {problem}"
+    return f"no backups go to S3: {problem}" if (problem := verdict.read_text()) else None
 
 
 def forget() -> None:
@@ -78,6 +78,6 @@ def _try_out(access: Access, unit: str) -> str:
     try:
         with s3.opened(access, in_hook=True) as bucket:
             bucket.try_out(f".probe-{unit.replace('/', '-')}")
-    except NotDone as error:
+    except Failure as error:
         return str(error)
     return ""

@@ -21,7 +21,7 @@ def apply(wanted: Backups | None, charm_dir: Path, unit: str) -> None:
     """Start, change or remove the timer. If `wanted` is None, do nothing. Raises OSError or SystemdError."""
     if wanted is None:
         return
-    duetimes.follow(wanted.calendar)
+    duetimes.sync(wanted.calendar)
     if not wanted.calendar:
         remove()
         return

@@ -11,20 +11,20 @@ import time
 
 import controlsocket
 import paths
-from actions.datarepair import NotDone
 from backup import archives, lastbackup
+from controller.control.failure import Failure
 from dbaccessor.state import hold
 
 # How long each unit keeps checking whether its node leads. With a single check, every unit could miss a leadership that
 # is just moving. This way, two units may both make a backup, but at least one does.
-LOOK_SECONDS = 60.0
+POLL_SECONDS = 60.0
 _POLL_SECONDS = 1.0
 
 
 def leads(seconds: float) -> bool:
     """Return whether this unit's node leads the database now, or at some moment within `seconds`.
 
-    Raises NotDone if there is no leader at the end.
+    Raises Failure if there is no leader at the end.
     """
     deadline = time.monotonic() + seconds
     while not hold.is_held(paths.STATE_DIR):
@@ -35,7 +35,7 @@ def leads(seconds: float) -> bool:
             return True
         if time.monotonic() >= deadline:
             if leader is None:
-                raise NotDone("the cluster has no leader")
+                raise Failure("the cluster has no leader")
             return False
         time.sleep(_POLL_SECONDS)
     return False
@@ -44,12 +44,12 @@ def leads(seconds: float) -> bool:
 def main(unit: str, keep: int) -> int:
     """Make a backup if this unit's node leads the database. Return the exit code."""
     try:
-        if not leads(LOOK_SECONDS):
+        if not leads(POLL_SECONDS):
             lastbackup.forget()
             print("another unit makes the backup, or controllerd is stopped on purpose")
             return 0
         made = archives.make(unit, print, keep=keep)
-    except NotDone as error:
+    except Failure as error:
         lastbackup.remember(str(error))
         print(f"no complete backup: {error}", file=sys.stderr)
         return 1

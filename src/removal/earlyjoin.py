@@ -15,47 +15,53 @@ import msgspec
 import ops
 
 from dbcluster import AppBag
-from facts import Facts
+from hookfacts import Facts
 from tls import certificates
 
 logger = logging.getLogger(__name__)
 
 
-def provisional_address(now: Facts, app: AppBag, address: str) -> str | None:
+def provisional_address(facts: Facts, app: AppBag, address: str) -> str | None:
     """Return the address at which this unit joins although `app` has none for it; None if it needs or gets none. Pure.
 
     A unit that has begun to use such an address keeps it after the others are gone, because it may be the only member.
     """
-    is_in_use = now.on_disk is not None and now.on_disk.provisional_address is not None
-    is_listed = now.controller_id in (*app.addresses, *app.departed) or address in app.addresses.values()
-    return address if address and not is_listed and (is_in_use or _has_leaving_member(now)) else None
+    is_in_use = facts.on_disk is not None and facts.on_disk.provisional_address is not None
+    is_listed = facts.controller_id in (*app.addresses, *app.departed) or address in app.addresses.values()
+    return address if address and not is_listed and (is_in_use or _has_leaving_member(facts)) else None
 
 
-def with_own_certificate(model: ops.Model, now: Facts, request: str, clock: datetime.datetime) -> certificates.Papers:
+def with_own_certificate(
+    model: ops.Model, facts: Facts, request: str, clock: datetime.datetime
+) -> certificates.PublishedCertificates:
     """Return the published papers. Add a certificate for this unit if it must join, and none is published for it."""
-    papers, own = now.app.papers, now.controller_id
-    if own in (*papers.issued, *now.app.departed) or not papers.authority or not _has_leaving_member(now):
-        return papers
-    if not now.own.rendered:
+    pki, own = facts.app.pki, facts.controller_id
+    if own in (*pki.issued, *facts.app.departed) or not pki.authority or not _has_leaving_member(facts):
+        return pki
+    if not facts.own.rendered:
         # Wait for the next hook. Until Juju has this unit's bag, a leader unit assumes that the unit cannot have data,
         # and may found another cluster.
-        return papers
+        return pki
     # Import them only here: they load the cryptography package, which most hooks do not need.
     from dbaccessor.tls import signing
     from tls import certificatesecret
 
     try:
         authority = certificatesecret.Vault(model).authority()
-        if authority is None or authority.id != papers.authority:
-            return papers  # A rotation has just ended. Its papers cause another hook.
+        if authority is None or authority.id != pki.authority:
+            return pki  # A rotation has just ended. Its papers cause another hook.
         signed = signing.sign(authority, request, own, clock)
     except (certificatesecret.Refused, signing.BadRequest, signing.BadClock) as error:
         logger.warning("this unit cannot sign its own certificate: %s", error)
-        return papers
+        return pki
     logger.info("units are leaving, and the leader unit may be one of them: this unit signs its own certificate")
     issued = certificates.Issued(signed, certificates.digest(request), authority.id, renew="")
-    return msgspec.structs.replace(papers, issued={**papers.issued, own: issued})
+    return msgspec.structs.replace(pki, issued={**pki.issued, own: issued})
 
 
-def _has_leaving_member(now: Facts) -> bool:
-    return now.goal is not None and bool(now.app.cluster_uuid) and not now.goal.dying.isdisjoint(now.app.units.values())
+def _has_leaving_member(facts: Facts) -> bool:
+    return (
+        facts.goal is not None
+        and bool(facts.app.cluster_uuid)
+        and not facts.goal.dying.isdisjoint(facts.app.units.values())
+    )

@@ -15,7 +15,7 @@ import ops
 
 import controlsocket
 import dbcluster
-import facts
+import hookfacts
 import paths
 import unitstatus
 from dbaccessor.state import hold
@@ -42,7 +42,7 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
     while True:
         revive()
         view = _view(charm.unit.name, app, refusal)
-        disk = facts.identity()
+        disk = hookfacts.identity()
         is_free = not disk.cluster_uuid or disk.has_left
         if is_free or lastcopy.may_go(view) or lastcopy.has_successor(view):
             has_left, refusal = controlsocket.leave(paths.STATE_DIR)
@@ -59,7 +59,7 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
 
 
 def _view(unit: str, app: dbcluster.AppBag, refusal: str | None) -> lastcopy.View:
-    view = lastcopy.View(unit, facts.goal_state(), app, controlsocket.status(paths.STATE_DIR), refusal)
+    view = lastcopy.View(unit, hookfacts.goal_state(), app, controlsocket.status(paths.STATE_DIR), refusal)
     if hold.is_held(paths.STATE_DIR):
         return dataclasses.replace(view, held_on=os.environ.get("JUJU_MACHINE_ID", "N"))
     return view

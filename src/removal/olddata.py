@@ -15,7 +15,7 @@ from typing import TypeVar
 import msgspec
 import ops
 
-import facts
+import hookfacts
 import paths
 import storage
 import workload
@@ -23,7 +23,7 @@ from controlsocket import Status
 from dbaccessor import files, naturalorder
 from dbaccessor.state.identity import Members
 from dbcluster import UnitBag
-from facts import Facts
+from hookfacts import Facts
 
 logger = logging.getLogger(__name__)
 
@@ -34,18 +34,18 @@ _NOT_MOVED = (_ASIDE, _STORAGES, "lost+found")
 _T = TypeVar("_T")
 
 
-def take_over(model: ops.Model, now: Facts) -> Facts:
+def take_over(model: ops.Model, facts: Facts) -> Facts:
     """Return the facts with what this unit publishes about its storage. Put the data aside if it must not be used."""
     # A later application knows nothing of this one. So each storage keeps the names of the others.
-    names = {**_read(_STORAGES, dict[str, str]), **now.app.storages}
+    names = {**_read(_STORAGES, dict[str, str]), **facts.app.storages}
     files.replace(paths.STATE_DIR / _STORAGES, msgspec.json.encode(names))
-    own = dataclasses.replace(now.own, storage=model.storages[storage.NAME][0].full_id)
-    is_ours = now.app.cluster_uuid in ("", now.disk.cluster_uuid)
-    if not own.controller_id and now.disk.cluster_uuid and is_ours:
+    own = dataclasses.replace(facts.own, storage=model.storages[storage.NAME][0].full_id)
+    is_ours = facts.app.cluster_uuid in ("", facts.disk.cluster_uuid)
+    if not own.controller_id and facts.disk.cluster_uuid and is_ours:
         known = {k.controller_id for k in _read("members.json", Members).known if not k.dropped}
-        own = dataclasses.replace(own, former_members=tuple(naturalorder.sort({now.controller_id, *known})))
-    if not (reason := objection(now)):
-        return dataclasses.replace(now, own=own)
+        own = dataclasses.replace(own, former_members=tuple(naturalorder.sort({facts.controller_id, *known})))
+    if not (reason := objection(facts)):
+        return dataclasses.replace(facts, own=own)
     workload.stop()
     target = paths.STATE_DIR / _ASIDE / time.strftime("storage-%Y%m%dT%H%M%SZ", time.gmtime())
     target.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -54,32 +54,32 @@ def take_over(model: ops.Model, now: Facts) -> Facts:
             entry.rename(target / entry.name)
     logger.warning("the data in the storage is not used, and kept in %s: %s", target, reason)
     # Keep publishing the cluster's uuid. Otherwise the leader could found another cluster.
-    disk = facts.Identity(now.disk.cluster_uuid if is_ours else "")
+    disk = hookfacts.Identity(facts.disk.cluster_uuid if is_ours else "")
     own = UnitBag(address=own.address, storage=own.storage, former_members=own.former_members)
-    return dataclasses.replace(now, on_disk=None, disk=disk, own=own, node_state="")
+    return dataclasses.replace(facts, on_disk=None, disk=disk, own=own, node_state="")
 
 
-def objection(now: Facts) -> str:
-    """Return why this unit must not continue as the controller whose data is in its storage; "" if it may. Pure."""
-    found = now.own.controller_id or (now.on_disk.controller_id if now.on_disk is not None else "")
-    owner = now.app.units.get(found, now.unit)
-    if found in now.app.departed:
+def objection(facts: Facts) -> str | None:
+    """Return why this unit must not continue as the controller whose data is in its storage; None if it may. Pure."""
+    found = facts.own.controller_id or (facts.on_disk.controller_id if facts.on_disk is not None else "")
+    owner = facts.app.units.get(found, facts.unit)
+    if found in facts.app.departed:
         return f"controller {found} has departed for good"
-    if now.disk.has_left and now.app.cluster_uuid:
+    if facts.disk.has_left and facts.app.cluster_uuid:
         return f"controller {found} has left the cluster"
-    if now.own.controller_id:
-        return ""
-    if owner != now.unit and now.goal is not None and owner in now.goal.alive:
+    if facts.own.controller_id:
+        return None
+    if owner != facts.unit and facts.goal is not None and owner in facts.goal.alive:
         return f"controller {found} belongs to {owner}"
-    if now.app.cluster_uuid and now.disk.cluster_uuid not in ("", now.app.cluster_uuid):
-        return f"it belongs to another cluster, {now.disk.cluster_uuid}"
-    return ""
+    if facts.app.cluster_uuid and facts.disk.cluster_uuid not in ("", facts.app.cluster_uuid):
+        return f"it belongs to another cluster, {facts.disk.cluster_uuid}"
+    return None
 
 
-def status(now: Facts, node: Status | None) -> ops.StatusBase | None:
+def status(facts: Facts, node: Status | None) -> ops.StatusBase | None:
     """Return what an operator must do about old data: attach more of it, or see to what was put aside."""
     cluster = node.cluster if node is not None else None
-    aside = {folder: facts.identity(folder) for folder in sorted((paths.STATE_DIR / _ASIDE).glob("storage-*"))}
+    aside = {folder: hookfacts.identity(folder) for folder in sorted((paths.STATE_DIR / _ASIDE).glob("storage-*"))}
     if node is not None and node.serves and cluster is not None:
         for folder, old in aside.items():
             # A leader has all that was committed in its epoch. A member left only after the others had its writes.
@@ -89,26 +89,26 @@ def status(now: Facts, node: Status | None) -> ops.StatusBase | None:
                 return ops.BlockedStatus(f"{folder} may hold writes that the cluster lacks: {remedy}")
         return None
     known, here = _read(_STORAGES, dict[str, str]), {old.controller_id for old in aside.values()}
-    awaited = (i for i in now.own.former_members if now.app.units.get(i) == "" and i not in here)
+    awaited = (i for i in facts.own.former_members if facts.app.units.get(i) == "" and i not in here)
     wanted = [
-        name for i in awaited if (name := known.get(i, f"<that of controller {i}>")) not in now.app.storages.values()
+        name for i in awaited if (name := known.get(i, f"<that of controller {i}>")) not in facts.app.storages.values()
     ]
-    is_member = bool(now.disk.state)
+    is_member = bool(facts.disk.state)
     if not wanted or (is_member and (cluster is None or cluster.health != "no-quorum")):
         return None
-    attach = f"juju add-unit {now.unit.rpartition('/')[0]} --attach-storage {' or '.join(wanted)}"
-    word = f"juju run {now.unit} rebuild-cluster force=true" if is_member else f"hactl recover, from {_ASIDE}/"
+    attach = f"juju add-unit {facts.unit.rpartition('/')[0]} --attach-storage {' or '.join(wanted)}"
+    word = f"juju run {facts.unit} rebuild-cluster force=true" if is_member else f"hactl recover, from {_ASIDE}/"
     return ops.BlockedStatus(
         f"its storage {'may be' if is_member else 'is'} outdated: {attach}; if that is lost: {word}"
     )
 
 
-def note(node: Status | None) -> str:
+def note(node: Status | None) -> str | None:
     """Return a note for the unit's status while data of an ended epoch, which controllerd put aside, is still there."""
     epoch = node.cluster.epoch if node is not None and node.cluster is not None else None
     folder = paths.STATE_DIR / _ASIDE
-    ended = any(facts.identity(old).epoch not in (None, epoch) for old in folder.glob("dqlite-*"))
-    return f"{folder} may hold writes that the cluster lacks: move it away when you are sure" if ended else ""
+    ended = any(hookfacts.identity(old).epoch not in (None, epoch) for old in folder.glob("dqlite-*"))
+    return f"{folder} may hold writes that the cluster lacks: move it away when you are sure" if ended else None
 
 
 def _read(name: str, kind: type[_T]) -> _T:

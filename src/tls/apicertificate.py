@@ -25,7 +25,7 @@ from controlsocket import Status
 from dbaccessor import files
 from tls import tlsrelation
 from tls.certificatefiles import DIRECTORY
-from tls.certificates import Papers, digest
+from tls.certificates import PublishedCertificates, digest
 from tls.tlsrelation import Answers, Signed
 
 logger = logging.getLogger(__name__)
@@ -34,13 +34,13 @@ _REQUEST = "api-request.json"
 _CERTIFICATE = "api.pem"
 
 
-class Asked(msgspec.Struct, frozen=True):
+class Request(msgspec.Struct, frozen=True):
     names: tuple[str, ...]
     key: str
     request: str
 
 
-class Head(msgspec.Struct, frozen=True):
+class Header(msgspec.Struct, frozen=True):
     """The first line of api.pem: digests of the certificates and of the request, and the renewal and expiry times."""
 
     source: str = ""
@@ -49,10 +49,12 @@ class Head(msgspec.Struct, frozen=True):
     ends: datetime.datetime = datetime.datetime.min.replace(tzinfo=datetime.UTC)
 
 
-def follow(charm: ops.CharmBase, papers: Papers, node: Status | None, hostnames: Iterable[str] | None) -> str:
-    """Update the request and the certificate. Return a note for the unit's status, "" if there is no problem.
+def sync(
+    charm: ops.CharmBase, pki: PublishedCertificates, node: Status | None, hostnames: Iterable[str] | None
+) -> str | None:
+    """Update the request and the certificate. Return a note for the unit's status, None if there is no problem.
 
-    `papers` must come from an earlier, successful hook. `node` is controllerd's status. `hostnames` is None while their
+    `pki` must come from an earlier, successful hook. `node` is controllerd's status. `hostnames` is None while their
     option is invalid. Raises OSError.
     """
     now = datetime.datetime.now(datetime.UTC)
@@ -61,16 +63,16 @@ def follow(charm: ops.CharmBase, papers: Papers, node: Status | None, hostnames:
     if answers is None:
         for name in (_REQUEST, _CERTIFICATE):
             (folder / name).unlink(missing_ok=True)
-        return ""
+        return None
     served = _head(folder)
     names = _names(charm, node.api_addresses, hostnames) if node is not None and hostnames is not None else ()
     asked = _asked(folder, names, served, now)
     if asked is None:
         return "the API uses its own certificate until controllerd reports the API's addresses"
     tlsrelation.ask(charm, asked.request)
-    problem = _install(charm, answers, asked, papers, served, now)
+    problem = _install(charm, answers, asked, pki, served, now)
     if not problem:
-        return ""
+        return None
     ends = _head(folder).ends
     shown = (
         f"the API's certificate ends at {ends:%Y-%m-%d %H:%M} UTC" if now < ends else "the API uses its own certificate"
@@ -90,13 +92,13 @@ def _names(charm: ops.CharmBase, addresses: Iterable[str], hostnames: Iterable[s
     return tuple(sorted(own))
 
 
-def _asked(folder: Path, names: tuple[str, ...], served: Head, now: datetime.datetime) -> Asked | None:
+def _asked(folder: Path, names: tuple[str, ...], served: Header, now: datetime.datetime) -> Request | None:
     """Return the request for the certificate. Create a new one if the names have changed, or if a renewal is due.
 
     If `names` is empty, keep the previous request.
     """
     try:
-        asked = msgspec.json.decode((folder / _REQUEST).read_bytes(), type=Asked)
+        asked = msgspec.json.decode((folder / _REQUEST).read_bytes(), type=Request)
     except (FileNotFoundError, msgspec.DecodeError):
         asked = None
     is_spent = asked is not None and served.request == digest(asked.request) and now >= served.renew
@@ -105,16 +107,21 @@ def _asked(folder: Path, names: tuple[str, ...], served: Head, now: datetime.dat
     # Import it only here: it loads the cryptography package, which most hooks do not need.
     from dbaccessor.tls import outside
 
-    asked = Asked(names, *outside.request(names))
+    asked = Request(names, *outside.request(names))
     files.replace(folder / _REQUEST, msgspec.json.encode(asked))
     logger.info("asking for a certificate of the API for %s", ", ".join(names))
     return asked
 
 
 def _install(
-    charm: ops.CharmBase, answers: Answers, asked: Asked, papers: Papers, served: Head, now: datetime.datetime
-) -> str:
-    """Write api.pem if there is something new. Return why the certificate is not used, "" if it is."""
+    charm: ops.CharmBase,
+    answers: Answers,
+    asked: Request,
+    pki: PublishedCertificates,
+    served: Header,
+    now: datetime.datetime,
+) -> str | None:
+    """Write api.pem if there is something new. Return why the certificate is not used, None if it is."""
     folder, see = paths.STATE_DIR / DIRECTORY, f"see `juju status {answers.app}`"
     if answers.problem:
         return f"{answers.problem}; {see}"
@@ -124,11 +131,11 @@ def _install(
             logger.warning("%s has withdrawn the certificate of the API", answers.app)
             (folder / _CERTIFICATE).unlink(missing_ok=True)
         return f"{_why_none(answers, asked, signed)}; {see}"
-    link = papers.links.get(digest(signed.certificate))
+    link = pki.links.get(digest(signed.certificate))
     authorities = (*signed.authorities, tlsrelation.root(charm))
-    source = digest("".join((signed.certificate, *authorities, link.certificate if link else "", *papers.chain)))
+    source = digest("".join((signed.certificate, *authorities, link.certificate if link else "", *pki.chain)))
     if served.source == source and now < served.ends:
-        return ""
+        return None
     from dbaccessor.tls import outside
 
     try:
@@ -141,16 +148,16 @@ def _install(
     if link is None:
         return f"the leader has not accepted the certificate of {answers.app} yet"
     begins, ends = chain.certificate.not_valid_before_utc, chain.certificate.not_valid_after_utc
-    head = Head(source, digest(asked.request), ends - (ends - begins) / 3, ends)
-    text = "".join((chain.pem, link.certificate, *papers.chain, asked.key))
-    if why := outside.refusal(text, "".join(papers.trusted)):
+    head = Header(source, digest(asked.request), ends - (ends - begins) / 3, ends)
+    text = "".join((chain.pem, link.certificate, *pki.chain, asked.key))
+    if why := outside.refusal(text, "".join(pki.trusted)):
         return f"python-libjuju and others that trust the cluster would refuse the one of {answers.app}: {why}; {see}"
     files.replace(folder / _CERTIFICATE, b"# " + msgspec.json.encode(head) + b"\n" + text.encode())
     logger.info("the API shows a certificate of %s, valid until %s", answers.app, ends.isoformat())
-    return ""
+    return None
 
 
-def _why_none(answers: Answers, asked: Asked, signed: Signed | None) -> str:
+def _why_none(answers: Answers, asked: Request, signed: Signed | None) -> str:
     if signed is not None:
         return f"{answers.app} has revoked the previous certificate"
     if refusal := answers.refusal(asked.request):
@@ -158,10 +165,10 @@ def _why_none(answers: Answers, asked: Asked, signed: Signed | None) -> str:
     return f"{answers.app} has not issued one yet"
 
 
-def _head(folder: Path) -> Head:
-    """Return the first line of api.pem. If there is no such file, return a `Head` that belongs to no request."""
+def _head(folder: Path) -> Header:
+    """Return the first line of api.pem. If there is no such file, return a `Header` that belongs to no request."""
     try:
         with (folder / _CERTIFICATE).open("rb") as file:
-            return msgspec.json.decode(file.readline().removeprefix(b"# "), type=Head)
+            return msgspec.json.decode(file.readline().removeprefix(b"# "), type=Header)
     except (FileNotFoundError, msgspec.DecodeError):
-        return Head()
+        return Header()

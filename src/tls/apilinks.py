@@ -13,18 +13,18 @@ import msgspec
 import ops
 
 from tls import tlsrelation
-from tls.certificates import Link, Papers, digest
+from tls.certificates import Link, PublishedCertificates, digest
 
 logger = logging.getLogger(__name__)
 
 
-def add(charm: ops.CharmBase, papers: Papers) -> Papers:
-    """Return `papers` with a `Link` for each certificate in the relation, signed by the cluster's current authority."""
+def add(charm: ops.CharmBase, pki: PublishedCertificates) -> PublishedCertificates:
+    """Return `pki` with a `Link` for each certificate in the relation, signed by the cluster's current authority."""
     answers = tlsrelation.read(charm)
     wanted = {digest(s.certificate): s for s in (answers.signed if answers is not None else ()) if not s.revoked}
-    links = {key: link for key, link in papers.links.items() if key in wanted}
+    links = {key: link for key, link in pki.links.items() if key in wanted}
     due = wanted.keys() - {
-        k for k, link in links.items() if link.authority == papers.authority and link.permits_intermediates
+        k for k, link in links.items() if link.authority == pki.authority and link.permits_intermediates
     }
     if due:
         # Import them only here: they load the cryptography package, which most hooks do not need.
@@ -36,8 +36,8 @@ def add(charm: ops.CharmBase, papers: Papers) -> Papers:
         except certificatesecret.Refused as error:
             logger.warning("leader: no links for the certificates of the API: %s", error)
             authority = None
-        # Sign only with the authority that `papers` names. If the secret still has an older one, the next hook signs.
-        if authority is not None and authority.id == papers.authority:
+        # Sign only with the authority that `pki` names. If the secret still has an older one, the next hook signs.
+        if authority is not None and authority.id == pki.authority:
             for key in due:
                 try:
                     chain = outside.chain(wanted[key].certificate, (*wanted[key].authorities, tlsrelation.root(charm)))
@@ -46,4 +46,4 @@ def add(charm: ops.CharmBase, papers: Papers) -> Papers:
                     logger.debug("leader: no link: %s", error)
                     continue
                 links[key] = Link(signed, authority.id, permits_intermediates=True)
-    return msgspec.structs.replace(papers, links=dict(sorted(links.items())))
+    return msgspec.structs.replace(pki, links=dict(sorted(links.items())))

@@ -1,6 +1,6 @@
-"""Flow 1, hop 3, for TLS: this unit's key and request, and the published certificates -> files in `<state dir>/tls/`.
+"""Keeps this unit's key, its request and the published certificates in `<state dir>/tls/`.
 
-`dbaccessor.tls.tlsfiles` defines the format of these files, and checks new files before they replace the old ones. The
+`dbaccessor.tls.certfiles` defines the format of these files, and checks new files before they replace the old ones. The
 key is created here and never leaves this machine.
 """
 
@@ -14,11 +14,11 @@ from pathlib import Path
 
 from dbaccessor import files
 from tls import certificates
-from tls.certificates import Papers
+from tls.certificates import PublishedCertificates
 
 logger = logging.getLogger(__name__)
 
-# These names are copied from `dbaccessor.tls.tlsfiles`, because that module is too slow to import in every hook.
+# These names are copied from `dbaccessor.tls.certfiles`, because that module is too slow to import in every hook.
 DIRECTORY = "tls"
 KEY = "key.pem"
 _REQUEST = "request.pem"
@@ -60,32 +60,32 @@ def has_certificate(state_dir: Path) -> bool:
     return (state_dir / DIRECTORY / "cert.pem").exists()
 
 
-def install(state_dir: Path, papers: Papers, controller_id: str, now: datetime.datetime) -> Installed:
-    """Write the certificate files from `papers`, which must come from an earlier, successful hook.
+def install(state_dir: Path, pki: PublishedCertificates, controller_id: str, now: datetime.datetime) -> Installed:
+    """Write the certificate files from `pki`, which must come from an earlier, successful hook.
 
     Keep the old files if the new ones do not fit together, or if the new certificate is not valid now. Otherwise the
     unit would report an unusable certificate as in use, and the leader could retire the old authority that still works.
     """
     folder = state_dir / DIRECTORY
     here = certificates.digest(_first(_read(folder / "cert.pem"))) if has_certificate(state_dir) else ""
-    issued = papers.issued.get(controller_id)
+    issued = pki.issued.get(controller_id)
     asked = _read(folder / _REQUEST).partition("\n")[2]
     if issued is None or issued.request != certificates.digest(asked):
         return Installed(here, waiting="" if here else "waiting for the leader to sign this unit's certificate")
     # Write the authorities first: controllerd accepts cert.pem only if it already knows the signing authority.
     wanted = {
-        "ca.pem": "".join(papers.trusted),
-        "retired.pem": "".join(papers.retired),
-        "cert.pem": issued.certificate + "".join(papers.chain),
+        "ca.pem": "".join(pki.trusted),
+        "retired.pem": "".join(pki.retired),
+        "cert.pem": issued.certificate + "".join(pki.chain),
     }
     if all(_read(folder / name) == text for name, text in wanted.items()):
         return Installed(here)
-    from dbaccessor.tls import tlsfiles
+    from dbaccessor.tls import certfiles
 
     try:
         contents = {name: text.encode() for name, text in {**wanted, KEY: _read(folder / KEY)}.items()}
-        tlsfiles.check(contents, controller_id).at(now)
-    except tlsfiles.BadCredentials as error:
+        certfiles.check(contents, controller_id).at(now)
+    except certfiles.BadCredentials as error:
         logger.warning("the certificate that was published is not used: %s", error)
         return Installed(here, waiting=f"the certificate that was published is not used: {error}")
     for name, text in wanted.items():

@@ -1,4 +1,4 @@
-"""Flow 1, hop 2 and 3, for TLS: requests in the unit bags -> the certificates that the leader publishes. Pure.
+"""Decides which certificates the leader publishes for the requests in the unit bags. Pure.
 
 The cluster has its own certificate authority. The authority's key is in a secret of the application
 (`src/tls/certificatesecret.py`). This module handles only public values: the *papers*, one JSON value in the app bag.
@@ -12,7 +12,7 @@ The rules are:
   that this is due because the papers still contain the certificate of the departed controller.
 - Both authorities are trusted until every unit has reported that it uses a certificate of the new one. Then the old
   authority is retired. With a certificate of a retired authority, a removed controller can still connect, but only to
-  learn that it was removed (`lib/dbaccessor/tls/tlscontext.py`).
+  learn that it was removed (`lib/dbaccessor/tls/handshake.py`).
 
 Units use only committed papers: those that a successful hook has published. If a hook creates an authority and then
 fails, Juju drops the authority's secret and the new papers together.
@@ -33,8 +33,9 @@ from dbaccessor import naturalorder
 if TYPE_CHECKING:
     from dbaccessor.tls.signing import Authority
 
-# The maximum length of each list of authorities in `Papers`. The lists grow: every departure brings a new authority.
-MOST_AUTHORITIES = 8
+# The maximum length of each list of authorities in `PublishedCertificates`. The lists grow: every departure brings a
+# new authority.
+MAX_AUTHORITIES = 8
 
 
 class Issued(msgspec.Struct, frozen=True):
@@ -54,7 +55,7 @@ class Link(msgspec.Struct, frozen=True):
     permits_intermediates: bool = False  # An earlier version left their names out.
 
 
-class Papers(msgspec.Struct, frozen=True):
+class PublishedCertificates(msgspec.Struct, frozen=True):
     """All that the leader publishes about certificates. The certificates are PEM texts.
 
     - `trusted`: the trusted authorities, the current one first
@@ -74,12 +75,12 @@ class Papers(msgspec.Struct, frozen=True):
     links: dict[str, Link] = {}
 
     @classmethod
-    def parse(cls, text: str) -> Papers:
+    def parse(cls, text: str) -> PublishedCertificates:
         """Return the papers in a text that `dump` made; "" means empty papers. Raises msgspec.DecodeError."""
         return msgspec.json.decode(text, type=cls) if text else cls()
 
     def dump(self) -> str:
-        return msgspec.json.encode(self, order="sorted").decode() if self != Papers() else ""
+        return msgspec.json.encode(self, order="sorted").decode() if self != PublishedCertificates() else ""
 
     def in_use(self, controller_id: str) -> tuple[object, ...]:
         """Return everything that one controller must have on its disk according to these papers."""
@@ -87,7 +88,7 @@ class Papers(msgspec.Struct, frozen=True):
 
 
 @dataclass(frozen=True)
-class Applicant:
+class CertificateRequest:
     """What a unit bag says about certificates: the request, and the digest of the certificate in use."""
 
     request: str
@@ -99,84 +100,87 @@ def digest(text: str) -> str:
     return sha256(text.encode()).hexdigest()[:16]
 
 
-def settle(papers: Papers, units: Mapping[str, Applicant | None]) -> Papers:
+def settle(pki: PublishedCertificates, units: Mapping[str, CertificateRequest | None]) -> PublishedCertificates:
     """Retire the old authorities when all controllers report that they use a certificate of the current authority.
 
     `units` contains every controller that is not leaving, with None if the leader does not see its unit bag.
     """
-    if len(papers.trusted) < 2:
-        return papers
+    if len(pki.trusted) < 2:
+        return pki
     for controller_id, applicant in units.items():
-        issued = papers.issued.get(controller_id)
-        if issued is None or applicant is None or issued.authority != papers.authority:
-            return papers
+        issued = pki.issued.get(controller_id)
+        if issued is None or applicant is None or issued.authority != pki.authority:
+            return pki
         if applicant.uses != digest(issued.certificate):
-            return papers
-    retired = (*papers.trusted[1:], *(c for c in papers.retired if c not in papers.trusted))
-    return msgspec.structs.replace(papers, trusted=papers.trusted[:1], retired=retired[:MOST_AUTHORITIES])
+            return pki
+    retired = (*pki.trusted[1:], *(c for c in pki.retired if c not in pki.trusted))
+    return msgspec.structs.replace(pki, trusted=pki.trusted[:1], retired=retired[:MAX_AUTHORITIES])
 
 
-def against_rotation(papers: Papers) -> str:
-    """Return why the certificate authority cannot be rotated now; "" if it can."""
-    if not papers.authority:
+def against_rotation(pki: PublishedCertificates) -> str | None:
+    """Return why the certificate authority cannot be rotated now; None if it can."""
+    if not pki.authority:
         return "there is no authority yet: wait for the first certificates"
-    if len(papers.trusted) > 1:
+    if len(pki.trusted) > 1:
         return "the last rotation has not ended: a unit still uses an earlier certificate; wait until it has run a hook"
-    return ""
+    return None
 
 
-def expired(papers: Papers) -> Papers:
-    """Return a copy of `papers` in which the authority is due for renewal. Publishing it forces a rotation."""
-    return msgspec.structs.replace(papers, renew="")
+def expired(pki: PublishedCertificates) -> PublishedCertificates:
+    """Return a copy of `pki` in which the authority is due for renewal. Publishing it forces a rotation."""
+    return msgspec.structs.replace(pki, renew="")
 
 
 def due(
-    papers: Papers, units: Mapping[str, Applicant | None], departed: Collection[str], now: datetime.datetime
+    pki: PublishedCertificates,
+    units: Mapping[str, CertificateRequest | None],
+    departed: Collection[str],
+    now: datetime.datetime,
 ) -> list[str]:
     """Return why the authority's key is needed now, one sentence for each reason; [] if it is not needed."""
     today = now.date().isoformat()
-    lost = naturalorder.sort(set(papers.issued) & set(departed))
+    lost = naturalorder.sort(set(pki.issued) & set(departed))
     reasons = [f"controller {i} departed with a certificate: a new authority takes over" for i in lost]
-    if papers.authority and today >= papers.renew:
+    if pki.authority and today >= pki.renew:
         reasons.append("the authority expires soon: a new one takes over")
     for controller_id, applicant in units.items():
         if applicant is None or not applicant.request:
             continue
-        issued = papers.issued.get(controller_id)
+        issued = pki.issued.get(controller_id)
         if issued is None:
             reasons.append(f"controller {controller_id} asks for a certificate")
         elif issued.request != digest(applicant.request):
             reasons.append(f"controller {controller_id} has another key")
-        elif issued.authority != papers.authority or today >= issued.renew:
+        elif issued.authority != pki.authority or today >= issued.renew:
             reasons.append(f"controller {controller_id} needs a newer certificate")
     return reasons
 
 
 def issue(
-    papers: Papers,
+    pki: PublishedCertificates,
     authority: Authority | None,
-    units: Mapping[str, Applicant | None],
+    units: Mapping[str, CertificateRequest | None],
     departed: Collection[str],
     now: datetime.datetime,
-) -> tuple[Papers, Authority, list[str]]:
+) -> tuple[PublishedCertificates, Authority, list[str]]:
     """Sign the certificates that are missing or due for renewal.
 
-    Return the new `Papers`, the signing authority (which may be new), and the reasons why requests were refused.
+    Return what to publish, the signing authority (which may be new), and the reasons why requests were refused.
     `authority` comes from the Juju secret, and is None if there is no secret. It takes precedence over a different
-    authority in `papers`. Raises signing.BadClock.
+    authority in `pki`. Raises signing.BadClock.
     """
     from dbaccessor.tls import signing
 
     today = now.date().isoformat()
     if authority is None:
-        authority = signing.found(now, papers.trusted[0] if papers.trusted else "")
-    elif set(papers.issued) & set(departed) or (authority.id == papers.authority and today >= papers.renew):
-        authority = signing.succeed(authority, now, MOST_AUTHORITIES)
-    before = tuple(c for c in papers.trusted if c != authority.certificate)
+        authority = signing.found(now, pki.trusted[0] if pki.trusted else "")
+    elif set(pki.issued) & set(departed) or (authority.id == pki.authority and today >= pki.renew):
+        authority = signing.succeed(authority, now, MAX_AUTHORITIES)
+    before = tuple(c for c in pki.trusted if c != authority.certificate)
     problems = []
     # Keep the certificates of controllers that are still leaving, although they are not in `units`. Once such a
     # controller has departed, its entry here tells a later hook to replace the authority.
-    issued = {i: old for i, old in papers.issued.items() if i not in departed}
+    issued = {i: old for i, old in pki.issued.items() if i not in departed}
     for controller_id, applicant in units.items():
         old = issued.get(controller_id)
         if applicant is None or not applicant.request:
@@ -193,10 +197,10 @@ def issue(
         issued[controller_id] = Issued(certificate, request, authority.id, renew)
     renew = (signing.ends(authority.certificate) - signing.AUTHORITY_RENEWAL).date().isoformat()
     fresh = msgspec.structs.replace(
-        papers,
+        pki,
         authority=authority.id,
         renew=renew,
-        trusted=(authority.certificate, *before)[:MOST_AUTHORITIES],
+        trusted=(authority.certificate, *before)[:MAX_AUTHORITIES],
         chain=authority.chain,
         issued=dict(sorted(issued.items())),
     )

@@ -1,4 +1,4 @@
-"""Flow 1, hop 2, for TLS: keeps the certificate authority's key in a Juju secret, for whichever unit is the leader."""
+"""Keeps the certificate authority's key in a Juju secret, for whichever unit is the leader."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import ops
 from dbaccessor.tls import signing
 from dbaccessor.tls.signing import Authority
 from tls import certificates
-from tls.certificates import Applicant, Papers
+from tls.certificates import CertificateRequest, PublishedCertificates
 
 logger = logging.getLogger(__name__)
 
@@ -42,38 +42,38 @@ class Vault:
 
     def issue(
         self,
-        papers: Papers,
-        units: Mapping[str, Applicant | None],
+        pki: PublishedCertificates,
+        units: Mapping[str, CertificateRequest | None],
         departed: Collection[str],
         now: datetime.datetime,
-    ) -> tuple[Papers, list[str]]:
+    ) -> tuple[PublishedCertificates, list[str]]:
         """Sign the certificates that are due, with the authority in the secret.
 
-        Return the new `Papers`, and the problems that prevented signing. Raises Refused.
+        Return the new `PublishedCertificates`, and the problems that prevented signing. Raises Refused.
         """
         try:
-            return self._issue(papers, units, departed, now)
+            return self._issue(pki, units, departed, now)
         except ops.ModelError as error:
             raise _refused(error) from error
 
     def _issue(
         self,
-        papers: Papers,
-        units: Mapping[str, Applicant | None],
+        pki: PublishedCertificates,
+        units: Mapping[str, CertificateRequest | None],
         departed: Collection[str],
         now: datetime.datetime,
-    ) -> tuple[Papers, list[str]]:
+    ) -> tuple[PublishedCertificates, list[str]]:
         """As `issue`, but raises ops.ModelError if Juju refuses the secret."""
         held = self._read()
-        if held is None and papers.authority:
-            logger.warning("the secret of authority %s is gone: another authority takes over", papers.authority)
+        if held is None and pki.authority:
+            logger.warning("the secret of authority %s is gone: another authority takes over", pki.authority)
         try:
-            fresh, authority, problems = certificates.issue(papers, held, units, departed, now)
+            fresh, authority, problems = certificates.issue(pki, held, units, departed, now)
         except signing.BadClock as error:
-            return papers, [str(error)]
+            return pki, [str(error)]
         if authority != held:
             logger.info("authority %s signs from now on", authority.id)
-            fresh = msgspec.structs.replace(fresh, secret=self._write(authority) or papers.secret)
+            fresh = msgspec.structs.replace(fresh, secret=self._write(authority) or pki.secret)
         return fresh, problems
 
     def _read(self) -> Authority | None:
@@ -118,7 +118,7 @@ def _refused(error: ops.ModelError) -> Refused:
     return Refused(f"secret {LABEL}: {reason}; see its owner with `juju secrets`")
 
 
-def follow_newest_revision(event: ops.SecretChangedEvent) -> None:
+def track_newest_revision(event: ops.SecretChangedEvent) -> None:
     """Track the secret's newest revision, so that Juju can remove the one that this unit read as the leader."""
     if event.secret.label == LABEL:
         try:

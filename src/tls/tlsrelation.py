@@ -14,7 +14,7 @@ import msgspec
 import ops
 
 import options
-from dbaccessor.plaintext import MOST_IN_REASON, plain
+from dbaccessor.plaintext import MAX_REASON_CHARACTERS, plain
 
 ENDPOINT = "certificates"
 _REQUESTS = "certificate_signing_requests"
@@ -56,9 +56,11 @@ class Answers:
         """Return the certificate for this request, None if there is none."""
         return next((s for s in self.signed if _same(s.certificate_signing_request, request)), None)
 
-    def refusal(self, request: str) -> str:
-        """Return why there is no certificate for this request, in the authority's words; "" if it has not said why."""
-        return next((plain(r.error.message, MOST_IN_REASON) for r in self.refusals if _same(r.csr, request)), "")
+    def refusal(self, request: str) -> str | None:
+        """Return why there is no certificate for this request, if the authority has said so, in its words."""
+        return next(
+            (plain(r.error.message, MAX_REASON_CHARACTERS) for r in self.refusals if _same(r.csr, request)), None
+        )
 
 
 def read(charm: ops.CharmBase) -> Answers | None:

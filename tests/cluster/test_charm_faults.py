@@ -90,23 +90,23 @@ def test_units_under_random_faults_keep_every_promise(tmp_path: Path, run: list[
 @pytest.mark.long
 def test_one_to_five_and_back_with_every_fault_at_every_step(tmp_path: Path):
     """1 → 3 → 5 → 3 → 1, orderly; at each size a kill, a stop, a cut, a one-way cut and a power cut."""
-    dice = random.Random(0)
+    rng = random.Random(0)
     with stage(tmp_path, 0) as (made, clients):
         made.form(1)
         made.start_clients(WANTED)
         for count in (1, 3, 5, 3, 1):
             while len(made.controllers()) < count:
-                made.add(dice, "")
+                made.add(rng, "")
             while (size := len(made.controllers())) > count:
                 # Whoever leads, as long as somebody does: the leaver that is felt most.
-                made.remove(dice, made.leader() or made.controllers()[0])
+                made.remove(rng, made.leader() or made.controllers()[0])
                 made.until_whole(size - 1)
             made.until_whole(count)
             for name in ("kill", "pause", "cut", "one-way cut", "power cut"):
                 if name not in made.faults():
                     continue
                 victim = made.leader() or made.controllers()[-1]
-                with made.faults()[name](dice, victim):
+                with made.faults()[name](rng, victim):
                     made.tell("fault", name=name, victim=victim, size=count, at=time.monotonic())
                     time.sleep(1.5)
                 took = made.until_whole(count)

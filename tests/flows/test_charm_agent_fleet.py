@@ -60,7 +60,7 @@ class Run:
         self.client = client
         self.folder = folder / "agents"
         self.count = count
-        self.dice = random.Random(seed)
+        self.rng = random.Random(seed)
         self.addresses: dict[str, str] = {}
         self.dead: set[str] = set()
         self.steps: Counter[str] = Counter()
@@ -172,12 +172,12 @@ class Run:
         self.ever_cut_off += len(self.cut_off)
 
     def kill_one(self) -> None:
-        unit = self.dice.choice(sorted(self.addresses))
+        unit = self.rng.choice(sorted(self.addresses))
         self.note_cut_off(unit)
         self.client.call("kill", unit=unit)
 
     def lose_the_quorum(self) -> None:
-        *stopped, left = self.dice.sample(sorted(self.addresses), MEMBERS)
+        *stopped, left = self.rng.sample(sorted(self.addresses), MEMBERS)
         self.note_cut_off(*stopped)
         # Killed first: one that stops in order gives its vote away, and then the last one may go on alone.
         kill = "systemctl kill --kill-whom=main --signal=SIGKILL ha-controller; systemctl stop ha-controller"
@@ -186,13 +186,13 @@ class Run:
             assert done.returncode == 0, done
         pulserun.until(lambda: self.hactl("status", unit=left).returncode == 4, 30, "no quorum")
         # What is waited for is an outage of some length: agents are turned away meanwhile.
-        select.select([], [], [], self.dice.uniform(1, 6))
+        select.select([], [], [], self.rng.uniform(1, 6))
         for unit in stopped:
             assert self.client.exec(unit, ["systemctl", "start", "ha-controller"]).returncode == 0
         pulserun.until(lambda: self.hactl("status", unit=left).returncode != 4, 60, "a quorum again")
 
     def readdress_one(self) -> None:
-        unit = self.dice.choice(sorted(self.addresses))
+        unit = self.rng.choice(sorted(self.addresses))
         self.note_cut_off(unit)
         old, new = self.addresses[unit], f"10.99.0.{self._next_host}"
         self._next_host += 1
@@ -207,7 +207,7 @@ class Run:
         self.settled(SILENCE_SECONDS + CONNECTED_SECONDS)
 
     def replace_one(self) -> None:
-        leaves = self.dice.choice(sorted(self.addresses))
+        leaves = self.rng.choice(sorted(self.addresses))
         (unit,) = self.client.call("add-unit", app=APP, extra_address=["10.99.0.0/24"])["units"]
         self.addresses[unit] = f"10.99.0.{10 + int(unit.rpartition('/')[2])}"
         self.dead.discard(self.addresses[unit])
@@ -232,7 +232,7 @@ class Run:
         end = time.monotonic() + seconds
         round_: list[Callable[[], None]] = []
         while time.monotonic() < end or round_:
-            round_ = round_ or self.dice.sample(faults, len(faults))
+            round_ = round_ or self.rng.sample(faults, len(faults))
             fault = round_.pop()
             self.cut_off = {}
             print(f"{fault.__name__}:")

@@ -6,8 +6,8 @@ import json
 import subprocess
 from typing import Any
 
-from localjuju import cloudlog
 from localjuju.client import Client
+from localjuju.provider import cloudlog
 
 import charmrun
 import pulserun

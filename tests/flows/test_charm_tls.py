@@ -30,7 +30,7 @@ def read(client: Client, unit: int, name: str) -> str:
     return done.stdout
 
 
-def papers(client: Client, unit: int) -> dict[str, Any]:
+def pki(client: Client, unit: int) -> dict[str, Any]:
     """What the leader published about certificates, as this unit reads it."""
     (relation,) = client.call("show-unit", unit=f"{APP}/{unit}")[f"{APP}/{unit}"]["relation-info"]
     published: dict[str, Any] = json.loads(relation["application-data"]["certificates"])
@@ -45,7 +45,7 @@ def test_units_form_a_cluster_under_tls_and_a_lost_one_ends_in_a_new_authority(t
     status = client.wait(lambda status: has_voters(status, 3), 60, "three voters")
 
     # One authority, and a key and a certificate for each.
-    before = papers(client, 0)
+    before = pki(client, 0)
     assert {read(client, n, "ca.pem") for n in range(3)} == {"".join(before["trusted"])}
     assert len({read(client, n, "key.pem") for n in range(3)}) == 3
     for n in range(3):
@@ -63,7 +63,7 @@ def test_units_form_a_cluster_under_tls_and_a_lost_one_ends_in_a_new_authority(t
     assert not any(answer.values()), "nothing of who is there"
 
     def replaced(_: dict[str, Any]) -> bool:
-        now = papers(client, 0)
+        now = pki(client, 0)
         return now["authority"] != before["authority"] and len(now["trusted"]) == 1
 
     # An operator replaces the authority, and then a lost unit does.
@@ -71,14 +71,14 @@ def test_units_form_a_cluster_under_tls_and_a_lost_one_ends_in_a_new_authority(t
     assert rotated["status"] == "completed", rotated
     client.wait(replaced, 60, "the authority to be replaced on an operator's word")
     client.wait_settled()
-    before = papers(client, 0)
+    before = pki(client, 0)
     assert client.wait(lambda status: has_voters(status, 3), 60, "three voters, under the new authority")
 
     client.call("remove-unit", units=[f"{APP}/2"], force=True)
     client.wait(lambda status: has_voters(status, 2), 240, "two voters")
     client.wait(replaced, 120, "the new authority to be the only one")
     client.wait_settled()
-    after = papers(client, 0)
+    after = pki(client, 0)
     for n in range(2):
         assert read(client, n, "ca.pem") == after["trusted"][0]
         assert read(client, n, "retired.pem").startswith(before["trusted"][0])

@@ -77,7 +77,7 @@ def until_nothing_remains(folder: Path, seconds: float) -> None:
 
 def test_something_is_there_while_it_runs_and_nothing_after_sigint(demo: subprocess.Popen[str], tmp_path: Path):
     read_until(demo, "deploy", 60)
-    pulserun.until(lambda: "localjuju.hostinit" in str(remains(tmp_path)), 60, "the first unit's host")
+    pulserun.until(lambda: "localjuju.hosts.pid1" in str(remains(tmp_path)), 60, "the first unit's host")
 
     demo.send_signal(signal.SIGINT)
 

@@ -16,10 +16,10 @@ VERBS = (
 )
 
 
-def _one(client: Client, dice: random.Random, step: int) -> list[str]:
+def _one(client: Client, rng: random.Random, step: int) -> list[str]:
     """Type something. Returns the units it made."""
     units = list(client.units("controller"))
-    verb = dice.choice(VERBS)
+    verb = rng.choice(VERBS)
     if verb == "add" and len(units) < 4:
         return client.call("add-unit", app="controller")["units"]
     if verb == "restart-all":
@@ -29,16 +29,16 @@ def _one(client: Client, dice: random.Random, step: int) -> list[str]:
     elif verb == "config":
         client.call(verb, app="controller", changes={"greeting": f"step {step}"})
     elif verb == "fail":
-        client.call("config", app="controller", changes={"fail-hook": dice.choice(FAILING)})
+        client.call("config", app="controller", changes={"fail-hook": rng.choice(FAILING)})
     elif units and verb in ("remove", "force"):
-        some = dice.sample(units, dice.randint(1, min(2, len(units))))
+        some = rng.sample(units, rng.randint(1, min(2, len(units))))
         client.call("remove-unit", units=some, force=verb == "force")
     elif units and verb == "cut":
-        client.call(verb, units=[dice.choice(units)])
+        client.call(verb, units=[rng.choice(units)])
     elif units and verb == "run":
-        client.call(verb, unit=dice.choice(units), action="echo", wait_seconds=1)
+        client.call(verb, unit=rng.choice(units), action="echo", wait_seconds=1)
     elif units and verb in ("kill", "pause", "resume", "reboot"):
-        client.call(verb, unit=dice.choice(units))
+        client.call(verb, unit=rng.choice(units))
     return []
 
 
@@ -46,7 +46,7 @@ def _one(client: Client, dice: random.Random, step: int) -> list[str]:
 @pytest.mark.timeout(280)
 @pytest.mark.parametrize("seed", [2, 5])
 def test_any_order_of_verbs_ends_settled_and_true(tmp_path, seed):
-    dice = random.Random(seed)
+    rng = random.Random(seed)
     with pulserun.pulse_run(tmp_path) as run:
         client = run.client
         client.call("model-config", changes={"retry-most": "2"})
@@ -54,10 +54,10 @@ def test_any_order_of_verbs_ends_settled_and_true(tmp_path, seed):
         known = {"controller/0", "controller/1"}
         for step in range(25):
             with contextlib.suppress(ClientError):  # A refusal with its reason is an honest answer.
-                new = set(_one(client, dice, step))
+                new = set(_one(client, rng, step))
                 assert not new & known, "a number came back"
                 known |= new
-            dice.random() < 0.5 or client.call("status")  # Sometimes at once, sometimes a moment later.
+            rng.random() < 0.5 or client.call("status")  # Sometimes at once, sometimes a moment later.
 
         client.call("config", app="controller", changes={"fail-hook": "", "greeting": "last"})
         client.call("heal", units=[])

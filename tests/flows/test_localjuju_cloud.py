@@ -12,7 +12,7 @@ import uuid
 from pathlib import Path
 
 import pytest
-from localjuju import cloudlog
+from localjuju.provider import cloudlog
 
 import networkof
 import preloaded

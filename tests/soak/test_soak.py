@@ -21,7 +21,7 @@ SECONDS = float(os.environ.get("HA_CONTROLLER_SOAK_SECONDS", "600"))
 # What every installation has unless it says otherwise is what must hold. Another value can be tried before it becomes
 # the default; the lower it is, the sooner a fail-over, and the sooner a stall is taken for a death.
 LATENCY_MS = os.environ.get("HA_CONTROLLER_SOAK_LATENCY_MS")
-_LOOK_SECONDS = 0.25
+_POLL_SECONDS = 0.25
 _SERVICE = Path(__file__).parents[2] / "src" / "templates" / "ha-controller.service.j2"
 
 
@@ -65,7 +65,7 @@ def test_busy_cores_alone_change_no_leader_and_demote_nobody(tmp_path: Path):
                     now = (cluster.leader(n), cluster.roles(n))
                     if not seen or now != seen[-1][1:]:
                         seen.append((round(time.monotonic() - started, 1), *now))
-                time.sleep(_LOOK_SECONDS)
+                time.sleep(_POLL_SECONDS)
             leaders_after = cluster.status(0).get("leader-changes")
         clients.finish()
         clients.read_everything({str(n): cluster.address(n) for n in range(3)})

@@ -113,36 +113,36 @@ class Callers:
                 group.create_task(self._call(key, random.Random(f"{self._manager.incarnation} {key}")))
         await asyncio.Event().wait()
 
-    async def _call(self, key: Key, dice: random.Random) -> None:
+    async def _call(self, key: Key, rng: random.Random) -> None:
         while not self._enough.exists():
             try:
-                if dice.random() < 0.5:
+                if rng.random() < 0.5:
                     async with asyncio.timeout(4 * CALLER_SECONDS):
                         await self._manager.wait_until_free(key)
                     self._history.count("waited")
-                await self._hold(await self._manager.claim(key, CALLER_SECONDS), dice)
+                await self._hold(await self._manager.claim(key, CALLER_SECONDS), rng)
             except Denied:
                 self._history.count("denied")
-                await asyncio.sleep(dice.uniform(0, 0.5))
+                await asyncio.sleep(rng.uniform(0, 0.5))
             except TimeoutError:
                 self._history.count("waited in vain")
             except errors.DbAccessorError as error:
                 self._history.count(type(error).__name__)
                 await asyncio.sleep(0.1)
 
-    async def _hold(self, mine: Responsibility, dice: random.Random) -> None:
+    async def _hold(self, mine: Responsibility, rng: random.Random) -> None:
         """Act under it for a while, extend it perhaps, and give it up, or let it be lost."""
         self._history.count("claimed")
         try:
-            for _ in range(dice.randrange(1, 40)):
+            for _ in range(rng.randrange(1, 40)):
                 before = time.monotonic()
                 mine.check()
                 self._history.act(before, mine)
-                await asyncio.sleep(dice.uniform(0.01, 0.05))
-                if dice.random() < 0.05:
-                    again = await self._manager.claim(mine.key, dice.choice([CALLER_SECONDS, 2 * CALLER_SECONDS]))
+                await asyncio.sleep(rng.uniform(0.01, 0.05))
+                if rng.random() < 0.05:
+                    again = await self._manager.claim(mine.key, rng.choice([CALLER_SECONDS, 2 * CALLER_SECONDS]))
                     if again is not mine:
-                        await self._hold(again, dice)
+                        await self._hold(again, rng)
                         return
                     self._history.count("extended")
         except Lost:

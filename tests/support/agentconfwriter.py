@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 from controller.api.agent import agentconf
-from controller.api.agent.agentfile import AgentConfFile
+from controller.api.agent.conffile import AgentConfFile
 from controller.api.scopes import HostPort
 
 

@@ -18,9 +18,9 @@ from pathlib import Path
 import msgspec
 
 from controller.api.agent import agentconf
-from controller.api.agent.agent import Agent
+from controller.api.agent.runner import Agent
 
-_LOOK_SECONDS = 0.1
+_POLL_SECONDS = 0.1
 
 
 class Seen(msgspec.Struct):
@@ -47,7 +47,7 @@ class Watcher:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._paths = {path.parent.name: path for path in sorted(folder.glob("*/agent.conf"))}
-        self._agents = {tag: Agent(path, dice=random.Random(tag)) for tag, path in self._paths.items()}
+        self._agents = {tag: Agent(path, rng=random.Random(tag)) for tag, path in self._paths.items()}
         self._marks: dict[str, tuple[int, int, int]] = {}
         self._texts: dict[str, str] = dict.fromkeys(self._paths, "")
         self._known: dict[str, set[str]] = {tag: set() for tag in self._paths}
@@ -60,13 +60,13 @@ class Watcher:
             while True:
                 dead = frozenset(msgspec.json.decode((self._folder / "dead.json").read_bytes(), type=list[str]))
                 for tag in self._paths:
-                    self._look(tag, dead)
+                    self._poll(tag, dead)
                     await asyncio.sleep(0)  # The agents are tasks of this very loop.
                 self._fleet.looks += 1
                 self._show()
-                await asyncio.sleep(_LOOK_SECONDS)
+                await asyncio.sleep(_POLL_SECONDS)
 
-    def _look(self, tag: str, dead: frozenset[str]) -> None:
+    def _poll(self, tag: str, dead: frozenset[str]) -> None:
         seen = self._fleet.agents[tag]
         with self._paths[tag].open() as file:  # Both of one moment.
             about = os.fstat(file.fileno())

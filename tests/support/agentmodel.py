@@ -16,15 +16,16 @@ from pathlib import Path
 from typing import Any, cast
 from unittest import mock
 
-from localjuju import agent as agents
-from localjuju import hookrun, toolwire
-from localjuju.agent import Agent
+from localjuju import toolwire
 from localjuju.charmfiles import Charm
-from localjuju.entities import ModelSettings, Unit
-from localjuju.hookcontext import HookContext
-from localjuju.host import Host
-from localjuju.model import Model
-from localjuju.verbs import Verbs
+from localjuju.hooks.context import HookContext
+from localjuju.hosts.host import Host
+from localjuju.server import agent as agents
+from localjuju.server import hookrun
+from localjuju.server.agent import Agent
+from localjuju.server.verbs import Verbs
+from localjuju.state.entities import ModelSettings, Unit
+from localjuju.state.model import Model
 
 from localjujumodel import CHARM
 
@@ -37,12 +38,12 @@ _CUT = -9
 class NoHost:
     """What an agent asks of a host."""
 
-    def __init__(self, machine: int, dice: random.Random, folder: Path) -> None:
+    def __init__(self, machine: int, rng: random.Random, folder: Path) -> None:
         self.charm_folder = self.agent_socket = folder
         self.charm_inside = ""
         self.pid = 0
         self._machine = machine
-        self._dice = dice
+        self._dice = rng
         self._down: asyncio.Future[None] | None = None
 
     async def boot(self) -> None:
@@ -75,8 +76,8 @@ class NoHost:
 class Run:
     """One model with an agent for each unit. `failing` names a hook that fails at its end."""
 
-    def __init__(self, dice: random.Random, folder: Path) -> None:
-        self._dice = dice
+    def __init__(self, rng: random.Random, folder: Path) -> None:
+        self._dice = rng
         self._folder = folder
         (folder / "dispatch").touch()
         self.model = Model("run", ModelSettings(lease_seconds=_LEASE_SECONDS), asyncio.get_running_loop().time)
@@ -182,7 +183,7 @@ class Run:
             mock.patch.object(hookrun, "run", run),
             mock.patch.object(hookrun, "environment", lambda context, *_: {"unit": context.unit.name}),
             mock.patch.object(toolwire, "serve", serve),
-            mock.patch("localjuju.agent.homes.listen"),
+            mock.patch("localjuju.server.agent.homes.listen"),
         ):
             try:
                 yield

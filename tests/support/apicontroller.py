@@ -28,12 +28,12 @@ from controller.apiserver.pages import Sources
 from controller.apiserver.server import Server, listen
 from dbaccessor import errors
 from dbaccessor.epoch import Epoch
-from dbaccessor.tls.tlscontext import Keyring
+from dbaccessor.tls.handshake import Keyring
 from fakedomain import Fakes, servers
 from testauthority import TestAuthority
 
 ROOT = Path(__file__).parents[2]
-_LOOK_SECONDS = 0.02
+_POLL_SECONDS = 0.02
 
 
 class World(msgspec.Struct, kw_only=True):
@@ -99,7 +99,7 @@ async def main(folder: Path, controller_id: str, address: str, port: int) -> Non
                     fakes.addresses.agents = servers(*found.published)
                     fakes.addresses.changed()
                 seen = found
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
 
     async with asyncio.TaskGroup() as group:
         group.create_task(follow())

@@ -21,7 +21,7 @@ from controller.api.messages import LoginParams, RPCError
 from controller.api.scopes import HostPort
 from controller.apiserver.pages import Sources
 from controller.apiserver.server import Server, listen
-from dbaccessor.tls.tlscontext import Keyring
+from dbaccessor.tls.handshake import Keyring
 from fakedomain import Fakes, servers
 from testauthority import TestAuthority
 

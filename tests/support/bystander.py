@@ -18,7 +18,7 @@ from controller.leases import Key
 from dbaccessor import errors
 from dbaccessor.database.database import Database
 
-LOOK_SECONDS = 0.05
+POLL_SECONDS = 0.05
 
 
 @dataclass(frozen=True)
@@ -61,7 +61,7 @@ class Bystander:
         answers = list(self._answers)
         before = max((at for at in answers if at <= since), default=since)
         times = [before, *(at for at in answers if since < at < until), until]
-        return max(0.0, max(b - a for a, b in itertools.pairwise(times)) - LOOK_SECONDS)
+        return max(0.0, max(b - a for a, b in itertools.pairwise(times)) - POLL_SECONDS)
 
     def last_change_by(self, holder: str, until: float) -> float:
         """Return when the last change that this holder made before `until` was first seen."""
@@ -69,11 +69,11 @@ class Bystander:
 
     def _run(self) -> None:
         try:
-            asyncio.run(self._look())
+            asyncio.run(self._poll())
         except BaseException as error:
             self._failure = error
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         leases = Database(self._connector, "leases")
         sql = (
             "SELECT l.holder, l.renewals + coalesce(h.beats, 0) FROM lease AS l LEFT JOIN heartbeat AS h"
@@ -90,5 +90,5 @@ class Bystander:
                 holder, renewals = str(rows[0][0]), int(rows[0][1])
                 if not self._changes or (self._changes[-1].holder, self._changes[-1].renewals) != (holder, renewals):
                     self._changes.append(Change(self._answers[-1], holder, renewals))
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
         leases.close()

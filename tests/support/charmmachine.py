@@ -20,9 +20,8 @@ from ops import testing
 
 import charm
 import controlsocket
-import facts
+import hookfacts
 import paths
-import restarts
 import workload
 from addresses import ownaddresses
 from addresses.ownaddresses import OwnAddresses
@@ -31,6 +30,7 @@ from dbaccessor import conf, unixhttp
 from dbaccessor.policy import headline
 from dbaccessor.tls import signing
 from dbcluster import AppBag, UnitBag
+from refresh import restarts
 from removal import handover
 from tls import certificates, certificatesecret
 from topology import Goal
@@ -230,7 +230,7 @@ class Machine:
         monkeypatch.setattr(paths, "S3_ACCESS", root / "etc" / "s3.json")
         monkeypatch.setattr(workload, "systemd", self.systemd)
         monkeypatch.setattr(schedule, "systemd", self.timer)
-        monkeypatch.setattr(facts, "goal_state", lambda: self.goal)
+        monkeypatch.setattr(hookfacts, "goal_state", lambda: self.goal)
         monkeypatch.setattr(ownaddresses, "read", lambda: self.own_addresses)
         monkeypatch.setattr(workload, "ask_for_hook", self._ask_for_hook)
         monkeypatch.setattr(controlsocket, "SERVING_TIMEOUT_SECONDS", 0.0)
@@ -339,9 +339,12 @@ def _subnet(address: str) -> str:
 KEY = signing.new_key()
 REQUEST = signing.request(KEY)
 PAPERS, AUTHORITY, _ = certificates.issue(
-    certificates.Papers(),
+    certificates.PublishedCertificates(),
     None,
-    {"0": certificates.Applicant(REQUEST), "1": certificates.Applicant(signing.request(signing.new_key()))},
+    {
+        "0": certificates.CertificateRequest(REQUEST),
+        "1": certificates.CertificateRequest(signing.request(signing.new_key())),
+    },
     (),
     datetime.datetime.now(datetime.UTC),
 )
@@ -352,7 +355,7 @@ FOUNDED = AppBag(
     bootstrapped=True,
     addresses={"0": "10.0.0.4", "1": "10.0.0.5"},
     units={"0": f"{APP}/0", "1": f"{APP}/1"},
-    papers=PAPERS,
+    pki=PAPERS,
 )
 OWN = UnitBag("0", "10.0.0.4")
 # What is in the application's secret when FOUNDED is what was published.

@@ -6,8 +6,8 @@ import asyncio
 import subprocess
 from pathlib import Path
 
-from localjuju import spaces
-from localjuju.network import Cut, Network
+from localjuju.hosts.network import Cut, Network
+from localjuju.state import spaces
 
 from loopback import Cluster
 

@@ -9,7 +9,7 @@ from typing import Any, cast
 
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.database.database import Database, Transaction
-from dbaccessor.database.dbmetrics import Namespace
+from dbaccessor.database.instruments import Namespace
 from dbaccessor.schema import Patch
 from dbaccessor.schema.namespaces import Databases
 from loopback import Cluster

@@ -12,7 +12,7 @@ from typing import Any
 
 from controller.api import messages
 from controller.api.agent.agentconf import AgentConf
-from controller.api.connection import Over
+from controller.api.connection import ConnectionEnded
 from controller.api.dial import Kind, PeerError
 from controller.api.messages import (
     BytesResult,
@@ -186,7 +186,7 @@ class FakeConnection:
 
     def _check(self) -> None:
         if self._over.done():
-            raise Over(self._over.result())
+            raise ConnectionEnded(self._over.result())
 
 
 class FakeWatch:
@@ -200,7 +200,7 @@ class FakeWatch:
         try:
             await asyncio.wait([over, due], return_when=asyncio.FIRST_COMPLETED)
             if not due.done():
-                raise Over(over.result())
+                raise ConnectionEnded(over.result())
             self._due = self._connection.controller.world.changed
         finally:
             over.cancel()

@@ -13,8 +13,8 @@ from controller.api import passwords, scopes
 from controller.api.messages import Servers
 from controller.apiserver.domain import Domain
 from controller.apiserver.users import User
+from controller.models.listing import Entry, Watched
 from controller.models.model import Model
-from controller.models.modellist import Entry, Watched
 from dbaccessor import errors
 from dbaccessor.epoch import Epoch
 

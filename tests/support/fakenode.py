@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from dbaccessor import errors
 from dbaccessor.database.database import Database
 from dbaccessor.dqlite.connection import Connection
-from dbaccessor.network.raftterms import Word
+from dbaccessor.network.raftterms import TermReport
 
 
 @dataclass(frozen=True)
@@ -211,12 +211,12 @@ class FakeTerms:
         self.closed = False
         self._node = node
 
-    def ask(self, told: Callable[[Word | None], None], *, deadline_seconds: float) -> bool:
+    def ask(self, told: Callable[[TermReport | None], None], *, deadline_seconds: float) -> bool:
         if self.closed:
             return False
         self._node.terms_asked += 1
         word = self._node.word() if self._node.word is not None else END
-        if isinstance(word, Word):
+        if isinstance(word, TermReport):
             asyncio.get_running_loop().call_soon(told, word)
         else:
             asyncio.get_running_loop().call_later(deadline_seconds if word is SILENCE else 0, told, None)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from controller.machines.provider import Gone, Instance, ProviderError, Refused, Spec
+from controller.providers.interface import Gone, Instance, ProviderError, Refused, Spec
 
 Step = Callable[[str], Awaitable[None]]
 

@@ -110,7 +110,7 @@ class FormerManager:
     async def wait_until_free(self, key: Key) -> None:
         while True:
             try:
-                await self._look()
+                await self._poll()
                 if self._may_claim(key):
                     return
             except errors.DbAccessorError:
@@ -118,7 +118,7 @@ class FormerManager:
             await asyncio.sleep(self._timing.poll_seconds)
 
     async def claim(self, key: Key, duration_seconds: float) -> Responsibility:
-        await self._look()
+        await self._poll()
         row = self._seen[key][0] if key in self._seen else None
         if row is not None and not self._may_claim(key):
             raise Denied(key, row.holder)
@@ -163,7 +163,7 @@ class FormerManager:
         over_at = sent + row.duration_seconds - self._timing.margin_seconds(row.duration_seconds)
         mine.hold_until(lambda: over_at)
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         for row in await self._way.rows_as_before(deadline_seconds=1.0):
             if row.key not in self._seen or not row.is_state_of(self._seen[row.key][0]):
                 self._seen[row.key] = row, self._clock.monotonic()

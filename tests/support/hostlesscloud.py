@@ -9,8 +9,8 @@ from collections.abc import AsyncIterator, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from localjuju import cloudlog, cloudserver
-from localjuju.cloud import Cloud
+from localjuju.provider import cloudlog, cloudserver
+from localjuju.provider.cloud import Cloud
 
 
 class NoHosts:

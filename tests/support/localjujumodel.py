@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from localjuju.charmfiles import Charm
-from localjuju.entities import Unit
-from localjuju.model import Model
+from localjuju.state.entities import Unit
+from localjuju.state.model import Model
 
 CHARM = Charm(
     name="pulse",

@@ -22,8 +22,8 @@ import freezing
 import preloaded
 from dbaccessor import unixhttp
 from dbaccessor.database.connectors import OutsideConnector
-from dbaccessor.tls import tlsfiles
-from dbaccessor.tls.tlscontext import Keyring
+from dbaccessor.tls import certfiles
+from dbaccessor.tls.handshake import Keyring
 from testauthority import TestAuthority
 
 LIB = Path(__file__).parents[2] / "lib"
@@ -105,18 +105,18 @@ class Cluster:
                 **changes,
             }
             self.state_dir(n).mkdir(mode=0o700, parents=True, exist_ok=True)
-            if self.authority is not None and not (self.state_dir(n) / tlsfiles.DIRECTORY).exists():
+            if self.authority is not None and not (self.state_dir(n) / certfiles.DIRECTORY).exists():
                 self.certify(n)
             self.write_conf(n, yaml.safe_dump(document))
 
     def certify(self, n: int) -> None:
         """Give a controller a new key and a certificate of the authority as it is now."""
         assert self.authority is not None
-        self.authority.write(self.state_dir(n) / tlsfiles.DIRECTORY, str(n))
+        self.authority.write(self.state_dir(n) / certfiles.DIRECTORY, str(n))
 
     def connector(self, *numbers: int) -> OutsideConnector:
         """What a program beside these controllers connects with; under TLS it shows the certificate of the first."""
-        shown = self.state_dir(numbers[0]) / tlsfiles.DIRECTORY
+        shown = self.state_dir(numbers[0]) / certfiles.DIRECTORY
         keyring = None if self.authority is None else Keyring(shown)
         return OutsideConnector(lambda: {str(n): self.address(n) for n in numbers}, keyring=keyring)
 

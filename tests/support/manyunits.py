@@ -17,7 +17,7 @@ from ops import testing
 import charm
 import controllerconf
 import controlsocket
-import facts
+import hookfacts
 import paths
 import workload
 from addresses import ownaddresses
@@ -224,7 +224,7 @@ class Model:
                 raise HookFailed
             return restart
 
-        self.patch.setattr(facts, "goal_state", self.goal)
+        self.patch.setattr(hookfacts, "goal_state", self.goal)
         self.patch.setattr(ownaddresses, "read", OwnAddresses)
         self.patch.setattr(unixhttp, "reload", reload)
         self.patch.setattr(controlsocket, "db_state", lambda _: self._db_state(running()))

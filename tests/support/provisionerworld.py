@@ -7,11 +7,11 @@ import contextlib
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
 
-from controller.machines import machinerows
+from controller.machines import tables
 from controller.machines.computeprovisioner import ComputeProvisioner
-from controller.machines.machines import Machine
-from controller.machines.provider import Spec
+from controller.machines.lifecycle import Machine
 from controller.machines.schedule import Pace
+from controller.providers.interface import Spec
 from fakeprovider import FakeCloud, FakeProvider
 from fencedsqlite import FencedStore, Store
 
@@ -60,13 +60,13 @@ class World:
 
     async def add(self, count: int, first: int = 0, **options) -> tuple[Machine, ...]:
         uuids = UUIDS[first : first + count]
-        return await self._apart(lambda tx: machinerows.add(tx, uuids, **options))
+        return await self._apart(lambda tx: tables.add(tx, uuids, **options))
 
     async def remove(self, *numbers: int) -> None:
-        await self._apart(lambda tx: machinerows.remove(tx, numbers))
+        await self._apart(lambda tx: tables.remove(tx, numbers))
 
     async def retry(self, *numbers: int) -> None:
-        await self._apart(lambda tx: machinerows.retry(tx, numbers))
+        await self._apart(lambda tx: tables.retry(tx, numbers))
 
     async def _apart(self, body):
         # An operator's own transaction, which knows nothing of fences. It is announced before.

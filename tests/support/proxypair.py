@@ -21,7 +21,7 @@ from dbaccessor.network.proxy import Proxy
 from dbaccessor.network.raftdial import RaftDialer
 from dbaccessor.network.raftterms import Terms
 from dbaccessor.state.identity import Epoch, node_name
-from dbaccessor.tls.tlscontext import Keyring
+from dbaccessor.tls.handshake import Keyring
 
 EPOCH = Epoch(1, "aa")
 MEGABYTES = 8 << 20

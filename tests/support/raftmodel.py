@@ -131,18 +131,18 @@ class World:
     def happen(self) -> None:
         """One thing or another."""
         server = self.random.choice(self.servers)
-        dice = self.random.random()
-        if dice < 0.002:
+        rng = self.random.random()
+        if rng < 0.002:
             server.restart(self.leaves_out)
-        elif dice < 0.01:
+        elif rng < 0.01:
             self._cut()
-        elif dice < 0.04 and server.state != "leader":
+        elif rng < 0.04 and server.state != "leader":
             self._stand(server, disrupts=False)
-        elif dice < 0.05 and server.named is not None and self.servers[server.named].state == "leader":
+        elif rng < 0.05 and server.named is not None and self.servers[server.named].state == "leader":
             self._stand(server, disrupts=True)  # Its leader hands over.
-        elif dice < 0.3 and server.named in self._cut_off - {server.number}:
+        elif rng < 0.3 and server.named in self._cut_off - {server.number}:
             server.turn("follower")  # It has not heard of its leader for long enough.
-        elif server.state == "leader" and dice < 0.6:
+        elif server.state == "leader" and rng < 0.6:
             self._lead(server)
         for _ in range(5):
             self._deliver()
@@ -156,11 +156,11 @@ class World:
             self._cut_off = {self.random.choice(leaders), self.random.choice(self.servers).number}
 
     def _lead(self, leader: Server) -> None:
-        dice = self.random.random()
-        if dice < 0.15:
+        rng = self.random.random()
+        if rng < 0.15:
             self._written += 1
             leader.log.append(Entry(leader.term, write=self._written))
-        elif dice < 0.3 and self._may_change(leader):
+        elif rng < 0.3 and self._may_change(leader):
             leader.log.append(Entry(leader.term, voters=leader.voters ^ {self.random.choice(self.servers).number}))
             if not leader.voters:
                 leader.log.pop()

@@ -7,7 +7,7 @@ import dataclasses
 import msgspec
 
 from dbaccessor.conf import ControllerConf
-from dbaccessor.dqlite.raft.raftlog import LastEntry
+from dbaccessor.dqlite.raft.disklog import LastEntry
 from dbaccessor.policy.situation import Disk, Peer, Running
 from dbaccessor.state.identity import Epoch, Identity
 

@@ -11,7 +11,7 @@ from loopback import Cluster
 # These runs mostly wait, so several go side by side, each with loopback addresses of its own.
 _AT_ONCE = 8
 # More steps than any of these changes has.
-_MOST_STEPS = 48
+_MAX_STEPS = 48
 
 
 def at_steps(root: Path, run: Callable[[Cluster, int], bool], steps: Collection[int]) -> list[bool]:
@@ -27,9 +27,9 @@ def at_steps(root: Path, run: Callable[[Cluster, int], bool], steps: Collection[
 
 def enumerate_steps(root: Path, run: Callable[[Cluster, int], bool], at_once: int = _AT_ONCE) -> int:
     """Call run(cluster, step) for step 1, 2, … until one comes through unharmed (False); return that step."""
-    for first in range(1, _MOST_STEPS, at_once):
+    for first in range(1, _MAX_STEPS, at_once):
         steps = range(first, first + at_once)
         for step, crashed in zip(steps, at_steps(root, run, steps), strict=True):
             if not crashed:
                 return step
-    raise AssertionError(f"still killed at step {_MOST_STEPS}")
+    raise AssertionError(f"still killed at step {_MAX_STEPS}")

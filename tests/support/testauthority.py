@@ -6,8 +6,8 @@ import datetime
 import ssl
 from pathlib import Path
 
-from dbaccessor.tls import signing, tlsfiles
-from dbaccessor.tls.tlscontext import Contexts, Peer
+from dbaccessor.tls import certfiles, signing
+from dbaccessor.tls.handshake import Contexts, Peer
 
 NOW = datetime.datetime.now(datetime.UTC)
 
@@ -36,10 +36,10 @@ class TestAuthority:
         key = signing.new_key()
         leaf = signing.sign(self.current, signing.request(key), controller_id, now or self.now)
         texts = {
-            tlsfiles.CA: "".join(self.trusted),
-            tlsfiles.CERTIFICATE: leaf + "".join(self.current.chain),
-            tlsfiles.KEY: key,
-            tlsfiles.RETIRED: "".join(self.retired),
+            certfiles.CA: "".join(self.trusted),
+            certfiles.CERTIFICATE: leaf + "".join(self.current.chain),
+            certfiles.KEY: key,
+            certfiles.RETIRED: "".join(self.retired),
         }
         return {name: text.encode() for name, text in texts.items()}
 

@@ -11,7 +11,7 @@ import workload
 from dbaccessor import conf, unixhttp
 from dbaccessor.member import waits
 from dbaccessor.state import backuptimes, directorylock, hold, store
-from dbaccessor.tls import tlsfiles
+from dbaccessor.tls import certfiles
 
 ROOT = Path(__file__).parents[2]
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
@@ -86,10 +86,10 @@ def test_the_reference_of_files_names_every_file_under_the_state_directory():
         *(store.IDENTITY, store.MEMBERS, store.JOURNAL, store.DB_STATE, waits.LAST_HANDOVER),
         *(conf.FILE_NAME, unixhttp.CONTROL, unixhttp.CONFIG_CHANGE, directorylock.LOCK, hold.FILE_NAME),
         backuptimes.FILE_NAME,
-        *(tlsfiles.CA, tlsfiles.CERTIFICATE, tlsfiles.KEY, tlsfiles.RETIRED, store.SUMS, workload.RESTART_DUE),
+        *(certfiles.CA, certfiles.CERTIFICATE, certfiles.KEY, certfiles.RETIRED, store.SUMS, workload.RESTART_DUE),
     }
     folders = {f"{store.DATA}/{store.MARKER}"}
-    folders |= {f"{name}/" for name in (store.DATA, store.STAGING, store.UNPACKED, tlsfiles.DIRECTORY)}
+    folders |= {f"{name}/" for name in (store.DATA, store.STAGING, store.UNPACKED, certfiles.DIRECTORY)}
 
     assert [name for name in sorted(files | folders) if f"`{name}`" not in text] == []
     assert f"`{store.ASIDE}/" in text

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import ast
+import collections
 import functools
+import graphlib
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,7 +16,7 @@ ROOT = Path(__file__).parents[2]
 TREES = {"dbaccessor": "lib", "controller": "lib", "localjuju": ".", "demo": ".", "bench": "."}
 
 
-MOST_MODULES = 18
+MAX_MODULES = 18
 
 
 @functools.cache
@@ -113,7 +115,7 @@ def test_the_charm_takes_from_lib_only_the_formats_of_files_and_the_socket():
         "dbaccessor.text.reader",
         "dbaccessor.tls.outside",
         "dbaccessor.tls.signing",
-        "dbaccessor.tls.tlsfiles",
+        "dbaccessor.tls.certfiles",
     }
     taken = {n for m in below("src") for n in imports(m) if n.split(".")[0] in TREES}
 
@@ -162,14 +164,35 @@ def test_imports_between_the_folders_of_dbaccessor_go_one_way():
     assert backwards == set()
 
 
-def test_no_folder_of_charm_and_libraries_is_too_full_to_know_by_heart():
-    folders = {path.parent for path in modules().values() if {ROOT / "lib", ROOT / "src"} & {*path.parents}}
+@pytest.mark.parametrize("package", ["controller", "src", "localjuju"])
+def test_no_two_parts_of_a_package_import_each_other(package: str):
+    """A part is a folder, or a module on top. A circle through several parts counts too."""
+    needs = collections.defaultdict(set)
+    for importer in below(package):
+        for name in imports(importer):
+            if name.startswith(f"{package}.") and importer != package:
+                needs[importer.split(".")[1]] |= {name.split(".")[1]} - {importer.split(".")[1]}
+
+    assert len(list(graphlib.TopologicalSorter(needs).static_order())) > 10
+
+
+def test_models_addresses_and_machines_build_on_each_other_in_this_order():
+    assert offenders(below("controller.models"), "controller.addresses", "controller.machines") == []
+    assert offenders(below("controller.addresses"), "controller.machines") == []
+
+
+def test_the_demo_does_not_import_the_benchmark():
+    assert offenders(below("demo"), "bench") == []
+
+
+def test_no_folder_has_too_many_modules():
+    folders = {path.parent for path in modules().values()}
     sizes = {
         str(folder.relative_to(ROOT)): len([p for p in folder.glob("*.py") if p.name != "__init__.py"])
         for folder in folders
     }
 
-    assert {folder: size for folder, size in sizes.items() if size > MOST_MODULES} == {}
+    assert {folder: size for folder, size in sizes.items() if size > MAX_MODULES} == {}
 
 
 def test_c_is_declared_where_the_library_is_loaded_and_guarded_only():
@@ -232,7 +255,7 @@ def test_agents_and_clients_load_neither_dqlite_nor_the_engine(package: str):
         "dbaccessor.state.freespace",
         "dbaccessor.state.hold",
         "dbaccessor.tls.signing",
-        "dbaccessor.tls.tlsfiles",
+        "dbaccessor.tls.certfiles",
     ],
 )
 def test_hooks_and_commands_load_neither_dqlite_nor_an_event_loop(entry: str):

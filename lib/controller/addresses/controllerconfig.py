@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from controller.addresses import addressrows, spacekeeper
-from controller.addresses.addressrows import MANAGEMENT_SPACE
-from controller.machines import localprovider
+from controller.addresses import spacekeeper, tables
+from controller.addresses.tables import MANAGEMENT_SPACE
 from controller.models import store
+from controller.providers import local
 from controller.transactor import Transactor, run_idempotent
 from dbaccessor import conf, errors
 from dbaccessor.database.database import Transaction
@@ -28,8 +28,8 @@ def _check_space(value: str) -> None:
 
 # For each setting, the function that checks a value, and raises ValueError if the value is invalid.
 KEYS: Final[Mapping[str, Callable[[str], object]]] = {
-    LOCAL_PROVIDER: localprovider.parse_url,  # The address of the service that starts machines.
-    LOCAL_PROVIDER_CA: localprovider.parse_ca,  # The authorities that signed the provider's certificate, as PEM.
+    LOCAL_PROVIDER: local.parse_url,  # The address of the service that starts machines.
+    LOCAL_PROVIDER_CA: local.parse_ca,  # The authorities that signed the provider's certificate, as PEM.
     MANAGEMENT_SPACE: _check_space,  # The space whose addresses agents dial.
 }
 
@@ -74,7 +74,7 @@ class ControllerConfig:
             if MANAGEMENT_SPACE in changes:
                 await spacekeeper.refuse_setting(tx)
             for key, value in sorted(changes.items()):
-                await addressrows.put_setting(tx, key, value)
+                await tables.put_setting(tx, key, value)
             if changes.keys() & {LOCAL_PROVIDER, LOCAL_PROVIDER_CA}:
                 await store.announce_machine_changes(tx)
 

@@ -1,4 +1,4 @@
-"""Flow 3, hop 3: reads the published lists of API addresses, and notifies agents when their list changes.
+"""Reads the published lists of API addresses, and notifies agents when their list changes.
 
 `controller.addresses.selection` computes these lists. Each controller reads the list's revision every half second, once
 for all watchers. Callers that ask for a list at the same time share one read. Before the first list is published, the
@@ -12,8 +12,8 @@ import functools
 import logging
 from typing import Final
 
-from controller.addresses import addressrows
-from controller.addresses.addressrows import AGENTS, CLIENTS
+from controller.addresses import tables
+from controller.addresses.tables import AGENTS, CLIENTS
 from controller.api import messages
 from controller.api.messages import RPCError, Servers
 from controller.api.scopes import HostPort
@@ -23,7 +23,7 @@ from dbaccessor.database.sharedquery import SharedQuery
 
 log = logging.getLogger(__name__)
 
-_LOOK_SECONDS: Final = 0.5
+_POLL_SECONDS: Final = 0.5
 _DEADLINE_SECONDS: Final = 5.0
 _REVISION: Final = "SELECT revision, notes FROM api_servers WHERE audience = ?"
 
@@ -78,19 +78,19 @@ class PublishedAddresses:
     async def run(self) -> None:
         while True:
             try:
-                await self._look()
+                await self._poll()
             except errors.DbAccessorError as error:
                 log.debug("cannot find out whether the list of addresses has changed: %s", error)
-            await ticks.following_tick(_LOOK_SECONDS)
+            await ticks.next_tick(_POLL_SECONDS)
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         # Ask only the leader: a linearizable read would contact every voter. A stale answer only delays the watchers
         # until the next poll, half a second later.
         found = await self._database.read(
             _REVISION, (AGENTS,), consistency="leader", deadline_seconds=_DEADLINE_SECONDS
         )
         revision, notes = found.rows[0] if found.rows else (0, "[]")
-        self.notes = addressrows.notes(notes)
+        self.notes = tables.notes(notes)
         if revision != self._revision:
             for watcher in self._watchers:
                 watcher.due.set()
@@ -98,7 +98,7 @@ class PublishedAddresses:
 
     async def _servers(self, audience: str) -> Servers:
         read = functools.partial(self._database.read, deadline_seconds=_DEADLINE_SECONDS)
-        if (published := addressrows.as_published(await read(addressrows.PUBLISHED, (audience,)))) is not None:
+        if (published := tables.as_published(await read(tables.PUBLISHED, (audience,)))) is not None:
             return tuple(published.servers.values())
         found = await read("SELECT dqlite_bind_address FROM controller_node ORDER BY controller_id")
         return tuple((HostPort(str(row[0]), self._port),) for row in found.rows if row[0])

@@ -1,4 +1,4 @@
-"""Flow 3, hop 2: computes the lists for agents and for clients from the addresses that controllers reported. Pure.
+"""Computes the lists for agents and for clients from the addresses that controllers reported. Pure.
 
 docs/flows/3-api-addresses.md says which addresses each list has, and in which order. The lists have loopback addresses
 only if all nodes bind loopback addresses, because then the cluster runs on one machine.

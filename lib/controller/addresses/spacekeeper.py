@@ -1,4 +1,4 @@
-"""Flow 3, hop 2: copies the charm's management space into the database, on the primary controller.
+"""Copies the charm's management space into the database, on the primary controller.
 
 The keeper always compares the whole management space in controller.conf with the rows, so it does not need to see every
 change. Each unit has its own controller.conf. If the rows come from another unit's newer file, the keeper leaves the
@@ -15,8 +15,8 @@ from typing import Any, Final
 
 import msgspec
 
-from controller.addresses import addressrows
-from controller.addresses.addressrows import MANAGEMENT_SPACE
+from controller.addresses import tables
+from controller.addresses.tables import MANAGEMENT_SPACE
 from controller.poller import DEADLINE_SECONDS, Poller
 from controller.transactor import Transactor
 from dbaccessor import decoding, errors
@@ -51,7 +51,7 @@ class CharmSpace(msgspec.Struct, frozen=True, rename="kebab"):
 
 async def charm_space(tx: Transaction) -> CharmSpace:
     """Return the management space that the charm set last. If the charm has never set one, `space` is ""."""
-    return decoding.from_json(await addressrows.setting(tx, _KEY) or "{}", CharmSpace)
+    return decoding.from_json(await tables.setting(tx, _KEY) or "{}", CharmSpace)
 
 
 async def refuse_setting(tx: Transaction) -> None:
@@ -69,7 +69,7 @@ async def refuse_space(tx: Transaction, name: str, subnets: Iterable[str] = ()) 
         return
     if name == charm.space:
         raise errors.Refused(f"the charm's option {MANAGEMENT_SPACE} owns space {name}: {charm.set_subnets}")
-    inside = (await addressrows.spaces(tx)).within(charm.space, addressrows.networks(subnets))
+    inside = (await tables.spaces(tx)).within(charm.space, tables.networks(subnets))
     if inside:
         raise errors.Refused(
             f"{inside[0]} is in space {charm.space}, which the charm's option {MANAGEMENT_SPACE} owns: "
@@ -89,7 +89,7 @@ class SpaceKeeper(Poller):
         self._confirm_at = 0.0
         self._changes = 0
 
-    async def look(self) -> bool:
+    async def poll(self) -> bool:
         """Apply controller.conf if it has changed, or if a periodic check is due. Return whether any row changed."""
         conf, now = self._conf(), asyncio.get_running_loop().time()
         if conf is None or (conf == self._seen and now < self._confirm_at):
@@ -117,19 +117,19 @@ async def apply(tx: Transaction, conf: ControllerConf) -> bool:
         return False
     changed = before != new
     if before.space and before.space != name:
-        await addressrows.remove_space(tx, before.space)
+        await tables.remove_space(tx, before.space)
     if wanted is not None:
-        changed |= await addressrows.set_space(tx, name, wanted.subnets)
+        changed |= await tables.set_space(tx, name, wanted.subnets)
         # An address belongs to the narrowest subnet around it. So remove narrower subnets of other spaces, which would
         # take addresses from this space.
-        for subnet in (await addressrows.spaces(tx)).overriding(name):
-            await addressrows.remove_subnet(tx, subnet)
+        for subnet in (await tables.spaces(tx)).overriding(name):
+            await tables.remove_subnet(tx, subnet)
             changed = True
-    if (name or before.space) and await addressrows.setting(tx, MANAGEMENT_SPACE) != name:
-        await addressrows.put_setting(tx, MANAGEMENT_SPACE, name)
+    if (name or before.space) and await tables.setting(tx, MANAGEMENT_SPACE) != name:
+        await tables.put_setting(tx, MANAGEMENT_SPACE, name)
         changed = True
     if changed:
-        await addressrows.put_setting(tx, _KEY, msgspec.json.encode(new).decode())
+        await tables.put_setting(tx, _KEY, msgspec.json.encode(new).decode())
     return changed
 
 

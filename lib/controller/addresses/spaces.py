@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from controller.addresses import addressrows, spacekeeper
-from controller.addresses.addressrows import MANAGEMENT_SPACE, BadSpace, Published
+from controller.addresses import spacekeeper, tables
 from controller.addresses.spacemessages import Answer, Space
+from controller.addresses.tables import MANAGEMENT_SPACE, BadSpace, Published
 from controller.transactor import Transactor, run_idempotent
 from dbaccessor import errors
 from dbaccessor.conf import DEFAULT_SPACE
@@ -24,7 +24,7 @@ class SpaceService:
         async def change(tx: Transaction) -> Answer:
             try:
                 await spacekeeper.refuse_space(tx, name, subnets)
-                await addressrows.set_space(tx, name, subnets)
+                await tables.set_space(tx, name, subnets)
             except BadSpace as error:
                 raise errors.Refused(str(error)) from error
             return await _read(tx)
@@ -38,22 +38,22 @@ class SpaceService:
             if name == DEFAULT_SPACE:
                 raise errors.Refused(f"space {name} cannot be removed: it has all subnets that are in no other space")
             await spacekeeper.refuse_space(tx, name)
-            if await addressrows.setting(tx, MANAGEMENT_SPACE) == name:
+            if await tables.setting(tx, MANAGEMENT_SPACE) == name:
                 raise errors.Refused(f"agents use space {name}: run `hactl controller-config juju-mgmt-space=` first")
-            await addressrows.remove_space(tx, name)
+            await tables.remove_space(tx, name)
             return await _read(tx)
 
         return await run_idempotent(self._database, change)
 
 
 async def _read(tx: Transaction) -> Answer:
-    spaces = await addressrows.spaces(tx)
+    spaces = await tables.spaces(tx)
     names = sorted({DEFAULT_SPACE, *spaces.names})
-    agents = await addressrows.published(tx, addressrows.AGENTS)
-    clients = await addressrows.published(tx, addressrows.CLIENTS)
+    agents = await tables.published(tx, tables.AGENTS)
+    clients = await tables.published(tx, tables.CLIENTS)
     return Answer(
         spaces=tuple(Space(name, tuple(sorted(map(str, spaces.subnets(name))))) for name in names),
-        management_space=await addressrows.setting(tx, MANAGEMENT_SPACE),
+        management_space=await tables.setting(tx, MANAGEMENT_SPACE),
         charm_space=(await spacekeeper.charm_space(tx)).space,
         agents=_listed(agents),
         clients=_listed(clients),

@@ -1,1 +1,35 @@
-"""Flow 3: the connections, messages and addresses that agents, clients and the API server share."""
+"""The API as agents and clients see it. Programs import what they need from here."""
+
+from __future__ import annotations
+
+import importlib
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from controller.api.client.client import Client, ClientError, NotNow, Unavailable
+    from controller.api.client.entries import Account, Entry
+    from controller.api.client.store import Store, StoreError
+    from controller.api.connection import ConnectionEnded
+    from controller.api.messages import RequestFailed
+
+__all__ = [
+    "Account",
+    "Client",
+    "ClientError",
+    "ConnectionEnded",
+    "Entry",
+    "NotNow",
+    "RequestFailed",
+    "Store",
+    "StoreError",
+    "Unavailable",
+]
+
+
+def __getattr__(name: str) -> object:
+    """Load the client on first use, because hooks and agents import this package too."""
+    if name not in __all__:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    homes = ("messages", "connection", "client.entries", "client.store", "client.client")
+    modules = (importlib.import_module(f"{__name__}.{home}") for home in homes)
+    return next(getattr(module, name) for module in modules if hasattr(module, name))

@@ -17,8 +17,8 @@ from cryptography.hazmat.primitives import serialization
 
 from dbaccessor import files
 from dbaccessor.text import pem, reader
-from dbaccessor.tls import tlsfiles
-from dbaccessor.tls.tlscontext import Contexts, Keyring, load_chain
+from dbaccessor.tls import certfiles
+from dbaccessor.tls.handshake import Contexts, Keyring, load_chain
 
 log = logging.getLogger(__name__)
 
@@ -44,7 +44,7 @@ class OutsideCertificate:
         context = _server_context()
         try:
             chain = pem.clean(reader.read(self._path)).encode()
-            own = tlsfiles.certificates(chain)[0]
+            own = certfiles.certificates(chain)[0]
             load_chain(context, chain)
         except (OSError, ValueError, IndexError) as error:  # ssl.SSLError is an OSError.
             log.warning("%s is not used: %s", self._path, error)
@@ -85,7 +85,7 @@ class ServerCertificate:
 
         `server_name` is None if the client sends no name. Browsers do this when they dial a numeric address.
         """
-        if self._outside is None or server_name == tlsfiles.API_SERVER:
+        if self._outside is None or server_name == certfiles.API_SERVER:
             return
         if (context := self._outside.context()) is not None:
             connection.context = context

@@ -1,4 +1,4 @@
-"""Flow 3, hop 6: one connection to one controller, for agents and clients: login, requests and watchers.
+"""One connection to one controller, for agents and clients: login, requests and watchers.
 
 The controller's certificate must come from the cluster's authority, and must name a controller. Several requests can
 wait for their answers at the same time. Pings detect a controller that has stopped without closing the connection.
@@ -21,9 +21,9 @@ from controller.api import messages
 from controller.api.dial import Kind, PeerError
 from controller.api.scopes import HostPort
 from dbaccessor import transports
-from dbaccessor.tls import tlscontext, tlsfiles
+from dbaccessor.tls import certfiles, handshake
 
-_MOST_BYTES = 16 << 20
+_MAX_BYTES = 16 << 20
 _CLOSE_SECONDS = 2.0
 
 # Interval and timeout of pings. If a controller does not answer, for example because it is frozen, the connection ends
@@ -42,7 +42,7 @@ class _Dialled(connect_websocket):
         return exc
 
 
-class Over(messages.RequestFailed):
+class ConnectionEnded(messages.RequestFailed):
     """The connection has ended. A request that was under way may have taken effect."""
 
 
@@ -54,7 +54,7 @@ class TooLate(messages.RequestFailed):
 def client_context(ca_cert: str) -> ssl.SSLContext:
     """Return a TLS context that trusts only these authorities. Raises ValueError."""
     try:
-        return tlscontext.verifying(ssl.PROTOCOL_TLS_CLIENT, ca_cert)
+        return handshake.verifying(ssl.PROTOCOL_TLS_CLIENT, ca_cert)
     except (ssl.SSLError, ValueError, UnicodeEncodeError) as error:
         raise ValueError("the CA certificate cannot be read") from error
 
@@ -73,10 +73,10 @@ async def connect(
         websocket = await _Dialled(
             f"wss://{address}{path}",
             ssl=context,
-            server_hostname=tlsfiles.API_SERVER,
+            server_hostname=certfiles.API_SERVER,
             proxy=None,
             compression=None,
-            max_size=_MOST_BYTES,
+            max_size=_MAX_BYTES,
             open_timeout=None,
             ping_interval=ping_seconds,
             ping_timeout=ping_seconds,
@@ -131,7 +131,7 @@ class Connection:
         Raises RPCError, Over, TooLate, and BadMessage if the result is not of this kind.
         """
         if self.over is not None:
-            raise Over(self.over)
+            raise ConnectionEnded(self.over)
         self._number += 1
         number = self._number
         waiting: asyncio.Future[messages.Response] = asyncio.get_running_loop().create_future()
@@ -145,7 +145,7 @@ class Connection:
         except TimeoutError:
             raise TooLate(f"{type}.{request}: no answer within {deadline_seconds:g} s") from None
         except websockets.ConnectionClosed as error:
-            raise Over(_farewell(error)) from error
+            raise ConnectionEnded(_farewell(error)) from error
         finally:
             self._waiting.pop(number, None)
             if waiting.done() and not waiting.cancelled():
@@ -194,7 +194,7 @@ class Connection:
         self.over = self.over or reason
         for waiting in self._waiting.values():
             if not waiting.done():
-                waiting.set_exception(Over(self.over))
+                waiting.set_exception(ConnectionEnded(self.over))
 
 
 def _is_host(text: str) -> bool:
@@ -209,10 +209,13 @@ def _controller(websocket: ClientConnection) -> str | None:
     """Return the id of the controller that the other side's certificate names, or None if it names no controller."""
     certificate = websocket.transport.get_extra_info("peercert") or {}
     names = [value for kind, value in certificate.get("subjectAltName", ()) if kind == "URI"]
-    return tlsfiles.controller_named(names) or None
+    return certfiles.controller_named(names) or None
 
 
 def _farewell(error: websockets.ConnectionClosed) -> str:
     if error.rcvd is None:
         return "the connection broke" if error.sent is None else f"it did not answer any more ({error.sent.reason})"
     return f"it ended the connection: {error.rcvd.reason or error.rcvd.code}"
+
+
+Over = ConnectionEnded  # Its name up to 0.2.0.

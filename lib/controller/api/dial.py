@@ -1,4 +1,4 @@
-"""Flow 3, hop 6: dials addresses in a given order, and returns the first connection that succeeds.
+"""Dials addresses in a given order, and returns the first connection that succeeds.
 
 Agents get the order from `controller.api.agent.order`. Clients begin with the address of their last login, which
 `controller.api.client.entries` stores as the first one.
@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from controller.api.scopes import HostPort
-from dbaccessor.tls import tlscontext
+from dbaccessor.tls import handshake
 
 _T = TypeVar("_T")
 
@@ -175,11 +175,11 @@ def failure_of(address: HostPort, error: Exception, attempt_seconds: float) -> F
         case TimeoutError():
             return Failure(address, Kind.SILENCE, f"no answer within {attempt_seconds:g} s")
         case ssl.SSLCertVerificationError():
-            return Failure(address, Kind.CERTIFICATE, tlscontext.explain(error))
+            return Failure(address, Kind.CERTIFICATE, handshake.explain(error))
         case ssl.SSLError() | EOFError():
-            return Failure(address, Kind.ANSWER, tlscontext.explain(error))
+            return Failure(address, Kind.ANSWER, handshake.explain(error))
         case ConnectionResetError() | BrokenPipeError():
-            return Failure(address, Kind.CLOSED, tlscontext.explain(error))
+            return Failure(address, Kind.CLOSED, handshake.explain(error))
         case OSError() if error.errno is not None and error.errno > 0:
             # Use the system's text. asyncio's own ("Connect call failed …") does not give the reason.
             return Failure(address, Kind.NETWORK, os.strerror(error.errno).lower())

@@ -1,4 +1,4 @@
-"""Flow 3: compares a controller's epoch with the newest one that an agent or client has seen. Pure.
+"""Compares a controller's epoch with the newest one that an agent or client has seen. Pure.
 
 A cluster's epoch rises when the cluster goes on without some of its controllers. A controller with an older epoch was
 left behind, and does not know it yet. If two controllers have epochs with the same number but different tags, they
@@ -28,10 +28,10 @@ def is_newer(known: Epoch | None, offered: Epoch | None) -> bool:
     return _number(offered) > _number(known)
 
 
-def why_refused(known: Epoch | None, offered: Epoch | None) -> str:
-    """Return why a controller that offers this epoch must not be used, or "" if it may be used."""
+def why_refused(known: Epoch | None, offered: Epoch | None) -> str | None:
+    """Return why a controller that offers this epoch must not be used, or None if it may be used."""
     if known == offered or is_newer(known, offered) or not _number(known):
-        return ""
+        return None
     if _number(known) == _number(offered):
         return f"it belongs to a rival cluster with epoch {_number(known)}: compare `hactl status -v` on all"
     return f"it was left behind: it has epoch {_number(offered)}, and epoch {_number(known)} was seen before"

@@ -52,7 +52,7 @@ _NO_CARRIER = (b"\x02", b"\x03")  # The operational states DOWN and LOWERLAYERDO
 # Flags of an address. The lowest bit means "temporary" for IPv6, and "secondary" for IPv4.
 _FLAGS = {0x08: "dadfailed", 0x40: "tentative", 0x20: "deprecated", 0x01: "temporary"}
 _ASK_SECONDS = 2.0
-_MOST_BYTES = 1 << 16
+_MAX_BYTES = 1 << 16
 
 
 @dataclass(frozen=True)
@@ -74,11 +74,11 @@ class Interface:
         return self.bridges == "guests" if self.bridges else _BRIDGE.fullmatch(self.name) is not None
 
     @property
-    def everywhere(self) -> str:
-        """Why other machines have this interface's addresses too, "" if nothing shows that."""
+    def everywhere(self) -> str | None:
+        """Why other machines have this interface's addresses too, None if nothing shows that."""
         if self.is_container_bridge:
             return "on a bridge inside this machine" if self.bridges else "in a network of containers"
-        return "a virtual router's" if self.is_virtual_router else ""
+        return "a virtual router's" if self.is_virtual_router else None
 
 
 class _Link(NamedTuple):
@@ -152,7 +152,7 @@ def _dump(netlink: socket.socket, kind: int, body: bytes) -> Iterator[bytes]:
     """Ask the kernel for all objects of one kind, and yield the body of each message."""
     netlink.send(_HEADER.pack(_HEADER.size + len(body), kind, _REQUEST_DUMP, kind, 0) + body)
     while True:
-        data = netlink.recv(_MOST_BYTES)
+        data = netlink.recv(_MAX_BYTES)
         while len(data) >= _HEADER.size:
             length, answer, _, _, _ = _HEADER.unpack_from(data)
             if answer == _DONE:

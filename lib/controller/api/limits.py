@@ -24,7 +24,7 @@ class Limits:
     requests: int = 64  # Concurrent requests on one connection.
     watchers: int = 32  # Watchers on one connection.
     failures: int = 5  # Failed logins on one connection.
-    bytes_before_login: int = messages.MOST_BYTES_BEFORE_LOGIN
+    bytes_before_login: int = messages.MAX_BYTES_BEFORE_LOGIN
     handshake_seconds: float = 5.0  # For the TLS handshake.
     login_seconds: float = 20.0  # From accepting the connection to a successful login.
     request_seconds: float = 30.0

@@ -1,4 +1,4 @@
-"""Flow 3, hop 3: encodes and decodes the API's messages, in Juju's format. Pure.
+"""Encodes and decodes the API's messages, in Juju's format. Pure.
 
 Each websocket message is one JSON object: a request, which calls a method of a facade, or a response, which has the
 number of its request. Both sides ignore unknown fields, so either side can be newer.
@@ -15,9 +15,9 @@ from dbaccessor import decoding
 from dbaccessor.epoch import Epoch
 
 # The largest message that a controller accepts from a client, before and after the login.
-MOST_BYTES_BEFORE_LOGIN = 64 * 1024
-MOST_BYTES = 1024 * 1024
-MOST_ENTITIES = 200
+MAX_BYTES_BEFORE_LOGIN = 64 * 1024
+MAX_BYTES = 1024 * 1024
+MAX_ENTITIES = 200
 
 # The API uses the protocol of this version of Juju. Juju's clients refuse a controller with another major version.
 SERVER_VERSION = "3.6.0"
@@ -144,7 +144,7 @@ class Entity(msgspec.Struct, frozen=True):
 
 # Limit the entities in one request, because the answer about an entity is much longer than its tag. Otherwise a request
 # of 1 MiB could cause an answer of 100 MiB.
-SomeEntities = Annotated[tuple[Entity, ...], msgspec.Meta(max_length=MOST_ENTITIES)]
+SomeEntities = Annotated[tuple[Entity, ...], msgspec.Meta(max_length=MAX_ENTITIES)]
 
 
 class Entities(msgspec.Struct, frozen=True):

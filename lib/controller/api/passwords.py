@@ -16,9 +16,9 @@ import secrets
 # With these parameters, which OWASP recommends, one hash takes 16 MiB and about a fifth of a second. They are stored
 # with each hash, so that a later version can raise them.
 _LOG2_N, _R, _P = 14, 8, 5
-_MOST_MEMORY = 64 << 20
+_MAX_MEMORY = 64 << 20
 _SALT_BYTES = 16
-_MOST_CHARACTERS = 1024
+_MAX_CHARACTERS = 1024
 # A shorter password gets a warning.
 SHORT = 8
 
@@ -31,8 +31,8 @@ def check(password: str) -> None:
     """Raise Unsuitable if this password is empty or too long."""
     if not password:
         raise Unsuitable("the password is empty")
-    if len(password) > _MOST_CHARACTERS:
-        raise Unsuitable(f"the password is longer than {_MOST_CHARACTERS} characters")
+    if len(password) > _MAX_CHARACTERS:
+        raise Unsuitable(f"the password is longer than {_MAX_CHARACTERS} characters")
 
 
 def hashed(password: str) -> str:
@@ -45,7 +45,7 @@ def hashed(password: str) -> str:
 
 def matches(password: str, kept: str | None) -> bool:
     """Return whether `password` matches the hash `kept`. If the user is unknown (None), take just as long."""
-    if len(password) > _MOST_CHARACTERS:
+    if len(password) > _MAX_CHARACTERS:
         return False
     if kept is None:
         _scrypt(password, bytes(_SALT_BYTES), _LOG2_N, _R, _P)
@@ -77,4 +77,4 @@ def secret_matches(secret: str, kept: str | None) -> bool:
 def _scrypt(password: str, salt: bytes, log2_n: int, r: int, p: int) -> bytes:
     # Use surrogatepass, because a password may contain lone surrogates, which strict UTF-8 cannot encode.
     secret = password.encode(errors="surrogatepass")
-    return hashlib.scrypt(secret, salt=salt, n=1 << log2_n, r=r, p=p, maxmem=_MOST_MEMORY, dklen=32)
+    return hashlib.scrypt(secret, salt=salt, n=1 << log2_n, r=r, p=p, maxmem=_MAX_MEMORY, dklen=32)

@@ -19,7 +19,7 @@ Status = Callable[[], Awaitable[Mapping[str, Any]]]
 # serving. Most elections end within this time. If one takes longer, for example on a slow network, the query fails
 # although a leader will be elected, and the user can try again.
 _ELECTION_SECONDS: Final = 2.0
-_LOOK_SECONDS: Final = 0.25
+_POLL_SECONDS: Final = 0.25
 
 
 class NoQuorum(errors.NotReady):
@@ -32,8 +32,8 @@ class NoQuorum(errors.NotReady):
 
 async def require(status: Status) -> None:
     """Raise NoQuorum if this controller has stopped serving because the cluster has no quorum."""
-    now = await status()
-    if now.get("state") != "serving" and (remedy := remedy_in(now)):
+    current = await status()
+    if current.get("state") != "serving" and (remedy := remedy_in(current)):
         raise NoQuorum(remedy)
 
 
@@ -46,7 +46,7 @@ async def answer(query: Awaitable[_T], status: Status, *, changes: bool = False)
     latest = loop.time() + _ELECTION_SECONDS
     asked = asyncio.ensure_future(query)
     try:
-        while not (await asyncio.wait([asked], timeout=_LOOK_SECONDS))[0]:
+        while not (await asyncio.wait([asked], timeout=_POLL_SECONDS))[0]:
             await require(status)
             if loop.time() >= latest and (remedy := remedy_in(await status())):
                 raise NoQuorum(remedy)
@@ -60,10 +60,10 @@ async def answer(query: Awaitable[_T], status: Status, *, changes: bool = False)
         await asyncio.gather(asked, return_exceptions=True)
 
 
-def remedy_in(status: Mapping[str, Any]) -> str:
-    """Return what the operator must do to restore the quorum, or "" if the status does not report its loss. Pure."""
+def remedy_in(status: Mapping[str, Any]) -> str | None:
+    """Return what the operator must do to restore the quorum, or None if the status does not report its loss. Pure."""
     cluster = status.get("cluster") or {}
     if cluster.get("health") != "no-quorum":
-        return ""
+        return None
     remedies = dict.fromkeys(wait["remedy"] for wait in status.get("waits", ()) if wait.get("remedy"))
     return "; ".join(remedies) or str(cluster.get("advice", ""))

@@ -15,8 +15,8 @@ import msgspec
 from dbaccessor import decoding
 
 _FORM = "hac1_"
-_MOST_CHARACTERS = 64 * 1024
-_MOST_BYTES = 1 << 20
+_MAX_CHARACTERS = 64 * 1024
+_MAX_BYTES = 1 << 20
 
 
 class BadRegistration(ValueError):
@@ -71,12 +71,12 @@ def parse(text: str) -> Registration:
         if form.startswith("hac") and form[3:].isdigit():
             raise BadRegistration("the registration string is for a newer version of hactl: refresh hactl")
         raise BadRegistration(f"this is not a registration string: it must begin with {_FORM}")
-    if len(packed) > _MOST_CHARACTERS:
+    if len(packed) > _MAX_CHARACTERS:
         raise BadRegistration("this is not a registration string: it is too long")
     body = packed.removeprefix(_FORM)
     try:
         unpacker = zlib.decompressobj()
-        data = unpacker.decompress(base64.urlsafe_b64decode(body + "=" * (-len(body) % 4)), _MOST_BYTES)
+        data = unpacker.decompress(base64.urlsafe_b64decode(body + "=" * (-len(body) % 4)), _MAX_BYTES)
         return decoding.from_json(data if unpacker.eof else b"", Registration)
     except (zlib.error, ValueError) as error:  # base64 and msgspec raise ValueErrors.
         raise _Incomplete("the registration string is incomplete: copy all of it") from error

@@ -1,4 +1,4 @@
-"""Flow 3, hop 2: tells how far an address reaches (its scope), and sorts addresses for a purpose. Pure.
+"""Tells how far an address reaches (its scope), and sorts addresses for a purpose. Pure.
 
 The names of the scopes are Juju's. An address is numeric or a host name. ::ffff:10.0.0.1 counts as 10.0.0.1, and a zone
 (fe80::1%eth0) does not affect the scope. Python's own `is_private` and `is_global` are not used, because they do not

@@ -32,17 +32,17 @@ from controller.models.service import Models
 from controller.node import Databases
 from dbaccessor import errors, ticks
 from dbaccessor.conf import ControllerConf, is_loopback
-from dbaccessor.member.charmhooks import CharmHooks
+from dbaccessor.member.reporting.charmhooks import CharmHooks
 from dbaccessor.schema.namespaces import CONTROLLER
-from dbaccessor.tls import tlsfiles
-from dbaccessor.tls.tlscontext import Keyring
+from dbaccessor.tls import certfiles
+from dbaccessor.tls.handshake import Keyring
 
 log = logging.getLogger(__name__)
 
 NAME: Final = "api-server"
 _REGISTRATION_SECONDS: Final = 24 * 3600
 
-_LOOK_SECONDS: Final = 1.0
+_POLL_SECONDS: Final = 1.0
 _CONF_SECONDS: Final = 0.25
 
 Conf = Callable[[], ControllerConf | None]
@@ -80,7 +80,7 @@ class DetailsForCharm:
 
     async def run(self) -> None:
         while True:
-            await ticks.following_tick(_LOOK_SECONDS)
+            await ticks.next_tick(_POLL_SECONDS)
             try:
                 if self._hooks.clients is not None:  # None means that no application is related.
                     self._hooks.present_clients = (await self.present()).digest
@@ -100,22 +100,22 @@ class ApiServer:
         sources: Sources,
         hooks: CharmHooks,
     ) -> None:
-        self._conf, now = conf, conf()
-        self._served_endpoint = _endpoint(now)
+        self._conf, current = conf, conf()
+        self._served_endpoint = _endpoint(current)
         self._server: Server | None = None
         self._listening = ""
-        if now is None or self._served_endpoint is None:
+        if current is None or self._served_endpoint is None:
             return
-        tls = state_dir / tlsfiles.DIRECTORY
-        outside = OutsideCertificate(tls / tlsfiles.API)
-        certificate = ServerCertificate(Keyring(tls, now.controller_id), outside)
+        tls = state_dir / certfiles.DIRECTORY
+        outside = OutsideCertificate(tls / certfiles.API)
+        certificate = ServerCertificate(Keyring(tls, current.controller_id), outside)
         database = databases.database(CONTROLLER)
         self._controller = ThisController(databases, certificate)
         self._users = UserStore(
             database,
             lambda user: events.spool(state_dir, events.new(events.Kind.USER, "set a password", f"user {user}")),
         )
-        self._addresses = PublishedAddresses(database, now.api_port)
+        self._addresses = PublishedAddresses(database, current.api_port)
         self._details = DetailsForCharm(self._controller, self._addresses, hooks)
         domain = Domain(
             self._controller, self._users, AgentSecrets(models), models, self._addresses, ControllerConfig(database)
@@ -189,7 +189,7 @@ class ApiServer:
 
     async def _until_moved(self) -> None:
         while _endpoint(self._conf()) == self._served_endpoint:
-            await ticks.following_tick(_CONF_SECONDS)
+            await ticks.next_tick(_CONF_SECONDS)
 
 
 def _endpoint(conf: ControllerConf | None) -> tuple[str, int] | None:

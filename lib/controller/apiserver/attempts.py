@@ -13,8 +13,8 @@ from typing import Final, TypeVar
 # BURST failures are allowed at once, and then one more every SECONDS seconds.
 BURST: Final = 10
 SECONDS: Final = 5.0
-_MOST: Final = 20_000
-_MOST_CHARACTERS: Final = 256
+_MAX_RECORDS: Final = 20_000
+_MAX_CHARACTERS: Final = 256
 
 _K = TypeVar("_K")
 _V = TypeVar("_V")
@@ -50,19 +50,19 @@ class Attempts:
     def failed(self, name: str, source: str, now: float) -> None:
         self.failures += 1
         taken = min(self._tokens(name, source, now) + 1, BURST), now
-        self._keep(self._taken, (name[:_MOST_CHARACTERS], source), taken)
+        self._keep(self._taken, (name[:_MAX_CHARACTERS], source), taken)
         self._keep(self._ranks, source, max(self.rank(source), 0) + 1)
 
     def succeeded(self, name: str, source: str) -> None:
-        self._taken.pop((name[:_MOST_CHARACTERS], source), None)
+        self._taken.pop((name[:_MAX_CHARACTERS], source), None)
         self._keep(self._ranks, source, -1)
 
     def _tokens(self, name: str, source: str, now: float) -> float:
-        taken, when = self._taken.get((name[:_MOST_CHARACTERS], source), (0.0, now))
+        taken, when = self._taken.get((name[:_MAX_CHARACTERS], source), (0.0, now))
         return max(0.0, taken - (now - when) / SECONDS)
 
     def _keep(self, kept: OrderedDict[_K, _V], key: _K, value: _V) -> None:
         kept[key] = value
         kept.move_to_end(key)
-        if len(kept) > _MOST:
+        if len(kept) > _MAX_RECORDS:
             kept.popitem(last=False)

@@ -15,7 +15,7 @@ from controller.models.service import Models
 from controller.node import Databases
 from dbaccessor import errors
 from dbaccessor.epoch import Epoch
-from dbaccessor.tls.tlsfiles import BadCredentials
+from dbaccessor.tls.certfiles import BadCredentials
 
 log = logging.getLogger(__name__)
 

@@ -31,9 +31,12 @@ class Page:
 
 @dataclass(frozen=True)
 class Sources:
-    """The functions that provide the pages. `unwell` returns "" while this controller serves, otherwise the reason."""
+    """The functions that provide the pages.
 
-    unwell: Callable[[], str]
+    `unwell` returns None while this controller serves, otherwise the reason.
+    """
+
+    unwell: Callable[[], str | None]
     metrics: Callable[[], Awaitable[tuple[str, bytes]]]
     depengine: Callable[[], Awaitable[Mapping[str, Any]]]
     cluster: Callable[[], Awaitable[Mapping[str, Any]]]

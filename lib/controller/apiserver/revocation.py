@@ -21,13 +21,13 @@ from controller.apiserver import login
 from controller.apiserver.domain import Domain
 from controller.apiserver.facade import Identity
 from controller.apiserver.session import Session
+from controller.models.listing import Watched
 from controller.models.model import CONTROLLER, DEAD
-from controller.models.modellist import Watched
 from dbaccessor import errors, ticks
 
 log = logging.getLogger(__name__)
 
-_LOOK_SECONDS = 1.0
+_POLL_SECONDS = 1.0
 _ANSWER_SECONDS = 3.0
 # If more models change in a second, the latest changes come first. So a mass change does not delay a later, single one.
 _CHANGED_AT_ONCE = 8
@@ -36,30 +36,30 @@ _CHANGED_AT_ONCE = 8
 _Now = Callable[[Session], Identity | None]
 
 
-async def follow_membership(domain: Domain, sessions: set[Session]) -> None:
+async def watch_membership(domain: Domain, sessions: set[Session]) -> None:
     """End all sessions once this controller is removed from the cluster, because it then has no database."""
     while True:
-        await ticks.following_tick(_LOOK_SECONDS)
+        await ticks.next_tick(_POLL_SECONDS)
         if not domain.controller.is_member:
             for session in tuple(sessions):
                 session.revoke()
 
 
-async def follow_users(domain: Domain, sessions: set[Session]) -> None:
+async def watch_users(domain: Domain, sessions: set[Session]) -> None:
     """End each user's session when its login is revoked. Runs until cancelled."""
     while True:
-        await ticks.following_tick(_LOOK_SECONDS)
+        await ticks.next_tick(_POLL_SECONDS)
         if users := [session for session in sessions if not session.identity.is_agent]:
             await _check(users, _users(domain, {session.model_uuid for session in users} - {""}))
 
 
-async def follow_agents(domain: Domain, sessions: set[Session]) -> None:
+async def watch_agents(domain: Domain, sessions: set[Session]) -> None:
     """End each agent's session when its login is revoked. Runs until cancelled."""
     changes = _Changes()
     # For each model with agents: when their last check began, even if it failed.
     tried: dict[str, float] = {}
     while True:
-        await ticks.following_tick(_LOOK_SECONDS)
+        await ticks.next_tick(_POLL_SECONDS)
         by_model: defaultdict[str, list[Session]] = defaultdict(list)
         for session in sessions:
             if session.identity.is_agent:
@@ -103,13 +103,13 @@ async def _check(sessions: Collection[Session], reading: Awaitable[_Now]) -> Non
     began, before = _now(), {session: session.identity for session in sessions}
     try:
         async with asyncio.timeout(_ANSWER_SECONDS):
-            now = await reading
+            current = await reading
     except (errors.DbAccessorError, TimeoutError) as error:
         log.debug("cannot check whether logins were revoked: %s", error)
         return
     for session, identity in before.items():
         session.checked_at = began
-        if not session.is_valid(now(session), identity):
+        if not session.is_valid(current(session), identity):
             session.revoke()
 
 

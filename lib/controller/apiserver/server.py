@@ -27,7 +27,7 @@ from controller.apiserver.session import Session
 from controller.apiserver.stream import Closed, Stream
 from dbaccessor import transports
 from dbaccessor.network.tlsstream import accept, until_ready
-from dbaccessor.tls.tlsfiles import BadCredentials
+from dbaccessor.tls.certfiles import BadCredentials
 
 log = logging.getLogger(__name__)
 
@@ -67,7 +67,7 @@ class Server:
         """Serve until cancelled. Then tell all clients that this controller stops, and close their connections."""
         transports.keep_tls_buffers_small()
         async with asyncio.TaskGroup() as group:
-            for follow in (revocation.follow_users, revocation.follow_agents, revocation.follow_membership):
+            for follow in (revocation.watch_users, revocation.watch_agents, revocation.watch_membership):
                 group.create_task(follow(self._domain, self._sessions))
             await self._accept(listener, group)
 

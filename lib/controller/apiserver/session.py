@@ -63,7 +63,7 @@ class Session:
         assert self._identity is not None, "not logged in yet"
         return self._identity
 
-    def is_valid(self, now: Identity | None, before: Identity) -> bool:
+    def is_valid(self, current: Identity | None, before: Identity) -> bool:
         """Return whether the login is still valid.
 
         `now` is the identity that the same login would give, as read from the database. `before` is this session's
@@ -71,7 +71,7 @@ class Session:
         """
         # This connection may change the password during the read, which then finds either hash.
         hashes = before.secret_hash, self.identity.secret_hash, self._new_hash
-        return now is not None and now.access == self.identity.access and now.secret_hash in hashes
+        return current is not None and current.access == self.identity.access and current.secret_hash in hashes
 
     async def log_in(self, asked: messages.LoginParams) -> messages.LoginResult:
         self.checked_at = asyncio.get_running_loop().time()

@@ -21,7 +21,7 @@ from websockets.http11 import Request, Response
 from websockets.protocol import State
 from websockets.server import ServerProtocol
 
-from controller.api.messages import MOST_BYTES
+from controller.api.messages import MAX_BYTES
 from dbaccessor import transports
 
 _READ_BYTES = 64 * 1024
@@ -55,7 +55,7 @@ class Stream:
     ) -> None:
         self._reader = reader
         self._writer = writer
-        self._protocol = ServerProtocol(max_size=MOST_BYTES, logger=_QUIET)
+        self._protocol = ServerProtocol(max_size=MAX_BYTES, logger=_QUIET)
         self._budget: int | None = budget_bytes
         self._write_seconds = write_seconds
         self._silence_seconds = silence_seconds

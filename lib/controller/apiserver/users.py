@@ -116,8 +116,8 @@ class UserStore:
         found = await self._database.run(lambda tx: _require(tx, user), read_only=True)
 
         async def change(tx: Transaction) -> None:
-            if (now := await _find(tx, user)) is not None:
-                await _require_other_superuser(tx, now)
+            if (current := await _find(tx, user)) is not None:
+                await _require_other_superuser(tx, current)
             await tx.execute("DELETE FROM api_registration WHERE name = ?", (user,))
             await tx.execute("DELETE FROM api_user WHERE name = ?", (user,))
 

@@ -23,7 +23,7 @@ REBUILD_SECONDS = 70.0
 SWITCHOVER_SECONDS = 20.0
 # How long `post` keeps repeating a request. After a restart, controllerd's workers may need this long to answer.
 _BACK_SECONDS = 10.0
-_BACK_LOOK_SECONDS = 0.2
+_BACK_POLL_SECONDS = 0.2
 
 _T = TypeVar("_T")
 
@@ -117,7 +117,7 @@ def post(
             continue
         if time.monotonic() >= deadline:
             raise InDoubt(f"{doubt}; asked again: {latest}")
-        time.sleep(_BACK_LOOK_SECONDS)
+        time.sleep(_BACK_POLL_SECONDS)
 
 
 def command(state_dir: Path, target: str, document: object, timeout_seconds: float) -> str:

@@ -21,14 +21,14 @@ from dbaccessor.schema import quoted
 from dbaccessor.schema.namespaces import CONTROLLER
 from dbaccessor.unixhttp import Response
 
-_LONGEST_SECONDS = 3600.0
+_MAX_SECONDS = 3600.0
 _DATABASES_SECONDS = 10.0
 # The handler waits this much longer than the request's own deadline. So the request normally fails first, with a more
 # specific error than the handler's timeout.
 _LATE_SECONDS = 60.0
 # The timeout for one part of a backup. The first part comes only after all databases have been copied.
 _PART_SECONDS = 600.0
-_MOST_ROWS = 100_000
+_MAX_ROWS = 100_000
 
 
 class SqlRequest(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
@@ -80,7 +80,7 @@ class DatabaseRoutes:
 
         def handle(body: bytes) -> Response:
             asked = decoding.from_json(body or b"{}", kind)
-            seconds = min(max(asked.deadline_seconds, 0.1), _LONGEST_SECONDS)
+            seconds = min(max(asked.deadline_seconds, 0.1), _MAX_SECONDS)
             changes = getattr(asked, "apply", False)
             return routes.as_json(self._wait(answer(asked, seconds), seconds + _LATE_SECONDS, changes=changes))
 
@@ -92,7 +92,7 @@ class DatabaseRoutes:
     async def _read(self, question: SqlRequest, seconds: float) -> dict[str, Any]:
         deadline = asyncio.get_running_loop().time() + seconds
         await self._require(question, seconds)
-        limit = min(max(question.limit, 1), _MOST_ROWS)
+        limit = min(max(question.limit, 1), _MAX_ROWS)
         sql, params = bounded(question.sql, limit + 1, question.params)
         database = self._worker.databases.unlisted(question.namespace)
         found = await database.read(sql, params, deadline_seconds=retry.left(deadline))

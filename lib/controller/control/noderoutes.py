@@ -14,11 +14,11 @@ from typing import Any
 import msgspec
 from prometheus_client.metrics_core import Metric
 
-from controller.addresses.addressreporter import own_endpoints
+from controller.addresses.reporter import own_endpoints
 from controller.control.routes import as_json, with_errors
 from dbaccessor import decoding
-from dbaccessor.member import membermetrics as metrics
-from dbaccessor.member.charmhooks import Shown
+from dbaccessor.member.reporting import metrics
+from dbaccessor.member.reporting.charmhooks import Shown
 from dbaccessor.member.worker import Worker
 from dbaccessor.network.preamble import Outcome
 from dbaccessor.plaintext import plain, plain_document
@@ -104,10 +104,10 @@ class NodeRoutes:
     async def metrics(self) -> tuple[str, bytes]:
         return metrics.CONTENT_TYPE, self._worker.metrics.text(await self.status(), self._counted())
 
-    def unwell(self) -> str:
-        """Return why this controller does not serve; "" if it does."""
+    def unwell(self) -> str | None:
+        """Return why this controller does not serve; None if it does."""
         status = self._worker.status()
-        return "" if status["state"] == "serving" else plain(f"{status['state']}: {status['reason']}")
+        return None if status["state"] == "serving" else plain(f"{status['state']}: {status['reason']}")
 
     def _agent_id(self, _: bytes) -> Response:
         controller_id = str(self._call(self.status(), _STATUS_LIMIT_SECONDS)["controller-id"])

@@ -16,7 +16,7 @@ from controller.control.routes import Route
 from controller.history import recorder
 from controller.history.recorder import Recorder
 from controller.leases import Manager
-from controller.machines.machineservice import Machines
+from controller.machines.service import Machines
 from controller.models.model import CONTROLLER
 from controller.models.service import Models
 from controller.packages.service import Packages

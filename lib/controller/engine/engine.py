@@ -98,7 +98,7 @@ class Engine:
         is_fatal: Callable[[BaseException], bool] = lambda _: False,
         on_start: Callable[[str], None] = lambda _: None,
         abandon_seconds: Callable[[str], float] = lambda _: math.inf,
-        dice: random.Random | None = None,
+        rng: random.Random | None = None,
     ) -> None:
         """Set up the engine. `run` starts the workers.
 
@@ -110,13 +110,13 @@ class Engine:
         for name, node in self._nodes.items():
             if node.manifold.constant:
                 node.worker, node.starts = node.manifold.start(self._inputs_of(name, node.manifold)), 1
-                self._say(node, "started", "")
+                self._set_state(node, "started", "")
         self._delays = delays or Delays()
         self._is_fatal = is_fatal
         self._on_start = on_start
         self._abandon_seconds = abandon_seconds
         self.abandoned: tuple[str, ...] = ()
-        self._dice = dice or random.Random()
+        self._dice = rng or random.Random()
         self._failures: dict[str, Failure] = {}
         self._fatal: Exception | None = None
         self._ending = asyncio.Event()
@@ -162,7 +162,7 @@ class Engine:
     def hold_back(self, name: str) -> None:
         """Stop this worker until `let_go` is called. The workers that have it as an input stop too."""
         self._nodes[name].held_back = True
-        self._tell_to_stop(self._nodes[name], "held back")
+        self._request_stop(self._nodes[name], "held back")
 
     def let_go(self, name: str) -> None:
         self._nodes[name].held_back = False
@@ -203,7 +203,7 @@ class Engine:
         try:
             worker = node.manifold.start(self._inputs_of(name, node.manifold))
             node.worker, node.starts = worker, node.starts + 1
-            self._say(node, "started", "")
+            self._set_state(node, "started", "")
             log.debug("%s started", name)
             self._on_start(name)
             self._bounce_dependants(name)
@@ -227,7 +227,7 @@ class Engine:
         if earlier is not None and count and told_to_stop:
             self._failures[name] = earlier
         if error is not None and not meant and self._is_fatal(error):
-            self._say(node, "stopped", f"fatal: {error}")
+            self._set_state(node, "stopped", f"fatal: {error}")
             self._fatal = self._fatal or error
             self._ending.set()
         elif told_to_stop:
@@ -235,26 +235,26 @@ class Engine:
             # inputs have changed already, so no later `_bounce` would start the worker.
             if not meant:
                 log.error("%s failed while it stopped: %s", name, sentence(error), exc_info=error)
-            self._say(node, "stopped", "told to stop")
+            self._set_state(node, "stopped", "told to stop")
             self._begin(name, self._delays.bounce)
         elif error is None:
-            self._say(node, "stopped", "finished")
+            self._set_state(node, "stopped", "finished")
             node.recent_errors = 0
         elif isinstance(error, Missing):
-            self._say(node, "stopped", f"missing: {error}")
+            self._set_state(node, "stopped", f"missing: {error}")
             node.recent_errors = 1
         elif isinstance(error, Bounce):
-            self._say(node, "stopped", f"bounced: {error}" if str(error) else "bounced")
+            self._set_state(node, "stopped", f"bounced: {error}" if str(error) else "bounced")
             self._begin(name, self._delays.bounce)
         elif isinstance(error, Uninstall):
-            self._say(node, "uninstalled", str(error) or "not needed any more")
+            self._set_state(node, "uninstalled", str(error) or "not needed any more")
             node.uninstalled = True
         else:
             node.recent_errors = 1 if lived >= self._delays.reset_after else node.recent_errors + 1
             delay = self._delays.after(node.recent_errors) * self._dice.uniform(0.9, 1.1)
             reason = sentence(error)
             log.error("%s failed, starting it again in %.1f s: %s", name, delay, reason, exc_info=error)
-            self._say(node, "stopped", f"failed: {reason}")
+            self._set_state(node, "stopped", f"failed: {reason}")
             recovery_seconds = min(max(2 * lived, _MIN_RECOVERY_SECONDS), self._delays.reset_after)
             self._failures[name] = Failure(count + 1, reason, recovery_seconds)
             self._begin(name, delay)
@@ -274,13 +274,13 @@ class Engine:
         elif node.worker is None:
             node.hurry.set()
         else:
-            self._tell_to_stop(node, "an input changed")
+            self._request_stop(node, "an input changed")
 
-    def _tell_to_stop(self, node: _Node, why: str) -> None:
+    def _request_stop(self, node: _Node, why: str) -> None:
         """Cancel the worker's task, but only once: a second cancellation would interrupt its clean-up."""
         if node.task is not None and not node.stopping:
             node.stopping = True
-            self._say(node, "stopping", why)
+            self._set_state(node, "stopping", why)
             node.task.cancel()
 
     async def _stop_all(self) -> None:
@@ -293,7 +293,7 @@ class Engine:
             needed = {i for name in tasks for i in self._nodes[name].manifold.inputs}
             leaves = {name: task for name, task in tasks.items() if name not in needed}
             for name in leaves:
-                self._tell_to_stop(self._nodes[name], "the engine ends")
+                self._request_stop(self._nodes[name], "the engine ends")
             try:
                 await self._wait_for(leaves)
             except asyncio.CancelledError as error:
@@ -344,7 +344,7 @@ class Engine:
         return get
 
     @staticmethod
-    def _say(node: _Node, state: str, why: str) -> None:
+    def _set_state(node: _Node, state: str, why: str) -> None:
         why = why.encode(errors="replace").decode()  # An error may name a file whose name is not UTF-8.
         if (node.state, node.why) != (state, why):
             node.state, node.why, node.since = state, why, time.time()

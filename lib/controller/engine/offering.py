@@ -60,11 +60,11 @@ def gate(make: Callable[[Getter], Prepare], inputs: tuple[str, ...] = ()) -> Man
     prepared: list[tuple[tuple[object, ...], Offer]] = []
 
     def start(get: Getter) -> Worker:
-        now: tuple[object, ...] = tuple(get(name, object) for name in inputs)
+        current: tuple[object, ...] = tuple(get(name, object) for name in inputs)
         kept = prepared.pop() if prepared else None
-        if kept is not None and all(a is b for a, b in zip(kept[0], now, strict=True)):
+        if kept is not None and all(a is b for a, b in zip(kept[0], current, strict=True)):
             return kept[1]
-        return _Preparing(make(get), lambda offered: prepared.append((now, offered)))
+        return _Preparing(make(get), lambda offered: prepared.append((current, offered)))
 
     def output(worker: Any) -> object:
         if isinstance(worker, _Preparing):

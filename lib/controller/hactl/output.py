@@ -59,19 +59,19 @@ def print_json(document: Any, indent: int = 2) -> None:
     typer.echo("".join(c if c.isprintable() or c == "\n" else json.dumps(c)[1:-1] for c in text))
 
 
-def say(*lines: str) -> None:
+def print_lines(*lines: str) -> None:
     """Print lines. Escape control characters, which could move the terminal's cursor or hide text."""
     for line in lines or ("",):
         typer.echo(plain(line, None))
 
 
-def tell(format: Format, document: Any, lines: Iterable[str], indent: int = 2) -> None:
+def print_result(format: Format, document: Any, lines: Iterable[str], indent: int = 2) -> None:
     """Print the document as JSON for a program, or the lines for a person."""
     if format is Format.JSON:
         print_json(document, indent)
     else:
         for line in lines:
-            say(line)
+            print_lines(line)
 
 
 def show(lines: Iterable[Text]) -> None:

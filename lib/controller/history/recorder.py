@@ -21,7 +21,7 @@ from dbaccessor.database.database import Transaction
 from dbaccessor.state.store import ASIDE
 from dbaccessor.status import Cluster
 from dbaccessor.text import pem, reader
-from dbaccessor.tls import tlsfiles
+from dbaccessor.tls import certfiles
 
 NAME: Final = "history"
 MAX_EVENTS = 10_000
@@ -42,7 +42,7 @@ class Recorder(Poller):
     """Runs on every controller. Only the leader's records the cluster. `status` returns the status document."""
 
     without = "the history is not up to date"
-    look_seconds = 0.5
+    poll_seconds = 0.5
 
     def __init__(
         self, database: Transactor, state_dir: Path, controller_id: str, code: str, status: Callable[[], dict[str, Any]]
@@ -61,7 +61,7 @@ class Recorder(Poller):
         rows = await self._database.run(lambda tx: tx.query(_SELECT, wanted), read_only=True)
         return [Event(*row) for row in reversed(rows.rows)]
 
-    async def look(self) -> bool:
+    async def poll(self) -> bool:
         cluster, own, spooled = self._cluster(), self._controller(), events.spooled(self._state_dir)
         if (cluster, own) == self._recorded and not spooled:
             return False
@@ -98,7 +98,7 @@ class Recorder(Poller):
         return ClusterState(cluster.epoch, self._controller_id, roles, cluster.log_ended_at > 0, self._tenure)
 
     def _controller(self) -> ControllerState:
-        paths = (self._state_dir / tlsfiles.DIRECTORY / name for name in (tlsfiles.CERTIFICATE, tlsfiles.API))
+        paths = (self._state_dir / certfiles.DIRECTORY / name for name in (certfiles.CERTIFICATE, certfiles.API))
         certificates = {path.name: _describe(path, stamp) for path in paths if (stamp := files.stamp(path))}
         aside = tuple(sorted(folder.name for folder in (self._state_dir / ASIDE).glob("*")))
         return ControllerState(__version__, self._code, certificates, aside)
@@ -121,7 +121,7 @@ async def _replace_baseline(tx: Transaction, subject: str, state: _State) -> _St
 @functools.lru_cache(maxsize=4)
 def _describe(path: Path, _stamp: tuple[int, ...]) -> str:
     try:
-        certificate = tlsfiles.certificates(pem.clean(reader.read(path)).encode())[0]
+        certificate = certfiles.certificates(pem.clean(reader.read(path)).encode())[0]
     except (OSError, ValueError, IndexError):
         return "unreadable"
     return f"serial {certificate.serial_number:x}, valid until {certificate.not_valid_after_utc:%Y-%m-%d}"

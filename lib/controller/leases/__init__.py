@@ -1,4 +1,4 @@
-"""Flow 2: leases. A lease says which controller is responsible for what. See docs/flows/2-responsibility.md."""
+"""Leases, which say what each controller is responsible for."""
 
 from controller.leases.fence import FencedDatabase
 from controller.leases.lease import Denied, Fenced, InvalidLease, Key, LeaseError, Lost, Token

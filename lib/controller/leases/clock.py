@@ -1,4 +1,4 @@
-"""Flow 2: the clocks that leases use. No decision depends on a wall clock, because a wall clock can be set.
+"""The clocks that leases use. No decision depends on a wall clock, because a wall clock can be set.
 
 A lease's holder uses a clock that also runs while the machine is suspended. An observer, which waits for the lease to
 expire, uses a clock that does not. So a holder stops early rather than late, and an observer takes over late rather

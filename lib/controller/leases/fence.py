@@ -1,4 +1,4 @@
-"""Flow 2, hop 6: a database that only the latest holder of a lease can write, even while a former holder still tries.
+"""A database that only the latest holder of a lease can write, even while a former holder still tries.
 
 Each database has a table `fence`. For each lease, this table contains the highest token that was used in this database.
 A new holder first writes its own token there: it raises the fence. Every transaction under the lease checks that the

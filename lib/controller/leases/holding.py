@@ -1,4 +1,4 @@
-"""Flow 2, hop 3: what this process may conclude from the answers to its heartbeats. No clock, no I/O.
+"""What this process may conclude from the answers to its heartbeats. No clock, no I/O.
 
 A lease's duration counts from the moment this process sent its latest committed heartbeat. Every heartbeat writes a
 different number into this process's heartbeat row. So the row shows which one has committed, even if answers were lost.
@@ -29,7 +29,7 @@ class Held:
     number: int
 
 
-class Heart:
+class HeartbeatCounter:
     """Numbers the heartbeats of this process. `beats` is the heartbeat number that the database last returned."""
 
     def __init__(self) -> None:
@@ -43,7 +43,7 @@ class Heart:
         self._attempts[self._last] = now
         return self._last
 
-    def heard(self, beats: int) -> float | None:
+    def acknowledge(self, beats: int) -> float | None:
         """Return the time at which heartbeat number `beats` was sent, or None if no new heartbeat has committed.
 
         `beats` is the number that the database has just returned. All other attempts are forgotten: a delayed heartbeat

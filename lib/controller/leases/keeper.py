@@ -1,4 +1,4 @@
-"""Flow 2, hop 3: renews this controller's leases with heartbeats, gives them up, and ends those not renewed in time.
+"""Renews this controller's leases with heartbeats, gives them up, and ends those not renewed in time.
 
 Two tasks serve any number of leases: one sends the heartbeats, and the other watches the deadlines. So a heartbeat
 without an answer never delays the end of a lease.
@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import Final
 
 from controller.leases.clock import Clock
-from controller.leases.holding import Attempt, Heart, Held
+from controller.leases.holding import Attempt, HeartbeatCounter, Held
 from controller.leases.lease import Key
 from controller.leases.responsible import LATE, Responsibility
 from controller.leases.store import Changes, Heartbeat, LeaseStore, Row
@@ -62,7 +62,7 @@ class Keeper:
         self._clock = clock
         # The Responsibility of each lease that has ended here. It is kept until no worker uses it any more.
         self._former: dict[Key, Responsibility] = {}
-        self._heart = Heart()
+        self._heart = HeartbeatCounter()
         # The time at which the latest committed heartbeat was sent, on the holder's clock.
         self._renewed_at = -math.inf
         # `_beat_at` is the time of the next heartbeat. All held leases last at least until `_earliest_end`. Both are
@@ -186,17 +186,22 @@ class Keeper:
 
     async def free(self, row: Row, why: str, deadline: float) -> None:
         """Remove the holder from the row of a lease that has ended in this process. Raises DbAccessorError."""
-        now: Row | None = row
+        current: Row | None = row
         with retry.Doubt() as doubt:
             # Repeat until the row is free, or has another token because the lease was claimed again.
-            while now is not None and now.is_of(row):
+            while current is not None and current.is_of(row):
                 freed = dataclasses.replace(
-                    now, holder="", incarnation="", renewals=now.renewals + 1, since=int(self._clock.wall()), late=0
+                    current,
+                    holder="",
+                    incarnation="",
+                    renewals=current.renewals + 1,
+                    since=int(self._clock.wall()),
+                    late=0,
                 )
                 try:
                     seconds = min(self._timing.attempt_seconds, retry.left(deadline))
-                    now = await self._store.move(now, freed, deadline_seconds=seconds)
-                    self._note(row.key, now)
+                    current = await self._store.move(current, freed, deadline_seconds=seconds)
+                    self._note(row.key, current)
                 except (*errors.LATER, errors.Indefinite) as error:
                     # If only the answer was lost, the row is free already. Repeating the request is safe: it changes
                     # the row at most once, and its answer shows the row.
@@ -250,7 +255,7 @@ class Keeper:
             self.counters["failed-renewals"] += 1
             log.info("the %d leases of this controller cannot be renewed yet: %s", len(self.held), error)
             return False
-        sent = self._heart.heard(beats)
+        sent = self._heart.acknowledge(beats)
         if sent is None or not self._is_current():
             return False
         self.counters["renewals"] += 1

@@ -1,4 +1,4 @@
-"""Flow 2: Key names a lease, Token numbers each claim of a lease, and LeaseError is the base of the errors.
+"""Key names a lease, Token numbers each claim of a lease, and LeaseError is the base of the errors.
 
 `controller.leases.sightings` says when a lease is free.
 """

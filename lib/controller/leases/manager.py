@@ -1,4 +1,4 @@
-"""Flow 2, hop 2: the lease manager of a controller. It claims, renews and gives up leases, and waits for free leases.
+"""The lease manager of a controller. It claims, renews and gives up leases, and waits for free leases.
 
 Every controller runs a lease manager, and each manager decides by itself whether a lease has expired. So a failed
 controller cannot block the others. Two rules make this safe:
@@ -42,7 +42,7 @@ _RETRY_SECONDS = 0.05
 _TOGETHER_SECONDS = 0.05
 # At most this many leases are freed at the same time. The queue in `dbaccessor.database.groupcommit` holds only 4096
 # requests, and must have room left for claims.
-_MOST_TOGETHER = 1024
+_MAX_TOGETHER = 1024
 
 
 async def _nothing() -> None:
@@ -181,7 +181,7 @@ class Manager:
     @property
     def is_ready(self) -> bool:
         """Whether the leases have been read once."""
-        return self._observer.looked_at is not None
+        return self._observer.polled_at is not None
 
     @property
     def holds_any(self) -> bool:
@@ -189,18 +189,18 @@ class Manager:
 
     def is_vacant(self, key: Key) -> bool:
         """Return whether the last successful read showed that no controller holds this lease."""
-        looked_at, sightings = self._observer.looked_at, self._observer.sightings
+        polled_at, sightings = self._observer.polled_at, self._observer.sightings
         is_known = sightings.complete and not self._observer.problem
-        return is_known and looked_at is not None and self.held(key) is None and sightings.free_at(key) <= looked_at
+        return is_known and polled_at is not None and self.held(key) is None and sightings.free_at(key) <= polled_at
 
     def report(self) -> dict[str, Any]:
         """Return all leases as this controller last read them, which of them it holds, and the counters."""
-        looked_at = self._observer.looked_at
+        polled_at = self._observer.polled_at
         return {
             "holder": self.holder,
             "incarnation": self.incarnation,
             "promised-seconds": self.timing.duration_seconds,
-            "seen-seconds-ago": None if looked_at is None else round(self._clock.monotonic() - looked_at, 3),
+            "seen-seconds-ago": None if polled_at is None else round(self._clock.monotonic() - polled_at, 3),
             **({"problem": self._observer.problem} if self._observer.problem else {}),
             "waiting": self._observer.waiting,
             "held": len(self._keeper.held),
@@ -223,7 +223,7 @@ class Manager:
             self._check_running()
             sightings = self._observer.sightings
             if not self._observer.is_current() or (not fresh and sightings.free_at(key) > self._clock.monotonic()):
-                await self._observer.look_now(deadline)
+                await self._observer.poll_now(deadline)
                 fresh = True
             row = sightings.row(key)
             if row is not None and sightings.free_at(key) > self._clock.monotonic():
@@ -244,7 +244,7 @@ class Manager:
             attempts[attempt.row.token] = attempt
             try:
                 seconds = min(self.timing.attempt(duration_ms / 1000), retry.left(deadline))
-                now = await self._store.move(row, attempt.row, deadline_seconds=seconds)
+                current = await self._store.move(row, attempt.row, deadline_seconds=seconds)
             except (*errors.LATER, errors.Indefinite) as error:
                 if isinstance(error, errors.Indefinite):
                     doubt.error = error
@@ -255,14 +255,14 @@ class Manager:
                 if gives_way or retry.left(deadline) <= _RETRY_SECONDS:
                     raise
                 await asyncio.sleep(_RETRY_SECONDS)
-                await self._observer.look_now(deadline)
+                await self._observer.poll_now(deadline)
                 fresh = True
                 continue
             # Now that this attempt was answered, a delayed earlier attempt can only fail: the state that it expects is
             # gone. The next pass of the loop sees from the row's token which attempt has committed, if any.
             del self._doubtful[key]
             doubt.error, fresh = None, True
-            self._note(key, now)
+            self._note(key, current)
 
     def _attempt(self, key: Key, seen: Row | None, duration_ms: int) -> Attempt:
         """Return a new claim, with a token that no unanswered claim of this lease has used.
@@ -337,8 +337,8 @@ class Manager:
             deadline = asyncio.get_running_loop().time() + self.timing.attempt_seconds
             own = [row for row in self._observer.sightings.own_rows(self._keeper.held) if row.key not in self._claiming]
             free = [row for row in own if self._keeper.may_free(row)]
-            for start in range(0, len(free), _MOST_TOGETHER):
-                part = free[start : start + _MOST_TOGETHER]
+            for start in range(0, len(free), _MAX_TOGETHER):
+                part = free[start : start + _MAX_TOGETHER]
                 freeing = (self._keeper.free(row, "this controller does not hold it", deadline) for row in part)
                 for outcome in await asyncio.gather(*freeing, return_exceptions=True):
                     if isinstance(outcome, errors.DbAccessorError):

@@ -1,4 +1,4 @@
-"""Flow 2, hop 2: reads leases and heartbeats repeatedly, for every worker on this controller that waits for a lease.
+"""Reads leases and heartbeats repeatedly, for every worker on this controller that waits for a lease.
 
 One query returns all heartbeats, and the leases that changed since the last answer. The observer sends this query
 several times a second while a worker waits, immediately if a claim needs the answer, and every two seconds otherwise.
@@ -57,7 +57,7 @@ class Observer:
     ) -> None:
         self.sightings = Sightings(incarnation)
         self.problem = "the leases have not been read yet"
-        self.looked_at: float | None = None
+        self.polled_at: float | None = None
         self.lookups = Counter({"done": 0, "failed": 0})
         self._store = store
         self._epoch = epoch
@@ -65,9 +65,9 @@ class Observer:
         self._clock = clock
         self._keeper = keeper
         self._waiting: dict[asyncio.Future[None], Key] = {}
-        # The earliest time at which an awaited lease expires. Set to -inf to make `_tell` check every waiter again.
+        # The earliest time at which an awaited lease expires. Set to -inf to make `_notify` check every waiter again.
         self._next_expiry = -math.inf
-        # The holders of the awaited leases, when `_tell` last checked every waiter.
+        # The holders of the awaited leases, when `_notify` last checked every waiter.
         self._holders: set[Holder] = set()
         self._has_more_to_tell = False
         self._asked: set[asyncio.Future[None]] = set()
@@ -78,8 +78,8 @@ class Observer:
     async def run(self) -> None:
         while True:
             self._wake.clear()
-            await self._look()
-            self._tell()
+            await self._poll()
+            self._notify()
             if self._asked and not self.problem:
                 continue
             with contextlib.suppress(TimeoutError):
@@ -103,7 +103,7 @@ class Observer:
         finally:
             del self._waiting[waiter]
 
-    async def look_now(self, deadline: float) -> None:
+    async def poll_now(self, deadline: float) -> None:
         """Read the leases now, and wait until the result is in `sightings`.
 
         Raises NotReady at the deadline, and if the observer has ended.
@@ -140,7 +140,7 @@ class Observer:
     def waiting(self) -> int:
         return len(self._waiting)
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         asked, epoch, claimed = list(self._asked), self._epoch(), self._keeper.claimed
         self.sightings.set_epoch(epoch)
         seconds = max(1.0, self._timing.failover_seconds)
@@ -157,11 +157,11 @@ class Observer:
             return
         self.sightings.take(changes, self._clock.monotonic())
         self._keeper.compare(claimed, changes)
-        self.looked_at, self.problem = self._clock.monotonic(), ""
+        self.polled_at, self.problem = self._clock.monotonic(), ""
         if changes.rows or changes.complete:
             self._next_expiry = -math.inf
         if changes.complete:
-            self._all_due = self.looked_at + ALL_SECONDS
+            self._all_due = self.polled_at + ALL_SECONDS
         self.lookups["done"] += 1
         for answered in asked:
             if not answered.done():
@@ -179,9 +179,9 @@ class Observer:
         except errors.NotReady:
             return await self._store.changes(mark, deadline_seconds=seconds)
 
-    def _tell(self) -> None:
+    def _notify(self) -> None:
         """Wake the callers of `wait_until_free` whose lease was free or expired at the time of the latest read."""
-        if self.problem or self.looked_at is None:
+        if self.problem or self.polled_at is None:
             return
         if self._has_more_to_tell:
             self._next_expiry = -math.inf
@@ -189,12 +189,12 @@ class Observer:
             # No row has changed. Check only the few holders' heartbeats, instead of thousands of waiters.
             renewed_until = min(map(self.sightings.renewed_until, self._holders), default=math.inf)
             self._next_expiry = max(self._next_expiry, renewed_until)
-        if self.looked_at < self._next_expiry:
+        if self.polled_at < self._next_expiry:
             return
         self._next_expiry, self._holders, free = math.inf, set(), []
         for waiter, key in self._waiting.items():
             free_at = self.sightings.free_at(key)
-            if free_at > self.looked_at:
+            if free_at > self.polled_at:
                 self._next_expiry = min(self._next_expiry, free_at)
                 self._holders.add(self.sightings.holder(key))
             elif not waiter.done():

@@ -1,4 +1,4 @@
-"""Flow 2, hop 5: `Responsibility` tells a single-instance worker whether this controller still holds its lease."""
+"""`Responsibility` tells a single-instance worker whether this controller still holds its lease."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Flow 2, hop 2: decides when this controller may claim a lease, from the rows that it has read. No clock, no I/O.
+"""Decides when this controller may claim a lease, from the rows that it has read. No clock, no I/O.
 
 An observer is a controller that waits for a lease. If the holder has given up the lease, the observer may take it at
 once. Otherwise the observer may take it if the row and the holder's heartbeat have not changed for the lease's

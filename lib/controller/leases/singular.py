@@ -1,4 +1,4 @@
-"""Flow 2, hops 4 and 5: runs a worker only while this controller holds a lease, as reported by the flag `Singular`."""
+"""Runs a worker only while this controller holds a lease, as reported by the flag `Singular`."""
 
 from __future__ import annotations
 

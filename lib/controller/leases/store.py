@@ -1,4 +1,4 @@
-"""Flow 2, hop 1: the tables `lease` and `heartbeat`, and the statements that change them.
+"""The tables `lease` and `heartbeat`, and the statements that change them.
 
 Each process that holds leases has one row in `heartbeat`. By raising the number in this row, the process renews all of
 its leases. One statement raises this number, and another one claims and frees leases. When a process ends, a third

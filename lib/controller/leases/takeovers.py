@@ -1,4 +1,4 @@
-"""Flow 2, hop 2: counts how long this controller took to take over expired leases. This is only for reports.
+"""Counts how long this controller took to take over expired leases. This is only for reports.
 
 `controller.leases.sightings` decides when a lease may be taken over.
 

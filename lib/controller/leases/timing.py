@@ -1,4 +1,4 @@
-"""Flow 2: `Timing` has all durations that leases depend on, and checks that they fit together.
+"""`Timing` has all durations that leases depend on, and checks that they fit together.
 
 The durations guarantee that after a holder's process has ended, another controller holds the lease within the lease's
 duration plus one second. The extra second is needed because an observer counts the duration from when it first *saw*
@@ -20,12 +20,12 @@ from dbaccessor import timing as database
 DURATION_SECONDS: Final = 5.0
 FAILOVER_SECONDS: Final = 0.6
 
-_LEAST_MARGIN_SECONDS: Final = 0.25
+_MIN_MARGIN_SECONDS: Final = 0.25
 # Even the shortest lease leaves this much time for a renewal, in addition to a failover and the margin.
-_LEAST_RENEWAL_SECONDS: Final = 0.6
+_MIN_RENEWAL_SECONDS: Final = 0.6
 _MARGIN_PART: Final = 0.001
 _RENEW_PART: Final = 0.2
-_LONGEST_SECONDS: Final = 3600.0
+_MAX_SECONDS: Final = 3600.0
 
 
 @dataclass(frozen=True)
@@ -51,22 +51,22 @@ class Timing:
             )
         if not self.poll_seconds <= 0.25:
             raise ValueError("poll_seconds is too long: a free lease must be seen within a quarter of a second")
-        if not self.shortest_seconds <= duration <= _LONGEST_SECONDS:
+        if not self.shortest_seconds <= duration <= _MAX_SECONDS:
             raise ValueError(f"a duration of {duration:g} s is out of range")
 
     @property
     def shortest_seconds(self) -> float:
         """The shortest duration that a lease may have. A shorter lease could end during a failover of the database."""
-        return self.failover_seconds + _LEAST_RENEWAL_SECONDS + _LEAST_MARGIN_SECONDS
+        return self.failover_seconds + _MIN_RENEWAL_SECONDS + _MIN_MARGIN_SECONDS
 
     @property
     def longest_seconds(self) -> float:
-        return _LONGEST_SECONDS
+        return _MAX_SECONDS
 
     @staticmethod
     def margin_seconds(duration_seconds: float) -> float:
         """Return how long before expiry the holder stops its workers, to allow for slow stops and clock drift."""
-        return _LEAST_MARGIN_SECONDS + _MARGIN_PART * duration_seconds
+        return _MIN_MARGIN_SECONDS + _MARGIN_PART * duration_seconds
 
     @staticmethod
     def renew_seconds(duration_seconds: float) -> float:

@@ -1,4 +1,4 @@
-"""Flow 2, hop 8: the files of a new machine: agentd's code, its service, and the machine's identity.
+"""The files of a new machine: agentd's code, its service, and the machine's identity.
 
 The code is a copy of this controller's own, so an agent has the version of the controller that started its machine. To
 give every agent an additional file, add a `File` here. `controller.machines.enrolment` creates the agent's agent.conf.
@@ -15,8 +15,8 @@ import msgspec
 
 import controller
 from controller import ownmachine
-from controller.machines.machines import Machine
-from controller.machines.provider import Archive, File, Spec
+from controller.machines.lifecycle import Machine
+from controller.providers.interface import Archive, File, Spec
 
 SERVICE = "ha-agentd.service"
 _LIB = "/var/lib/ha-agent/lib"

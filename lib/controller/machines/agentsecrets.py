@@ -14,7 +14,7 @@ import msgspec
 
 from controller import changes
 from controller.api import scopes
-from controller.machines import machinerows
+from controller.machines import tables
 from controller.models.model import ALIVE
 from controller.models.service import Models
 from controller.transactor import run_idempotent
@@ -93,7 +93,7 @@ class AgentSecrets:
             if not found.rows or found.rows[0][0] not in (instead_of, hash):
                 return False
             await set_secret(tx, tag, hash)
-            await machinerows.agent_logged_in(tx, tag, str(scopes.parse(address) or ""))
+            await tables.agent_logged_in(tx, tag, str(scopes.parse(address) or ""))
             return True
 
         if changed := await run_idempotent(self._models.database(model), change):

@@ -1,4 +1,4 @@
-"""Flow 2, hop 7: starts and stops instances for a model's machines. Only the responsible controller runs it.
+"""Starts and stops instances for a model's machines. Only the responsible controller runs it.
 
 When another controller becomes responsible, this controller's writes to the database fail (`controller.leases.fence`).
 Its last requests may still reach the provider. docs/explanation/machines.md says why they do no harm, and why the new
@@ -15,12 +15,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from controller.machines import enrolment, machinerows, machines
+from controller.machines import enrolment, lifecycle, tables
 from controller.machines.enrolment import Draft
-from controller.machines.machines import Machine, State, Want
-from controller.machines.provider import Instance, NotDone, Provider, ProviderError, Refused, Spec, TryAgain
+from controller.machines.lifecycle import Machine, State, Want
 from controller.machines.schedule import Pace, Schedule
 from controller.machines.unknowninstances import UnknownInstances
+from controller.providers.interface import Instance, NotDone, Provider, ProviderError, Refused, Spec, TryAgain
 from controller.transactor import Transactor
 from dbaccessor import errors
 from dbaccessor.database.transaction import Transaction
@@ -92,10 +92,10 @@ class ComputeProvisioner:
                 schedule.take_wake_up()
                 seconds = 0.0
                 try:
-                    seconds = await self._look()
+                    seconds = await self._poll()
                     self._trouble = ""
                 except (errors.DbAccessorError, ProviderError) as error:
-                    self._say_trouble(error)
+                    self._log_trouble(error)
                 if self._end is not None:
                     raise self._end
                 if self._trouble:
@@ -117,7 +117,7 @@ class ComputeProvisioner:
             **({"trouble": self._trouble} if self._trouble else {}),
         }
 
-    async def _look(self) -> float:
+    async def _poll(self) -> float:
         self._settled = None
         # Hundreds of provisioners may wake at once, for example after a takeover. They take turns, so that agents'
         # logins do not wait behind them. This also spreads their requests to the provider, now and at later sweeps.
@@ -187,7 +187,7 @@ class ComputeProvisioner:
             await step()
         except (errors.DbAccessorError, ProviderError) as error:
             # `run` retries the step as soon as this task ends. Pause, so that a lasting error causes no busy loop.
-            self._say_trouble(error)
+            self._log_trouble(error)
             await asyncio.sleep(self._pace.trouble)
         except Exception as error:  # noqa: BLE001 - A lost lease or a bug. Keep the error for run() to raise.
             self._end = self._end or error
@@ -196,11 +196,11 @@ class ComputeProvisioner:
             self._wake.set()
 
     async def _start(self, provider: Provider, machine: Machine, draft: Draft | None) -> None:
-        intended = machines.about_to_start(machine, provider.name)
+        intended = lifecycle.about_to_start(machine, provider.name)
 
         async def intend(tx: Transaction) -> str | None:
             """Record that the start begins. Return the agent's first secret, or None if the row has changed."""
-            if not await machinerows.replace(tx, machine, intended):
+            if not await tables.replace(tx, machine, intended):
                 return None
             return "" if draft is None else await enrolment.secret_of(tx, intended)
 
@@ -214,7 +214,7 @@ class ComputeProvisioner:
         try:
             instance = await provider.start(machine.uuid, spec)
         except ProviderError as error:
-            after = machines.failed(intended, str(error), again=isinstance(error, TryAgain))
+            after = lifecycle.failed(intended, str(error), again=isinstance(error, TryAgain))
             if isinstance(error, (NotDone, Refused)):
                 # The provider has created no instance. So another provider may start the machine, for example after an
                 # operator has corrected the provider's address.
@@ -222,7 +222,7 @@ class ComputeProvisioner:
             self._counters["failed-starts"] += 1
             log.warning("machine %d did not start: %s", machine.number, error)
         else:
-            after = machines.started(intended, instance.id, instance.address)
+            after = lifecycle.started(intended, instance.id, instance.address)
             adopted = machine.uuid in self._listed
             self._listed.add(machine.uuid)
             self._counters["adopted" if adopted else "started"] += 1
@@ -235,17 +235,17 @@ class ComputeProvisioner:
         try:
             await provider.stop(machine.uuid)
         except ProviderError as error:
-            await self._write(machine, machines.failed(machine, str(error), again=True))
+            await self._write(machine, lifecycle.failed(machine, str(error), again=True))
             self._counters["failed-stops"] += 1
             log.warning("cannot stop machine %d yet: %s", machine.number, error)
             return
-        if await self._write(machine, machines.stopped(machine)):
+        if await self._write(machine, lifecycle.stopped(machine)):
             self._counters["stopped"] += 1
             log.info("machine %d is stopped", machine.number)
 
     async def _stop_unknown(self, provider: Provider, instance: Instance) -> None:
         async def is_unknown(tx: Transaction) -> bool:
-            machine = await machinerows.of_uuid(tx, instance.uuid)
+            machine = await tables.of_uuid(tx, instance.uuid)
             return machine is None or machine.state is State.STOPPED
 
         if not await self._database.run(is_unknown, read_only=True):
@@ -257,7 +257,7 @@ class ComputeProvisioner:
 
     async def _write(self, before: Machine, after: Machine) -> bool:
         async def write(tx: Transaction) -> bool:
-            done = await machinerows.replace(tx, before, after)
+            done = await tables.replace(tx, before, after)
             # A started machine has its files, so the clear text of its agent's first secret is not needed any more.
             if done and after.state is State.STARTED:
                 await enrolment.forget_secret(tx, after)
@@ -272,7 +272,7 @@ class ComputeProvisioner:
         # instance in this list without a row belongs to no machine.
         listed = {instance.uuid: instance for instance in await provider.list()}
         self._listed = set(listed)
-        rows = await self._database.run(machinerows.provided, read_only=True)
+        rows = await self._database.run(tables.provided, read_only=True)
         self._schedule.has_instances = bool(rows or listed)
         unknown = {uuid: listed[uuid] for uuid in listed.keys() - rows.keys()}
         for uuid in unknown if await self._unknown.may_be_stopped(provider.name, unknown) else ():
@@ -283,20 +283,20 @@ class ComputeProvisioner:
             # its machine was already started at the previous sweep.
             missing = machine.is_for(provider.name) and uuid not in listed and uuid in self._seen_started
             if machine.state is State.STARTED and missing:
-                after = machines.lost(machine, LOST.format(machine.instance))
+                after = lifecycle.lost(machine, LOST.format(machine.instance))
                 if await self._write(machine, after):
                     self._counters["lost"] += 1
                     log.warning("machine %d is lost: %s", machine.number, after.reason)
             elif machine.state is State.LOST and uuid in listed:
-                await self._write(machine, machines.found(machine))
+                await self._write(machine, lifecycle.found(machine))
                 log.info("machine %d is no longer lost: %s runs", machine.number, machine.instance)
         self._seen_started = frozenset(uuid for uuid, machine in rows.items() if machine.state is State.STARTED)
         if self._machines[State.STOPPED] > 2 * self._pace.keep:
-            await self._database.run(lambda tx: machinerows.forget_stopped(tx, self._pace.keep))
+            await self._database.run(lambda tx: tables.forget_stopped(tx, self._pace.keep))
 
     async def _to_do(self) -> tuple[Machine, ...]:
         async def ask(tx: Transaction) -> tuple[tuple[Machine, ...], dict[State, int]]:
-            return await machinerows.to_do(tx), await machinerows.counted(tx)
+            return await tables.to_do(tx), await tables.counted(tx)
 
         todo, self._machines = await self._database.run(ask, read_only=True)
         self._waiting = len(todo)
@@ -305,19 +305,19 @@ class ComputeProvisioner:
     async def _let_wait(self, waiting: Iterable[Machine]) -> None:
         """Record in each machine's row that its provider is not set. Skip machines with a request in progress."""
         after = {
-            m: machines.waits(m, ANOTHER_PROVIDER.format(m.provider) if m.provider else NO_PROVIDER)
+            m: lifecycle.waits(m, ANOTHER_PROVIDER.format(m.provider) if m.provider else NO_PROVIDER)
             for m in waiting
             if m.uuid not in self._busy
         }
 
-        async def say(tx: Transaction) -> None:
+        async def record_reason(tx: Transaction) -> None:
             for machine in outdated:
-                await machinerows.replace(tx, machine, after[machine])
+                await tables.replace(tx, machine, after[machine])
 
         if outdated := [machine for machine in after if after[machine] != machine]:
-            await self._database.run(say)
+            await self._database.run(record_reason)
 
-    def _say_trouble(self, error: Exception) -> None:
+    def _log_trouble(self, error: Exception) -> None:
         reason = f"{type(error).__name__}: {error}"
         if reason != self._trouble:
             self._trouble = reason

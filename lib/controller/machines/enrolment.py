@@ -1,4 +1,4 @@
-"""Flow 3, hop 4: creates the first agent.conf of a new machine, with its first secret.
+"""Creates the first agent.conf of a new machine, with its first secret.
 
 The secret is created only once, in the transaction which records that the machine's start begins. If this start is
 repeated, the provider keeps the files of the first request, which contain the secret. The database keeps the clear text
@@ -17,22 +17,22 @@ from controller.api import passwords
 from controller.api.agent import agentconf
 from controller.api.certificate import ServerCertificate
 from controller.api.messages import Servers
-from controller.machines import agentsecrets, machinerows, machines
-from controller.machines.machines import Machine
-from controller.machines.provider import File
+from controller.machines import agentsecrets, lifecycle, tables
+from controller.machines.lifecycle import Machine
 from controller.node import Databases
+from controller.providers.interface import File
 from dbaccessor import errors
 from dbaccessor.conf import ControllerConf
 from dbaccessor.database.database import Transaction
 from dbaccessor.epoch import Epoch
 from dbaccessor.schema.namespaces import CONTROLLER
-from dbaccessor.tls import tlsfiles
-from dbaccessor.tls.tlscontext import Keyring
-from dbaccessor.tls.tlsfiles import BadCredentials
+from dbaccessor.tls import certfiles
+from dbaccessor.tls.certfiles import BadCredentials
+from dbaccessor.tls.handshake import Keyring
 
 
 def tag_of(machine: Machine) -> str:
-    return f"{machinerows.MACHINE_TAG}{machine.number}"
+    return f"{tables.MACHINE_TAG}{machine.number}"
 
 
 async def secret_of(tx: Transaction, machine: Machine) -> str:
@@ -53,10 +53,10 @@ async def forget_secret(tx: Transaction, machine: Machine) -> None:
 
 async def replace_secret(tx: Transaction, number: int, secret_hash: str) -> Machine:
     """Let this machine's agent log in only with the new secret from now on. Return the machine. Raises Refused."""
-    found = (await machinerows.of_numbers(tx, [number])).get(number)
+    found = (await tables.of_numbers(tx, [number])).get(number)
     if found is None:
         raise errors.Refused(f"there is no machine {number} in this model: `hactl machines` lists them")
-    if reason := machines.why_no_new_file(found):
+    if reason := lifecycle.why_no_new_file(found):
         raise errors.Refused(reason)
     await agentsecrets.set_secret(tx, tag_of(found), secret_hash)
     return found
@@ -110,7 +110,7 @@ class Enrolment:
         if conf.tls == "off":
             return None
         if self._certificate is None:
-            self._certificate = ServerCertificate(Keyring(self._state_dir / tlsfiles.DIRECTORY, conf.controller_id))
+            self._certificate = ServerCertificate(Keyring(self._state_dir / certfiles.DIRECTORY, conf.controller_id))
         try:
             cacert = self._certificate.authorities()
         except BadCredentials as error:

@@ -1,4 +1,4 @@
-"""Flow 2, hop 7: decides when a provisioner reads its model's machines, and when it asks the provider.
+"""Decides when a provisioner reads its model's machines, and when it asks the provider.
 
 A read of an idle model's database needs a new connection, and a controller may be responsible for a thousand models. So
 the reads become rarer the longer nothing changes. A change of the machines is announced, which wakes the provisioner.
@@ -13,7 +13,7 @@ import random
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
-from controller.machines.provider import Provider, ProviderError
+from controller.providers.interface import Provider, ProviderError
 from dbaccessor import errors
 
 log = logging.getLogger(__name__)

@@ -1,4 +1,4 @@
-"""Flow 2, hop 7: decides when the provisioner may stop instances that have no row in the table `machine`.
+"""Decides when the provisioner may stop instances that have no row in the table `machine`.
 
 `controller.machines.computeprovisioner` finds these instances, and stops them. After a restore, it first waits for a
 grace period, because the restore may have lost their rows.
@@ -10,8 +10,8 @@ import asyncio
 import logging
 from collections.abc import Callable
 
-from controller.machines import machinerows
-from controller.machines.provider import Instance
+from controller.machines import tables
+from controller.providers.interface import Instance
 from controller.transactor import Transactor
 
 log = logging.getLogger(__name__)
@@ -46,7 +46,7 @@ class UnknownInstances:
         epoch = self._epoch()
         if epoch <= 1:
             return True
-        if epoch <= await self._database.run(lambda tx: machinerows.swept_epoch(tx, provider), read_only=True):
+        if epoch <= await self._database.run(lambda tx: tables.swept_epoch(tx, provider), read_only=True):
             return True
         now = asyncio.get_running_loop().time()
         if self._not_trusted_until is None or self._not_trusted_until[0] != (provider, epoch):
@@ -57,6 +57,6 @@ class UnknownInstances:
                 log.warning(_SPARED, unknown[uuid].id, uuid, epoch, left)
             self.spared = unknown
             return False
-        await self._database.run(lambda tx: machinerows.note_swept(tx, provider, epoch))
+        await self._database.run(lambda tx: tables.note_swept(tx, provider, epoch))
         self.spared = {}
         return True

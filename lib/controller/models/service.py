@@ -10,9 +10,9 @@ import logging
 
 from controller import schema
 from controller.models import store
+from controller.models.listing import ModelList, Watched
 from controller.models.model import CONTROLLER as OWN_MODEL
 from controller.models.model import DEAD, Model, check_name, check_uuid, new_uuid
-from controller.models.modellist import ModelList, Watched
 from controller.node import Databases
 from controller.transactor import run_idempotent
 from dbaccessor import errors

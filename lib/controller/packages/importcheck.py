@@ -11,7 +11,7 @@ from pathlib import Path
 
 from controller import plugins
 from dbaccessor import errors
-from dbaccessor.plaintext import MOST_IN_REASON, plain
+from dbaccessor.plaintext import MAX_REASON_CHARACTERS, plain
 
 _LIMIT_SECONDS = 60.0
 _GROUPS = (plugins.MODEL_GROUP, plugins.CONTROLLER_GROUP)
@@ -37,7 +37,7 @@ async def check(folder: Path, *, needs_plugins: bool) -> None:
             raise errors.Refused(f"no wheel has an entry point in {' or '.join(_GROUPS)}")
     elif process.returncode:
         reason = said.decode(errors="replace") or f"the import ends its process with status {process.returncode}"
-        raise errors.Refused(plain(reason, MOST_IN_REASON))
+        raise errors.Refused(plain(reason, MAX_REASON_CHARACTERS))
 
 
 def main(folder: str) -> None:

@@ -81,12 +81,12 @@ class Installer(Poller):
             return Workers(note=f"went back from {rejection.release}: {rejection.reason}")
         return Workers()
 
-    async def look(self) -> bool:
+    async def poll(self) -> bool:
         rollout, now = await self._store.read(), asyncio.get_running_loop().time()
         if (rollout.turn, rollout.target) != (self._rollout.turn, self._rollout.target):
             self._turn_since = now
         self._rollout, target = rollout, rollout.target
-        self.look_seconds = _IDLE_POLL_SECONDS if rollout.turn is None else _BUSY_POLL_SECONDS
+        self.poll_seconds = _IDLE_POLL_SECONDS if rollout.turn is None else _BUSY_POLL_SECONDS
         if (trial := self._folder.trial) is not None:
             await self._judge(trial)
         elif rollout.turn not in (None, self._id):

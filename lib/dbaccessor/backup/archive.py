@@ -34,7 +34,7 @@ _CHECKSUM = "manifest.json.sha256"
 _FOLDER = "databases/"
 _SUFFIX = ".sqlite"
 _SCRATCH = Path("/var/tmp")
-_MOST_MANIFEST_BYTES = 16 << 20
+_MAX_MANIFEST_BYTES = 16 << 20
 
 
 class BadArchive(ValueError):
@@ -104,7 +104,7 @@ def unpack(path: Path, folder: Path | None, only: str | None = None) -> tuple[Ma
                 if content is None or member.name in texts or name in files:
                     raise BadArchive(f"{path} holds {member.name!r}, which no backup has")
                 if member.name in (_MANIFEST, _CHECKSUM):
-                    texts[member.name] = content.read(_MOST_MANIFEST_BYTES)
+                    texts[member.name] = content.read(_MAX_MANIFEST_BYTES)
                 elif member.name == f"{_FOLDER}{name}{_SUFFIX}" and statements.is_database_name(name):
                     files[name] = (folder or Path()) / f"{name}{_SUFFIX}"
                     is_wanted = folder is not None and only in (None, name)

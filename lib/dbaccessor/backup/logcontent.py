@@ -17,8 +17,8 @@ from typing import IO, Final
 
 from dbaccessor import errors
 from dbaccessor.dqlite import values
-from dbaccessor.dqlite.raft import raftfiles, snapshotfile
-from dbaccessor.dqlite.raft.raftfiles import WORD, Listing
+from dbaccessor.dqlite.raft import fileformat, snapshotfile
+from dbaccessor.dqlite.raft.fileformat import WORD, Listing
 from dbaccessor.schema.namespaces import CONTROLLER
 
 # A raft entry is a transaction if it is of the kind _COMMAND, and has the type _FRAMES in its first word.
@@ -118,7 +118,7 @@ def _transactions(directory: Path, listing: Listing) -> Iterator[tuple[int, byte
     """Yield the index and the content of each entry that is a transaction. Reads only closed segments."""
     for index, _, name in listing.closed:
         with (directory / name).open("rb", buffering=0) as file:
-            for batch in raftfiles.batches(file.fileno()):
+            for batch in fileformat.batches(file.fileno()):
                 for _, kind, size, offset in batch.entries:
                     if kind == _COMMAND and (entry := os.pread(file.fileno(), size, offset))[1] == _FRAMES:
                         yield index, entry

@@ -20,7 +20,7 @@ from dbaccessor.blocking.link import Link
 from dbaccessor.blocking.voters import Voters
 from dbaccessor.database import confirm, pool
 from dbaccessor.database.connectors import OutsideConnector
-from dbaccessor.database.dbmetrics import Namespace
+from dbaccessor.database.instruments import Namespace
 from dbaccessor.database.transaction import PULSE_SECONDS
 from dbaccessor.dqlite import connection, wire
 from dbaccessor.dqlite.results import Result

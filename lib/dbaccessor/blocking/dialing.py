@@ -8,7 +8,7 @@ from dbaccessor.network import dial, preamble
 from dbaccessor.network.dial import Caller, Dialer, DialError
 from dbaccessor.network.preamble import Answer, Purpose
 from dbaccessor.state.identity import controller_of
-from dbaccessor.tls.tlsfiles import BadCredentials
+from dbaccessor.tls.certfiles import BadCredentials
 
 
 def open_socket(dialer: Dialer, caller: Caller, name: str, purpose: Purpose, token: int = 0) -> socket.socket:

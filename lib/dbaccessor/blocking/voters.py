@@ -15,7 +15,7 @@ from dbaccessor.blocking.link import Link
 from dbaccessor.database import confirm
 from dbaccessor.network import raftterms
 from dbaccessor.network.dial import Dialer, DialError
-from dbaccessor.network.raftterms import Word
+from dbaccessor.network.raftterms import TermReport
 
 _DIAL_PAUSE_SECONDS = 0.1
 _PAUSE_AFTER_FAILURE_SECONDS = 1.0
@@ -49,7 +49,9 @@ class Poll:
         for voter in self._voters:
             try:
                 if self._asked:
-                    word = Word(*raftterms.ANSWER.unpack(dialing.read_exactly(voter.stream, raftterms.ANSWER.size)))
+                    word = TermReport(
+                        *raftterms.ANSWER.unpack(dialing.read_exactly(voter.stream, raftterms.ANSWER.size))
+                    )
                     if word.newest <= self._term:
                         confirmed.add(voter.name)
             except (OSError, EOFError):

@@ -1,4 +1,4 @@
-"""Flow 1, hop 7: confirms that the node that answered a read was still the leader at that time.
+"""Confirms that the node that answered a read was still the leader at that time.
 
 Dqlite reads without asking a quorum. So a leader that was paused and deposed returns old data, until it notices that it
 no longer leads. A write that changes no row has the same problem. Therefore a majority confirms each read: the node
@@ -25,14 +25,14 @@ from dbaccessor.database import retry
 from dbaccessor.database.connectors import Connector
 from dbaccessor.database.voterpoll import Follower, Round, Voter
 from dbaccessor.dqlite.connection import Connection, Member, Role
-from dbaccessor.network.raftterms import Word
+from dbaccessor.network.raftterms import TermReport
 from dbaccessor.state.identity import dqlite_id_of
 
 # How long to wait for the voters' terms after the node has answered.
 BESIDE_SECONDS = 0.05
 # Raft terms can confirm a leader only with at least this many voters. If one of two voters is removed, the other leads
 # alone and needs no acknowledgements, so no other node learns its new term.
-_FEWEST_VOTERS = 3
+_MIN_VOTERS = 3
 
 
 class LeaderLink(Protocol):
@@ -78,7 +78,7 @@ class Confirmer:
     def ask_beside(self, connection: LeaderLink) -> Round | None:
         """Return a Round that polls the voters while a read runs, or None if the read must be confirmed afterwards."""
         identity = self._check_identity()
-        known = self._led if len(self._voters) >= _FEWEST_VOTERS and connection.name == self._leader else 0
+        known = self._led if len(self._voters) >= _MIN_VOTERS and connection.name == self._leader else 0
         if not known or connection.dialled_as != identity:
             return None
         return self._round(known)
@@ -87,7 +87,7 @@ class Confirmer:
         """Return a Round in which a voter confirms the read if it has seen no term after `known`, the leader's term."""
         leader, own, now = self._leader, self._connector.own_name, asyncio.get_running_loop().time()
 
-        def judge(word: Word) -> bool:
+        def judge(word: TermReport) -> bool:
             if word.led > self._led and leader == self._leader and word.leader == dqlite_id_of(leader):
                 self._led = word.led  # For later reads. This read is still judged by `known`.
                 self._publish()
@@ -99,14 +99,14 @@ class Confirmer:
 
     async def is_confirmed(self, round_: Round | None, connection: Connection, members: tuple[Member, ...]) -> bool:
         """Return whether the round confirms the read that returned `members`. If not, call `confirm_read` next."""
-        confirmed = await self._hear(round_, connection, members)
+        confirmed = await self._collect(round_, connection, members)
         if confirmed:
             self._on_round("beside")
         return confirmed
 
-    async def _hear(self, round_: Round | None, connection: LeaderLink, members: tuple[Member, ...]) -> bool:
+    async def _collect(self, round_: Round | None, connection: LeaderLink, members: tuple[Member, ...]) -> bool:
         voters = _voters_among(members)
-        if round_ is not None and len(voters) >= _FEWEST_VOTERS:
+        if round_ is not None and len(voters) >= _MIN_VOTERS:
             await round_.outcome(BESIDE_SECONDS)
         if not is_majority(connection.name, round_.confirmed_by if round_ is not None else set(), members):
             return False
@@ -137,7 +137,7 @@ class Confirmer:
         """Do the part of `confirm` that sends nothing on `connection`. Raises NotReady."""
         if (round_ := self.ask_beside(connection)) is not None:
             round_.begin()
-        if not await self._hear(round_, connection, members):
+        if not await self._collect(round_, connection, members):
             await self._ask_followers(connection, _voters_among(members), deadline)
 
     async def confirm_read(
@@ -177,7 +177,7 @@ class Confirmer:
         if connection.dialled_as != self._connector.identity:
             raise errors.NotReady("the cluster's epoch changed while this was read")
         self._remember(leader, voters)
-        if not self._led and len(voters) >= _FEWEST_VOTERS:
+        if not self._led and len(voters) >= _MIN_VOTERS:
             self._round(0).begin()  # This confirms nothing, but it finds the leader's term for the next read.
 
     def close(self) -> None:
@@ -220,7 +220,7 @@ def is_majority(leader: str, confirmed_by: set[str], members: tuple[Member, ...]
     """Return whether a read is confirmed if these nodes have seen no term after one in which `leader` has led."""
     voters = _voters_among(members)
     needed = voters_needed(voters, leader)
-    return not needed or (len(voters) >= _FEWEST_VOTERS and len(confirmed_by & voters - {leader}) >= needed)
+    return not needed or (len(voters) >= _MIN_VOTERS and len(confirmed_by & voters - {leader}) >= needed)
 
 
 def _voters_among(members: tuple[Member, ...]) -> frozenset[str]:

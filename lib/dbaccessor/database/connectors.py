@@ -21,14 +21,14 @@ from dbaccessor.network.dial import AddressBook, Caller, Conversation, Dialer, D
 from dbaccessor.network.preamble import Answer
 from dbaccessor.network.raftterms import OwnTerms, RemoteTerms, Terms
 from dbaccessor.state.identity import Epoch, dqlite_id_of
-from dbaccessor.tls import tlscontext
+from dbaccessor.tls import handshake
 
 _OWN_SECONDS = 0.2
 _OTHER = "is of another cluster or epoch"
 # The pause between two rounds of questions. It grows, because an election that has taken long may take much longer.
 _PAUSE_SECONDS = 0.02
 _GROWTH = 1.05
-_LONGEST_PAUSE_SECONDS = 1.0
+_MAX_PAUSE_SECONDS = 1.0
 # Ask the local node this many times in each pause: it may be the first to know the leader, and asking it is cheap.
 _OWN_TIMES = 5
 # Under TLS, the connections of a search stay open this long. Every slow request begins a search, and a handshake with
@@ -55,7 +55,7 @@ class Connector:
     def _addresses_to_ask(self) -> Iterable[str]:
         raise NotImplementedError
 
-    def _objection(self, answer: Answer) -> str:
+    def _objection(self, answer: Answer) -> str | None:
         """Return why a controller's answer must be ignored, or "" if it is acceptable."""
         raise NotImplementedError
 
@@ -159,13 +159,13 @@ class Connector:
         due, pause = loop.time(), _PAUSE_SECONDS
         while True:
             if name := await self._ask_own():
-                self._tell(name)
+                self._notify(name)
             elif loop.time() >= due:
                 for ip in self._addresses_to_ask():
                     if ip not in self._tasks:
                         self._tasks[ip] = loop.create_task(self._ask(ip))
                 due = loop.time() + pause
-                pause = min(_GROWTH * pause, _LONGEST_PAUSE_SECONDS)
+                pause = min(_GROWTH * pause, _MAX_PAUSE_SECONDS)
             await asyncio.sleep(pause / _OWN_TIMES)
 
     async def _ask(self, ip: str) -> None:
@@ -177,12 +177,12 @@ class Connector:
             objection = self._objection(answer)
             self._problems[ip] = f"controller {answer.controller_id} {objection}" if objection else ""
             if answer.leading and not objection:
-                self._tell(answer.name)
+                self._notify(answer.name)
         except DialError as error:
             self._problems[ip] = str(error)
         del self._tasks[ip]
 
-    def _tell(self, name: str) -> None:
+    def _notify(self, name: str) -> None:
         news, self._news = self._news, asyncio.get_running_loop().create_future()
         news.set_result(name)
 
@@ -244,9 +244,9 @@ class MemberConnector(Connector):
         own = self._dialer.caller.controller_id
         return {ip for number, ip in self._dialer.book.addresses.items() if number != own}
 
-    def _objection(self, answer: Answer) -> str:
+    def _objection(self, answer: Answer) -> str | None:
         caller = self._dialer.caller
-        return "" if answer.cluster_uuid == caller.cluster_uuid and answer.epoch == caller.epoch else _OTHER
+        return None if answer.cluster_uuid == caller.cluster_uuid and answer.epoch == caller.epoch else _OTHER
 
 
 class OutsideConnector(Connector):
@@ -265,7 +265,7 @@ class OutsideConnector(Connector):
         addresses: Callable[[], Mapping[str, str]],
         port: int = 17666,
         cluster_uuid: str | None = None,
-        keyring: tlscontext.Keyring | None = None,
+        keyring: handshake.Keyring | None = None,
     ) -> None:
         super().__init__(Dialer(Caller(), AddressBook(port=port), timing.for_latency()))
         self._dialer.keyring = keyring
@@ -278,7 +278,7 @@ class OutsideConnector(Connector):
         self._dialer.book = AddressBook(port=self._dialer.book.port, addresses=addresses)
         return set(addresses.values())
 
-    def _objection(self, answer: Answer) -> str:
+    def _objection(self, answer: Answer) -> str | None:
         own, found = self._epoch, answer.epoch
         if found is None or (self._uuid is not None and answer.cluster_uuid != self._uuid):
             return _OTHER
@@ -292,4 +292,4 @@ class OutsideConnector(Connector):
         if answer.leading:
             self._uuid, self._epoch = answer.cluster_uuid, found
             self._dialer.caller = Caller(cluster_uuid=answer.cluster_uuid, epoch=found)
-        return ""
+        return None

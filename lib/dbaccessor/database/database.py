@@ -1,4 +1,4 @@
-"""Flow 1, hop 7: transactions and reads on one namespace (a Dqlite database), carried out by the leader.
+"""Transactions and reads on one namespace (a Dqlite database), carried out by the leader.
 
 Any controller can run a transaction: this module finds the leader. If an attempt has certainly changed nothing, it is
 repeated until the deadline (`dbaccessor.database.retry`). If a write may have happened, the call raises Indefinite:
@@ -20,11 +20,11 @@ from typing import Any, Literal, TypeVar
 
 from dbaccessor import errors
 from dbaccessor.database import pool, retry
+from dbaccessor.database.budget import ConnectionBudget
 from dbaccessor.database.confirm import Confirmer
 from dbaccessor.database.connectors import Connector
-from dbaccessor.database.crowd import Crowd
-from dbaccessor.database.dbmetrics import Namespace, Request
 from dbaccessor.database.groupcommit import Batch, GroupCommit
+from dbaccessor.database.instruments import Namespace, Request
 from dbaccessor.database.spool import Spool
 from dbaccessor.database.transaction import Transaction, before_commit
 from dbaccessor.database.watch import Watch
@@ -50,7 +50,7 @@ class Database:
     """One Dqlite database (a namespace). Its writing transactions run one after another, and its reads in parallel.
 
     The databases of a process share a `confirmer`. Without a `confirmer`, this database creates its own. `gate` is
-    called before a connection is opened, see `dbaccessor.database.pool`. Databases that share a `crowd` limit their
+    called before a connection is opened, see `dbaccessor.database.pool`. Databases that share a `budget` limit their
     connections together.
     """
 
@@ -60,16 +60,16 @@ class Database:
         name: str,
         confirmer: Confirmer | None = None,
         gate: pool.Gate | None = None,
-        crowd: Crowd | None = None,
+        budget: ConnectionBudget | None = None,
     ) -> None:
         self.name = name
         self._confirmer = Confirmer(connector) if confirmer is None else confirmer
         self._owns_confirmer = confirmer is None
-        self._writers = pool.Pool(connector, name, _WRITERS, "transactions", gate, crowd)
-        self._readers = pool.Pool(connector, name, _READERS, "reads", gate, crowd, read_only=True)
+        self._writers = pool.Pool(connector, name, _WRITERS, "transactions", gate, budget)
+        self._readers = pool.Pool(connector, name, _READERS, "reads", gate, budget, read_only=True)
         self._connector = connector
         self._gate = gate
-        self._crowd = crowd
+        self._budget = budget
         self._committers: list[GroupCommit] = []
         self._measured = self._writers.measured
         self.waiting_patches: dict[int, str] = {}
@@ -287,7 +287,7 @@ class Database:
 
     def group_commit(self, batch: Batch) -> GroupCommit:
         """Return a committer that combines many small writes in one transaction (`dbaccessor.database.groupcommit`)."""
-        connections = pool.Pool(self._connector, self.name, 1, "batches", self._gate, self._crowd)
+        connections = pool.Pool(self._connector, self.name, 1, "batches", self._gate, self._budget)
         connections.measured = self._measured
         self._committers.append(GroupCommit(connections, self._confirmer, batch))
         return self._committers[-1]

@@ -26,7 +26,7 @@ import msgspec
 from dbaccessor import errors
 from dbaccessor.database import retry
 from dbaccessor.database.confirm import Confirmer
-from dbaccessor.database.dbmetrics import Request
+from dbaccessor.database.instruments import Request
 from dbaccessor.database.pool import Pool
 from dbaccessor.dqlite import parameters, statements
 from dbaccessor.dqlite.connection import Connection

@@ -11,9 +11,9 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from dbaccessor import errors
-from dbaccessor.database import dbmetrics, retry
+from dbaccessor.database import instruments, retry
+from dbaccessor.database.budget import ConnectionBudget
 from dbaccessor.database.connectors import Connector
-from dbaccessor.database.crowd import Crowd
 from dbaccessor.dqlite.connection import Connection
 
 MAX_WAITING = 256
@@ -37,7 +37,7 @@ Gate = Callable[[float], Awaitable[None]]
 class Pool:
     """Keeps at most `size` connections to the database `name`. `what` is a noun for error messages, such as "reads".
 
-    The pools that share a `crowd` also have common limits. If the users never write, set `read_only`: the node then
+    The pools that share a `budget` also have common limits. If the users never write, set `read_only`: the node then
     interrupts a query whose user has given up.
     """
 
@@ -48,12 +48,12 @@ class Pool:
         size: int,
         what: str,
         gate: Gate | None = None,
-        crowd: Crowd | None = None,
+        budget: ConnectionBudget | None = None,
         *,
         read_only: bool = False,
     ) -> None:
         self._connector = connector
-        self._crowd = crowd or Crowd()
+        self._budget = budget or ConnectionBudget()
         self._gate = gate
         self._name = name
         self._what = what
@@ -65,7 +65,7 @@ class Pool:
         self._suspicions: dict[Connection, asyncio.Task[None]] = {}
         self._loop: asyncio.AbstractEventLoop | None = None
         self.closed = False
-        self.measured = dbmetrics.Namespace()  # Metrics that are not exported. `Database.measure` replaces them.
+        self.measured = instruments.Namespace()  # Metrics that are not exported. `Database.measure` replaces them.
 
     def deadline(self, seconds: float) -> float:
         """Return the event loop's time `seconds` from now.
@@ -105,7 +105,7 @@ class Pool:
         """Return an idle connection, or a new one with the database open. Raises NotReady or NotLeader."""
         while self._idle:
             connection, since = self._idle.pop()
-            self._crowd.remove_idle(connection)
+            self._budget.remove_idle(connection)
             fresh = asyncio.get_running_loop().time() - since <= IDLE_SECONDS
             ours = connection.dialled_as == self._connector.identity
             if fresh and connection.usable and ours and connection.name not in self._connector.silent_nodes:
@@ -120,7 +120,7 @@ class Pool:
             )
         if self._gate is not None:
             await self._gate(deadline)
-        connection = await self._crowd.dial(self._connector, deadline)
+        connection = await self._budget.dial(self._connector, deadline)
         connection.on_slow = lambda: self._suspect(connection)
         try:
             await connection.open_database(self._name, deadline_seconds=retry.left(deadline))
@@ -140,7 +140,7 @@ class Pool:
         if connection.usable and not self.closed:
             loop = asyncio.get_running_loop()
             self._idle.append((connection, loop.time()))
-            self._crowd.add_idle(connection, self._close_oldest)
+            self._budget.add_idle(connection, self._close_oldest)
             if self._ageing is None:
                 self._ageing = loop.call_later(IDLE_SECONDS, self._close_old)
         else:
@@ -179,7 +179,7 @@ class Pool:
 
     def _close_oldest(self) -> None:
         connection, _ = self._idle.pop(0)
-        self._crowd.remove_idle(connection)
+        self._budget.remove_idle(connection)
         connection.close()
 
     def _close_old(self) -> None:

@@ -19,7 +19,7 @@ _T = TypeVar("_T")
 
 # Pauses between two attempts. They are long enough to add little load to an election, but shorter than a failover.
 FIRST_PAUSE_SECONDS = 0.005
-LONGEST_PAUSE_SECONDS = 0.05
+MAX_PAUSE_SECONDS = 0.05
 
 
 def left(deadline: float) -> float:
@@ -42,7 +42,7 @@ def pauses() -> Iterator[float]:
     pause = FIRST_PAUSE_SECONDS
     while True:
         yield pause * random.uniform(0.5, 1.5)
-        pause = min(2 * pause, LONGEST_PAUSE_SECONDS)
+        pause = min(2 * pause, MAX_PAUSE_SECONDS)
 
 
 async def until_done(attempt: Callable[[], Awaitable[_T]], deadline: float, given_up: Callable[[], bool]) -> _T:

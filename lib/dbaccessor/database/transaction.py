@@ -1,4 +1,4 @@
-"""Flow 1, hop 7: one transaction, from the statement after BEGIN to COMMIT or ROLLBACK.
+"""One transaction, from the statement after BEGIN to COMMIT or ROLLBACK.
 
 Before COMMIT, other voters confirm that the node still leads (`dbaccessor.database.confirm`). Otherwise the transaction
 may have read old data from a leader that was paused and replaced. Writers need this too: a COMMIT that changes no page

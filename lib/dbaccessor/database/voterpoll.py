@@ -1,4 +1,4 @@
-"""Flow 1, hop 7: sends the questions of `database.confirm` to other voters, over one open connection to each.
+"""Sends the questions of `database.confirm` to other voters, over one open connection to each.
 
 A voter gets only one question at a time. The answer serves every reader that was waiting when the question was sent.
 For each read, a Round first asks only as many voters as must confirm the read. It asks all others as soon as one of the
@@ -14,7 +14,7 @@ from dbaccessor import errors
 from dbaccessor.database.connectors import Connector
 from dbaccessor.database.sharedquery import SharedQuery
 from dbaccessor.dqlite.connection import Connection
-from dbaccessor.network.raftterms import OwnTerms, RemoteTerms, Word
+from dbaccessor.network.raftterms import OwnTerms, RemoteTerms, TermReport
 
 # Time limits for an answer and for a new connection. A running voter answers in less than a millisecond. A voter that
 # does not answer must not make readers wait long.
@@ -78,7 +78,7 @@ class Follower:
 class Round:
     """Asks voters for their terms, until `needed` of them confirm one read. `judge` examines each answer."""
 
-    def __init__(self, voters: Sequence[Voter], needed: int, judge: Callable[[Word], bool]) -> None:
+    def __init__(self, voters: Sequence[Voter], needed: int, judge: Callable[[TermReport], bool]) -> None:
         self.confirmed_by: set[str] = set()
         self._needed = needed
         self._judge = judge
@@ -108,7 +108,7 @@ class Round:
             for timer in timers:
                 timer.cancel()
 
-    def heard(self, voter: Voter, word: Word | None) -> None:
+    def record(self, voter: Voter, word: TermReport | None) -> None:
         """Record one voter's answer. `word` is None if the voter could not be reached, or did not answer."""
         self._asked.discard(voter)
         if word is not None and self._judge(word):
@@ -162,16 +162,16 @@ class Voter:
 
     def _send(self) -> None:
         self._asked, self._waiting = self._waiting, []
-        if self._link is None or not self._link.ask(self._hear, deadline_seconds=_QUESTION_SECONDS):
-            self._hear(None)
+        if self._link is None or not self._link.ask(self._on_report, deadline_seconds=_QUESTION_SECONDS):
+            self._on_report(None)
 
-    def _hear(self, word: Word | None) -> None:
+    def _on_report(self, word: TermReport | None) -> None:
         if word is None and self._loop.time() >= self._open_from:
             self._open_from = self._loop.time() + _PAUSE_SECONDS
             self._opening = self._loop.create_task(self._open())
         asked, self._asked = self._asked, []
         for round_ in asked:
-            round_.heard(self, word)
+            round_.record(self, word)
         if self._waiting:
             self._send()
 
@@ -182,4 +182,4 @@ class Voter:
         try:
             self._link = await self._connector.to_terms(self.name, deadline=self._loop.time() + _DIAL_SECONDS)
         except (errors.DbAccessorError, OSError):
-            pass  # `_hear` tries again later. Until then, this voter counts as not answering.
+            pass  # `_on_report` tries again later. Until then, this voter counts as not answering.

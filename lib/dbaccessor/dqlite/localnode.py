@@ -13,7 +13,7 @@ import msgspec
 
 from dbaccessor import errors
 from dbaccessor.dqlite import connection as dqlite_connection
-from dbaccessor.dqlite.raft import raftrequests
+from dbaccessor.dqlite.raft import requests
 
 # If no answer comes for this long, ask again on another connection.
 _ANSWER_SECONDS = 3.0
@@ -114,7 +114,7 @@ class LocalNode:
     async def send_as(self, member: MemberFact, message: bytes) -> None:
         """Send a raft message to the node, in the name of another member. Raises OSError."""
         with closing(await open_socket(self.dqlite_id)) as stream:
-            greeting = raftrequests.introduction(member.dqlite_id, member.name)
+            greeting = requests.introduction(member.dqlite_id, member.name)
             await asyncio.get_running_loop().sock_sendall(stream, greeting + message)
 
     def close(self) -> None:

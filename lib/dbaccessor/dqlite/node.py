@@ -18,9 +18,9 @@ from typing import Any, Final
 
 from dbaccessor import errors, timing
 from dbaccessor.dqlite import native
-from dbaccessor.dqlite.raft import raftfiles, raftlog, snapshotfile
-from dbaccessor.dqlite.raft.raftfiles import Listing
-from dbaccessor.dqlite.raft.raftlog import LastEntry
+from dbaccessor.dqlite.raft import disklog, fileformat, snapshotfile
+from dbaccessor.dqlite.raft.disklog import LastEntry
+from dbaccessor.dqlite.raft.fileformat import Listing
 from dbaccessor.dqlite.workarounds import nodehandle
 
 log = logging.getLogger(__name__)
@@ -36,7 +36,7 @@ _KEPT_TRANSACTIONS: Final = 8192
 
 def new_id() -> int:
     """Return a random Dqlite id, never one that founds a cluster."""
-    while (candidate := secrets.randbelow(nodehandle.LARGEST_ID) + 1) in FOUNDING_IDS:
+    while (candidate := secrets.randbelow(nodehandle.MAX_ID) + 1) in FOUNDING_IDS:
         pass
     return candidate
 
@@ -88,7 +88,7 @@ class Node:
         handle = nodehandle.create(library, self.dqlite_id, self.name, self.directory)
         try:
             # Read the term while the files do not change: no other node holds the lock, and this one has not started.
-            self.stored_term = raftlog.stored_term(self.directory)
+            self.stored_term = disklog.stored_term(self.directory)
             code = c.dqlite_node_set_bind_address(handle, self.bind_address.encode())
             nodehandle.check(library, handle, f"binding {self.name} to {self.bind_address}", code, passes=True)
             for operation, code in self._configure(handle):
@@ -159,15 +159,15 @@ def _check_files(directory: Path, operation: str, dqlite_id: int) -> None:
     """
     with nodehandle.locked(directory):
         try:
-            hazard = raftlog.hazard(directory)
-        except raftfiles.UnknownFormat as error:
+            hazard = disklog.hazard(directory)
+        except fileformat.UnknownFormat as error:
             hazard = str(error)
         except OSError:
             hazard = ""  # Go on: the library will meet the same error, and can tell whether the data caused it.
         if hazard:
             raise errors.Refused(f"{operation}: {hazard}")
         try:
-            raftlog.keep_one_vote(directory, dqlite_id)
+            disklog.keep_one_vote(directory, dqlite_id)
         except OSError as error:
             raise errors.NotReady(f"{operation}: no access to the node's vote: {error.strerror or error}") from error
 

@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from dbaccessor import files
-from dbaccessor.dqlite.raft import raftfiles
+from dbaccessor.dqlite.raft import fileformat
 
 _WORD32, _WORD64 = 2**32 - 1, 2**64 - 1
 
@@ -28,7 +28,7 @@ _GENERATION = "g"
 
 def has_data(directory: Path) -> bool:
     """Return whether a node has ever written here. Only raft's files count, not the lock file or `identity`."""
-    return any(map(raftfiles.is_raft_file, raftfiles.names(directory)))
+    return any(map(fileformat.is_raft_file, fileformat.names(directory)))
 
 
 def fingerprint(directory: Path) -> str:
@@ -48,16 +48,16 @@ def fingerprint(directory: Path) -> str:
     return f"0-{inode:x}" if generation is None else f"{_GENERATION}{generation:x}-{inode:x}"
 
 
-def same_directory(before: str, now: str) -> bool:
+def same_directory(before: str, current: str) -> bool:
     """Return whether a stored and a current fingerprint belong to the same directory, as far as can be told.
 
     The inode numbers must be equal, and so must the file system's id if one was stored. Inode generations are compared
     only if both fingerprints have one. A device number, which earlier versions stored, is ignored: it can change.
     """
-    if before == now:
+    if before == current:
         return True
     kept, _, inode = before.rpartition("-")
-    found, _, inode_now = now.rpartition("-")
+    found, _, inode_now = current.rpartition("-")
     if inode != inode_now:
         return False
     if kept.startswith(_GENERATION):
@@ -104,7 +104,7 @@ def put_aside(directory: Path, into: Path, reason: str) -> Path:
 
 def sums(directory: Path) -> dict[str, str]:
     found = {}
-    for name in filter(raftfiles.is_raft_file, raftfiles.names(directory)):
+    for name in filter(fileformat.is_raft_file, fileformat.names(directory)):
         with (directory / name).open("rb") as file:
             found[name] = hashlib.file_digest(file, "sha256").hexdigest()
     return found
@@ -122,7 +122,7 @@ def parse_sums(text: bytes) -> dict[str, str]:
 
 def copy_data(source: Path, target: Path) -> None:
     """Copy the raft files of a stopped node to `target`, durably. Raises OSError."""
-    for name in filter(raftfiles.is_raft_file, raftfiles.names(source)):
+    for name in filter(fileformat.is_raft_file, fileformat.names(source)):
         shutil.copyfile(source / name, target / name)
     sync_tree(target)
 

@@ -25,7 +25,7 @@ from dbaccessor.dqlite.workarounds.widerows import Width
 _DATABASE: Final = re.compile(r"(?!.*-(?:journal|shm|wal)$)[A-Za-z0-9][A-Za-z0-9._-]{0,127}", re.IGNORECASE)
 MAX_SQL_BYTES = 1_000_000  # SQLITE_MAX_SQL_LENGTH
 # Programs repeat their statements. The result of `_read` is cached for statements of up to this many characters.
-_LONGEST_KNOWN = 2000
+_MAX_KNOWN = 2000
 
 
 class Kind(enum.Enum):
@@ -95,7 +95,7 @@ def is_database_name(name: str) -> bool:
 
 def read(sql: str) -> Statement:
     """Check the statement, and return its description. Raises Refused with the reason."""
-    return _read_known(sql) if len(sql) <= _LONGEST_KNOWN else _read(sql)
+    return _read_known(sql) if len(sql) <= _MAX_KNOWN else _read(sql)
 
 
 def check(sql: str, params: Parameters = ()) -> Statement:

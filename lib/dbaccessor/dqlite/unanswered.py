@@ -15,7 +15,7 @@ _FAILURE = 0
 _MORE = 0xEE
 
 
-class Owed:
+class PendingResponses:
     """Follows the requests and responses on one connection of a client. `clock` is the event loop's."""
 
     def __init__(self, clock: Callable[[], float]) -> None:

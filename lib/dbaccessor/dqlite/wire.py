@@ -31,7 +31,7 @@ HEADER: Final = struct.Struct("<IBBH")
 _ROWS_DONE: Final = b"\xff" * WORD
 _ROWS_MORE: Final = b"\xee" * WORD
 
-_LONGEST_KNOWN = 4096  # Encoded statements are cached only up to this many characters.
+_MAX_KNOWN = 4096  # Encoded statements are cached only up to this many characters.
 # A request with more parameters than this uses schema 1, which stores their count in four bytes instead of one.
 _MAX_SHORT_PARAMETERS = 255
 
@@ -126,7 +126,7 @@ Response = Failure | Server | Members | Result | RowsPart | Empty
 def encode(request: Request) -> bytes:
     """Return the bytes of a request. Raises ProtocolError if a value cannot be sent or the request is too large."""
     last = request.fields[-1]  # If a request has a statement, it is the last field.
-    known = isinstance(last, str) and len(last) <= _LONGEST_KNOWN
+    known = isinstance(last, str) and len(last) <= _MAX_KNOWN
     body = (_known_fields if known else _encode_fields)(*request.fields)
     schema = 0
     if request.parameters:

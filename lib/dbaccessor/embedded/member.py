@@ -84,7 +84,7 @@ class Member:
         self._thread.join(_STOP_SECONDS)
 
     def _host(self) -> None:
-        possessions = forks.Possessions((self._state_dir / _LOCK,), self._settings.port)
+        possessions = forks.NodeResources((self._state_dir / _LOCK,), self._settings.port)
         try:
             with forks.withholding(lambda: possessions), contextlib.suppress(asyncio.CancelledError):
                 self._loop.run_until_complete(self._task)

@@ -11,8 +11,8 @@ from typing import TypedDict, Unpack
 
 from dbaccessor import conf, errors, ownconf, timing
 from dbaccessor.database.connectors import OutsideConnector
-from dbaccessor.tls import tlsfiles
-from dbaccessor.tls.tlscontext import Keyring
+from dbaccessor.tls import certfiles
+from dbaccessor.tls.handshake import Keyring
 
 Location = str | os.PathLike[str]
 # IP addresses, which then also are the members' ids, or an address for each id. Text has commas between the entries.
@@ -55,7 +55,7 @@ class Settings:
 
     @property
     def keyring(self) -> Keyring | None:
-        folder = self.directory / tlsfiles.DIRECTORY if self.directory and self.secret else self.tls
+        folder = self.directory / certfiles.DIRECTORY if self.directory and self.secret else self.tls
         return None if folder is None else Keyring(folder)
 
     def connector(self) -> OutsideConnector:
@@ -71,7 +71,7 @@ class Settings:
             reader.read()
             return (reader.conf or first).db_bind_addresses
 
-        keyring = None if first.tls == "off" else Keyring(self.directory / tlsfiles.DIRECTORY)
+        keyring = None if first.tls == "off" else Keyring(self.directory / certfiles.DIRECTORY)
         return OutsideConnector(addresses, first.dqlite_port, first.cluster_uuid or None, keyring)
 
     def write_conf(self, state_dir: Path, *, found: bool) -> None:

@@ -49,7 +49,7 @@ class ClusterView:
             return ""
         if self.probe.leader or self.own_role == "voter":
             return self.probe.leader
-        word = self.leaders_word
+        word = self.leader_answer
         return word.name if word is not None and self._is_in(word) else ""
 
     @property
@@ -76,7 +76,7 @@ class ClusterView:
     @property
     def roles(self) -> RolesReport:
         """Return what the leader reports about the members. It is empty without a leader that makes such a report."""
-        answer = self.own if self.leading else self.leaders_word
+        answer = self.own if self.leading else self.leader_answer
         return (answer.roles if answer is not None else None) or RolesReport()
 
     @property
@@ -109,7 +109,7 @@ class ClusterView:
     @property
     def removed(self) -> bool:
         """Return whether a leader says that this node is not a member."""
-        return self.leaders_word is not None and not self._is_in(self.leaders_word)
+        return self.leader_answer is not None and not self._is_in(self.leader_answer)
 
     @cached_property
     def members(self) -> tuple[Member, ...]:
@@ -117,8 +117,8 @@ class ClusterView:
 
         A spare has no log, so without the leader it knows no members.
         """
-        if self.leaders_word is not None:
-            return members_of(self.leaders_word.members)
+        if self.leader_answer is not None:
+            return members_of(self.leader_answer.members)
         return members_of(self.probe.members) if self.probe is not None else ()
 
     @property
@@ -141,7 +141,7 @@ class ClusterView:
         return self.remembered_role
 
     @cached_property
-    def leaders_word(self) -> Answer | None:
+    def leader_answer(self) -> Answer | None:
         """Return the answer of the controller that leads this cluster. Return None if no other controller leads."""
         own, following = self.identity, self.probe.leader if self.probe is not None else ""
         if own is None or self.leading:

@@ -22,7 +22,7 @@ from dbaccessor.database.connectors import Connector
 from dbaccessor.dqlite import quorum
 from dbaccessor.dqlite.connection import Role
 from dbaccessor.dqlite.localnode import LocalNode
-from dbaccessor.dqlite.raft import raftlog
+from dbaccessor.dqlite.raft import disklog
 from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.member.executor import Executor
 from dbaccessor.member.monitor import Monitor
@@ -89,7 +89,7 @@ class Commands:
             await self.own.stop()
             if ran:
                 # Record where the closed segments of the log end, so that the next start notices a missing segment.
-                self.roster.known.save(closed=raftlog.closed_until(self.store.data_dir))
+                self.roster.known.save(closed=disklog.closed_until(self.store.data_dir))
             self.monitor.publish()
 
     async def finish(self) -> None:
@@ -144,7 +144,7 @@ class Commands:
     async def rebuild(self, force: bool) -> Outcome:
         """Make this node the only member, because an operator asks for it. The others join again."""
         async with self.acting:
-            cluster_view = await self.monitor.look()
+            cluster_view = await self.monitor.poll()
             problem, remedy = self.monitor.connection_problem()
             if problem and not force:
                 # A local connection problem can make running controllers seem down. So always require force here.
@@ -176,11 +176,11 @@ class Commands:
             return Outcome(False, f"{error}; this process ends, and the next one goes on")
         except (errors.DbAccessorError, OSError) as error:
             problem = f"{type(error).__name__}: {error}"
-            now = self.monitor.identity
-            if before is None or now is None or now.epoch == before.epoch:
+            current = self.monitor.identity
+            if before is None or current is None or current.epoch == before.epoch:
                 return Outcome(False, problem)
             # Report success despite the error: the new epoch is saved for good, and the worker will start the node.
-            return Outcome(True, f"{done} (epoch {now.epoch}), but it does not run yet: {problem}; see its status")
+            return Outcome(True, f"{done} (epoch {current.epoch}), but it does not run yet: {problem}; see its status")
         return Outcome(True, done)
 
     async def switch_over(self, target: str | None = None) -> Outcome:
@@ -191,38 +191,43 @@ class Commands:
         try:
             if target is not None:
                 return await self._switch_to(target)
-            heir = await self.give_leadership_away()
+            successor = await self.give_leadership_away()
         except (errors.DbAccessorError, OSError) as error:
             return Outcome(False, f"leadership was not handed over: {error}")
-        return Outcome(bool(heir), f"{heir} leads now" if heir else "no other voter could keep the leadership")
+        return Outcome(
+            bool(successor), f"{successor} leads now" if successor else "no other voter could keep the leadership"
+        )
 
     async def _switch_to(self, target: str) -> Outcome:
         view, units = self.monitor.cluster_view(), self.roster.conf.units if self.roster.conf is not None else {}
         members = {controller_of(member.name): member for member in view.members}
-        heir = members.get(next((i for i, unit in units.items() if unit == target), target))
+        successor = members.get(next((i for i, unit in units.items() if unit == target), target))
         if not view.leader:
             return Outcome(False, "the cluster has no leader: see `hactl status`")
-        if heir is not None and heir.name == view.leader:
-            return Outcome(True, f"{heir.name} leads already")
+        if successor is not None and successor.name == view.leader:
+            return Outcome(True, f"{successor.name} leads already")
         sound = view.alive - view.ailing.keys()
         fit = {i: m for i, m in members.items() if m.role is Role.VOTER and m.dqlite_id in sound}
-        if heir is None or heir not in fit.values():
+        if successor is None or successor not in fit.values():
             choices = ", ".join(units.get(i, i) for i in naturalorder.sort(fit))
             return Outcome(False, f"{target} is no sound voter of this cluster; choose one of {choices}")
         deadline = asyncio.get_running_loop().time() + _PATIENCE_SECONDS
         with closing(await self.connector.to_member(view.leader, deadline=deadline)) as connection:
-            log.info("handing leadership to %s", heir.name)
-            await connection.transfer(heir.dqlite_id)
-        return Outcome(True, f"{heir.name} leads now")
+            log.info("handing leadership to %s", successor.name)
+            await connection.transfer(successor.dqlite_id)
+        return Outcome(True, f"{successor.name} leads now")
 
-    async def give_leadership_away(self) -> str:
-        """Hand leadership over. Return the new leader, "" if none could keep it. Raises DbAccessorError or OSError."""
+    async def give_leadership_away(self) -> str | None:
+        """Hand leadership over.
+
+        Return the new leader, None if none could keep it. Raises DbAccessorError or OSError.
+        """
         identity, local, cluster_view = self.monitor.identity, self.own.local, self.monitor.cluster_view()
         if identity is None or local is None or self.departure.stopping:
-            return ""
+            return None
         if not quorum.has_quorum(cluster_view.members, cluster_view.alive - {identity.dqlite_id, *cluster_view.ailing}):
             # The others have no quorum without this node, which is usually about to stop.
-            return ""
+            return None
         return await hand_leadership_over(identity, local, cluster_view)
 
     async def restart_node(self) -> None:
@@ -232,7 +237,7 @@ class Commands:
             # run until the leader has removed it.
             if self.departure.stopping or self.departure.leaving:
                 return
-            view = self.monitor.view(await self.monitor.look(), self.executor.damage)
+            view = self.monitor.view(await self.monitor.poll(), self.executor.damage)
             problem = self.monitor.connection_problem()[0] or restart_problem(view)
             if problem:
                 raise errors.NotReady(f"the node would not be started again: {problem}")
@@ -265,7 +270,7 @@ class Commands:
                 return "too-late"
             await asyncio.sleep(_PAUSE_SECONDS)
             await self.peers.round()
-            await self.own.look()
+            await self.own.poll()
         return "done"
 
 
@@ -273,7 +278,7 @@ def _can_be_replaced(view: ClusterView) -> bool:
     """Return whether enough sound members stay to be the voters, and whether their leader promotes on request."""
     answers = (view.running.get(member.dqlite_id) for member in view.members)
     staying = [answer for answer in answers if answer is not None and not (answer.retiring or answer.ailing)]
-    earlier_version = view.leaders_word is not None and view.leaders_word.roles is None
+    earlier_version = view.leader_answer is not None and view.leader_answer.roles is None
     return len(staying) >= quorum.VOTERS and quorum.has_quorum(view.members, view.alive) and not earlier_version
 
 
@@ -317,19 +322,23 @@ async def request_removal(
             await asyncio.sleep(_PAUSE_SECONDS)
 
 
-async def hand_leadership_over(identity: Identity, local: LocalNode, cluster_view: ClusterView) -> str:
-    """Transfer leadership to a voter that answers, and return its name or "". Raises DbAccessorError or OSError.
+async def hand_leadership_over(identity: Identity, local: LocalNode, cluster_view: ClusterView) -> str | None:
+    """Transfer leadership to a voter that answers, and return its name or None. Raises DbAccessorError or OSError.
 
     Prefer a sound voter that stays. Among equals the choice is random: otherwise two nodes that leave at the same time
     could hand leadership to each other forever.
     """
     with closing(await local.connect(1.0)) as connection:
-        heirs = [m for m in await connection.cluster() if m.role is Role.VOTER and m.dqlite_id != identity.dqlite_id]
-        heirs = [m for m in heirs if m.dqlite_id in cluster_view.alive]
-        if not heirs:
-            return ""
-        fit = [m for m in heirs if m.dqlite_id not in cluster_view.ailing]
-        heir = random.choice([m for m in fit if not cluster_view.running[m.dqlite_id].retiring] or fit or heirs)
-        log.info("handing leadership to %s", heir.name)
-        await connection.transfer(heir.dqlite_id)
-        return heir.name
+        successors = [
+            m for m in await connection.cluster() if m.role is Role.VOTER and m.dqlite_id != identity.dqlite_id
+        ]
+        successors = [m for m in successors if m.dqlite_id in cluster_view.alive]
+        if not successors:
+            return None
+        fit = [m for m in successors if m.dqlite_id not in cluster_view.ailing]
+        successor = random.choice(
+            [m for m in fit if not cluster_view.running[m.dqlite_id].retiring] or fit or successors
+        )
+        log.info("handing leadership to %s", successor.name)
+        await connection.transfer(successor.dqlite_id)
+        return successor.name

@@ -1,4 +1,4 @@
-"""Flow 1, hop 6: carries out the Action that `decide` returns, such as making this node the only member.
+"""Carries out the Action that `decide` returns, such as making this node the only member.
 
 An Action changes the node, its data or its identity.
 
@@ -20,12 +20,12 @@ from dbaccessor import errors
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite import node as dqlite_node
 from dbaccessor.dqlite import nodedir
-from dbaccessor.dqlite.raft import raftlog
+from dbaccessor.dqlite.raft import disklog
 from dbaccessor.dqlite.workarounds import datacopy, newterm
 from dbaccessor.member.leaderproof import LeaderProof
-from dbaccessor.member.memberrecords import MemberRecords
 from dbaccessor.member.monitor import Monitor
 from dbaccessor.member.ownnode import OwnNode
+from dbaccessor.member.records import MemberRecords
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure, StatusRecord
 from dbaccessor.network.dial import RefusedByPeer
@@ -187,11 +187,11 @@ class Executor:
         try:
             reader, writer = await self.presence.dialer.open_stream(leader, "copy")
             try:
-                if not await datacopy.fetch(reader, staging, show, least_bytes=datacopy.LEAST_BYTES):
+                if not await datacopy.fetch(reader, staging, show, min_bytes=datacopy.MIN_BYTES):
                     return identity
             finally:
                 writer.transport.abort()
-            copied = await _finish_in_thread(raftlog.cut, staging)
+            copied = await _finish_in_thread(disklog.cut, staging)
             if copied.damage:
                 raise errors.NotReady(f"the copy of {leader}'s data is not complete: {copied.damage}")
             renewed = msgspec.structs.replace(identity, dqlite_id=dqlite_node.new_id(), state="joining")
@@ -299,7 +299,7 @@ class Executor:
 
     def _wait_for_room(self) -> None:
         """Raise NotReady while the disk is too full to retry a start: libdqlite leaks descriptors at each failure."""
-        self.disk.look()
+        self.disk.poll()
         if self.disk.problem:
             raise errors.NotReady(f"{self._refused_without_room}; {self.disk.problem}")
         self._refused_without_room = ""

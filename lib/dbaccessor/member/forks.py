@@ -25,18 +25,18 @@ _SO_PEERNAME: Final = 28
 
 
 @dataclass(frozen=True)
-class Possessions:
+class NodeResources:
     """The files and folders that belong to a node, and the TCP port on which the members listen."""
 
     paths: tuple[Path, ...]
     port: int
 
 
-_nodes: list[Callable[[], Possessions]] = []
+_nodes: list[Callable[[], NodeResources]] = []
 
 
 @contextlib.contextmanager
-def withholding(possessions: Callable[[], Possessions]) -> Iterator[None]:
+def withholding(possessions: Callable[[], NodeResources]) -> Iterator[None]:
     """While the block runs, each forked child gives up the descriptors of this node at once."""
     _nodes.append(possessions)
     try:

@@ -15,7 +15,7 @@ from pathlib import Path
 from dbaccessor import errors
 from dbaccessor.database import retry
 from dbaccessor.database.connectors import Connector
-from dbaccessor.dqlite.raft import logcomparison, raftmembers
+from dbaccessor.dqlite.raft import logcomparison, membership
 from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.member.peerwatch import PeerWatch
 from dbaccessor.network import admission
@@ -47,26 +47,26 @@ class LeaderProof:
             if not (isinstance(refusal, RefusedByPeer) and admission.is_expelled(me, refusal.answer)):
                 raise
 
-    async def log_problem(self, identity: Identity) -> str:
-        """Return why the node must not start with its log, or "". Raises NotReady or DialError if it cannot tell."""
-        leader, directory = self.cluster_view().leaders_word, self.data_dir
+    async def log_problem(self, identity: Identity) -> str | None:
+        """Return why the node must not start with its log, or None. Raises NotReady or DialError if it cannot tell."""
+        leader, directory = self.cluster_view().leader_answer, self.data_dir
         if leader is not None and (ip := self.dialer.book.addresses.get(leader.controller_id)) is not None:
 
             async def ask(index: int) -> logcomparison.Entry | None:
                 return (await self.dialer.ask(ip, index)).entry
 
             if not await logcomparison.contradiction(directory, identity.name, ask):
-                return ""
+                return None
             # A leader that was replaced has an old log. After the proof its log is current, so compare once more.
             await self.require(leader.name)
             return await logcomparison.contradiction(directory, identity.name, ask)
         hold_seconds, peers = self.dialer.timing.hold_seconds, self.peers.peers(identity.cluster_uuid)
         unclear = [p.controller_id for p in peers if not p.answers and (p.silent_seconds or 0.0) < hold_seconds]
-        if unclear and await asyncio.to_thread(raftmembers.voters, directory) == (identity.name,):
+        if unclear and await asyncio.to_thread(membership.voters, directory) == (identity.name,):
             # The node's log lists it as the only voter, so it would lead at once. But if its disk was rolled back, the
             # cluster may have other voters by now, and they may have a leader.
             raise errors.NotReady(f"this node can lead alone, but controller {', '.join(unclear)} has not answered yet")
-        return ""
+        return None
 
 
 async def require(connector: Connector, leader: str, limit_seconds: float) -> None:

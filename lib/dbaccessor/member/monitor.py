@@ -1,4 +1,4 @@
-"""Flow 1, hop 4: checks this controller's disk and node, tells the peers, and collects the input of `decide`."""
+"""Checks this controller's disk and node, tells the peers, and collects the input of `decide`."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ class Monitor:
             last_term=end.last.term,
             last_index=end.last.index,
             empty=end.empty,
-            ailing=self.disk.problem,
+            ailing=self.disk.problem or "",
             retiring=self.departure.stopping or self.departure.leaving,
             roles=RolesReport(health.lagging, self.roles.pending, health.left_behind, health.lags),
             version=__version__,
@@ -82,16 +82,16 @@ class Monitor:
         )
         self.presence.publish(state)
 
-    async def look(self) -> ClusterView:
+    async def poll(self) -> ClusterView:
         """Check the disk, probe the local node, and update what peers are told. Return how the cluster looks now."""
-        self.disk.look()
-        await self.own.look()
-        await self.start_permit.look(self.identity, running=self.own.running)
+        self.disk.poll()
+        await self.own.poll()
+        await self.start_permit.poll(self.identity, running=self.own.running)
         cluster_view = self.cluster_view()
         self.own.record_leader(cluster_view.leader)
         removed = cluster_view.removed and self.identity is not None and self.identity.state == "member"
         self._removed_since = min(self._removed_since, time.monotonic()) if removed else math.inf
-        await self._log_end.look(
+        await self._log_end.poll(
             self.identity,
             cluster_view.own_role,
             silent_seconds=self.own.silent_seconds if self.own.running else None,
@@ -107,7 +107,7 @@ class Monitor:
         cluster = self.identity or self.roster.conf
         end = self._log_end.of(self.identity, running=False)
         known = {k.name for k in members.known if not k.dropped} | {m.name for m in cluster_view.members}
-        word = cluster_view.leaders_word
+        word = cluster_view.leader_answer
         is_removed = time.monotonic() - self._removed_since >= self.presence.dialer.timing.hold_seconds
         running = situation.Running(
             cluster_view.own_role,

@@ -24,7 +24,7 @@ from dbaccessor.state.identity import Identity
 log = logging.getLogger(__name__)
 
 _PROBE_SECONDS = 0.3
-_LOOK_GAP_SECONDS = 1.5
+_POLL_GAP_SECONDS = 1.5
 # A healthy node follows a leader as soon as it has received the leader's first message. That may take seconds if the
 # message is large. So a node counts as ignoring its leader only after this time and this many messages.
 _IGNORING_SECONDS = 2.0
@@ -116,7 +116,7 @@ class OwnNode:
         self._silent_since = math.inf
         log.info("node %s runs", identity.name)
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Ask the node how it sees the cluster, and keep its answer in `probe`."""
         before = self.probe
         self.probe = await self.local.probe(_PROBE_SECONDS) if self.local is not None else None
@@ -148,7 +148,7 @@ class OwnNode:
     def record_leader(self, leader: str) -> None:
         """Update `silent_seconds`; `leader` is "" for none. The count restarts if a probe failed or was not made."""
         now = time.monotonic()
-        silent = not leader and self.probe is not None and now - self._looked_at < _LOOK_GAP_SECONDS
+        silent = not leader and self.probe is not None and now - self._looked_at < _POLL_GAP_SECONDS
         self._silent_since = min(self._silent_since, now) if silent else math.inf
         self._looked_at = now
 

@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from dbaccessor import naturalorder, ticks
-from dbaccessor.dqlite.raft.raftlog import LastEntry
+from dbaccessor.dqlite.raft.disklog import LastEntry
 from dbaccessor.network.dial import Conversation, Dialer, DialError, Distrusted
 from dbaccessor.network.preamble import Answer, Hello
 from dbaccessor.policy.situation import Peer
@@ -64,7 +64,7 @@ class PeerWatch:
             while True:
                 await self.round()
                 self._urgent.clear()
-                await ticks.following_tick(self._dialer.timing.watch_seconds, self._urgent)
+                await ticks.next_tick(self._dialer.timing.watch_seconds, self._urgent)
         finally:
             for record in self._records.values():
                 record.conversation.close()

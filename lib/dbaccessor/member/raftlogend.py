@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from dbaccessor.dqlite.raft import raftlog
-from dbaccessor.dqlite.raft.raftlog import NO_ENTRY, LastEntry
+from dbaccessor.dqlite.raft import disklog
+from dbaccessor.dqlite.raft.disklog import NO_ENTRY, LastEntry
 from dbaccessor.state.identity import Identity
 
 log = logging.getLogger(__name__)
@@ -49,7 +49,7 @@ class LogEnd:
         """Return the last result, or UNKNOWN if the identity has changed, or the node was started or stopped since."""
         return self._end if (identity, running) == self._of else UNKNOWN
 
-    async def look(
+    async def poll(
         self,
         identity: Identity | None,
         role: str,
@@ -69,10 +69,10 @@ class LogEnd:
         if silent_seconds is not None:
             # Reading the log's segment files on every call would be too expensive, so wait for `hold_seconds` first.
             leaderless = silent_seconds >= hold_seconds
-            self._end = _end(raftlog.last_entry_on_disk(self._directory), role) if leaderless else UNKNOWN
+            self._end = _end(disklog.last_entry_on_disk(self._directory), role) if leaderless else UNKNOWN
         elif identity is not None and not self._read and self._loop.time() - self._since >= hold_seconds:
             try:
-                found = await asyncio.to_thread(raftlog.read, self._directory, closed)
+                found = await asyncio.to_thread(disklog.read, self._directory, closed)
             except OSError as error:
                 if str(error) != self._trouble:
                     log.warning("cannot find the end of the log: %s; trying again", error)

@@ -15,7 +15,7 @@ from dbaccessor import decoding, files
 from dbaccessor.network.listener import CannotListen
 from dbaccessor.policy import actions
 from dbaccessor.state.diskhealth import Fault
-from dbaccessor.tls.tlsfiles import BadCredentials
+from dbaccessor.tls.certfiles import BadCredentials
 
 log = logging.getLogger(__name__)
 
@@ -147,7 +147,7 @@ class Problems:
     distrusted: Mapping[str, str]
     registry: str = ""
     # Why this node cannot do a restart that it needs: its databases may contain a transaction that raft has dropped.
-    restart: str = ""
+    restart: str | None = None
     # True if this controller cannot use its address or its certificate. Then the other controllers may seem silent
     # although they run.
     unreachable: bool = False

@@ -1,4 +1,4 @@
-"""Flow 1, hop 5 to 6: the worker that owns this controller's Dqlite node. It looks, decides, acts, and looks again.
+"""The worker that owns this controller's Dqlite node. It looks, decides, acts, and looks again.
 
 One loop makes all changes to the node. It reads controller.conf, looks (`dbaccessor.member.monitor`), asks `decide`
 (`dbaccessor.policy.decide`), and carries out the one Action that `decide` returns (`dbaccessor.member.executor`).
@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 from dbaccessor import errors, ticks
-from dbaccessor.backup import backupstream
+from dbaccessor.backup import streaming
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.conf import FILE_NAME, ControllerConf
 from dbaccessor.database.confirm import Confirmer
@@ -30,8 +30,7 @@ from dbaccessor.database.connectors import MemberConnector
 from dbaccessor.dqlite.roles.manager import RoleManager
 from dbaccessor.dqlite.workarounds.snapshotwriting import SnapshotWriting
 from dbaccessor.dqlite.workarounds.walwatch import WalWatch
-from dbaccessor.member import forks, statusdocument
-from dbaccessor.member.charmhooks import CharmHooks
+from dbaccessor.member import forks
 from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.member.commands import Commands
 from dbaccessor.member.executor import Executor
@@ -40,11 +39,13 @@ from dbaccessor.member.leader.duties import LeaderDuties
 from dbaccessor.member.leader.localleader import LocalLeader
 from dbaccessor.member.leader.membership import Membership
 from dbaccessor.member.leaderproof import LeaderProof
-from dbaccessor.member.membermetrics import Metrics
-from dbaccessor.member.memberrecords import MemberRecords
 from dbaccessor.member.monitor import Monitor
 from dbaccessor.member.ownnode import OwnNode
 from dbaccessor.member.peerwatch import PeerWatch
+from dbaccessor.member.records import MemberRecords
+from dbaccessor.member.reporting import statusdocument
+from dbaccessor.member.reporting.charmhooks import CharmHooks
+from dbaccessor.member.reporting.metrics import Metrics
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure, Problems, StatusRecord
 from dbaccessor.network.preamble import Hello, MembershipRequest, Outcome
@@ -57,7 +58,7 @@ from dbaccessor.state.identity import Identity
 from dbaccessor.state.startpermit import StartPermit
 from dbaccessor.state.store import Store
 from dbaccessor.status import Workers
-from dbaccessor.tls import tlsfiles
+from dbaccessor.tls import certfiles
 
 log = logging.getLogger(__name__)
 
@@ -98,7 +99,7 @@ class Worker:
             self._on_request,
             self._on_call,
             wake.set,
-            state_dir / tlsfiles.DIRECTORY,
+            state_dir / certfiles.DIRECTORY,
             terms=lambda: own.terms,
             data_dir=store.data_dir,
             on_refused=metrics.refused,
@@ -203,7 +204,7 @@ class Worker:
     async def run(self) -> None:
         """Run the node until cancelled. Raises only errors that need an operator or a new process."""
         presence, own_paths = self._presence, (self._store.state_dir / directorylock.LOCK, self._store.data_dir)
-        with forks.withholding(lambda: forks.Possessions(own_paths, presence.dialer.book.port)):
+        with forks.withholding(lambda: forks.NodeResources(own_paths, presence.dialer.book.port)):
             self._monitor.load()
             presence.proxy.start()
             try:
@@ -226,12 +227,12 @@ class Worker:
         facts = presence.proxy.facts
         return ClusterView(presence.identity, self._own.probe, answers, role, facts, outdated, last, absences)
 
-    async def _look(self) -> ClusterView:
-        cluster_view = await self._monitor.look()
+    async def _poll(self) -> ClusterView:
+        cluster_view = await self._monitor.poll()
         self._status_record.record_leader(cluster_view.leader)
         return cluster_view
 
-    def _problems(self, restart: str = "") -> Problems:
+    def _problems(self, restart: str | None = None) -> Problems:
         return dataclasses.replace(self._monitor.problems(), registry=self._records.problem, restart=restart)
 
     async def _keep_deciding(self) -> None:
@@ -243,18 +244,18 @@ class Worker:
                     raise self.commands.failure
                 if not self._departure.stopping:
                     await self._step_guarded()
-            await ticks.following_tick(_TICK_SECONDS, wake)
+            await ticks.next_tick(_TICK_SECONDS, wake)
 
     async def _step_guarded(self) -> None:
         """Do one step. After an error of the disk or the network, show the error in the status, and try again later."""
         waiting = self._loop.time() < self._retry_at
         try:
             if waiting:
-                await self._look()
+                await self._poll()
             else:
                 await self._step()
         except (errors.DbAccessorError, OSError, TimeoutError) as error:
-            if not waiting:  # Only a failed step postpones the retry; a failed `look` does not.
+            if not waiting:  # Only a failed step postpones the retry; a failed `poll` does not.
                 self._retry_at = self._loop.time() + _RETRY_SECONDS
             record = self._status_record
             sentence = f"{record.state}: {str(error) or type(error).__name__}"
@@ -267,10 +268,10 @@ class Worker:
             self._executor.complete_change()
         self._read_conf()
         await self._presence.listen()
-        cluster_view = await self._look()
+        cluster_view = await self._poll()
         if self._departure.leaving:
             return
-        view, kept_from_restart = self._monitor.view(cluster_view, self._executor.damage), ""
+        view, kept_from_restart = self._monitor.view(cluster_view, self._executor.damage), None
         if self._own.deposed and not self._presence.unreachable:
             kept_from_restart = decide.restart_problem(view)
             if not kept_from_restart:
@@ -334,7 +335,7 @@ class Worker:
             epoch=identity.epoch,
         )
         dialer, data_dir = self._presence.dialer, self._store.data_dir
-        return backupstream.stream(self._connector, dialer, data_dir, wanted, listed, manifest)
+        return streaming.stream(self._connector, dialer, data_dir, wanted, listed, manifest)
 
     @property
     def conf(self) -> ControllerConf | None:
@@ -347,8 +348,8 @@ class Worker:
     @property
     def is_member(self) -> bool:
         """Return whether this node is a member of its cluster, as far as it knows."""
-        now = self.identity
-        member = now is not None and now.state == "member" and now.superseded is None
+        current = self.identity
+        member = current is not None and current.state == "member" and current.superseded is None
         return member and not self._cluster_view().removed
 
     @property

@@ -1,6 +1,6 @@
 """Decides whether to serve another controller, from its Hello and its certificate. Does no I/O.
 
-With TLS, the handshake has already refused every caller without a valid certificate (`dbaccessor.tls.tlscontext`).
+With TLS, the handshake has already refused every caller without a valid certificate (`dbaccessor.tls.handshake`).
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from dbaccessor.network.preamble import PURPOSES, Answer, Hello, newer_epoch
 from dbaccessor.state.identity import controller_of
-from dbaccessor.tls.tlscontext import Peer
+from dbaccessor.tls.handshake import Peer
 
 _DEPARTED = "has departed for good"
 _RETIRED = "the authority that signed the certificate of"

@@ -16,8 +16,8 @@ from dbaccessor.network import preamble
 from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcome, Purpose, newer_epoch
 from dbaccessor.state.identity import Epoch, controller_of, node_name
 from dbaccessor.timing import Timing
-from dbaccessor.tls import tlscontext
-from dbaccessor.tls.tlsfiles import BadCredentials
+from dbaccessor.tls import handshake
+from dbaccessor.tls.certfiles import BadCredentials
 
 # Established connections notice a silent peer within this time. The kernel's defaults are minutes.
 _SILENCE_SECONDS = 5
@@ -92,7 +92,7 @@ class Dialer:
     book: AddressBook
     timing: Timing
     on_answer: Callable[[Answer], None] = lambda _: None
-    keyring: tlscontext.Keyring | None = None
+    keyring: handshake.Keyring | None = None
     _seen: dict[str, float] = field(default_factory=dict)
 
     @property
@@ -168,7 +168,7 @@ class Dialer:
             raise
         return reader, writer
 
-    async def _open(self, ip: str, controller_id: str | None) -> tuple[Streams, tlscontext.Peer | None]:
+    async def _open(self, ip: str, controller_id: str | None) -> tuple[Streams, handshake.Peer | None]:
         """Connect to `controller_id` (None: to any controller). Raises OSError or BadCredentials."""
         contexts = self.keyring.current() if self.keyring is not None else None
         if contexts is None:
@@ -185,7 +185,7 @@ class Dialer:
             raise
         return (reader, writer), peer
 
-    async def _greet(self, streams: Streams, peer: tlscontext.Peer | None, hello: Hello) -> Answer:
+    async def _greet(self, streams: Streams, peer: handshake.Peer | None, hello: Hello) -> Answer:
         reader, writer = streams
         writer.write(preamble.encode(hello))
         await writer.drain()
@@ -196,7 +196,7 @@ class Dialer:
         self.note(answer, peer)
         return answer
 
-    def note(self, answer: Answer, peer: tlscontext.Peer | None = None) -> None:
+    def note(self, answer: Answer, peer: handshake.Peer | None = None) -> None:
         """Pass the answer to `on_answer`. Raises DialError if the answer must not be believed."""
         # A newer epoch would make this node give up its data. A removed controller must not be able to cause that.
         if peer is not None and peer.retired and newer_epoch(self.caller.epoch, answer.superseded or answer.epoch):
@@ -232,7 +232,7 @@ class Conversation:
         self.ip = ip
         self._dialer = dialer
         self._patient = patient
-        self._open: tuple[Streams, tlscontext.Peer | None] | None = None
+        self._open: tuple[Streams, handshake.Peer | None] | None = None
         self._exchange: asyncio.Task[Answer] | None = None
 
     async def ask(self, entry: int = 0) -> Answer:
@@ -300,7 +300,7 @@ def describe(error: BaseException) -> str:
     if isinstance(error, asyncio.IncompleteReadError):
         return "it closed the connection during the preamble"
     if isinstance(error, OSError | EOFError):
-        return tlscontext.explain(error)
+        return handshake.explain(error)
     return str(error)
 
 

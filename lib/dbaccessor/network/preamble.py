@@ -3,7 +3,7 @@
 A frame is the four bytes `HAC1`, a 32-bit little-endian length, and that many bytes of JSON. For every purpose, the
 caller first sends a Hello and gets an Answer. Even an Answer that refuses contains the identity and the epoch of its
 sender, so both sides learn about each other. Dqlite's own bytes come only after the Answer. TLS protects the whole
-connection (`dbaccessor.tls.tlscontext`). The controller id in the Hello must be the one in the caller's certificate.
+connection (`dbaccessor.tls.handshake`). The controller id in the Hello must be the one in the caller's certificate.
 
 | purpose | what follows the answer |
 |---|---|
@@ -26,11 +26,11 @@ import msgspec
 
 from dbaccessor import decoding
 from dbaccessor.dqlite.localnode import MemberFact
+from dbaccessor.dqlite.raft.disklog import LastEntry
 from dbaccessor.dqlite.raft.logcomparison import Entry
-from dbaccessor.dqlite.raft.raftlog import LastEntry
 from dbaccessor.state.identity import Epoch
 from dbaccessor.status import Workers
-from dbaccessor.tls.tlscontext import Peer
+from dbaccessor.tls.handshake import Peer
 
 MAGIC = b"HAC1"
 HEADER = struct.Struct("<4sI")

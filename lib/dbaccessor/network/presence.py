@@ -16,7 +16,7 @@ import msgspec
 from dbaccessor import timing
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite import native
-from dbaccessor.dqlite.raft.raftmessages import Message
+from dbaccessor.dqlite.raft.protocol import Message
 from dbaccessor.dqlite.workarounds import newterm
 from dbaccessor.network import dial, succession
 from dbaccessor.network.listener import CannotListen
@@ -25,8 +25,8 @@ from dbaccessor.network.proxy import Proxy
 from dbaccessor.network.raftdial import RaftDialer
 from dbaccessor.network.raftterms import Terms
 from dbaccessor.state.identity import Epoch, Identity
-from dbaccessor.tls import tlscontext
-from dbaccessor.tls.tlsfiles import BadCredentials
+from dbaccessor.tls import handshake
+from dbaccessor.tls.certfiles import BadCredentials
 
 log = logging.getLogger(__name__)
 
@@ -57,7 +57,7 @@ class Presence:
         self.strangers: frozenset[str] = frozenset()
         # Why the proxy does not listen on the configured address; None if it does.
         self.listen_problem: CannotListen | None = None
-        self.dialer = dial.Dialer(dial.Caller(), dial.AddressBook(), timing.for_latency(), self._heard)
+        self.dialer = dial.Dialer(dial.Caller(), dial.AddressBook(), timing.for_latency(), self._on_answer)
         early = succession.of_proven_library(self.dialer, native.load().version)
         self.proxy = Proxy(
             on_request, self._hello, terms=terms, data_dir=data_dir, on_refused=on_refused, succession=early
@@ -158,14 +158,14 @@ class Presence:
                 log.error("%s", error)
             self.listen_problem = error
 
-    def _keyring(self, conf: ControllerConf | None) -> tlscontext.Keyring | None:
+    def _keyring(self, conf: ControllerConf | None) -> handshake.Keyring | None:
         """Return the certificates, None if TLS is off. Keep the existing ones, unless the controller id is new."""
         if conf is None or conf.tls == "off":
             return None
         before = self.dialer.keyring
         if before is not None and before.controller_id == conf.controller_id:
             return before
-        return tlscontext.Keyring(self._credentials, conf.controller_id)
+        return handshake.Keyring(self._credentials, conf.controller_id)
 
     def _update_caller(self) -> None:
         me, configured = self.identity, self._conf.controller_id if self._conf is not None else ""
@@ -185,9 +185,9 @@ class Presence:
         if (terms := self._terms()) is not None:
             terms.progress.record_sent(message)
 
-    def _heard(self, answer: Answer) -> None:
+    def _on_answer(self, answer: Answer) -> None:
         """Take note of the epoch in another controller's answer. Any thread may call this."""
-        self._hear(answer.cluster_uuid, answer.superseded or answer.epoch)
+        self._on_epoch(answer.cluster_uuid, answer.superseded or answer.epoch)
 
     def _hello(self, hello: Hello) -> None:
         """Take note of a caller's Hello, on the proxy's loop. Wakes the worker only if it names a newer epoch."""
@@ -200,9 +200,9 @@ class Presence:
                 self._on_member(hello)
         elif hello.epoch == identity.epoch and hello.controller_id not in ("", identity.controller_id):
             self.strangers |= {hello.controller_id}
-        self._hear(hello.cluster_uuid, hello.epoch)
+        self._on_epoch(hello.cluster_uuid, hello.epoch)
 
-    def _hear(self, cluster_uuid: str, epoch: Epoch | None) -> None:
+    def _on_epoch(self, cluster_uuid: str, epoch: Epoch | None) -> None:
         """Take note of an epoch of this cluster if it is newer than the node's own. Any thread may call this."""
         identity = self.identity
         if identity is not None and cluster_uuid == identity.cluster_uuid and newer_epoch(identity.epoch, epoch):
@@ -210,7 +210,7 @@ class Presence:
 
     def _record_epoch(self, cluster_uuid: str, epoch: Epoch | None) -> None:
         """Record a newer epoch, and wake the worker. Its next step decides whether this node has to stop."""
-        own = self.identity  # The identity may have changed since `_hear` compared the epochs.
+        own = self.identity  # The identity may have changed since `_on_epoch` compared the epochs.
         if own is None or own.cluster_uuid != cluster_uuid:
             return
         if newer_epoch(self.heard_epoch or own.epoch, epoch):

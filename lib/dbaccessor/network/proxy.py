@@ -21,7 +21,7 @@ import msgspec
 from dbaccessor.dqlite import localnode
 from dbaccessor.dqlite.localnode import LocalNode
 from dbaccessor.dqlite.raft import logcomparison
-from dbaccessor.dqlite.unanswered import Owed
+from dbaccessor.dqlite.unanswered import PendingResponses
 from dbaccessor.dqlite.workarounds import datacopy, interrupts
 from dbaccessor.dqlite.workarounds.raftaliases import Aliases
 from dbaccessor.network import admission, listener, preamble, succession
@@ -30,12 +30,12 @@ from dbaccessor.network.dial import prepare
 from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcome
 from dbaccessor.network.proxythread import ProxyThread
 from dbaccessor.network.pump import Pump
-from dbaccessor.network.raftterms import Informant, Listener, Terms
-from dbaccessor.network.revocation import Admitted, Guest
+from dbaccessor.network.raftterms import Listener, Terms, TermServer
+from dbaccessor.network.revocation import Accepted, Admitted
 from dbaccessor.network.succession import Succession
 from dbaccessor.network.tlsstream import Stream, accept
-from dbaccessor.tls import tlscontext
-from dbaccessor.tls.tlsfiles import BadCredentials
+from dbaccessor.tls import handshake
+from dbaccessor.tls.certfiles import BadCredentials
 
 log = logging.getLogger(__name__)
 
@@ -85,7 +85,7 @@ class Proxy:
     ) -> None:
         self.facts = Answer(accepted=True)
         self.departed: frozenset[str] = frozenset()
-        self.keyring: tlscontext.Keyring | None = None
+        self.keyring: handshake.Keyring | None = None
         self.listening: tuple[str, int] | None = None
         self._terms, self._data_dir, self._succession = terms, data_dir, succession
         self._on_refused = on_refused
@@ -194,7 +194,7 @@ class Proxy:
             hello = await self._next_hello(stream, ip)
         self._strangers.pop(_this_task(), None)
         while True:
-            guest = Guest(ip, hello, peer)
+            guest = Accepted(ip, hello, peer)
             accepted, dqlite_id = await self._answer(stream, guest)
             if not accepted:
                 # A graceful close may take a second. Let `_accept` evict this connection meanwhile, if it needs room.
@@ -219,7 +219,7 @@ class Proxy:
             return
         if hello.purpose == "terms":
             if (terms := self._terms_of(dqlite_id)) is not None:
-                await Informant(stream, terms, self._terms).run()
+                await TermServer(stream, terms, self._terms).run()
             return
         if hello.purpose == "copy":
             await datacopy.send(stream.write, self._data_dir)
@@ -234,7 +234,7 @@ class Proxy:
                 inner.close()
                 return
             hearing = Listener(terms, hello.dqlite_id)
-        owed = Owed(self.thread.loop.time) if hello.purpose == "client" else None
+        owed = PendingResponses(self.thread.loop.time) if hello.purpose == "client" else None
         guest.pump = Pump(
             stream, inner, node=True, listener=hearing, stale_seconds=stale_seconds, owed=owed, arriving=arriving
         )
@@ -250,7 +250,7 @@ class Proxy:
         terms = self._terms()
         return terms if terms is not None and terms.dqlite_id == dqlite_id else None
 
-    async def _greet(self, stream: Stream, ip: str) -> tlscontext.Peer | None:
+    async def _greet(self, stream: Stream, ip: str) -> handshake.Peer | None:
         """Do the TLS handshake, and return the caller's identity. If TLS is off, return None. Raises OSError."""
         if self.keyring is None:
             return None
@@ -261,7 +261,7 @@ class Proxy:
                 raise ConnectionRefusedError("it does not speak TLS")
             await stream.secure(contexts.server, server_side=True)
         except OSError as error:
-            self._count_and_log(ip, "tls", f"refused: {tlscontext.explain(error)}")
+            self._count_and_log(ip, "tls", f"refused: {handshake.explain(error)}")
             await stream.close_gracefully()
             raise
         return contexts.identify(stream.socket)
@@ -275,7 +275,7 @@ class Proxy:
             await stream.close_gracefully()
             raise
 
-    async def _answer(self, stream: Stream, guest: Guest) -> tuple[bool, int]:
+    async def _answer(self, stream: Stream, guest: Accepted) -> tuple[bool, int]:
         """Answer the guest's Hello. Return whether it was accepted, and this node's Dqlite id."""
         own, hello, peer = await self._current_facts(), guest.hello, guest.peer
         refusal = admission.refusal(hello, own, peer, self.departed)

@@ -14,7 +14,7 @@ import ssl
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
 
-from dbaccessor.dqlite.unanswered import Owed
+from dbaccessor.dqlite.unanswered import PendingResponses
 from dbaccessor.dqlite.workarounds import draining
 from dbaccessor.network.tlsstream import NOT_NOW, Socket, Stream, forget_failure
 
@@ -48,7 +48,7 @@ class Pump:
     node: bool
     listener: Listener | None = None
     stale_seconds: float = math.inf
-    owed: Owed | None = None
+    owed: PendingResponses | None = None
     passing: Filter | None = None
     arriving: Filter | None = None
 
@@ -60,8 +60,10 @@ class Pump:
         asked, answers = (self.listener, None) if self.owed is None else (self.owed.asked, self.owed.answered)
         loop, stale_seconds = self._loop, self.stale_seconds
         self._ways = (
-            _Way(loop, stream, inner, buffer, lambda: self._end(inside=False), asked, stale_seconds, self.arriving),
-            _Way(loop, inner, stream, buffer, lambda: self._end(inside=True), answers, passing=self.passing),
+            _Direction(
+                loop, stream, inner, buffer, lambda: self._end(inside=False), asked, stale_seconds, self.arriving
+            ),
+            _Direction(loop, inner, stream, buffer, lambda: self._end(inside=True), answers, passing=self.passing),
         )
 
     @property
@@ -113,7 +115,7 @@ class Pump:
 
 
 @dataclass(eq=False)
-class _Way:
+class _Direction:
     """One direction: copies from `source` to `sink`. While the sink accepts nothing, the source is not read.
 
     Every raft message passes here, so speed matters: a message costs only one read and one write. Both directions share

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Final
 
 from dbaccessor.dqlite import localnode
-from dbaccessor.dqlite.raft.raftmessages import Message
+from dbaccessor.dqlite.raft.protocol import Message
 from dbaccessor.dqlite.workarounds.deadlinks import DeadLinks
 from dbaccessor.dqlite.workarounds.raftaliases import Aliases
 from dbaccessor.dqlite.workarounds.raftrepeats import Repeats
@@ -25,7 +25,7 @@ from dbaccessor.network.proxythread import ProxyThread
 from dbaccessor.network.pump import Pump
 from dbaccessor.network.tlsstream import Stream
 from dbaccessor.state.identity import controller_of
-from dbaccessor.tls.tlsfiles import BadCredentials
+from dbaccessor.tls.certfiles import BadCredentials
 
 # The pause between connection attempts to a peer that was still reachable a moment ago.
 _PERSIST_PAUSE_SECONDS: Final = 0.05

@@ -1,4 +1,4 @@
-"""Flow 1, hop 7: an upper limit for the raft term of the local node, found without asking the node.
+"""An upper limit for the raft term of the local node, found without asking the node.
 
 All raft messages from other nodes pass the proxy, which reads them. The limit is the newest term in these messages and
 in the files that the node had when it started. In a later term, the node has acknowledged nothing, and has committed
@@ -23,8 +23,8 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, cast
 
 from dbaccessor import transports
-from dbaccessor.dqlite.raft.raftmessages import LogEnd, Traffic, UnknownMessage
-from dbaccessor.dqlite.raft.raftprogress import Progress
+from dbaccessor.dqlite.raft.progress import Progress
+from dbaccessor.dqlite.raft.protocol import LogEnd, Traffic, UnknownMessage
 from dbaccessor.network.tlsstream import NOT_NOW, Stream, forget_failure
 
 log = logging.getLogger(__name__)
@@ -32,10 +32,10 @@ log = logging.getLogger(__name__)
 ANSWER: Final = struct.Struct("<3Q")
 QUESTION = b"?"
 # Read at most this many questions at once. There are never more, because a client waits for each answer.
-_MOST_QUESTIONS = 64
+_MAX_QUESTIONS = 64
 
 
-class Word(NamedTuple):
+class TermReport(NamedTuple):
     """What a node knows about raft's terms. The node has acknowledged nothing in a term later than `newest`.
 
     `led` is the newest term in which a leader has sent the node a message. `leader` is this leader's Dqlite id, or 0.
@@ -55,8 +55,8 @@ class Terms:
 
     def __init__(self, dqlite_id: int) -> None:
         self.dqlite_id = dqlite_id
-        self.word: Word | None = None
-        self._heard: Word | None = Word(0)
+        self.word: TermReport | None = None
+        self._heard: TermReport | None = TermReport(0)
         self._begun = False
         self._followed_in = 0  # The newest term in which another node has followed this one.
         # Whether the node lacks so much of a leader's log that libdqlite cannot send the missing part.
@@ -89,7 +89,7 @@ class Terms:
         with self._lock:
             if (word := self._heard) is not None:
                 led = (sender, term) if leads and term > word.led else (word.leader, word.led)
-                self._heard = Word(max(term, word.newest), *led)
+                self._heard = TermReport(max(term, word.newest), *led)
                 if self._begun:
                     self.word = self._heard
 
@@ -150,7 +150,7 @@ class Listener:
 
 
 @dataclass(eq=False)
-class Informant:
+class TermServer:
     """Answers one client's questions about `terms`, on the proxy's loop. Ends when the node stops or restarts."""
 
     stream: Stream
@@ -176,7 +176,7 @@ class Informant:
             return
         stream = self.stream.socket
         try:
-            questions = stream.recv(_MOST_QUESTIONS)
+            questions = stream.recv(_MAX_QUESTIONS)
         except NOT_NOW:
             return
         except OSError:
@@ -203,7 +203,7 @@ class Informant:
 
 
 class RemoteTerms(asyncio.BufferedProtocol):
-    """Asks another controller's Informant, one question at a time, over a connection that has passed the preamble."""
+    """Asks another controller's TermServer, one question at a time, over a connection that has passed the preamble."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._writer = writer  # Keep it, because a deleted StreamWriter closes its transport.
@@ -211,13 +211,13 @@ class RemoteTerms(asyncio.BufferedProtocol):
         # One byte more than an answer has, so that a surplus byte is noticed.
         self._buffer = memoryview(bytearray(ANSWER.size + 1))
         self._filled = 0
-        self._on_answer: Callable[[Word | None], None] | None = None
+        self._on_answer: Callable[[TermReport | None], None] | None = None
         self._late: asyncio.TimerHandle | None = None
         self._transport.set_protocol(self)
         if reader.at_eof():
             self.close()
 
-    def ask(self, on_answer: Callable[[Word | None], None], *, deadline_seconds: float) -> bool:
+    def ask(self, on_answer: Callable[[TermReport | None], None], *, deadline_seconds: float) -> bool:
         """Send a question, and return whether it was sent. The event loop then calls `on_answer` once with the answer.
 
         If no answer comes in time, `on_answer` gets None, and the connection is closed. No question is sent if the
@@ -247,12 +247,12 @@ class RemoteTerms(asyncio.BufferedProtocol):
             self.close()
             return
         self._filled = 0
-        self._deliver(Word(*ANSWER.unpack_from(self._buffer)))
+        self._deliver(TermReport(*ANSWER.unpack_from(self._buffer)))
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.close()
 
-    def _deliver(self, word: Word | None) -> None:
+    def _deliver(self, word: TermReport | None) -> None:
         if self._late is not None:
             self._late.cancel()
         on_answer, self._on_answer = self._on_answer, None
@@ -267,7 +267,7 @@ class OwnTerms:
     terms: Terms
     current: Callable[[], Terms | None]
 
-    def ask(self, on_answer: Callable[[Word | None], None], *, deadline_seconds: float) -> bool:
+    def ask(self, on_answer: Callable[[TermReport | None], None], *, deadline_seconds: float) -> bool:
         word = self.terms.word
         if word is None or self.current() is not self.terms:
             return False

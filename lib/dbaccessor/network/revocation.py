@@ -22,9 +22,9 @@ from dbaccessor import ticks
 from dbaccessor.network import admission, ownwriters
 from dbaccessor.network.preamble import Answer, Hello
 from dbaccessor.network.pump import Pump
-from dbaccessor.tls import tlscontext
+from dbaccessor.tls import handshake
 
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 # Close a connection if its client has read nothing of an answer for this long. By default, our own clients give up a
 # whole request after the same time.
 STUCK_SECONDS = 10.0
@@ -32,19 +32,19 @@ STUCK_SECONDS = 10.0
 # default. So a client that is silent for this long with no request pending is frozen, cut off or busy: disconnect it.
 IDLE_CLIENT_SECONDS = 15.0
 # A client loses its write lock if it is silent for FROZEN_SECONDS while another client has waited for _WAIT_SECONDS.
-# These checks run every WRITERS_LOOK_SECONDS. So a frozen client delays others by less than a second.
-WRITERS_LOOK_SECONDS = 0.25
+# These checks run every WRITERS_POLL_SECONDS. So a frozen client delays others by less than a second.
+WRITERS_POLL_SECONDS = 0.25
 FROZEN_SECONDS = 0.6
 _WAIT_SECONDS = 0.2
 
 
 @dataclass(eq=False)
-class Guest:
+class Accepted:
     """An accepted connection. `peer` is None without TLS. `pump` is set only if the connection leads to the node."""
 
     ip: str
     hello: Hello
-    peer: tlscontext.Peer | None
+    peer: handshake.Peer | None
     pump: Pump | None = None
 
 
@@ -60,10 +60,10 @@ class Admitted:
     facts: Callable[[], Awaitable[Answer]]
     departed: Callable[[], frozenset[str]]
     count_and_log: Callable[[str, str, str], None]
-    guests: dict[asyncio.Task[None], Guest] = field(default_factory=dict)
+    guests: dict[asyncio.Task[None], Accepted] = field(default_factory=dict)
     stretch: float = 1.0
 
-    def add(self, task: asyncio.Task[None], guest: Guest) -> None:
+    def add(self, task: asyncio.Task[None], guest: Accepted) -> None:
         self.guests[task] = guest
         task.add_done_callback(lambda done: self.guests.pop(done, None))
 
@@ -73,7 +73,7 @@ class Admitted:
     async def watch(self) -> None:
         """Close the connections of departed controllers, and of stuck or idle clients. Runs until cancelled."""
         while True:
-            await ticks.following_tick(LOOK_SECONDS)
+            await ticks.next_tick(POLL_SECONDS)
             for task, guest in list(self.guests.items()):
                 if guest.hello.purpose != "client" or guest.pump is None:
                     continue
@@ -89,7 +89,7 @@ class Admitted:
     async def watch_writers(self) -> None:
         """Close the connection of a frozen client if another client waits for its write lock. Runs until cancelled."""
         while True:
-            await ticks.following_tick(WRITERS_LOOK_SECONDS)
+            await ticks.next_tick(WRITERS_POLL_SECONDS)
             self._end_frozen_writers(FROZEN_SECONDS * self.stretch)
 
     def _end_frozen_writers(self, limit_seconds: float) -> None:
@@ -120,7 +120,7 @@ class Admitted:
             if refusal is not None:
                 self._end(task, guest, refusal.word, refusal.reason)
 
-    def _end(self, task: asyncio.Task[None], guest: Guest, word: str, reason: str) -> None:
+    def _end(self, task: asyncio.Task[None], guest: Accepted, word: str, reason: str) -> None:
         who = guest.peer if guest.peer is not None else f"controller {guest.hello.controller_id or '?'}"
         self.count_and_log(guest.ip, word, f"ended a connection of {who} ({guest.hello.purpose}): {reason}")
         task.cancel()

@@ -18,8 +18,8 @@ from dataclasses import dataclass
 
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.localnode import LocalNode, MemberFact
-from dbaccessor.dqlite.raft import raftrequests
-from dbaccessor.dqlite.raft.raftlog import LastEntry
+from dbaccessor.dqlite.raft import requests
+from dbaccessor.dqlite.raft.disklog import LastEntry
 from dbaccessor.network.dial import Conversation, Dialer, DialError
 from dbaccessor.network.raftterms import Terms
 
@@ -102,11 +102,11 @@ class Succession:
                     return
                 old, other = settled
                 log.warning("leader %s has ended or is silent; this node starts an election", old.name)
-                await self._ask_for_votes(node, old, raftrequests.lead_now(word.led, end))
+                await self._ask_for_votes(node, old, requests.lead_now(word.led, end))
                 if not await self._is_led(node, timing.election_seconds):
                     log.warning("this node did not get a majority; it stops asking for votes")
                     # A lone candidate raises its term for ever, and would depose the others' leader on reconnecting.
-                    await node.send_as(other, raftrequests.losing_vote_request(other.dqlite_id, word.led + _TERMS))
+                    await node.send_as(other, requests.losing_vote_request(other.dqlite_id, word.led + _TERMS))
         except (OSError, TimeoutError) as error:
             log.debug("the election is left to raft: %r", error)
 
@@ -192,6 +192,6 @@ async def _probe_connections(node: LocalNode, others: Sequence[MemberFact]) -> N
     """
     try:
         for other in others:
-            await node.send_as(other, raftrequests.connection_probe(other.dqlite_id))
+            await node.send_as(other, requests.connection_probe(other.dqlite_id))
     except OSError as error:
         log.debug("connections to the other voters were not tested: %r", error)

@@ -1,4 +1,4 @@
-"""Flow 1, hop 5: the actions that `policy.decide` can return, each with its reason in one English sentence."""
+"""The actions that `policy.decide` can return, each with its reason in one English sentence."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ from typing import Final
 
 from dbaccessor import naturalorder
 from dbaccessor.conf import ControllerConf
-from dbaccessor.dqlite.raft.raftlog import NO_ENTRY, LastEntry
+from dbaccessor.dqlite.raft.disklog import NO_ENTRY, LastEntry
 from dbaccessor.policy import remedies
 from dbaccessor.policy.actions import PutAside, Reconfigure, Wait
 from dbaccessor.policy.situation import View

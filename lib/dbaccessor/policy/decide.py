@@ -1,4 +1,4 @@
-"""Flow 1, hop 4 to 5: what the worker does next, given the configuration, the disk, the local node and the peers. Pure.
+"""What the worker does next, given the configuration, the disk, the local node and the peers. Pure.
 
 `decide` is the whole policy of the dbaccessor worker. It maps one frozen `View` to one frozen `Action`, and reads no
 file, clock or socket. In a situation that it does not understand, it returns a Wait, never a Reconfigure.
@@ -54,8 +54,8 @@ def decide(view: View) -> Action:
     return _nothing_here(view, conf)
 
 
-def restart_problem(view: View) -> str:
-    """Return why this node would not start again on its data if it were stopped now; "" if it would start.
+def restart_problem(view: View) -> str | None:
+    """Return why this node would not start again on its data if it were stopped now; None if it would start.
 
     In many situations, `decide` lets a running node continue, but would not start a stopped one.
     """
@@ -67,7 +67,7 @@ def restart_problem(view: View) -> str:
     if later and len(_led_by_another(view, identity)) < quorum.quorum(len(view.members)):
         # This node's epoch is outdated, so it may start again only if the others keep a leader while it is stopped.
         return f"{later}, and the others may have no leader without this one's vote"
-    return ""
+    return None
 
 
 def _whose_data(view: View, conf: ControllerConf, identity: Identity) -> Action | None:

@@ -17,10 +17,10 @@ def newer_epoch(view: View, identity: Identity) -> Epoch | None:
     return max(newer, key=lambda e: e.number, default=None)
 
 
-def later_epoch(conf: ControllerConf, identity: Identity) -> str:
-    """Return a sentence that names both epochs if controller.conf has a later epoch than this node, else ""."""
+def later_epoch(conf: ControllerConf, identity: Identity) -> str | None:
+    """Return a sentence that names both epochs if controller.conf has a later epoch than this node, else None."""
     if conf.db_epoch <= identity.epoch.number:
-        return ""
+        return None
     return f"epoch {conf.db_epoch} was begun elsewhere, this node's data is of epoch {identity.epoch.number}"
 
 

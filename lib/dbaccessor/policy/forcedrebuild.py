@@ -52,7 +52,7 @@ def plan(view: View, voters: frozenset[str], *, force: bool) -> Reconfigure | st
     return Reconfigure(others, f"rebuild-cluster {word}", gives_up)
 
 
-def _other_epoch_or_leader(view: View, identity: Identity) -> str:
+def _other_epoch_or_leader(view: View, identity: Identity) -> str | None:
     for peer in view.holders:
         if peer.leader:
             follows = f"controller {peer.controller_id} follows {peer.leader}"
@@ -63,17 +63,17 @@ def _other_epoch_or_leader(view: View, identity: Identity) -> str:
         data = f"this node's data, of epoch {identity.epoch}"
         return f"epoch {newer} exists: {data}, is put aside now, and the node joins it"
     rival = rival_notice(view, identity)
-    return "" if rival is None else f"{rival.reason}: {rival.remedy}"
+    return None if rival is None else f"{rival.reason}: {rival.remedy}"
 
 
-def _no_voter(role: str, identity: Identity, voters: frozenset[str]) -> str:
+def _no_voter(role: str, identity: Identity, voters: frozenset[str]) -> str | None:
     if role != "voter":
         return f"this node is a {role or 'node of unknown role'}: choose one that was a voter"
     # Check the log as well as `role`: if the log does not list this node as a voter, its list of voters may be stale.
-    return "" if identity.name in voters else "this node's own log names it no voter: choose one that was a voter"
+    return None if identity.name in voters else "this node's own log names it no voter: choose one that was a voter"
 
 
-def _is_behind(view: View, identity: Identity, running: Running) -> str:
+def _is_behind(view: View, identity: Identity, running: Running) -> str | None:
     """Return a refusal if any member may have a newer log, even if its node is stopped."""
     told = remedies.of(view.conf)
     same_epoch = [p for p in view.holders if p.epoch == identity.epoch and p.superseded is None]
@@ -90,7 +90,7 @@ def _is_behind(view: View, identity: Identity, running: Running) -> str:
         )
     newest = max(same_epoch, key=lambda p: (p.last, p.running), default=None)
     if newest is None or newest.last <= running.last:
-        return ""
+        return None
     sentence = f"controller {newest.controller_id} has a newer log ({newest.last}; here {running.last})"
     if newest.running:
         return f"{sentence}: run it on controller {newest.controller_id}"
@@ -100,16 +100,16 @@ def _is_behind(view: View, identity: Identity, running: Running) -> str:
     )
 
 
-def _voters_suffice(view: View, identity: Identity, voters: frozenset[str]) -> str:
+def _voters_suffice(view: View, identity: Identity, voters: frozenset[str]) -> str | None:
     """Return a refusal if the voters that answer are a quorum: they can elect a leader by themselves."""
     alive = {p.controller_id for p in view.holders if p.running and p.epoch == identity.epoch}
     answering = [v for v in voters if v == identity.name or controller_of(v) in alive]
     if len(answering) < quorum.quorum(len(voters)):
-        return ""
+        return None
     return f"{len(answering)} of {len(voters)} voters answer, which is a quorum: they elect a leader by themselves"
 
 
-def _silent_majority(view: View, identity: Identity, voters: frozenset[str]) -> str:
+def _silent_majority(view: View, identity: Identity, voters: frozenset[str]) -> str | None:
     """Return a refusal if the silent voters could be a quorum without the others.
 
     The quorum is computed for one voter fewer than `voters`, because a leader among the silent voters may have demoted
@@ -120,7 +120,7 @@ def _silent_majority(view: View, identity: Identity, voters: frozenset[str]) -> 
     others = {controller_of(v) for v in voters} - {identity.controller_id, *departed}
     silent = naturalorder.sort(i for i in others if not view.peer(i).answers)
     if not silent or len(silent) < quorum.quorum(len(voters) - 1):
-        return ""
+        return None
     if len(silent) == 1:
         return (
             f"controller {silent[0]} does not answer, and may have gone on alone: revive it, or, if you know that it is"

@@ -6,7 +6,7 @@ from typing import Final
 
 from dbaccessor import naturalorder
 from dbaccessor.conf import ControllerConf
-from dbaccessor.dqlite.raft.raftlog import NO_ENTRY, LastEntry
+from dbaccessor.dqlite.raft.disklog import NO_ENTRY, LastEntry
 from dbaccessor.policy import epochs, remedies
 from dbaccessor.policy.actions import Reconfigure, Wait
 from dbaccessor.policy.remedies import RECOVER
@@ -42,23 +42,23 @@ def go_on_alone(view: View, conf: ControllerConf, identity: Identity, running: R
     return Reconfigure(others, f"no leader; {reason}")
 
 
-def _why_only_this_node_votes(view: View, conf: ControllerConf, identity: Identity, running: Running) -> str:
-    """If there are two voters and the other one can never vote again, return why. Return "" in all other cases.
+def _why_only_this_node_votes(view: View, conf: ControllerConf, identity: Identity, running: Running) -> str | None:
+    """If there are two voters and the other one can never vote again, return why. Return None in all other cases.
 
     docs/reference/libdqlite-elections.md describes the two cases, and says why no write is lost.
     """
     other = view.peer(controller_of(running.co_voter))
     if conf.own_address is None or _leader_or_rival(view, identity) or _behind(conf, identity, running):
-        return ""
+        return None
     if _surely_without_data(other):
         reason = f"controller {other.controller_id} no longer has the data of {running.co_voter}, the other voter"
     elif other.name == running.co_voter and other.votes is False and other.running and _is_older(other, view):
         reason = f"{running.co_voter} does not know that it is a voter, and its log is older than this node's"
     else:
-        return ""
+        return None
     thirds = {controller_of(name) for name in view.members} - {conf.controller_id, other.controller_id}
     harmless = all(_surely_without_data(p) or _is_older(p, view) or _is_gone(p, view) for p in map(view.peer, thirds))
-    return reason if harmless else ""
+    return reason if harmless else None
 
 
 def _is_older(peer: Peer, view: View) -> bool:
@@ -147,12 +147,12 @@ def _log_may_be_old(conf: ControllerConf, identity: Identity, running: Running) 
     return Wait("leader", f"no leader; {behind}", f"compare the members' data with {RECOVER}") if behind else None
 
 
-def _behind(conf: ControllerConf, identity: Identity, running: Running) -> str:
-    """Return a reason to doubt that this node's log is the newest, or "" if there is none."""
+def _behind(conf: ControllerConf, identity: Identity, running: Running) -> str | None:
+    """Return a reason to doubt that this node's log is the newest, or None if there is none."""
     if running.role != "voter":
         return f"this node is a {running.role or 'node of unknown role'}, whose log may be old or empty"
     if 0 < conf.db_epoch < identity.epoch.number:
-        return ""  # `conf` describes the log of an earlier epoch, which cannot be ahead of this epoch's log.
+        return None  # `conf` describes the log of an earlier epoch, which cannot be ahead of this epoch's log.
     if later := epochs.later_epoch(conf, identity):
         return later  # The logs cannot be compared, because raft's terms restart in each epoch.
     own, newest = running.last, LastEntry(conf.db_last_term, conf.db_last_index)
@@ -164,7 +164,7 @@ def _behind(conf: ControllerConf, identity: Identity, running: Running) -> str:
         return "the end of this node's log is not known"
     if conf.db_voters and not newest.term:
         return "the end of the newest log is not known"
-    return f"this node's log ends at {own}, the newest known one at {newest}" if own < newest else ""
+    return f"this node's log ends at {own}, the newest known one at {newest}" if own < newest else None
 
 
 def _surely_without_data(peer: Peer) -> bool:

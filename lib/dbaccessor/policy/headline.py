@@ -1,7 +1,7 @@
 """Describes this controller and its cluster, in one line each, for `juju status`, `hactl status` and the log. Pure.
 
 The charm shows the lines verbatim. No line contains a number that changes often, because controllerd triggers a charm
-hook whenever a line changes (`dbaccessor.member.charmhooks`).
+hook whenever a line changes (`dbaccessor.member.reporting.charmhooks`).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Flow 1, hop 5: the texts that tell an operator which controllers do not answer, and how to fix a problem. Pure.
+"""The texts that tell an operator which controllers do not answer, and how to fix a problem. Pure.
 
 There are two sets of remedies. `UNIT` is for units of the charm, and names what to do with Juju and hactl. `SERVICE` is
 for programs that embed the database, and names functions of `dbaccessor`. `of` chooses the set: if controller.conf has
@@ -115,9 +115,9 @@ def split(rivals: Sequence[str]) -> tuple[str, str]:
     return problem, f"stop the writers, and decide which data counts, with {RECOVER}"
 
 
-def critical_domains(conf: ControllerConf | None, domains: Sequence[str]) -> str:
-    """Return the advice for a cluster that loses its quorum with any one of these failure domains; "" for none."""
-    return f"losing zone {' or '.join(domains)} stops writes: {of(conf).spread}" if domains else ""
+def critical_domains(conf: ControllerConf | None, domains: Sequence[str]) -> str | None:
+    """Return the advice for a cluster that loses its quorum with any one of these failure domains; None for none."""
+    return f"losing zone {' or '.join(domains)} stops writes: {of(conf).spread}" if domains else None
 
 
 def no_address(conf: ControllerConf) -> tuple[str, str]:

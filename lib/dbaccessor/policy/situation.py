@@ -1,11 +1,11 @@
-"""Flow 1, hop 4: the input of `policy.decide`: configuration, disk, local node and peers, as frozen values."""
+"""The input of `policy.decide`: configuration, disk, local node and peers, as frozen values."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
 
 from dbaccessor.conf import ControllerConf
-from dbaccessor.dqlite.raft.raftlog import NO_ENTRY, LastEntry
+from dbaccessor.dqlite.raft.disklog import NO_ENTRY, LastEntry
 from dbaccessor.state.identity import Epoch, Identity
 
 

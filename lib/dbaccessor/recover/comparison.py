@@ -16,7 +16,7 @@ import msgspec
 
 from dbaccessor import naturalorder
 from dbaccessor.dqlite import nodedir
-from dbaccessor.dqlite.raft import raftlog
+from dbaccessor.dqlite.raft import disklog
 from dbaccessor.state.identity import Epoch, Identity, Known, Members, controller_of, merge_known
 from dbaccessor.state.store import MARKER, SUMS, NewerFile, Store
 
@@ -36,14 +36,14 @@ class Candidate:
     data_dir: Path
     state_dir: Path | None = None
     identity: Identity | None = None
-    log: raftlog.Log = field(default_factory=raftlog.Log)
+    log: disklog.Log = field(default_factory=disklog.Log)
     members: Members = field(default_factory=Members)
     problem: str = ""
     notes: tuple[str, ...] = ()
 
     @property
-    def reach(self) -> raftlog.LastEntry:
-        return raftlog.LastEntry(self.log.term, self.log.index)
+    def reach(self) -> disklog.LastEntry:
+        return disklog.LastEntry(self.log.term, self.log.index)
 
     @property
     def epochs(self) -> tuple[Epoch, ...]:
@@ -81,15 +81,15 @@ class Plan:
     needs_force: bool = False
 
 
-def look(path: Path) -> Candidate:
+def inspect(path: Path) -> Candidate:
     """Read a state directory or a bare data directory. Read errors are reported in `Candidate.problem`, not raised."""
     try:
-        return _look(path)
+        return _inspect(path)
     except OSError as error:
         return Candidate(path, path, problem=f"it cannot be read: {error.strerror or error}")
 
 
-def _look(path: Path) -> Candidate:
+def _inspect(path: Path) -> Candidate:
     bare = nodedir.has_data(path) or (path / MARKER).is_file()
     store = Store(path)
     data_dir = path if bare else store.data_dir
@@ -104,8 +104,8 @@ def _look(path: Path) -> Candidate:
         problem = str(error)
     if journal is not None:
         notes.append(f"a {journal.operation} was interrupted here; this command first completes or undoes it")
-    log = raftlog.read(data_dir, members.closed)
-    if log.index and (wrong := raftlog.metadata_damage(data_dir)):
+    log = disklog.read(data_dir, members.closed)
+    if log.index and (wrong := disklog.metadata_damage(data_dir)):
         log = dataclasses.replace(log, damage="; ".join(filter(None, (log.damage, wrong))))
     # Verify checksums only in a bare data directory, such as one under aside/. Live data may have a stale SHA256SUMS.
     changed = _changed_since(data_dir) if bare else ""
@@ -118,15 +118,15 @@ def _look(path: Path) -> Candidate:
     return Candidate(path, data_dir, None if bare else path, identity, log, members, problem, tuple(notes))
 
 
-def _changed_since(data_dir: Path) -> str:
-    """Return which file has changed since this directory was put aside, "" if none has."""
+def _changed_since(data_dir: Path) -> str | None:
+    """Return which file has changed since this directory was put aside, None if none has."""
     try:
         recorded = nodedir.parse_sums((data_dir / SUMS).read_bytes())
     except FileNotFoundError:
-        return ""
+        return None
     found = nodedir.sums(data_dir)
     wrong = sorted(n for n in recorded if found.get(n) != recorded[n])
-    return f"{wrong[0]} has changed since it was put aside" if wrong else ""
+    return f"{wrong[0]} has changed since it was put aside" if wrong else None
 
 
 def compare(candidates: Sequence[Candidate], use: Path | None = None, *, salvage: bool = False) -> Plan:

@@ -15,7 +15,7 @@ import msgspec
 from dbaccessor import conf, errors, timing
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite import node, nodedir
-from dbaccessor.dqlite.raft import raftlog
+from dbaccessor.dqlite.raft import disklog
 from dbaccessor.network import dial
 from dbaccessor.network.preamble import Answer
 from dbaccessor.recover import comparison
@@ -23,7 +23,7 @@ from dbaccessor.recover.comparison import Candidate, Plan
 from dbaccessor.state import directorylock, diskchanges
 from dbaccessor.state.identity import Identity, Known, controller_of, new_epoch
 from dbaccessor.state.store import NewerFile, Store
-from dbaccessor.tls import tlscontext, tlsfiles
+from dbaccessor.tls import certfiles, handshake
 
 
 class CannotRecover(RuntimeError):
@@ -52,7 +52,7 @@ def owning(directories: Sequence[Path]) -> Iterator[None]:
             try:
                 diskchanges.finish(Store(directory))
             except NewerFile:
-                continue  # `comparison.look` will report the file from a newer version as this directory's problem.
+                continue  # `comparison.inspect` will report the file from a newer version as this directory's problem.
             except (errors.DbAccessorError, OSError, RuntimeError) as error:
                 raise CannotRecover(f"an interrupted change in {directory} cannot be completed: {error}") from error
         yield
@@ -102,7 +102,7 @@ def carry_out(plan: Plan, where: Target) -> Identity:
     def build(staging: Path, identity: Identity) -> tuple[Known, ...]:
         nodedir.copy_data(chosen.data_dir, staging)
         if chosen.log.damage:
-            raftlog.cut(staging, chosen.members.closed)
+            disklog.cut(staging, chosen.members.closed)
         node.recover(staging, identity.dqlite_id, identity.name)
         return tuple(k for k in comparison.members_known(plan.candidates) if k.controller_id != where.controller_id)
 
@@ -134,8 +134,8 @@ def begin_anew(
     try:
         return diskchanges.replace_data(where.store, operation, identity, lambda staging: build(staging, identity))
     except (errors.DbAccessorError, OSError, sqlite3.Error) as error:
-        now = where.store.identity()
-        if now is not None and now.epoch == identity.epoch:
+        current = where.store.identity()
+        if current is not None and current.epoch == identity.epoch:
             raise CannotRecover(f"stopped half way ({error}): this controller's next start completes it") from error
         raise CannotRecover(f"{failure}, and nothing was changed: {error}") from error
 
@@ -184,9 +184,9 @@ def ask_other_controllers(
         port, own = configuration.dqlite_port, configuration.own_address or ""
     asked = {i: a for i, a in addresses.items() if i != where.controller_id and a and a != own}
     keyring = None
-    certificates = where.store.state_dir / tlsfiles.DIRECTORY
+    certificates = where.store.state_dir / certfiles.DIRECTORY
     if certificates.is_dir() if configuration is None else configuration.tls != "off":
-        keyring = tlscontext.Keyring(certificates, where.controller_id)
+        keyring = handshake.Keyring(certificates, where.controller_id)
         if asked and (problem := keyring.problem()) is not None:
             if force:
                 return where
@@ -209,7 +209,7 @@ def _refuse_newer(chosen: Candidate, answers: Mapping[str, Answer]) -> None:
     """Raise CannotRecover if a controller of the same epoch answers that its log is newer than the chosen one."""
     epoch = None if chosen.identity is None else chosen.identity.epoch
     for controller_id, answer in answers.items():
-        last = raftlog.LastEntry(answer.last_term, answer.last_index)
+        last = disklog.LastEntry(answer.last_term, answer.last_index)
         if answer.epoch == epoch and answer.superseded is None and last > chosen.reach:
             raise CannotRecover(
                 f"controller {controller_id} has a newer log: it ends at {last}, the one of {chosen.path} at"
@@ -218,7 +218,7 @@ def _refuse_newer(chosen: Candidate, answers: Mapping[str, Answer]) -> None:
 
 
 async def _answers(
-    addresses: Mapping[str, str], port: int, cluster_uuid: str, keyring: tlscontext.Keyring | None
+    addresses: Mapping[str, str], port: int, cluster_uuid: str, keyring: handshake.Keyring | None
 ) -> dict[str, Answer]:
     dialer = dial.Dialer(dial.Caller(), dial.AddressBook(port=port), timing.for_latency())
     dialer.keyring = keyring

@@ -21,10 +21,10 @@ from weakref import WeakValueDictionary
 
 from dbaccessor import errors, schema
 from dbaccessor.database import retry, watch
+from dbaccessor.database.budget import ConnectionBudget
 from dbaccessor.database.confirm import Confirmer
-from dbaccessor.database.crowd import Crowd
 from dbaccessor.database.database import Connector, Database, Transaction
-from dbaccessor.database.dbmetrics import Namespace
+from dbaccessor.database.instruments import Namespace
 from dbaccessor.database.pool import Gate
 from dbaccessor.database.sharedquery import SharedQuery
 from dbaccessor.dqlite import statements
@@ -70,7 +70,7 @@ class Databases:
         self._connector = connector
         self._confirmer = confirmer
         self._counts = counts
-        self._crowd = Crowd(lambda: connector.known_controllers)
+        self._budget = ConnectionBudget(lambda: connector.known_controllers)
         self._handles: dict[str, Database] = {}
         self._unlisted: dict[str, Database] = {}
         # A lock for each database that is being created or deleted, as long as a caller holds or awaits the lock.
@@ -104,8 +104,8 @@ class Databases:
         return self._unlisted[name]
 
     def _open(self, name: str, gate: Gate | None = None) -> Database:
-        crowd = None if gate is None else self._crowd
-        return Database(self._connector, name, self._confirmer, gate, crowd).measure(self._counts[name])
+        budget = None if gate is None else self._budget
+        return Database(self._connector, name, self._confirmer, gate, budget).measure(self._counts[name])
 
     async def names(self, *, deadline_seconds: float = 10) -> tuple[str, ...]:
         """Return the names of all databases, the controller's own first."""
@@ -175,7 +175,7 @@ class Databases:
         """Clear what a deleted database of this name left, and apply the patches. Return those that must wait."""
         database = self.unlisted(name)
         while True:
-            found, done = await database.run(_look, read_only=True, deadline_seconds=retry.left(deadline))
+            found, done = await database.run(_inspect, read_only=True, deadline_seconds=retry.left(deadline))
             if found not in ("", incarnation):
                 if await self._incarnation(name, deadline) != incarnation:
                     raise errors.NotReady(f"{name} was deleted and created again meanwhile")
@@ -306,7 +306,7 @@ async def _fence(tx: Transaction) -> str:
     return str(rows[0][0]) if rows else ""
 
 
-async def _look(tx: Transaction) -> tuple[str, frozenset[int]]:
+async def _inspect(tx: Transaction) -> tuple[str, frozenset[int]]:
     """Return the incarnation id stored in this database, and the numbers of the patches that have run."""
     incarnation = await _fence(tx)
     known = await tx.query("SELECT 1 FROM sqlite_schema WHERE name = 'schema_patch'")

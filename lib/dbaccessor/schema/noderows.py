@@ -1,4 +1,4 @@
-"""Flow 1, hop 7: the rows in the `controller` database that say which node belongs to which controller.
+"""The rows in the `controller` database that say which node belongs to which controller.
 
 Each member keeps a copy of the rows on its disk, for times without a leader.
 """

@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import cast
 
 from dbaccessor import __version__, errors, files
-from dbaccessor.backup import archive, backupstream, restoring, sqlitefiles
+from dbaccessor.backup import archive, restoring, sqlitefiles, streaming
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.database.confirm import Confirmer
-from dbaccessor.database.dbmetrics import Namespace
+from dbaccessor.database.instruments import Namespace
 from dbaccessor.dqlite import native
 from dbaccessor.embedded import settings
 from dbaccessor.epoch import Epoch
@@ -123,9 +123,9 @@ async def _back_up(directory: Path, file: Path, only: str | None) -> Manifest:
     # Only a member may copy the leader's files. This process shows the certificate of the member in `directory`.
     dialer = dataclasses.replace(connector.dialer, caller=dataclasses.replace(caller, controller_id=own.controller_id))
     manifest = _manifest(own.controller_id, caller.cluster_uuid, caller.epoch)
-    parts = backupstream.stream(connector, dialer, directory, listed if only is None else [only], listed, manifest)
+    parts = streaming.stream(connector, dialer, directory, listed if only is None else [only], listed, manifest)
     async with contextlib.aclosing(cast("AsyncGenerator[bytes, None]", parts)):
-        return await backupstream.to_file(file, parts)
+        return await streaming.to_file(file, parts)
 
 
 def _manifest(member: str, cluster: str, epoch: Epoch) -> Manifest:

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from dbaccessor import decoding
-from dbaccessor.member import statussocket
+from dbaccessor.member.reporting import statussocket
 from dbaccessor.plaintext import plain
 from dbaccessor.shell import table
 from dbaccessor.status import Member, Status

@@ -46,10 +46,10 @@ class Disk:
         self._write_fault: Fault | None = None
 
     @property
-    def problem(self) -> str:
-        return self.fault.problem if self.fault is not None else ""
+    def problem(self) -> str | None:
+        return self.fault.problem if self.fault is not None else None
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Update `fault` and `free_bytes`. Does not wait for a write."""
         fault = self._check_room()
         if fault is not None:

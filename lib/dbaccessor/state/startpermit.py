@@ -10,7 +10,7 @@ import asyncio
 import logging
 from pathlib import Path
 
-from dbaccessor.dqlite.raft import raftmembers
+from dbaccessor.dqlite.raft import membership
 from dbaccessor.state.identity import Identity
 
 log = logging.getLogger(__name__)
@@ -27,7 +27,7 @@ class StartPermit:
         # The members listed in the stopped node's raft log. Read only while `given` is False.
         self.logged_members: tuple[str, ...] = ()
 
-    async def look(self, identity: Identity | None, *, running: bool) -> None:
+    async def poll(self, identity: Identity | None, *, running: bool) -> None:
         """Update `given` and `logged_members`. Raises OSError if the log cannot be read."""
         if self.given or self._file is None:
             return
@@ -42,5 +42,5 @@ class StartPermit:
             self.given = True
         elif identity != self._read_for:
             # Read the log only once for each identity, because it does not change while the node is stopped.
-            self.logged_members = await asyncio.to_thread(raftmembers.names, self._data_dir)
+            self.logged_members = await asyncio.to_thread(membership.names, self._data_dir)
             self._read_for = identity

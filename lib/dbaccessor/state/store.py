@@ -16,7 +16,7 @@ import msgspec
 
 from dbaccessor import decoding, files
 from dbaccessor.dqlite import nodedir
-from dbaccessor.dqlite.raft import raftlog, salvage
+from dbaccessor.dqlite.raft import disklog, salvage
 from dbaccessor.state.identity import SCHEMA, DbState, Identity, Journal, Members
 
 log = logging.getLogger(__name__)
@@ -147,9 +147,12 @@ class Store:
         """Return whether the data directory is a copy or has no marker. Its data may then lack acknowledged writes."""
         return self.marked_id() is None or not nodedir.same_directory(identity.fingerprint, self.fingerprint())
 
-    def missing_entries(self) -> str:
-        """Describe the log entries lost with a missing segment file, "" if none. libdqlite does not notice the loss."""
-        return salvage.missing(raftlog.closed_until(self.data_dir), self.members().closed)
+    def missing_entries(self) -> str | None:
+        """Describe the log entries lost with a missing segment file, None if none.
+
+        libdqlite does not notice the loss.
+        """
+        return salvage.missing(disklog.closed_until(self.data_dir), self.members().closed)
 
     def put_aside(self, reason: str) -> Path | None:
         """Move the data directory under aside/, with a copy of the identity inside. Return None if it has no files.

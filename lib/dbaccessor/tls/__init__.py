@@ -1,3 +1,3 @@
 """Certificates between controllers: their files, their checks, and the authority that signs them."""
 
-from dbaccessor.tls.tlscontext import Keyring as Keyring
+from dbaccessor.tls.handshake import Keyring as Keyring

@@ -18,8 +18,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from dbaccessor.text import pem
-from dbaccessor.tls import signing, tlsfiles
-from dbaccessor.tls.tlscontext import load_chain
+from dbaccessor.tls import certfiles, signing
+from dbaccessor.tls.handshake import load_chain
 
 
 class Unusable(ValueError):
@@ -60,14 +60,14 @@ def chain(certificate: str, authorities: Iterable[str]) -> Chain:
     """
     given = _load(certificate)
     known = [*given, *(found for text in authorities for found in _load(text))]
-    own = next((c for c in given if not any(o != c and tlsfiles.is_issued_by(o, c) for o in given)), None)
+    own = next((c for c in given if not any(o != c and certfiles.is_issued_by(o, c) for o in given)), None)
     if own is None:
         raise Unusable("cannot be read")
     # An authority may come twice, self-signed and cross-signed. Prefer the one that ends the chain.
     known.sort(key=lambda c: c.issuer != c.subject)
     path = [own]
-    while not tlsfiles.is_issued_by(path[-1], path[-1]):
-        above = next((c for c in known if c not in path and tlsfiles.is_issued_by(path[-1], c)), None)
+    while not certfiles.is_issued_by(path[-1], path[-1]):
+        above = next((c for c in known if c not in path and certfiles.is_issued_by(path[-1], c)), None)
         if above is None:
             raise NoRoot("came without the root certificate of its authority")
         path.append(above)
@@ -89,8 +89,8 @@ def check(found: Chain, key: str, now: datetime.datetime) -> None:
             raise Unusable(f"{subject}expired at {one.not_valid_after_utc:%Y-%m-%d %H:%M} UTC, {clock}")
 
 
-def refusal(shown: str, trusted: str) -> str:
-    """Return why OpenSSL refuses a server with these certificates and key if it trusts `trusted`; "" if it does not."""
+def refusal(shown: str, trusted: str) -> str | None:
+    """Return why OpenSSL refuses a server with these certificates and key if it trusts `trusted`, or None."""
     server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     client.check_hostname = False
     there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -102,7 +102,7 @@ def refusal(shown: str, trusted: str) -> str:
                 side.do_handshake()
     except ssl.SSLError as error:
         return str(getattr(error, "verify_message", None) or error.reason)
-    return ""
+    return None
 
 
 def _load(text: str) -> list[x509.Certificate]:

@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes, PrivateKeyTypes
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from dbaccessor.tls import tlsfiles
+from dbaccessor.tls import certfiles
 
 LEAF_LIFETIME = datetime.timedelta(days=365)
 LEAF_RENEWAL = datetime.timedelta(days=120)  # Renew a certificate this long before its end.
@@ -64,8 +64,8 @@ class Authority:
     @classmethod
     def parse(cls, content: dict[str, str]) -> Authority:
         """Return the authority in a secret's content. Raises KeyError or ValueError."""
-        chain = tlsfiles.certificates(content["chain"].encode())
-        own = tlsfiles.certificates(content["certificate"].encode())
+        chain = certfiles.certificates(content["chain"].encode())
+        own = certfiles.certificates(content["certificate"].encode())
         if len(own) != 1 or not content["key"]:
             raise ValueError("a key and one certificate are expected")
         return cls(content["key"], pem(own[0]), tuple(map(pem, chain)))
@@ -138,7 +138,7 @@ def sign(authority: Authority, request_text: str, controller_id: str, now: datet
         raise BadRequest(f"the certificate request of controller {controller_id} is not signed by a key of P-256")
     purposes = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
     # Controllers identify each other by the URI. Juju's own clients know no controller ids, and expect this host name.
-    owner = [x509.UniformResourceIdentifier(tlsfiles.uri(controller_id)), x509.DNSName(tlsfiles.API_SERVER)]
+    owner = [x509.UniformResourceIdentifier(certfiles.uri(controller_id)), x509.DNSName(certfiles.API_SERVER)]
     extensions = (purposes, x509.SubjectAlternativeName(owner)) if controller_id else (purposes,)
     until = min(now + LEAF_LIFETIME, issuer.not_valid_after_utc)
     builder = _builder(_NAME, key, issuer.not_valid_before_utc, until, issuer, extensions, authority=False)
@@ -156,7 +156,7 @@ def link_to(authority: Authority, root: x509.Certificate, leaf: x509.Certificate
     until = min(leaf.not_valid_after_utc, signer.not_valid_after_utc)
     purposes = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
     begins = signer.not_valid_before_utc
-    key_id = tlsfiles.extension(root, x509.SubjectKeyIdentifier)
+    key_id = certfiles.extension(root, x509.SubjectKeyIdentifier)
     builder = _builder(root.subject, root.public_key(), begins, until, signer, [purposes], key_id=key_id)
     return pem(
         builder.add_extension(_only(leaf, *between), critical=True).sign(_load_key(authority.key), hashes.SHA256())
@@ -165,7 +165,7 @@ def link_to(authority: Authority, root: x509.Certificate, leaf: x509.Certificate
 
 def _only(*certificates: x509.Certificate) -> x509.NameConstraints:
     """Return a constraint that permits only the names in these certificates, and no name of another kind."""
-    names = [name for one in certificates for name in tlsfiles.extension(one, x509.SubjectAlternativeName) or ()]
+    names = [name for one in certificates for name in certfiles.extension(one, x509.SubjectAlternativeName) or ()]
     mails = [str(a.value) for one in certificates for a in one.subject.get_attributes_for_oid(NameOID.EMAIL_ADDRESS)]
     mails += [name.value for name in names if isinstance(name, x509.RFC822Name)]
     hosts = [x509.IPAddress(ipaddress.ip_network(name.value)) for name in names if isinstance(name, x509.IPAddress)]
@@ -173,7 +173,7 @@ def _only(*certificates: x509.Certificate) -> x509.NameConstraints:
     uris = [_HOST.match(name.value) for name in names if isinstance(name, x509.UniformResourceIdentifier)]
     # A kind without a real name gets a reserved domain, which forbids all others. The URIs that name controllers have
     # no host (`tlsfiles.uri`), so they never pass. Agents and clients expect `API_SERVER` from the cluster alone.
-    domains = [x509.DNSName(name) for name in _real(name for name in dns if name.lower() != tlsfiles.API_SERVER)]
+    domains = [x509.DNSName(name) for name in _real(name for name in dns if name.lower() != certfiles.API_SERVER)]
     others: list[x509.GeneralName] = [x509.UniformResourceIdentifier(host) for host in _real(u[1] for u in uris if u)]
     others += map(x509.RFC822Name, _real(mails))
     everywhere = [x509.IPAddress(ipaddress.ip_network(net)) for net in ("0.0.0.0/0", "::/0")]

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from bench import pace
+from demo import pace
 
 from apicluster import PORT, form, opened, register
 from controller.api import connection, messages
@@ -26,7 +26,7 @@ from controller.api.scopes import HostPort
 from controller.apiserver import facades
 from dbaccessor import errors, unixhttp
 from dbaccessor.database.connectors import OutsideConnector
-from dbaccessor.tls.tlscontext import Keyring
+from dbaccessor.tls.handshake import Keyring
 from fakedomain import Fakes
 from loopback import Cluster
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from controller.addresses import addressrows
-from controller.addresses.addressreporter import AddressReporter
-from controller.addresses.addresssetter import AddressSetter
+from controller.addresses import tables
+from controller.addresses.reporter import AddressReporter
+from controller.addresses.setter import AddressSetter
 from controller.leases import Key, Responsibility, Token
 from dbaccessor import errors, schema
 from dbaccessor.database.database import Database, Transaction
@@ -52,21 +52,21 @@ def test_reports_spaces_and_lists_on_a_real_node(tmp_path: Path):
         responsibility = Responsibility(Key("singular-controller", "m", "m"), Token(0, 1), "0", "a", lambda: 0.0)
         setter = AddressSetter(responsibility.fenced(database), 17070)
 
-        assert await reporter.look()
-        assert await setter.look()
-        assert not await setter.look()
-        assert await database.run(lambda tx: addressrows.set_space(tx, "blue", ["10.1.0.0/16"]))
+        assert await reporter.poll()
+        assert await setter.poll()
+        assert not await setter.poll()
+        assert await database.run(lambda tx: tables.set_space(tx, "blue", ["10.1.0.0/16"]))
         await database.run(_choose_blue)
-        assert await setter.look()
+        assert await setter.poll()
 
-        agents = await database.run(lambda tx: addressrows.published(tx, addressrows.AGENTS), read_only=True)
-        clients = await database.run(lambda tx: addressrows.published(tx, addressrows.CLIENTS), read_only=True)
+        agents = await database.run(lambda tx: tables.published(tx, tables.AGENTS), read_only=True)
+        clients = await database.run(lambda tx: tables.published(tx, tables.CLIENTS), read_only=True)
         assert agents is not None
         assert clients is not None
         assert ([*map(str, agents.servers["0"])], agents.revision) == (["10.1.0.1:17070"], 2)
         assert ([*map(str, clients.servers["0"])], clients.revision) == (["10.0.0.1:17070", "10.1.0.1:17070"], 1)
-        assert await database.run(lambda tx: addressrows.remove_space(tx, "blue"))
-        assert await setter.look()
+        assert await database.run(lambda tx: tables.remove_space(tx, "blue"))
+        assert await setter.poll()
         assert "no space has that name" in setter.report()["notes"][0]
         database.close()
 
@@ -77,6 +77,4 @@ def test_reports_spaces_and_lists_on_a_real_node(tmp_path: Path):
 
 
 async def _choose_blue(tx: Transaction) -> None:
-    await tx.execute(
-        'INSERT INTO controller_config ("key", value) VALUES (?, ?)', (addressrows.MANAGEMENT_SPACE, "blue")
-    )
+    await tx.execute('INSERT INTO controller_config ("key", value) VALUES (?, ?)', (tables.MANAGEMENT_SPACE, "blue"))

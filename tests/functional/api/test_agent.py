@@ -16,11 +16,11 @@ import pytest
 
 from agentdprocess import Agentd, until
 from apicontroller import Controllers, agent_conf
-from controller.api.agent.agent import Agent
-from controller.api.agent.agentfile import AgentConfFile
-from controller.api.agent.caller import Patience
+from controller.api.agent.caller import Timeouts
+from controller.api.agent.conffile import AgentConfFile
+from controller.api.agent.runner import Agent
 from controller.api.dial import Pace
-from dbaccessor.tls import tlsfiles
+from dbaccessor.tls import certfiles
 from testauthority import TestAuthority
 
 TAG, PASSWORD = "machine-0", "0123456789abcdefghij"
@@ -154,7 +154,7 @@ def answers(status: str) -> Callable[..., Awaitable[None]]:
 def context_of(authority: TestAuthority, folder: Path, controller_id: str) -> ssl.SSLContext:
     files = authority.write(folder, controller_id)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(files / tlsfiles.CERTIFICATE, files / tlsfiles.KEY)
+    context.load_cert_chain(files / certfiles.CERTIFICATE, files / certfiles.KEY)
     return context
 
 
@@ -164,7 +164,7 @@ def test_among_six_who_answer_wrongly_it_finds_the_one_controller(controllers: C
     ours = context_of(authority, tmp_path / "tls-ours", "7")
     foreign = context_of(TestAuthority(), tmp_path / "tls-foreign", "7")
     nobody = context_of(authority, tmp_path / "tls-nobody", "")
-    quick = Patience(first_pause=0.05, longest_pause=0.1, refused_pause=0.2)
+    quick = Timeouts(first_pause=0.05, longest_pause=0.1, refused_pause=0.2)
 
     async def play() -> None:
         async with contextlib.AsyncExitStack() as stack:

@@ -11,16 +11,16 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from bench import pace
+from demo import pace
 
 from apicontroller import Controllers, agent_conf
 from controller.api.agent import agentconf
-from controller.api.agent.agent import Agent
+from controller.api.agent.runner import Agent
 
 # What is promised, from the moment in which there is a controller that can let agents in, on a machine of the usual
 # speed, which is not busy with something else. A hundred agents here are a hundred machines' work for two cores.
 CONNECTED_SECONDS = 5.0
-_LOOK_SECONDS = 0.05
+_POLL_SECONDS = 0.05
 PASSWORD = "0123456789abcdefghij"
 
 
@@ -42,7 +42,7 @@ class Fleet:
         self.count = count
         self.outage_seconds = outage_seconds
         self.limit_seconds = limit_seconds
-        self.dice = random.Random(seed)
+        self.rng = random.Random(seed)
         self.controllers = Controllers(folder, block=79)
         self.agents: dict[str, Agent] = {}
         self.publishes = 0
@@ -63,7 +63,7 @@ class Fleet:
         for tag in tags:
             self.conf(tag).parent.mkdir()
             agent_conf(self.conf(tag), tag, self.controllers.cacert, addresses, PASSWORD)
-            self.agents[tag] = Agent(self.conf(tag), dice=random.Random(f"{tag}"))
+            self.agents[tag] = Agent(self.conf(tag), rng=random.Random(f"{tag}"))
 
     # Faults. Each leaves at least one controller that is published and lives.
 
@@ -85,13 +85,13 @@ class Fleet:
             self.alive_until[self.controllers.addresses[n]] = now
 
     async def lose_one_and_bring_it_back(self) -> None:
-        n = self.dice.choice(sorted(self.members))
+        n = self.rng.choice(sorted(self.members))
         self.kill(n)
         await self.settled()
         await self.start(n, self.controllers.addresses[n])
 
     async def lose_two_at_once(self) -> None:
-        lost = self.dice.sample(sorted(self.members), 2)
+        lost = self.rng.sample(sorted(self.members), 2)
         for n in lost:
             self.kill(n)
         await self.settled()
@@ -99,7 +99,7 @@ class Fleet:
             await self.start(n, self.controllers.addresses[n])
 
     async def lose_one_for_another(self) -> None:
-        n = self.dice.choice(sorted(self.members))
+        n = self.rng.choice(sorted(self.members))
         self.kill(n)
         new = max(self.controllers.addresses) + 1
         await self.start(new)
@@ -107,7 +107,7 @@ class Fleet:
         self.publish()
 
     async def move_one_while_another_is_down(self) -> None:
-        moves, down = self.dice.sample(sorted(self.members), 2)
+        moves, down = self.rng.sample(sorted(self.members), 2)
         self.kill(down)
         self.kill(moves)
         await self.start(moves)
@@ -122,14 +122,14 @@ class Fleet:
         self.publish()
 
     async def remove_one(self) -> None:
-        n = self.dice.choice(sorted(self.members))
+        n = self.rng.choice(sorted(self.members))
         self.members.remove(n)
         self.publish()
-        await asyncio.sleep(self.dice.uniform(0, 0.5))
+        await asyncio.sleep(self.rng.uniform(0, 0.5))
         self.kill(n)
 
     async def move_one(self) -> None:
-        n = self.dice.choice(sorted(self.members))
+        n = self.rng.choice(sorted(self.members))
         self.kill(n)
         await self.start(n)
         self.publish()
@@ -144,9 +144,9 @@ class Fleet:
     async def lose_the_quorum(self) -> None:
         self.controllers.world.quorum = False
         self.controllers.write()
-        n = self.dice.choice(sorted(self.members))
+        n = self.rng.choice(sorted(self.members))
         self.kill(n)
-        await asyncio.sleep(self.dice.uniform(0.5, self.outage_seconds / 2))
+        await asyncio.sleep(self.rng.uniform(0.5, self.outage_seconds / 2))
         self.controllers.world.quorum = True
         self.controllers.write()
         await self.settled()
@@ -160,7 +160,7 @@ class Fleet:
             self.kill(n)
         for n in sorted(self.members):
             await self.start(n, self.controllers.addresses[n])
-        await asyncio.sleep(self.dice.uniform(1, self.outage_seconds))
+        await asyncio.sleep(self.rng.uniform(1, self.outage_seconds))
         assert len(self.late()) == self.count, "nobody can be let in without a quorum"
         self.controllers.world.quorum = True
         self.controllers.write()
@@ -175,7 +175,7 @@ class Fleet:
             if loop.time() - began > limit_seconds == self.limit_seconds:
                 limit_seconds *= await asyncio.to_thread(pace.slowness)
             assert loop.time() - began < limit_seconds, f"{len(late)} are late: {dict(list(late.items())[:3])}"
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
         self.slowest = max(self.slowest, loop.time() - began)
 
     def late(self) -> dict[str, object]:
@@ -196,7 +196,7 @@ class Fleet:
             for tag in self.agents:
                 self.look_at(tag)
                 await asyncio.sleep(0)  # The agents are tasks of this very loop.
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
 
     def look_at(self, tag: str) -> None:
         """It is never torn, empty, rewritten without a change, or without an address that lives or just lived."""
@@ -259,7 +259,7 @@ class Fleet:
             round_: list[Callable[[], Awaitable[None]]] = []
             while loop.time() < end or round_:
                 if not round_:
-                    round_ = self.dice.sample(faults, len(faults))
+                    round_ = self.rng.sample(faults, len(faults))
                 fault = round_.pop()
                 if fault == self.add_one and len(self.members) >= 5:
                     fault = self.remove_one

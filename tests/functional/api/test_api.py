@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from bench import pace
+from demo import pace
 
 import hactl
 from apicluster import PORT, api, enter, form, opened, register
@@ -100,7 +100,7 @@ def test_an_unknown_user_gets_no_registration_and_the_answer_names_those_there_a
 
 
 def test_another_port_in_the_configuration_is_served_without_a_restart(cluster: Cluster):
-    cluster.constants["controller.apiserver.apiserver._LOOK_SECONDS"] = 0.2
+    cluster.constants["controller.apiserver.apiserver._POLL_SECONDS"] = 0.2
     form(cluster, 1)
     pid = cluster.pid(0)
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from localjuju.cloud import BadSpec
+from localjuju.provider.cloud import BadSpec
 from prometheus_client.parser import text_string_to_metric_families
 
 import hactl

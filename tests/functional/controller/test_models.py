@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from bench import pace
+from demo import pace
 
 import hactl
 from loopback import Cluster

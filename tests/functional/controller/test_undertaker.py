@@ -10,12 +10,12 @@ import pytest
 
 from controller import domainschema
 from controller.leases import Fenced, Key, Responsibility, Token
-from controller.machines import machinerows
+from controller.machines import tables
 from controller.models import store
-from controller.models.manager import ModelWatch
 from controller.models.model import DEAD, DYING, Model, new_uuid
 from controller.models.service import Models
-from controller.models.undertaker import Undertaker
+from controller.modelworkers.manager import ModelWatch
+from controller.modelworkers.undertaker import Undertaker
 from controller.node import Node
 from dbaccessor import errors
 from dbaccessor.database.database import Transaction
@@ -53,7 +53,7 @@ def responsible(model: Model, count: int = 1) -> Responsibility:
 async def has_machines(models: Models, model: Model, count: int) -> None:
     async def fill(tx: Transaction) -> None:
         await store.require_alive(tx)
-        await machinerows.add(tx, [new_uuid() for _ in range(count)])
+        await tables.add(tx, [new_uuid() for _ in range(count)])
         await tx.execute("UPDATE machine SET state = 'started'")
 
     await models.database(model).run(fill)

@@ -61,8 +61,8 @@ def test_an_embedded_member_of_three_uses_databases_from_wherever_it_is(cluster:
 
 @pytest.mark.long
 def test_a_transaction_may_have_any_size_until_a_second_member_joins(cluster: Cluster, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(commitlimit, "MOST_BYTES", 4 << 20)
-    monkeypatch.setattr(commitlimit, "limit_bytes", commitlimit.MOST_BYTES)
+    monkeypatch.setattr(commitlimit, "MAX_BYTES", 4 << 20)
+    monkeypatch.setattr(commitlimit, "limit_bytes", commitlimit.MAX_BYTES)
 
     async def write_much(accessor: DbAccessor) -> None:
         await accessor.database("m").run(lambda tx: tx.execute("INSERT INTO t VALUES (zeroblob(5000000))"))

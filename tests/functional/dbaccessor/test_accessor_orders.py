@@ -63,14 +63,14 @@ def test_a_backup_is_restored_into_a_stopped_member(cluster: Cluster, tmp_path: 
         await accessor.backup(file)
         await insert(accessor, "m0", 2)
 
-    async def look(accessor: DbAccessor) -> None:
+    async def poll(accessor: DbAccessor) -> None:
         assert (await accessor.database("m0").read("SELECT a FROM parent")).rows == ((1,),)
 
     on_one(cluster, save)
     done = hactl("restore", str(file), "--into", str(cluster.state_dir(0)), "--put-aside")
     assert done.returncode == 0, done.stderr
     assert "machines" not in done.stderr, "an embedding service has none"
-    on_one(cluster, look)
+    on_one(cluster, poll)
 
 
 def test_metrics_are_of_this_moment_and_name_the_program_s_version(cluster: Cluster):

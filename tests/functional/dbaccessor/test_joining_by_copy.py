@@ -11,8 +11,8 @@ import pytest
 from loopback import Cluster
 from rows import database, read, surely, write
 
-LEAST = "dbaccessor.dqlite.workarounds.datacopy.LEAST_BYTES"
-LARGEST = "dbaccessor.dqlite.raft.raftmessages.LARGEST_PAYLOAD"
+LEAST = "dbaccessor.dqlite.workarounds.datacopy.MIN_BYTES"
+LARGEST = "dbaccessor.dqlite.raft.protocol.MAX_PAYLOAD"
 
 
 def write_large_value(cluster: Cluster, *numbers: int) -> None:

@@ -44,10 +44,10 @@ def test_a_bootstrap_killed_at_any_step_founds_the_one_cluster_at_the_next_start
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("least_bytes", [datacopy.LEAST_BYTES, 1], ids=["empty", "with a copy of the data"])
-def test_a_join_killed_at_any_step_ends_as_one_member_at_the_next_start(tmp_path: Path, least_bytes: int):
+@pytest.mark.parametrize("min_bytes", [datacopy.MIN_BYTES, 1], ids=["empty", "with a copy of the data"])
+def test_a_join_killed_at_any_step_ends_as_one_member_at_the_next_start(tmp_path: Path, min_bytes: int):
     def run(cluster: Cluster, step: int) -> bool:
-        cluster.constants["dbaccessor.dqlite.workarounds.datacopy.LEAST_BYTES"] = least_bytes
+        cluster.constants["dbaccessor.dqlite.workarounds.datacopy.MIN_BYTES"] = min_bytes
         cluster.form(1)
         cluster.configure([0, 1])
         cluster.start(1, crash=("identity", step))

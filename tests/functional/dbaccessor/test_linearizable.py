@@ -164,11 +164,11 @@ def reading(consistency: Consistency) -> Callable[[Database], Awaitable[int]]:
 
 
 async def reading_in_a_transaction(where: Database) -> int:
-    async def look(tx: Transaction) -> int:
+    async def poll(tx: Transaction) -> int:
         await tx.query("SELECT count(*) FROM t")
         return int((await tx.query("SELECT v FROM t")).rows[0][0])
 
-    return await where.run(look, read_only=True, deadline_seconds=20)
+    return await where.run(poll, read_only=True, deadline_seconds=20)
 
 
 async def writing_nothing(where: Database) -> int:

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from dbaccessor.dqlite import node
-from dbaccessor.dqlite.raft import raftlog
+from dbaccessor.dqlite.raft import disklog
 from dbaccessor.state.identity import node_name
 from dbaccessor.state.store import Store
 from loopback import Cluster
@@ -84,7 +84,7 @@ def test_a_log_with_one_very_large_entry_is_whole_and_tells_its_end(cluster):
     cluster.form(1)
     insert(cluster, [0], [1])
     data = cluster.state_dir(0) / "dqlite"
-    before = raftlog.last_entry_on_disk(data)
+    before = disklog.last_entry_on_disk(data)
 
     async def write() -> None:
         where = database(cluster, [0])
@@ -96,14 +96,14 @@ def test_a_log_with_one_very_large_entry_is_whole_and_tells_its_end(cluster):
         where.close()
 
     asyncio.run(write())
-    running = raftlog.last_entry_on_disk(data)
+    running = disklog.last_entry_on_disk(data)
     insert(cluster, [0], [2])
     cluster.kill(0)
 
     known = identity(cluster.state_dir(0))
     last = node.last_entry(data, known["dqlite-id"], node_name(known["controller-id"], known["dqlite-id"]))
     assert before < running < last
-    assert raftlog.last_entry_on_disk(data) == last
+    assert disklog.last_entry_on_disk(data) == last
     (found,) = told(hactl("recover", cluster.state_dir(0), "--format", "json"))["directories"]
     assert (found["term"], found["index"], found["damage"]) == (last.term, last.index, "")
 

@@ -14,7 +14,7 @@ STORY = """
 import asyncio, contextlib, socket, sys, time
 from pathlib import Path
 from dbaccessor.network.dial import prepare
-from dbaccessor.tls.tlscontext import Keyring
+from dbaccessor.tls.handshake import Keyring
 from ownnetwork import address
 from proxypair import Controller, connect
 from testauthority import TestAuthority

@@ -10,7 +10,7 @@ import pytest
 from dbaccessor import errors
 from dbaccessor.database.database import Database
 from dbaccessor.dqlite.connection import Member
-from dbaccessor.network.raftterms import Word
+from dbaccessor.network.raftterms import TermReport
 from dbaccessor.state.identity import controller_of
 from loopback import Cluster
 from rows import surely
@@ -24,19 +24,19 @@ def cluster(tmp_path: Path, request: pytest.FixtureRequest):
         yield made
 
 
-async def words(cluster: Cluster, *numbers: int) -> tuple[Member, dict[int, Word | None]]:
+async def words(cluster: Cluster, *numbers: int) -> tuple[Member, dict[int, TermReport | None]]:
     """Return the leader, and what each of these tells."""
     connector = cluster.connector(*numbers)
     loop = asyncio.get_running_loop()
     leader = await connector.to_leader(deadline=loop.time() + 20)
     members = await leader.cluster()
     leader.close()
-    said: dict[int, Word | None] = {}
+    said: dict[int, TermReport | None] = {}
     for member in members:
         number = int(controller_of(member.name))
         if number in numbers:
             link = await connector.to_terms(member.name, deadline=loop.time() + 5)
-            answer: asyncio.Future[Word | None] = loop.create_future()
+            answer: asyncio.Future[TermReport | None] = loop.create_future()
             said[number] = await answer if link.ask(answer.set_result, deadline_seconds=5) else None
             link.close()
     return next(m for m in members if m.name == leader.name), said
@@ -51,7 +51,7 @@ async def all_tell_of(cluster: Cluster, *numbers: int) -> int:
                 assert None not in said.values(), [p.read_text()[-3000:] for p in sorted(cluster.root.glob("*.log"))]
                 others = {word for number, word in said.items() if number != int(controller_of(leader.name))}
                 newest = {word.newest for word in said.values() if word is not None}
-                if len(newest) == 1 and others == {Word(*newest, leader.dqlite_id, *newest)}:
+                if len(newest) == 1 and others == {TermReport(*newest, leader.dqlite_id, *newest)}:
                     return newest.pop()
             except (errors.DbAccessorError, OSError):
                 pass  # An election.

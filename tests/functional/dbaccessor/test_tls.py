@@ -18,8 +18,8 @@ from dbaccessor.dqlite.connection import Connection
 from dbaccessor.network.dial import AddressBook, Caller, Dialer
 from dbaccessor.network.tlsstream import Stream
 from dbaccessor.state.identity import Epoch
-from dbaccessor.tls import tlsfiles
-from dbaccessor.tls.tlscontext import Keyring
+from dbaccessor.tls import certfiles
+from dbaccessor.tls.handshake import Keyring
 from loopback import Cluster
 from rows import surely
 from testauthority import TestAuthority
@@ -104,7 +104,7 @@ def test_the_leader_is_killed_and_the_writes_go_on(cluster: Cluster):
 
 def test_without_a_certificate_it_waits_and_goes_on_when_one_comes(cluster: Cluster):
     cluster.configure([0])
-    folder = cluster.state_dir(0) / tlsfiles.DIRECTORY
+    folder = cluster.state_dir(0) / certfiles.DIRECTORY
     for file in folder.iterdir():
         file.unlink()
     cluster.start(0)
@@ -124,7 +124,7 @@ def test_the_certificate_of_another_controller_is_waited_over_and_named(cluster:
     cluster.form(1)
     cluster.configure([0, 1])
     assert cluster.authority is not None
-    cluster.authority.write(cluster.state_dir(1) / tlsfiles.DIRECTORY, "0")
+    cluster.authority.write(cluster.state_dir(1) / certfiles.DIRECTORY, "0")
     cluster.start(1)
     cluster.wait(lambda: cluster.state(1) == "waiting", "it waits")
 
@@ -136,7 +136,7 @@ def test_the_certificate_of_another_controller_is_waited_over_and_named(cluster:
 def test_a_controller_of_another_authority_stays_out_and_both_sides_say_why(cluster: Cluster):
     cluster.form(1)
     cluster.configure([0, 1])
-    TestAuthority().write(cluster.state_dir(1) / tlsfiles.DIRECTORY, "1")
+    TestAuthority().write(cluster.state_dir(1) / certfiles.DIRECTORY, "1")
     cluster.start(1)
     cluster.wait(lambda: "127.0.0.1: refused: " in log(cluster, 0), "the one that is there says so")
 
@@ -257,7 +257,7 @@ async def as_member(cluster: Cluster, n: int, leader: str) -> Connection:
     caller = Caller(own["cluster-uuid"], Epoch(**own["epoch"]), str(n), own["dqlite-id"])
     book = AddressBook(PORT, {str(i): cluster.address(i) for i in range(3)})
     dialer = Dialer(caller, book, timing.for_latency())
-    dialer.keyring = Keyring(cluster.state_dir(n) / tlsfiles.DIRECTORY, str(n))
+    dialer.keyring = Keyring(cluster.state_dir(n) / certfiles.DIRECTORY, str(n))
     connection = Connection(*await dialer.open_client(leader), deadline_seconds=5, name=leader)
     await connection.open_database("controller", deadline_seconds=5)
     return connection

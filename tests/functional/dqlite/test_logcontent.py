@@ -13,7 +13,7 @@ from dbaccessor import errors
 from dbaccessor.backup import archive, logcontent
 from dbaccessor.dqlite import wire
 from dbaccessor.dqlite.connection import Connection
-from dbaccessor.dqlite.raft import newlog, raftlog
+from dbaccessor.dqlite.raft import disklog, newlog
 from dbaccessor.dqlite.workarounds import datacopy
 from dqlitenodes import InProcess
 
@@ -68,7 +68,7 @@ def test_a_copied_log_has_every_database_as_it_was_when_the_mark_was_set(tmp_pat
         datacopy.copy(cluster.directory(0), copied)
     finally:
         cluster.close()
-    raftlog.cut(copied)
+    disklog.cut(copied)
 
     content = logcontent.write_marked(copied, into, MARK)
 

@@ -17,7 +17,7 @@ import pytest
 from dbaccessor import errors
 from dbaccessor.dqlite import native, node, nodedir
 from dbaccessor.dqlite.connection import Member, Role
-from dbaccessor.dqlite.raft import newlog, raftlog
+from dbaccessor.dqlite.raft import disklog, newlog
 from dqlitenodes import InProcess, until
 
 
@@ -32,10 +32,10 @@ def test_the_library_is_new_enough_and_says_its_version():
 def test_a_founded_cluster_has_one_voter_under_the_random_id(nodes: InProcess):
     nodes.found()
 
-    async def look() -> tuple[int, tuple[Member, ...]]:
+    async def poll() -> tuple[int, tuple[Member, ...]]:
         return await nodes.wait_for_leader(), await nodes.members()
 
-    leader, members = asyncio.run(look())
+    leader, members = asyncio.run(poll())
 
     assert leader == 0
     assert members == (Member(nodes.ids[0], nodes.name(0), Role.VOTER),)
@@ -44,8 +44,8 @@ def test_a_founded_cluster_has_one_voter_under_the_random_id(nodes: InProcess):
 def test_the_library_reads_a_new_log_as_one_entry_of_term_one(tmp_path: Path):
     newlog.write(tmp_path, 4711, "controller-0-4711")
 
-    assert node.last_entry(tmp_path, 4711, "controller-0-4711") == raftlog.LastEntry(index=1, term=1)
-    assert raftlog.last_entry_on_disk(tmp_path) == raftlog.LastEntry(index=1, term=1)
+    assert node.last_entry(tmp_path, 4711, "controller-0-4711") == disklog.LastEntry(index=1, term=1)
+    assert disklog.last_entry_on_disk(tmp_path) == disklog.LastEntry(index=1, term=1)
 
 
 def test_an_empty_directory_under_a_random_id_founds_nothing_and_under_a_founding_id_it_does(nodes: InProcess):
@@ -53,7 +53,7 @@ def test_an_empty_directory_under_a_random_id_founds_nothing_and_under_a_foundin
     nodes.start(0)
     nodes.start(1)
 
-    async def look() -> None:
+    async def poll() -> None:
         # The founding id shows that this test would see a second cluster: it leads within milliseconds.
         assert await nodes.wait_for_leader() == 1
         deadline = time.monotonic() + 1.5
@@ -66,7 +66,7 @@ def test_an_empty_directory_under_a_random_id_founds_nothing_and_under_a_foundin
                 await connection.open_database("data")
                 await connection.query("SELECT 1")  # Older libraries open it, and say so only now.
 
-    asyncio.run(look())
+    asyncio.run(poll())
 
 
 def test_the_founder_whose_directory_was_wiped_founds_no_second_cluster(nodes: InProcess):
@@ -79,7 +79,7 @@ def test_the_founder_whose_directory_was_wiped_founds_no_second_cluster(nodes: I
 
     nodes.start(0)
 
-    async def look() -> None:
+    async def poll() -> None:
         deadline = time.monotonic() + 1.5
         async with nodes.connect(0) as connection:
             while time.monotonic() < deadline:
@@ -87,7 +87,7 @@ def test_the_founder_whose_directory_was_wiped_founds_no_second_cluster(nodes: I
                 await asyncio.sleep(0.02)
             assert await connection.cluster() == ()
 
-    asyncio.run(look())
+    asyncio.run(poll())
     nodes.stop(0)
     assert not nodedir.has_data(nodes.directory(0))
 
@@ -192,7 +192,7 @@ def test_an_unexpected_error_in_the_connect_function_is_logged_and_goes_no_furth
     def broken(name: str) -> int:
         raise ZeroDivisionError(name)
 
-    async def look() -> None:
+    async def poll() -> None:
         await asyncio.to_thread(nodes.found, 0, connect=broken)
         await asyncio.to_thread(nodes.start, 1)
         async with nodes.connect(await nodes.wait_for_leader()) as connection:
@@ -206,7 +206,7 @@ def test_an_unexpected_error_in_the_connect_function_is_logged_and_goes_no_furth
             await until(logged, "a log record")
         assert await nodes.leader() == 0
 
-    asyncio.run(look())
+    asyncio.run(poll())
 
 
 def test_a_survivor_of_two_is_writable_again_after_recovery(nodes: InProcess):
@@ -219,10 +219,10 @@ def test_a_survivor_of_two_is_writable_again_after_recovery(nodes: InProcess):
             await connection.execute("CREATE TABLE t(a INTEGER)")
             await connection.execute("INSERT INTO t VALUES(7)")
         survivor = 1 - leader
-        last = raftlog.last_entry_on_disk(nodes.directory(leader)).index
+        last = disklog.last_entry_on_disk(nodes.directory(leader)).index
 
         async def caught_up() -> bool:
-            return raftlog.last_entry_on_disk(nodes.directory(survivor)).index >= last
+            return disklog.last_entry_on_disk(nodes.directory(survivor)).index >= last
 
         await until(caught_up, "the survivor having all entries")
         await asyncio.to_thread(nodes.stop, leader)
@@ -232,7 +232,7 @@ def test_a_survivor_of_two_is_writable_again_after_recovery(nodes: InProcess):
         node.recover(nodes.directory(survivor), nodes.ids[survivor], nodes.name(survivor))
 
         after = node.last_entry(nodes.directory(survivor), nodes.ids[survivor], nodes.name(survivor))
-        assert after == raftlog.LastEntry(index=before.index + 1, term=1)
+        assert after == disklog.LastEntry(index=before.index + 1, term=1)
         await asyncio.to_thread(nodes.start, survivor)
         assert await nodes.wait_for_leader() == survivor
         assert [m.dqlite_id for m in await nodes.members()] == [nodes.ids[survivor]]

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from dbaccessor.dqlite import node
-from dbaccessor.dqlite.raft import raftlog, raftmembers
+from dbaccessor.dqlite.raft import disklog, membership
 from dqlitenodes import InProcess, until
 
 # Beyond the 1024 to 1280 entries after which a node takes a snapshot and throws old segments away.
@@ -26,27 +26,27 @@ def test_the_last_index_beside_a_running_node_is_the_one_that_the_library_tells_
 ):
     directory = nodes.directory(0)
 
-    async def play() -> raftlog.LastEntry:
+    async def play() -> disklog.LastEntry:
         await asyncio.to_thread(nodes.found)
         await nodes.wait_for_leader()
-        seen = [raftlog.last_entry_on_disk(directory).index]
+        seen = [disklog.last_entry_on_disk(directory).index]
         async with contextlib.AsyncExitStack() as stack:
             connections = [await stack.enter_async_context(nodes.connect(0)) for _ in range(WRITERS)]
             for name, connection in enumerate(connections):
                 await connection.open_database(f"data{name}")
                 await connection.execute("CREATE TABLE t(a INTEGER PRIMARY KEY, b)")
-            before = raftlog.last_entry_on_disk(directory).index
+            before = disklog.last_entry_on_disk(directory).index
             for first in range(0, writes, AT_ONCE):
                 numbers = range(first, min(first + AT_ONCE, writes))
                 insert = "INSERT INTO t(b) VALUES(?)"
                 await asyncio.gather(*(connections[n % WRITERS].execute(insert, ("x" * (n % 4000),)) for n in numbers))
                 # An acknowledged entry is on the disk of the only voter.
-                assert raftlog.last_entry_on_disk(directory).index >= before + len(numbers) + first
-                seen.append(raftlog.last_entry_on_disk(directory).index)
+                assert disklog.last_entry_on_disk(directory).index >= before + len(numbers) + first
+                seen.append(disklog.last_entry_on_disk(directory).index)
             if writes == WRITES:
                 await until(snapshot_is_there, "a snapshot")
         assert seen == sorted(seen)
-        return raftlog.last_entry_on_disk(directory)
+        return disklog.last_entry_on_disk(directory)
 
     async def snapshot_is_there() -> bool:
         return any(directory.glob("snapshot-*.meta"))
@@ -55,16 +55,16 @@ def test_the_last_index_beside_a_running_node_is_the_one_that_the_library_tells_
     has_snapshot = any(file.name.startswith("snapshot-") for file in directory.iterdir())
     nodes.stop(0)
 
-    stopped = raftlog.last_entry_on_disk(directory)
+    stopped = disklog.last_entry_on_disk(directory)
     told = node.last_entry(directory, nodes.ids[0], nodes.name(0))
     assert live == stopped == told
     assert told.index >= writes + 2
     assert has_snapshot == (writes == WRITES)
-    assert raftmembers.names(directory) == (nodes.name(0),)
+    assert membership.names(directory) == (nodes.name(0),)
     if has_snapshot:  # It tells the members too, once the library has deleted the segment with their last change.
         for segment in directory.glob("0*-*"):
             segment.unlink()
-        assert raftmembers.names(directory) == (nodes.name(0),)
+        assert membership.names(directory) == (nodes.name(0),)
 
 
 def test_a_directory_copied_from_under_a_running_node_reads_the_same_as_the_library_reads_it(
@@ -84,10 +84,10 @@ def test_a_directory_copied_from_under_a_running_node_reads_the_same_as_the_libr
                 await writing
 
     asyncio.run(play())
-    read = [raftlog.last_entry_on_disk(copy) for copy in copies]
+    read = [disklog.last_entry_on_disk(copy) for copy in copies]
     told = [node.last_entry(copy, nodes.ids[0], nodes.name(0)) for copy in copies]
     # The library has closed by now what the copies held open; that must not matter either.
-    again = [raftlog.last_entry_on_disk(copy) for copy in copies]
+    again = [disklog.last_entry_on_disk(copy) for copy in copies]
     assert read == told == again == sorted(read)
     assert read[0] < read[-1]
 
@@ -106,8 +106,8 @@ def test_a_follower_has_what_was_acknowledged_by_all(nodes: InProcess):
 
     asyncio.run(play())
     told = [node.last_entry(nodes.directory(i), nodes.ids[i], nodes.name(i)) for i in range(3)]
-    read = [raftlog.last_entry_on_disk(nodes.directory(i)).index for i in range(3)]
+    read = [disklog.last_entry_on_disk(nodes.directory(i)).index for i in range(3)]
     assert read == [entry.index for entry in told]
     assert sorted(read)[1] >= 50
-    logged = [sorted(raftmembers.names(nodes.directory(i))) for i in range(3)]
+    logged = [sorted(membership.names(nodes.directory(i))) for i in range(3)]
     assert logged == [sorted(map(nodes.name, range(3)))] * 3

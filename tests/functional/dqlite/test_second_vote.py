@@ -11,8 +11,8 @@ import struct
 
 import rafttalk
 from dbaccessor import errors
-from dbaccessor.dqlite.raft import raftrequests
-from dbaccessor.dqlite.workarounds.nodehandle import LARGEST_ID
+from dbaccessor.dqlite.raft import requests
+from dbaccessor.dqlite.workarounds.nodehandle import MAX_ID
 from dbaccessor.dqlite.workarounds.raftaliases import Aliases
 from dqlitenodes import DEADLINE_SECONDS, Processes, until
 
@@ -22,7 +22,7 @@ LATENCY_MS = 200
 
 def say(nodes: Processes, to: int, speaker: int, message: bytes, *, aliases: bool) -> None:
     """Return when the node has handled the message: it closes the connection only then."""
-    said = memoryview(raftrequests.introduction(nodes.ids[speaker], nodes.name(speaker)) + message)
+    said = memoryview(requests.introduction(nodes.ids[speaker], nodes.name(speaker)) + message)
     with socket.create_connection(("127.0.0.1", nodes.ports[to]), DEADLINE_SECONDS) as stream:
         stream.sendall(Aliases().rewrite(said) if aliases else said)
         stream.shutdown(socket.SHUT_WR)
@@ -39,7 +39,7 @@ def votes(nodes: Processes, voter: int, candidates: tuple[int, ...], term: int, 
         files = nodes.directory(voter).glob("metadata[12]")
         _, _, stored_term, vote = max(struct.unpack("<4Q", file.read_bytes()) for file in files)
         assert stored_term == term and vote
-        found.add(vote & LARGEST_ID)
+        found.add(vote & MAX_ID)
     return found
 
 

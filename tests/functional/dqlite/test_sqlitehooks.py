@@ -13,7 +13,7 @@ from dbaccessor import errors
 from dbaccessor.database.database import Database, Transaction
 from dbaccessor.database.groupcommit import Batch
 from dbaccessor.dqlite.connection import Connection
-from dbaccessor.dqlite.raft import raftlog
+from dbaccessor.dqlite.raft import disklog
 from dbaccessor.dqlite.workarounds import commitlimit, interrupts
 from dqlitenodes import Cluster, InProcess, Processes, until
 
@@ -101,13 +101,13 @@ async def insert(database: Database, *rows: int, size: int) -> None:
 
 def test_a_transaction_that_is_too_large_is_refused_and_never_reaches_the_log(limited: InProcess):
     async def story(database: Database) -> None:
-        before = raftlog.last_entry_on_disk(limited.directory(0))
+        before = disklog.last_entry_on_disk(limited.directory(0))
 
         with pytest.raises(errors.Refused, match="too large to replicate") as refused:
             await insert(database, 1, 2, 3, size=3 * MIB)
 
         assert not isinstance(refused.value, errors.ConstraintFailed)
-        assert raftlog.last_entry_on_disk(limited.directory(0)) == before
+        assert disklog.last_entry_on_disk(limited.directory(0)) == before
         await insert(database, 4, 5, size=3 * MIB)
         await insert(database, 6, 7, size=3 * MIB)
         assert await numbers(database) == [4, 5, 6, 7]

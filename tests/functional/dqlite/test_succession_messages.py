@@ -10,20 +10,20 @@ import time
 import rafttalk
 from dbaccessor import timing
 from dbaccessor.dqlite.connection import Role
-from dbaccessor.dqlite.raft import raftlog, raftrequests
+from dbaccessor.dqlite.raft import disklog, requests
 from dqlitenodes import Processes, until
 
 LATENCY_MS = 20
-LONGEST_ELECTION_SECONDS = timing.for_latency(LATENCY_MS).election_seconds
+MAX_ELECTION_SECONDS = timing.for_latency(LATENCY_MS).election_seconds
 
 
 def say(nodes: Processes, to: int, speaker: int, message: bytes) -> None:
     with socket.create_connection(("127.0.0.1", nodes.ports[to])) as stream:
-        stream.sendall(raftrequests.introduction(nodes.ids[speaker], nodes.name(speaker)) + message)
+        stream.sendall(requests.introduction(nodes.ids[speaker], nodes.name(speaker)) + message)
 
 
 def term(nodes: Processes, index: int) -> int:
-    found = raftlog.stored_term(nodes.directory(index))
+    found = disklog.stored_term(nodes.directory(index))
     assert found is not None
     return found
 
@@ -51,21 +51,21 @@ async def lose_all_but_one(nodes: Processes) -> tuple[int, int, int]:
 def test_a_node_that_is_to_lead_asks_for_votes_until_it_is_talked_out_of_it(three: Processes):
     async def play() -> None:
         late, other, left = await lose_all_but_one(three)
-        first, last = term(three, left), raftlog.last_entry_on_disk(three.directory(left))
+        first, last = term(three, left), disklog.last_entry_on_disk(three.directory(left))
 
-        say(three, left, late, raftrequests.lead_now(first, last))
+        say(three, left, late, requests.lead_now(first, last))
 
         async def asks_on() -> bool:
             return term(three, left) > first + 3
 
         await until(asks_on, "one election after the other")
-        say(three, left, other, raftrequests.losing_vote_request(three.ids[other], first + 100))
+        say(three, left, other, requests.losing_vote_request(three.ids[other], first + 100))
 
         async def has_given_up() -> bool:
             return term(three, left) == first + 100
 
         await until(has_given_up, "the term of the vain request")
-        end = time.monotonic() + 2 * LONGEST_ELECTION_SECONDS
+        end = time.monotonic() + 2 * MAX_ELECTION_SECONDS
         while time.monotonic() < end:
             assert term(three, left) == first + 100
             await asyncio.sleep(0.01)
@@ -76,13 +76,13 @@ def test_a_node_that_is_to_lead_asks_for_votes_until_it_is_talked_out_of_it(thre
 def test_a_node_that_follows_another_one_or_has_another_log_does_not_listen(three: Processes):
     async def play() -> None:
         late, other, left = await lose_all_but_one(three)
-        first, last = term(three, left), raftlog.last_entry_on_disk(three.directory(left))
+        first, last = term(three, left), disklog.last_entry_on_disk(three.directory(left))
 
-        say(three, left, other, raftrequests.lead_now(first, last))
-        say(three, left, late, raftrequests.lead_now(first, raftlog.LastEntry(last.term, last.index + 1)))
-        say(three, left, late, raftrequests.connection_probe(three.ids[late]))
+        say(three, left, other, requests.lead_now(first, last))
+        say(three, left, late, requests.lead_now(first, disklog.LastEntry(last.term, last.index + 1)))
+        say(three, left, late, requests.connection_probe(three.ids[late]))
 
-        end = time.monotonic() + 2 * LONGEST_ELECTION_SECONDS
+        end = time.monotonic() + 2 * MAX_ELECTION_SECONDS
         while time.monotonic() < end:
             assert term(three, left) == first
             await asyncio.sleep(0.01)

@@ -54,11 +54,11 @@ class History:
 class Caller:
     """Does one thing after another with one lease through one manager."""
 
-    def __init__(self, manager: Manager, key: Key, history: History, dice: random.Random) -> None:
+    def __init__(self, manager: Manager, key: Key, history: History, rng: random.Random) -> None:
         self._manager = manager
         self._key = key
         self._history = history
-        self._dice = dice
+        self._dice = rng
 
     async def run(self, stop: asyncio.Event) -> None:
         while not stop.is_set():

@@ -27,7 +27,7 @@ from demo import history
 from dbaccessor import errors
 from dbaccessor.database.connectors import OutsideConnector
 from dbaccessor.database.database import Database, Transaction
-from dbaccessor.tls import tlscontext
+from dbaccessor.tls import handshake
 from faultrun import dbapiwrites
 
 _OP_SECONDS = 5.0  # Longer than most pauses: a question that waited in a stopped leader must count.
@@ -64,7 +64,7 @@ class Client:
 
     def __init__(self, name: str, seed: int, to: Callable[[str], Database], stop: asyncio.Event) -> None:
         self.name = name
-        self.dice = random.Random(f"{seed} {name}")
+        self.rng = random.Random(f"{seed} {name}")
         self.database = to(self.database_name)
         self._stop = stop
         self._asked = 0
@@ -79,7 +79,7 @@ class Client:
 
     async def rest(self) -> None:
         """Pause between two questions, less when told to stop."""
-        await self._rest(self.dice.uniform(0.2, 1.8) * _PAUSE_SECONDS)
+        await self._rest(self.rng.uniform(0.2, 1.8) * _PAUSE_SECONDS)
 
     async def _rest(self, seconds: float) -> None:
         try:
@@ -176,7 +176,7 @@ class DbApi(Append):
         self._number += 1
         row = {"writer": self.name, "number": self._number}
         ways = (self._writer.by_itself, self._writer.after_rollback, self._writer.with_ballast)
-        (way,) = self.dice.choices(ways, (47, 2, 1))
+        (way,) = self.rng.choices(ways, (47, 2, 1))
 
         async def append() -> dict[str, Any]:
             return {"ticket": await asyncio.to_thread(way, row)}
@@ -208,8 +208,8 @@ class Register(Client):
         self._seen: dict[str, str | None] = {}
 
     async def ask(self) -> None:
-        key = self.dice.choice(KEYS)
-        match self.dice.choice(("read", "read", "write", "swap")):
+        key = self.rng.choice(KEYS)
+        match self.rng.choice(("read", "read", "write", "swap")):
             case "read":
                 await self._read(key)
             case "write":
@@ -265,10 +265,10 @@ class Late(Register):
     """Reads seldom. It asks a leader that was stopped meanwhile, long after another one has written."""
 
     async def ask(self) -> None:
-        await self._read(self.dice.choice(KEYS))
+        await self._read(self.rng.choice(KEYS))
 
     async def rest(self) -> None:
-        await self._rest(self.dice.uniform(0.3, 1.0))
+        await self._rest(self.rng.uniform(0.3, 1.0))
 
 
 class Bank(Client):
@@ -277,13 +277,13 @@ class Bank(Client):
     database_name = "bank"
 
     async def ask(self) -> None:
-        if self.dice.random() < 0.5:
+        if self.rng.random() < 0.5:
             await self.record("balances", self._balances)
         else:
             await self._transfer()
 
     async def _balances(self) -> dict[str, Any]:
-        if self.dice.random() < 0.5:
+        if self.rng.random() < 0.5:
             return {"balances": [balance for _, balance in await self.read(_READ_ACCOUNTS)]}
 
         # One account at a time: only a transaction shows all of one moment.
@@ -294,8 +294,8 @@ class Bank(Client):
         return {"balances": await self.database.run(one_by_one, read_only=True, deadline_seconds=_OP_SECONDS)}
 
     async def _transfer(self) -> None:
-        source, target = self.dice.sample(range(ACCOUNTS), 2)
-        amount = self.dice.randint(1, 20)
+        source, target = self.rng.sample(range(ACCOUNTS), 2)
+        amount = self.rng.randint(1, 20)
 
         async def transfer(tx: Transaction) -> dict[str, Any]:
             taken = await tx.execute(
@@ -324,7 +324,7 @@ class Frozen(Bank):
         if self._freezes:
             self._freezes = False  # The next attempt at this transfer goes through.
             tell("fault", name="freeze in a transaction", victim=self.name, at=time.monotonic())
-            with subprocess.Popen(["sh", "-c", f"sleep {self.dice.uniform(0.5, 2.5):.1f}; kill -CONT {os.getpid()}"]):
+            with subprocess.Popen(["sh", "-c", f"sleep {self.rng.uniform(0.5, 2.5):.1f}; kill -CONT {os.getpid()}"]):
                 os.kill(os.getpid(), signal.SIGSTOP)
             tell("over", name="freeze in a transaction", victim=self.name, at=time.monotonic())
 
@@ -346,7 +346,7 @@ async def read_everything(to: Callable[[str], Database]) -> None:
         database = to(name)
 
         # A write first: whoever answers then leads, and has everything.
-        async def look(tx: Transaction, sql: str = sql) -> list[tuple[Any, ...]]:
+        async def poll(tx: Transaction, sql: str = sql) -> list[tuple[Any, ...]]:
             await tx.execute("CREATE TABLE IF NOT EXISTS looked (at REAL NOT NULL)")
             await tx.execute("INSERT INTO looked (at) VALUES (?)", (time.monotonic(),))
             return list((await tx.query(sql)).rows)
@@ -354,7 +354,7 @@ async def read_everything(to: Callable[[str], Database]) -> None:
         deadline = time.monotonic() + _LAST_SECONDS
         while True:
             try:
-                found[name] = await database.run(look, deadline_seconds=_OP_SECONDS)
+                found[name] = await database.run(poll, deadline_seconds=_OP_SECONDS)
                 break
             except errors.DbAccessorError:
                 if time.monotonic() > deadline:
@@ -374,7 +374,7 @@ async def _main(name: str, seed: int, wanted: dict[str, int]) -> None:
     told: dict[str, Any] = json.loads(await commands.readline())
     stop = asyncio.Event()
     # Without certificates nothing is under TLS, and that does not change in a run.
-    keyring = tlscontext.Keyring(Path(told["certificates"])) if told["certificates"] else None
+    keyring = handshake.Keyring(Path(told["certificates"])) if told["certificates"] else None
 
     async def listen() -> None:
         nonlocal told

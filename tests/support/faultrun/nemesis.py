@@ -37,7 +37,7 @@ class Stage(Protocol):
 class Travelling(Stage, Protocol):
     """A stage whose number of controllers can be set."""
 
-    def resize(self, dice: random.Random, count: int) -> None:
+    def resize(self, rng: random.Random, count: int) -> None:
         """Begin to add or remove as many as it takes."""
         ...
 
@@ -55,20 +55,20 @@ _TOGETHER_CHANCE = 0.35
 
 def torment(stage: Stage, seed: int, seconds: float) -> None:
     """Let faults happen for `seconds`; what began is undone when this returns."""
-    dice = random.Random(seed)
+    rng = random.Random(seed)
     end = time.monotonic() + seconds
     with ThreadPoolExecutor(1) as operator:
         while time.monotonic() < end:
-            if stage.changes() and dice.random() < _CHANGE_CHANCE:
+            if stage.changes() and rng.random() < _CHANGE_CHANCE:
                 # An operator's work and a fault, side by side.
-                name, victim = dice.choice(sorted(stage.changes())), _victim(stage, dice)
-                change = operator.submit(_change, stage, name, random.Random(dice.random()), victim)
-                while not change.done() and time.monotonic() < end and dice.random() < _BESIDE_CHANCE:
-                    _fault(stage, dice)
+                name, victim = rng.choice(sorted(stage.changes())), _victim(stage, rng)
+                change = operator.submit(_change, stage, name, random.Random(rng.random()), victim)
+                while not change.done() and time.monotonic() < end and rng.random() < _BESIDE_CHANCE:
+                    _fault(stage, rng)
                 change.result()
             else:
-                _fault(stage, dice)
-            time.sleep(dice.uniform(0.1, 1.5))
+                _fault(stage, rng)
+            time.sleep(rng.uniform(0.1, 1.5))
 
 
 # 1 -> 3 -> 5 -> 3 -> 1, and what one of a journey's faults can be at each size.
@@ -79,50 +79,50 @@ _ALONE = ("kill", "pause", "power cut")
 
 def journey(seed: int) -> list[str]:
     """Return the fault for each of SIZES, each kind once, by the seed; at the ends one that a lone unit can have."""
-    dice = random.Random(seed)
-    first, last = dice.sample(_ALONE, 2)
+    rng = random.Random(seed)
+    first, last = rng.sample(_ALONE, 2)
     between = [name for name in _EVERY if name not in (first, last)]
-    return [first, *dice.sample(between, 3), last]
+    return [first, *rng.sample(between, 3), last]
 
 
 def travel(stage: Travelling, seed: int) -> None:
     """Go through SIZES with a journey's faults, each while the change before it is still under way, or just done."""
-    dice = random.Random(seed)
+    rng = random.Random(seed)
     for count, name in zip(SIZES, journey(seed), strict=True):
-        stage.resize(dice, count)
-        if dice.random() < 0.5:
+        stage.resize(rng, count)
+        if rng.random() < 0.5:
             stage.until_whole(count)
         else:
-            time.sleep(dice.uniform(0.0, 3.0))
-        victim = _victim(stage, dice)
+            time.sleep(rng.uniform(0.0, 3.0))
+        victim = _victim(stage, rng)
         offered = stage.faults()
-        with _told(stage, name, victim), offered.get(name, offered["kill"])(dice, victim):
-            time.sleep(dice.uniform(0.5, 2.0))
+        with _told(stage, name, victim), offered.get(name, offered["kill"])(rng, victim):
+            time.sleep(rng.uniform(0.5, 2.0))
         stage.until_whole(count)
 
 
-def _change(stage: Stage, name: str, dice: random.Random, victim: str) -> None:
+def _change(stage: Stage, name: str, rng: random.Random, victim: str) -> None:
     with _told(stage, name, victim):
-        stage.changes()[name](dice, victim)
+        stage.changes()[name](rng, victim)
 
 
-def _fault(stage: Stage, dice: random.Random) -> None:
+def _fault(stage: Stage, rng: random.Random) -> None:
     offered = sorted(stage.faults())
     with contextlib.ExitStack() as force:
-        for _ in range(2 if dice.random() < _TOGETHER_CHANCE else 1):
-            name = dice.choices(offered, [_WEIGHTS.get(n, 2) for n in offered])[0]
-            victim = _victim(stage, dice)
+        for _ in range(2 if rng.random() < _TOGETHER_CHANCE else 1):
+            name = rng.choices(offered, [_WEIGHTS.get(n, 2) for n in offered])[0]
+            victim = _victim(stage, rng)
             force.enter_context(_told(stage, name, victim))
-            force.enter_context(stage.faults()[name](dice, victim))
-            time.sleep(dice.uniform(0.0, 0.4))
-        time.sleep(dice.uniform(0.1, 2.0))
+            force.enter_context(stage.faults()[name](rng, victim))
+            time.sleep(rng.uniform(0.0, 0.4))
+        time.sleep(rng.uniform(0.1, 2.0))
 
 
-def _victim(stage: Stage, dice: random.Random) -> str:
+def _victim(stage: Stage, rng: random.Random) -> str:
     """Whoever leads, every other time: the one whose loss is felt most."""
     names = stage.controllers()
-    other = dice.choice(names)
-    leader = stage.leader() if dice.random() < 0.5 else None
+    other = rng.choice(names)
+    leader = stage.leader() if rng.random() < 0.5 else None
     return leader if leader in names else other
 
 

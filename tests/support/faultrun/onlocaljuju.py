@@ -17,7 +17,7 @@ from dbaccessor import unixhttp
 from faultrun.clients import ROOT, Clients
 
 APP = "controller"
-_MOST = 5
+_MAX_MEMBERS = 5
 _CHANGE_SECONDS = 8
 
 Fault = contextlib.AbstractContextManager[None]
@@ -112,7 +112,7 @@ class JujuStage:
     def changes(self) -> dict[str, Callable[[random.Random, str], None]]:
         offered: dict[str, Callable[[random.Random, str], None]] = {}
         count = len(self.controllers())
-        if count < _MOST:
+        if count < _MAX_MEMBERS:
             offered["add"] = self.add
         if count > 1:
             offered["remove"] = self.remove
@@ -152,20 +152,20 @@ class JujuStage:
 
     # Faults
 
-    def _kill(self, dice: random.Random, victim: str) -> Fault:
+    def _kill(self, rng: random.Random, victim: str) -> Fault:
         self._try("kill", unit=victim)
         return contextlib.nullcontext()
 
-    def _reboot(self, dice: random.Random, victim: str) -> Fault:
+    def _reboot(self, rng: random.Random, victim: str) -> Fault:
         self._try("reboot", unit=victim)
         return contextlib.nullcontext()
 
-    def _power_cut(self, dice: random.Random, victim: str) -> Fault:
+    def _power_cut(self, rng: random.Random, victim: str) -> Fault:
         self._juju.call("restart-all")
         return contextlib.nullcontext()
 
     @contextlib.contextmanager
-    def _pause(self, dice: random.Random, victim: str) -> Iterator[None]:
+    def _pause(self, rng: random.Random, victim: str) -> Iterator[None]:
         self._try("pause", unit=victim)
         self._paused.add(victim)
         try:
@@ -175,16 +175,16 @@ class JujuStage:
             self._paused.discard(victim)
 
     @contextlib.contextmanager
-    def _cut_off(self, dice: random.Random, victim: str) -> Iterator[None]:
+    def _cut_off(self, rng: random.Random, victim: str) -> Iterator[None]:
         """A part without the others: one, or one with another. Clients outside still reach everybody."""
         others = [u for u in self.controllers() if u != victim]
-        part = [victim, *dice.sample(others, dice.randint(0, max(0, len(others) - 1) // 2))]
+        part = [victim, *rng.sample(others, rng.randint(0, max(0, len(others) - 1) // 2))]
         yield from self._apart({"units": part}, part)
 
     @contextlib.contextmanager
-    def _one_way(self, dice: random.Random, victim: str) -> Iterator[None]:
+    def _one_way(self, rng: random.Random, victim: str) -> Iterator[None]:
         """What one sends to another is lost; what the other sends arrives."""
-        deaf = dice.choice([u for u in self.controllers() if u != victim])
+        deaf = rng.choice([u for u in self.controllers() if u != victim])
         yield from self._apart({"units": [deaf], "other": victim, "one_way": True}, [victim, deaf])
 
     def _apart(self, cut: dict[str, Any], touched: list[str]) -> Iterator[None]:
@@ -205,23 +205,23 @@ class JujuStage:
 
     # What an operator does
 
-    def add(self, dice: random.Random, victim: str) -> None:
+    def add(self, rng: random.Random, victim: str) -> None:
         """One more unit; its hooks may still run when this returns."""
         (new,) = self._juju.call("add-unit", app=APP)["units"]
         self._wait(lambda: self.status(new).get("state") == "serving")
 
-    def remove(self, dice: random.Random, victim: str) -> None:
+    def remove(self, rng: random.Random, victim: str) -> None:
         """An orderly remove-unit. A leaver whose goodbye is refused stays until it can say it."""
         self._juju.call("remove-unit", units=[victim])
         self._wait(lambda: victim not in self._juju.units(APP))
 
-    def resize(self, dice: random.Random, count: int) -> None:
+    def resize(self, rng: random.Random, count: int) -> None:
         """Add or remove as many units at once as it takes; all of it is still under way when this returns."""
         units = self.controllers()
         if len(units) < count:
             self._juju.call("add-unit", app=APP, units=count - len(units))
         elif len(units) > count:
-            self._juju.call("remove-unit", units=dice.sample(units, len(units) - count))
+            self._juju.call("remove-unit", units=rng.sample(units, len(units) - count))
 
     def _wait(self, fact: Callable[[], bool]) -> None:
         until = time.monotonic() + _CHANGE_SECONDS

@@ -13,13 +13,13 @@ from pathlib import Path
 
 from demo import history
 
-from dbaccessor.dqlite.raft import raftlog
-from dbaccessor.dqlite.raft.raftlog import LastEntry
-from dbaccessor.tls import tlsfiles
+from dbaccessor.dqlite.raft import disklog
+from dbaccessor.dqlite.raft.disklog import LastEntry
+from dbaccessor.tls import certfiles
 from faultrun.clients import FROZEN, Clients
 from loopback import Cluster
 
-_MOST = 5
+_MAX_MEMBERS = 5
 _LEAVE_SECONDS = 30
 
 
@@ -44,7 +44,7 @@ class LoopbackStage:
 
     def certificates(self) -> str:
         """Return the folder of the first controller's certificates, "" when nothing is under TLS."""
-        return "" if self._cluster.authority is None else str(self._cluster.state_dir(0) / tlsfiles.DIRECTORY)
+        return "" if self._cluster.authority is None else str(self._cluster.state_dir(0) / certfiles.DIRECTORY)
 
     def start_clients(self) -> None:
         """Start the clients outside, and return when each kind has an answer."""
@@ -84,7 +84,7 @@ class LoopbackStage:
 
     def changes(self) -> dict[str, Callable[[random.Random, str], None]]:
         offered: dict[str, Callable[[random.Random, str], None]] = {}
-        if len(self._named) < _MOST:
+        if len(self._named) < _MAX_MEMBERS:
             offered["add"] = self.add
         if len(self._named) > 1:
             offered["remove"] = self.remove
@@ -139,30 +139,30 @@ class LoopbackStage:
                     self._cluster.signal(n, signal.SIGCONT)
                 self._paused -= set(numbers)
 
-    def _kill(self, dice: random.Random, victim: str) -> contextlib.AbstractContextManager[None]:
+    def _kill(self, rng: random.Random, victim: str) -> contextlib.AbstractContextManager[None]:
         return self._killed(int(victim))
 
-    def _kill_two(self, dice: random.Random, victim: str) -> contextlib.AbstractContextManager[None]:
-        return self._killed(*self._two(dice, victim))
+    def _kill_two(self, rng: random.Random, victim: str) -> contextlib.AbstractContextManager[None]:
+        return self._killed(*self._two(rng, victim))
 
-    def _pause(self, dice: random.Random, victim: str) -> contextlib.AbstractContextManager[None]:
+    def _pause(self, rng: random.Random, victim: str) -> contextlib.AbstractContextManager[None]:
         return self._stopped(int(victim))
 
-    def _pause_two(self, dice: random.Random, victim: str) -> contextlib.AbstractContextManager[None]:
-        return self._stopped(*self._two(dice, victim))
+    def _pause_two(self, rng: random.Random, victim: str) -> contextlib.AbstractContextManager[None]:
+        return self._stopped(*self._two(rng, victim))
 
-    def _power_cut(self, dice: random.Random, victim: str) -> contextlib.AbstractContextManager[None]:
+    def _power_cut(self, rng: random.Random, victim: str) -> contextlib.AbstractContextManager[None]:
         return self._killed(*self._named)
 
     @contextlib.contextmanager
-    def _set_back(self, dice: random.Random, victim: str) -> Iterator[None]:
+    def _set_back(self, rng: random.Random, victim: str) -> Iterator[None]:
         """Kill it, and set its disk back to an old state. Only the others have the newest writes then."""
         n = int(victim)
         with self._lock, contextlib.ExitStack() as force:
             whole = not self._paused and all(self._cluster.alive(other) for other in self._named)
             if whole:
                 self._cluster.snapshot(n)
-                time.sleep(dice.uniform(0.1, 0.6))
+                time.sleep(rng.uniform(0.1, 0.6))
             force.enter_context(self._killed(n))
             if whole and self._others_have_all_of(n):
                 self._cluster.set_back(n)
@@ -174,7 +174,7 @@ class LoopbackStage:
         """Wait a moment until the log of each other controller is as new as that of `n`, which was killed."""
 
         def end(m: int) -> LastEntry:
-            return raftlog.last_entry_on_disk(self._cluster.state_dir(m) / "dqlite") or raftlog.NO_ENTRY
+            return disklog.last_entry_on_disk(self._cluster.state_dir(m) / "dqlite") or disklog.NO_ENTRY
 
         others, until = [m for m in self._named if m != n], time.monotonic() + 1
         while len(others) > 1 and time.monotonic() < until:
@@ -184,7 +184,7 @@ class LoopbackStage:
         return False
 
     @contextlib.contextmanager
-    def _copied(self, dice: random.Random, victim: str) -> Iterator[None]:
+    def _copied(self, rng: random.Random, victim: str) -> Iterator[None]:
         """Kill it, and replace its data directory by a copy."""
         data = self._cluster.state_dir(int(victim)) / "dqlite"
         with self._killed(int(victim)):
@@ -195,7 +195,7 @@ class LoopbackStage:
             yield
 
     @contextlib.contextmanager
-    def _restart(self, dice: random.Random, victim: str) -> Iterator[None]:
+    def _restart(self, rng: random.Random, victim: str) -> Iterator[None]:
         """A planned stop and start; if it cannot say goodbye in time it is killed, as systemd would."""
         n = int(victim)
         if self._cluster.alive(n) and n not in self._paused:
@@ -206,13 +206,13 @@ class LoopbackStage:
             if not self._cluster.alive(n) and n in self._named:
                 self._cluster.start(n)
 
-    def _two(self, dice: random.Random, victim: str) -> list[int]:
+    def _two(self, rng: random.Random, victim: str) -> list[int]:
         others = [n for n in self._named if n != int(victim)]
-        return [int(victim), *dice.sample(others, min(1, len(others)))]
+        return [int(victim), *rng.sample(others, min(1, len(others)))]
 
     # What an operator does
 
-    def add(self, dice: random.Random, victim: str) -> None:
+    def add(self, rng: random.Random, victim: str) -> None:
         """A new controller, with a number that was never used."""
         with self._lock:
             new = max([*self._named, *map(int, self._departed)]) + 1
@@ -224,7 +224,7 @@ class LoopbackStage:
         while not self._cluster.serving(new) and time.monotonic() < until:
             time.sleep(0.1)
 
-    def remove(self, dice: random.Random, victim: str) -> None:
+    def remove(self, rng: random.Random, victim: str) -> None:
         """An orderly goodbye. What cannot say it in time stays a member: nothing is forced here."""
         n = int(victim)
         try:

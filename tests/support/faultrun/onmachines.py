@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any
 
 from demo import machinelog
-from localjuju import cloudlog
 from localjuju.client import Client, ClientError
+from localjuju.provider import cloudlog
 
 from dbaccessor import unixhttp
 from faultrun.onlocaljuju import Fault, JujuStage
@@ -73,11 +73,11 @@ class MachineStage(JujuStage):
             until(lambda: bool(set(machinelog.askers(self.log())) - known), f"another one than {victim} asks it")
 
     @contextlib.contextmanager
-    def _lasting(self, fault: MakeFault, dice: random.Random, victim: str) -> Iterator[None]:
+    def _lasting(self, fault: MakeFault, rng: random.Random, victim: str) -> Iterator[None]:
         """About half of the faults outlast a lease, so that another controller takes over meanwhile."""
-        with fault(dice, victim):
+        with fault(rng, victim):
             yield
-            time.sleep(dice.choice((0.0, _LEASE_SECONDS)))
+            time.sleep(rng.choice((0.0, _LEASE_SECONDS)))
 
     def faults(self) -> dict[str, Callable[[random.Random, str], Fault]]:
         offered = super().faults()
@@ -95,7 +95,7 @@ class MachineStage(JujuStage):
         return {}
 
     @contextlib.contextmanager
-    def _from_the_cloud(self, dice: random.Random, victim: str) -> Iterator[None]:
+    def _from_the_cloud(self, rng: random.Random, victim: str) -> Iterator[None]:
         yield from self._apart({"units": [victim], "other": "outside"}, [victim])
 
 

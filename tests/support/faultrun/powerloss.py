@@ -71,7 +71,7 @@ class Disks:
 
 def main() -> None:
     folder, seed, rounds = Path(sys.argv[1]), int(sys.argv[2]), int(sys.argv[3])
-    dice = random.Random(seed)
+    rng = random.Random(seed)
     disks = Disks(folder)
     everybody = range(_COUNT)
     with Cluster(folder, block=69) as cluster, Clients(folder / "history", seed) as clients:
@@ -82,7 +82,7 @@ def main() -> None:
         clients.start(addresses)
         clients.until_asking()
         for _ in range(rounds):
-            time.sleep(dice.uniform(0.5, 2.0))
+            time.sleep(rng.uniform(0.5, 2.0))
             for n in everybody:
                 disks.cut(n)
             cluster.kill(*everybody)

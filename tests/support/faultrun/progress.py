@@ -158,39 +158,39 @@ def lacks_voters(cluster, majority):
     return any(voters and 2 * len(voters & majority) <= len(voters) for voters in known)
 
 
-def choose_fault(dice, count, active, leader):
+def choose_fault(rng, count, active, leader):
     """Return a fault that is not active. A member has one fault of its own at a time."""
     free = [n for n in range(count) if all(fault.members != (n,) for fault in active)]
-    victim = leader if leader in free and dice.random() < 0.5 else dice.choice(free)
-    if dice.random() < 0.65:
-        return Fault(dice.choice(_MEMBER_FAULTS), (victim,))
-    link = dice.sample([victim, dice.choice([n for n in range(count) if n != victim])], 2)
-    fault = Fault(dice.choice(_LINK_FAULTS), tuple(link))
+    victim = leader if leader in free and rng.random() < 0.5 else rng.choice(free)
+    if rng.random() < 0.65:
+        return Fault(rng.choice(_MEMBER_FAULTS), (victim,))
+    link = rng.sample([victim, rng.choice([n for n in range(count) if n != victim])], 2)
+    fault = Fault(rng.choice(_LINK_FAULTS), tuple(link))
     return fault if fault not in active else Fault("killed", (victim,))
 
 
-def torment(cluster, stage, count, dice, seconds):
+def torment(cluster, stage, count, rng, seconds):
     """Inflict faults, and check progress after each step. Return the counts. All faults are over at the end."""
     active, counts, slowest, leader = {}, Counter(), 0.0, 0
     end = time.monotonic() + seconds
     try:
         while time.monotonic() < end:
-            if dice.random() < 0.25 and all(fault.members != (leader,) for fault in active):
+            if rng.random() < 0.25 and all(fault.members != (leader,) for fault in active):
                 print(time.strftime("%X"), "handover at", leader, flush=True)
                 counts["handover"] += 1
                 stage.hand_over(leader)
             has_no_victim = sum(len(fault.members) == 1 for fault in active) == count
-            if has_no_victim or dice.random() < (len(active) / count if sound_majorities(count, active) else 0.8):
-                fault = dice.choice(list(active))
+            if has_no_victim or rng.random() < (len(active) / count if sound_majorities(count, active) else 0.8):
+                fault = rng.choice(list(active))
                 print(time.strftime("%X"), "over:", *fault, flush=True)
                 active.pop(fault).close()
             else:
-                fault = choose_fault(dice, count, active, leader)
+                fault = choose_fault(rng, count, active, leader)
                 print(time.strftime("%X"), *fault, flush=True)
                 counts[fault.name] += 1
                 active[fault] = contextlib.ExitStack()
                 active[fault].enter_context(stage.inflict(fault))
-            time.sleep(dice.choice(_DWELL_SECONDS))
+            time.sleep(rng.choice(_DWELL_SECONDS))
             for n in range(count):
                 if not cluster.alive(n) and all(fault.members != (n,) for fault in active):
                     counts["restarts by the service manager"] += 1

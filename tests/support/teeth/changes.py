@@ -70,7 +70,7 @@ def changed(candidates):
     ),
     Change(
         "juju status goes on to show what is not true any more",
-        "dbaccessor.member.charmhooks:CharmHooks.compare",
+        "dbaccessor.member.reporting.charmhooks:CharmHooks.compare",
         "lambda self, present: None",
         "tests/unit/dbaccessor/member/test_charmhooks.py::test_a_headline_that_lasts_is_shown_within_seconds",
     ),
@@ -83,13 +83,13 @@ def changed(candidates):
     ),
     Change(
         "after a refresh all units restart at the same time",
-        "restarts:_before",
+        "refresh.restarts:_before",
         "lambda view, cluster: None",
         "tests/unit/charm/test_restarts.py::test_the_first_in_the_order_of_numbers_is_named",
     ),
     Change(
         "a refresh goes through all units although it was to pause after the first",
-        "restarts:_units_before_pause",
+        "refresh.restarts:_units_before_pause",
         "lambda view: []",
         "tests/unit/charm/test_restarts.py::test_a_refresh_pauses_after_the_first_unit_or_after_each",
     ),
@@ -196,14 +196,14 @@ def changed(library, *rest):
     ),
     Change(
         "a node is started on files on which the library aborts",
-        "dbaccessor.dqlite.raft.raftlog:metadata_damage",
+        "dbaccessor.dqlite.raft.disklog:metadata_damage",
         "lambda directory: ''",
         "tests/unit/dbaccessor/dqlite/test_salvage.py"
         "::test_a_node_is_not_started_on_what_libdqlite_does_not_survive_or_passes_over",
     ),
     Change(
         "a node that has lost the file with its vote votes twice in one term",
-        "dbaccessor.dqlite.raft.raftlog:keep_one_vote",
+        "dbaccessor.dqlite.raft.disklog:keep_one_vote",
         "lambda directory, dqlite_id: None",
         "tests/unit/dbaccessor/dqlite/test_raftvote.py::test_a_node_that_may_have_lost_its_vote_has_voted_for_itself",
     ),
@@ -252,7 +252,7 @@ async def changed(connector, leader, limit_seconds):
     ),
     Change(
         "a voter that was down for long goes on alone with its old log",
-        "dbaccessor.member.charmhooks:db_state",
+        "dbaccessor.member.reporting.charmhooks:db_state",
         "lambda identity, members, before, left_behind=(): original(identity, members, before)",
         "tests/unit/dbaccessor/member/test_charmhooks.py::test_db_state_omits_a_voter_that_the_leader_has_left_behind",
     ),
@@ -383,7 +383,7 @@ async def changed(dialer, member, address):
         "SQLite's automatic checkpoint copies a transaction into the database before it is replicated",
         "dbaccessor.dqlite.workarounds.sqlitehooks:Hooks._before_commit",
         "lambda self, db: self._is_too_large(db)",
-        "tests/functional/dbaccessor/test_given_up.py::test_what_a_leader_gave_up_is_not_there_when_it_leads_again",
+        "tests/functional/dbaccessor/test_deposed_leader.py::test_what_a_leader_gave_up_is_not_there_when_it_leads_again",
     ),
     Change(
         "queries that their callers have given up run on, until the node has no thread left",
@@ -544,7 +544,7 @@ def changed(ca_cert):
         "other controllers are not told that an agent's login was revoked",
         "controller.models.service:Models.announce_revoked_login",
         "lambda self, model: __import__('asyncio').sleep(0)",
-        "tests/unit/controller/machines/test_machineservice.py::test_a_revoked_login_is_announced_after_the_change",
+        "tests/unit/controller/machines/test_service.py::test_a_revoked_login_is_announced_after_the_change",
     ),
     Change(
         "a crowd of handshakes blocks the event loop that renews the leases",

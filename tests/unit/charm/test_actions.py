@@ -150,8 +150,8 @@ def test_certificates_are_rotated_by_the_leader_and_once_at_a_time(machine: Mach
     with pytest.raises(testing.ActionFailed, match="the last rotation has not ended"):
         machine.run(rotate, out)
 
-    assert app_bag(out).papers.authority == authority != FOUNDED.papers.authority
-    assert app_bag(out).papers.trusted[1:] == FOUNDED.papers.trusted, "the old certificates still work"
+    assert app_bag(out).pki.authority == authority != FOUNDED.pki.authority
+    assert app_bag(out).pki.trusted[1:] == FOUNDED.pki.trusted, "the old certificates still work"
 
 
 def test_rebuild_cluster_says_what_was_done_and_passes_force_on(machine: Machine):

@@ -10,8 +10,8 @@ from ops import testing
 
 from charmmachine import FOUNDED, OWN, SECRET, Machine, app_bag, relation, state
 from charms.signer.src.companyca import DAY, CompanyCA, pem
-from dbaccessor.tls import outside, tlsfiles
-from papers import NOW
+from dbaccessor.tls import certfiles, outside
+from pki import NOW
 from tls import tlsrelation
 
 COMPANY = CompanyCA()
@@ -72,8 +72,8 @@ class Story:
 
     def served(self) -> x509.Certificate | None:
         """Return the certificate that controllerd gets, None if there is none."""
-        path = self.machine.tls / tlsfiles.API
-        return tlsfiles.certificates(path.read_bytes())[0] if path.exists() else None
+        path = self.machine.tls / certfiles.API
+        return certfiles.certificates(path.read_bytes())[0] if path.exists() else None
 
 
 @pytest.fixture
@@ -93,9 +93,9 @@ def test_the_certificate_is_used_once_it_is_linked_and_goes_with_the_relation(st
     served = story.served()
     assert served is not None
     assert served.issuer == COMPANY.name
-    assert (story.machine.tls / tlsfiles.API).stat().st_mode & 0o777 == 0o600
-    (link,) = app_bag(story.state).papers.links.values()
-    assert link.certificate in (story.machine.tls / tlsfiles.API).read_text()
+    assert (story.machine.tls / certfiles.API).stat().st_mode & 0o777 == 0o600
+    (link,) = app_bag(story.state).pki.links.values()
+    assert link.certificate in (story.machine.tls / certfiles.API).read_text()
     before = story.machine.content()
     story.hooks()
     assert story.machine.content() == before, "the same hook again changes nothing"
@@ -104,7 +104,7 @@ def test_the_certificate_is_used_once_it_is_linked_and_goes_with_the_relation(st
         story.state = story.machine.run(story.machine.context.on.relation_broken(story.relation), story.state)
 
     assert story.served() is None
-    assert app_bag(story.state).papers.links == {}
+    assert app_bag(story.state).pki.links == {}
     assert not [p.name for p in story.machine.tls.iterdir() if p.name.startswith("api")], "no key is left"
 
 
@@ -185,15 +185,15 @@ def test_a_refusal_in_the_status_is_one_line_and_leaves_room_for_the_remedy(stor
 def test_a_new_authority_of_the_cluster_links_the_certificate_again(story: Story):
     story.hooks()
     story.sign()
-    (before,) = app_bag(story.state).papers.links.values()
+    (before,) = app_bag(story.state).pki.links.values()
     with story.machine.controllerd:
         story.state = story.machine.run(story.machine.context.on.action("rotate-certificates"), story.state)
     story.hooks()
 
-    papers = app_bag(story.state).papers
-    (after,) = papers.links.values()
-    assert (after.authority, after.authority != before.authority) == (papers.authority, True)
-    assert after.certificate + papers.chain[0] in (story.machine.tls / tlsfiles.API).read_text()
+    pki = app_bag(story.state).pki
+    (after,) = pki.links.values()
+    assert (after.authority, after.authority != before.authority) == (pki.authority, True)
+    assert after.certificate + pki.chain[0] in (story.machine.tls / certfiles.API).read_text()
 
 
 def test_the_answers_of_the_interface_s_own_library_are_read():

@@ -10,9 +10,9 @@ import pytest
 from ops import testing
 
 import paths
-from actions.datarepair import NotDone
 from backup import duetimes, lastbackup, names, scheduled
 from charmmachine import FOUNDED, OWN, Machine, relation, state
+from controller.control.failure import Failure
 from dbaccessor.state import backuptimes
 
 NIGHT = datetime.datetime(2026, 12, 21, 3, 30, tzinfo=datetime.UTC)
@@ -126,7 +126,7 @@ def test_the_leader_makes_the_scheduled_backup_and_keeps_as_many_as_asked_for(un
 
 
 def test_a_unit_that_does_not_lead_makes_none_and_tells_of_none(unit: Machine, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(scheduled, "LOOK_SECONDS", 0.0)
+    monkeypatch.setattr(scheduled, "POLL_SECONDS", 0.0)
     with unit.controllerd:
         scheduled.main("control/0", 2)
         unit.controllerd.serve(leader="1", members=3)
@@ -145,8 +145,8 @@ def test_a_unit_that_becomes_the_leader_while_it_looks_makes_the_backup(unit: Ma
 
 
 def test_without_a_leader_nothing_is_backed_up_and_the_status_says_so(unit: Machine, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(scheduled, "LOOK_SECONDS", 0.0)
-    with pytest.raises(NotDone, match="no leader"):
+    monkeypatch.setattr(scheduled, "POLL_SECONDS", 0.0)
+    with pytest.raises(Failure, match="no leader"):
         scheduled.leads(0)
 
     assert scheduled.main("control/0", 2) == 1

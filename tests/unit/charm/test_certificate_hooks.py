@@ -28,11 +28,11 @@ from charmmachine import (
     relation_of,
     state,
 )
-from dbaccessor.tls import signing, tlsfiles
+from dbaccessor.tls import certfiles, signing
 from dbcluster import UnitBag
-from papers import NOW, YEAR, applicant, controller_in, issue
+from pki import NOW, YEAR, applicant, controller_in, issue
 from tls import certificates, certificatesecret
-from tls.certificates import Applicant, Papers
+from tls.certificates import CertificateRequest, PublishedCertificates
 
 
 def fits(request: str, key: str) -> bool:
@@ -58,14 +58,14 @@ def secret_of(out: testing.State) -> signing.Authority:
 def test_the_leader_makes_the_authority_once_and_signs_for_everybody(machine: Machine):
     out = lead(machine, 0, 1, 2)
 
-    papers = app_bag(out).papers
+    pki = app_bag(out).pki
     (secret,) = out.secrets
     assert (secret.label, secret.owner) == (certificatesecret.LABEL, "app")
-    assert secret_of(out).id == papers.authority
-    assert {i: controller_in(papers, i) for i in papers.issued} == {"0": "0", "1": "1", "2": "2"}
+    assert secret_of(out).id == pki.authority
+    assert {i: controller_in(pki, i) for i in pki.issued} == {"0": "0", "1": "1", "2": "2"}
 
     again = machine.settle(machine.context.on.update_status(), out)
-    assert app_bag(again).papers == papers
+    assert app_bag(again).pki == pki
     assert secret_of(again) == secret_of(out)
 
 
@@ -77,15 +77,15 @@ def test_nothing_is_put_in_place_before_it_was_read_back(machine: Machine):
     again = machine.run(machine.context.on.update_status(), out)
 
     files = {file.name: file.read_bytes() for file in machine.tls.iterdir()}
-    assert tlsfiles.check(files, "0").controller_id == "0"
-    assert own_bag(again).certificate == certificates.digest(app_bag(out).papers.issued["0"].certificate)
+    assert certfiles.check(files, "0").controller_id == "0"
+    assert own_bag(again).certificate == certificates.digest(app_bag(out).pki.issued["0"].certificate)
 
 
 def test_a_hook_that_fails_leaves_neither_authority_nor_certificate_behind(machine: Machine):
     before = state(relation(), "10.0.0.4/24")
     authorities = set()
     for _ in range(2):  # Its writes vanish, and the next hook begins with what there was.
-        authorities.add(app_bag(machine.run(machine.context.on.config_changed(), before)).papers.authority)
+        authorities.add(app_bag(machine.run(machine.context.on.config_changed(), before)).pki.authority)
 
     assert len(authorities) == 2
     assert not (machine.tls / "cert.pem").exists()
@@ -99,10 +99,10 @@ def test_a_new_leader_goes_on_with_the_authority_that_there_is(machine: Machine)
 
     out = machine.run(machine.context.on.leader_elected(), given)
 
-    papers = app_bag(out).papers
-    assert papers.authority == AUTHORITY.id
-    assert papers.issued["0"] == PAPERS.issued["0"]
-    assert controller_in(papers, "2") == "2"
+    pki = app_bag(out).pki
+    assert pki.authority == AUTHORITY.id
+    assert pki.issued["0"] == PAPERS.issued["0"]
+    assert controller_in(pki, "2") == "2"
     assert secret_of(out) == AUTHORITY
 
 
@@ -122,12 +122,12 @@ def test_a_lost_unit_ends_in_a_new_authority_that_everybody_uses(machine: Machin
 
     assert app_bag(out).departed == ("1",)
     assert secret_of(out) != AUTHORITY
-    assert app_bag(out).papers.trusted == (secret_of(out).certificate, AUTHORITY.certificate)
+    assert app_bag(out).pki.trusted == (secret_of(out).certificate, AUTHORITY.certificate)
     assert machine.asked_for_hooks == 1  # Nobody else would tell the leader to use its own.
     assert (machine.tls / "cert.pem").read_text().startswith(PAPERS.issued["0"].certificate)
 
     out = machine.settle(machine.context.on.update_status(), out)
-    assert app_bag(out).papers.trusted == (secret_of(out).certificate,)
+    assert app_bag(out).pki.trusted == (secret_of(out).certificate,)
     assert (machine.tls / "ca.pem").read_text() == secret_of(out).certificate
     assert (machine.tls / "retired.pem").read_text() == AUTHORITY.certificate
 
@@ -135,11 +135,11 @@ def test_a_lost_unit_ends_in_a_new_authority_that_everybody_uses(machine: Machin
 def test_a_renewed_certificate_is_put_in_place_without_waiting_for_the_node(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ):
-    def follower(papers: Papers, own: UnitBag) -> testing.State:
-        return state(relation(dataclasses.replace(FOUNDED, papers=papers), own), "10.0.0.4/24", leader=False)
+    def follower(pki: PublishedCertificates, own: UnitBag) -> testing.State:
+        return state(relation(dataclasses.replace(FOUNDED, pki=pki), own), "10.0.0.4/24", leader=False)
 
     first = own_bag(machine.run(machine.context.on.config_changed(), follower(PAPERS, OWN)))
-    renewed, _, _ = issue(PAPERS, AUTHORITY, {"0": Applicant(first.request), "1": applicant()}, ("1",))
+    renewed, _, _ = issue(PAPERS, AUTHORITY, {"0": CertificateRequest(first.request), "1": applicant()}, ("1",))
     waited = []
     monkeypatch.setattr("controlsocket.wait_until_serving", lambda *_: waited.append(1))
 
@@ -180,11 +180,11 @@ def test_one_that_leaves_is_not_waited_for(machine: Machine):
 
     out = machine.run(machine.context.on.config_changed(), dataclasses.replace(given, secrets={SECRET}))
 
-    assert app_bag(out).papers.trusted == PAPERS.trusted  # It still is a member: nothing is replaced yet.
+    assert app_bag(out).pki.trusted == PAPERS.trusted  # It still is a member: nothing is replaced yet.
 
 
 def test_a_unit_waits_visibly_while_nobody_has_signed_for_it(machine: Machine):
-    unsigned = dataclasses.replace(FOUNDED, papers=Papers())
+    unsigned = dataclasses.replace(FOUNDED, pki=PublishedCertificates())
 
     out = machine.run(machine.context.on.start(), state(relation(unsigned, OWN), "10.0.0.4/24", leader=False))
 
@@ -225,7 +225,8 @@ def test_certificates_that_do_not_fit_replace_nothing(machine: Machine):
     machine.run(machine.context.on.start(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
     before = {file.name: file.read_bytes() for file in machine.tls.iterdir()}
     foreign = dataclasses.replace(
-        FOUNDED, papers=Papers.parse(PAPERS.dump().replace(json.dumps(AUTHORITY.certificate)[1:-1], "garbage"))
+        FOUNDED,
+        pki=PublishedCertificates.parse(PAPERS.dump().replace(json.dumps(AUTHORITY.certificate)[1:-1], "garbage")),
     )
 
     out = machine.run(machine.context.on.start(), state(relation(foreign, OWN), "10.0.0.4/24", leader=False))
@@ -243,8 +244,8 @@ def test_certificates_that_are_not_valid_now_replace_nothing_and_are_not_said_to
 ):
     out = machine.run(machine.context.on.start(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
     before, uses = {file.name: file.read_bytes() for file in machine.tls.iterdir()}, own_bag(out).certificate
-    papers, _, _ = issue(Papers(), None, {"0": Applicant(REQUEST)}, now=NOW + signed)
-    other = dataclasses.replace(FOUNDED, papers=papers)
+    pki, _, _ = issue(PublishedCertificates(), None, {"0": CertificateRequest(REQUEST)}, now=NOW + signed)
+    other = dataclasses.replace(FOUNDED, pki=pki)
 
     out = machine.run(machine.context.on.start(), state(relation(other, OWN), "10.0.0.4/24", leader=False))
 
@@ -297,9 +298,9 @@ def test_a_leader_whose_clock_is_wrong_says_so_and_signs_nothing(machine: Machin
 
     out = machine.run(machine.context.on.start(), dataclasses.replace(given, secrets={SECRET}))
 
-    assert app_bag(out).papers == PAPERS
+    assert app_bag(out).pki == PAPERS
     assert isinstance(out.unit_status, ops.WaitingStatus)
-    assert f"{APP}/0" not in app_bag(out).papers.issued
+    assert f"{APP}/0" not in app_bag(out).pki.issued
 
 
 def test_a_secret_that_has_lost_its_content_gets_a_new_authority(machine: Machine, monkeypatch: pytest.MonkeyPatch):
@@ -315,4 +316,4 @@ def test_a_secret_that_has_lost_its_content_gets_a_new_authority(machine: Machin
     out = machine.run(machine.context.on.config_changed(), given)
 
     assert [secret.id for secret in out.secrets] == [SECRET.id]
-    assert app_bag(out).papers.authority == secret_of(out).id != AUTHORITY.id
+    assert app_bag(out).pki.authority == secret_of(out).id != AUTHORITY.id

@@ -7,15 +7,15 @@ import pytest
 from cryptography import x509
 
 from charmmachine import AUTHORITY, PAPERS, REQUEST
-from dbaccessor.tls import signing, tlsfiles
-from papers import NOW, YEAR, applicant, issue
+from dbaccessor.tls import certfiles, signing
+from pki import NOW, YEAR, applicant, issue
 from tls import certificates
-from tls.certificates import Applicant, Papers
+from tls.certificates import CertificateRequest, PublishedCertificates
 
 
-def use(papers: Papers, units: dict[str, Applicant]) -> dict[str, Applicant | None]:
+def use(pki: PublishedCertificates, units: dict[str, CertificateRequest]) -> dict[str, CertificateRequest | None]:
     """The units as they are when each uses what was published for it."""
-    return {i: dataclasses.replace(a, uses=certificates.digest(papers.issued[i].certificate)) for i, a in units.items()}
+    return {i: dataclasses.replace(a, uses=certificates.digest(pki.issued[i].certificate)) for i, a in units.items()}
 
 
 # Signing.
@@ -23,7 +23,7 @@ def use(papers: Papers, units: dict[str, Applicant]) -> dict[str, Applicant | No
 
 def test_a_certificate_names_the_controller_that_the_map_says_and_not_what_the_request_claims():
     key = signing._load_key(signing.new_key())
-    claims = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(tlsfiles.uri("1"))])
+    claims = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(certfiles.uri("1"))])
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "controller-1")])
     request = (
         x509.CertificateSigningRequestBuilder()
@@ -35,19 +35,19 @@ def test_a_certificate_names_the_controller_that_the_map_says_and_not_what_the_r
         .decode()
     )
 
-    papers, _, _ = issue(Papers(), None, {"7": Applicant(request)})
+    pki, _, _ = issue(PublishedCertificates(), None, {"7": CertificateRequest(request)})
 
-    made = x509.load_pem_x509_certificate(papers.issued["7"].certificate.encode())
-    assert tlsfiles.controller_of(made) == "7"
+    made = x509.load_pem_x509_certificate(pki.issued["7"].certificate.encode())
+    assert certfiles.controller_of(made) == "7"
     assert "controller-1" not in made.subject.rfc4514_string()
     assert not made.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
 
 
 @pytest.mark.parametrize("garbage", ["garbage", REQUEST[: len(REQUEST) // 2], REQUEST.replace("M", "N")])
 def test_a_request_that_makes_no_sense_is_named_and_holds_up_nobody_else(garbage):
-    papers, _, problems = issue(Papers(), None, {"0": Applicant(garbage), "1": applicant()})
+    pki, _, problems = issue(PublishedCertificates(), None, {"0": CertificateRequest(garbage), "1": applicant()})
 
-    assert set(papers.issued) == {"1"}
+    assert set(pki.issued) == {"1"}
     assert len(problems) == 1
     assert "controller 0" in problems[0]
 
@@ -66,26 +66,26 @@ def test_a_request_with_a_key_of_another_kind_is_refused():
 
 def test_what_was_signed_stays_until_its_request_changes():
     units = {"0": applicant(), "1": applicant()}
-    papers, authority, _ = issue(Papers(), None, units)
-    assert certificates.due(papers, units, (), NOW) == []
+    pki, authority, _ = issue(PublishedCertificates(), None, units)
+    assert certificates.due(pki, units, (), NOW) == []
 
     changed = {**units, "1": applicant()}
-    assert certificates.due(papers, changed, (), NOW) == ["controller 1 has another key"]
-    after, same, _ = issue(papers, authority, changed)
+    assert certificates.due(pki, changed, (), NOW) == ["controller 1 has another key"]
+    after, same, _ = issue(pki, authority, changed)
 
-    assert after.issued["0"] == papers.issued["0"]
-    assert after.issued["1"] != papers.issued["1"]
+    assert after.issued["0"] == pki.issued["0"]
+    assert after.issued["1"] != pki.issued["1"]
     assert same == authority
 
 
 def test_a_certificate_is_renewed_a_third_of_its_time_before_its_end():
     units = {"0": applicant()}
-    papers, authority, _ = issue(Papers(), None, units)
+    pki, authority, _ = issue(PublishedCertificates(), None, units)
     early, late = NOW + datetime.timedelta(days=200), NOW + datetime.timedelta(days=250)
 
-    assert certificates.due(papers, units, (), early) == []
-    assert certificates.due(papers, units, (), late) == ["controller 0 needs a newer certificate"]
-    after, same, _ = issue(papers, authority, units, now=late)
+    assert certificates.due(pki, units, (), early) == []
+    assert certificates.due(pki, units, (), late) == ["controller 0 needs a newer certificate"]
+    after, same, _ = issue(pki, authority, units, now=late)
 
     assert same == authority
     assert signing.ends(after.issued["0"].certificate) > NOW + 1.5 * YEAR
@@ -108,22 +108,22 @@ def test_an_authority_that_replaces_another_is_good_at_once_however_far_ahead_th
 
 def test_so_is_one_that_takes_over_because_the_secret_is_gone():
     units = {"0": applicant()}
-    papers, _, _ = issue(Papers(), None, units)
+    pki, _, _ = issue(PublishedCertificates(), None, units)
 
-    after, new, _ = issue(papers, None, {**units, "1": applicant()}, now=NOW + datetime.timedelta(days=3))
+    after, new, _ = issue(pki, None, {**units, "1": applicant()}, now=NOW + datetime.timedelta(days=3))
 
-    assert new.id != papers.authority
+    assert new.id != pki.authority
     assert x509.load_pem_x509_certificate(after.issued["0"].certificate.encode()).not_valid_before_utc < NOW
     assert issue(after, new, {"2": applicant()})[0].issued["2"]
 
 
 def test_an_authority_is_replaced_long_before_its_own_end():
     units = {"0": applicant()}
-    papers, authority, _ = issue(Papers(), None, units)
+    pki, authority, _ = issue(PublishedCertificates(), None, units)
     late = NOW + 9 * YEAR
 
-    assert "the authority expires soon: a new one takes over" in certificates.due(papers, units, (), late)
-    after, new, _ = issue(papers, authority, units, now=late)
+    assert "the authority expires soon: a new one takes over" in certificates.due(pki, units, (), late)
+    after, new, _ = issue(pki, authority, units, now=late)
 
     assert new != authority
     assert after.trusted == (new.certificate, authority.certificate)
@@ -135,7 +135,7 @@ def test_an_authority_is_replaced_long_before_its_own_end():
 class TestRotation:
     def test_a_departed_controller_makes_a_new_authority_take_over(self):
         units = {"0": applicant(), "1": applicant()}
-        before, old, _ = issue(Papers(), None, units)
+        before, old, _ = issue(PublishedCertificates(), None, units)
         del units["1"]
 
         (reason,) = certificates.due(before, units, ("1",), NOW)
@@ -150,7 +150,7 @@ class TestRotation:
 
     def test_the_old_one_is_retired_when_every_unit_uses_the_new_one_and_not_before(self):
         units = {"0": applicant(), "2": applicant()}
-        before, old, _ = issue(Papers(), None, {**units, "1": applicant()})
+        before, old, _ = issue(PublishedCertificates(), None, {**units, "1": applicant()})
         after, new, _ = issue(before, old, units, ("1",))
 
         half = {**use(before, units), "0": use(after, units)["0"]}
@@ -164,7 +164,7 @@ class TestRotation:
 
     def test_one_that_departs_in_the_middle_of_it_makes_yet_another_one(self):
         units = {str(n): applicant() for n in range(3)}
-        one, first, _ = issue(Papers(), None, units)
+        one, first, _ = issue(PublishedCertificates(), None, units)
         del units["2"]
         two, second, _ = issue(one, first, units, ("2",))
         del units["1"]
@@ -177,7 +177,7 @@ class TestRotation:
 
     def test_one_that_was_leaving_while_another_was_signed_for_is_not_forgotten(self):
         units = {str(n): applicant() for n in range(3)}
-        before, old, _ = issue(Papers(), None, units)
+        before, old, _ = issue(PublishedCertificates(), None, units)
         del units["2"]
         units["3"] = applicant()
         meanwhile, same, _ = issue(before, old, units)
@@ -193,20 +193,20 @@ class TestRotation:
 
     def test_authorities_of_long_ago_are_forgotten(self):
         units = {"0": applicant()}
-        papers, authority, _ = issue(Papers(), None, units)
-        for n in range(1, 2 * certificates.MOST_AUTHORITIES):
-            papers, authority, _ = issue(papers, authority, {**units, str(n): applicant()})
-            papers, authority, _ = issue(papers, authority, units, (str(n),))
-            papers = certificates.settle(papers, use(papers, units))
+        pki, authority, _ = issue(PublishedCertificates(), None, units)
+        for n in range(1, 2 * certificates.MAX_AUTHORITIES):
+            pki, authority, _ = issue(pki, authority, {**units, str(n): applicant()})
+            pki, authority, _ = issue(pki, authority, units, (str(n),))
+            pki = certificates.settle(pki, use(pki, units))
 
-        assert len(papers.retired) == len(papers.chain) == certificates.MOST_AUTHORITIES
+        assert len(pki.retired) == len(pki.chain) == certificates.MAX_AUTHORITIES
 
     def test_a_secret_that_is_ahead_of_the_papers_is_the_truth(self):
         units = {"0": applicant()}
-        papers, old, _ = issue(Papers(), None, units)
+        pki, old, _ = issue(PublishedCertificates(), None, units)
         ahead = signing.succeed(old, NOW, 8)
 
-        after, same, _ = issue(papers, ahead, {**units, "1": applicant()})
+        after, same, _ = issue(pki, ahead, {**units, "1": applicant()})
 
         assert same == ahead
         assert after.trusted == (ahead.certificate, old.certificate)
@@ -214,15 +214,15 @@ class TestRotation:
 
     def test_a_secret_that_is_gone_makes_a_new_authority_and_both_are_trusted(self):
         units = {"0": applicant()}
-        papers, old, _ = issue(Papers(), None, units)
+        pki, old, _ = issue(PublishedCertificates(), None, units)
 
-        after, new, _ = issue(papers, None, {**units, "1": applicant()})
+        after, new, _ = issue(pki, None, {**units, "1": applicant()})
 
         assert after.trusted == (new.certificate, old.certificate)
         assert {i.authority for i in after.issued.values()} == {new.id}
 
 
 def test_papers_come_back_as_they_were_published():
-    assert Papers.parse(PAPERS.dump()) == PAPERS
-    assert Papers.parse("") == Papers()
-    assert Papers().dump() == ""
+    assert PublishedCertificates.parse(PAPERS.dump()) == PAPERS
+    assert PublishedCertificates.parse("") == PublishedCertificates()
+    assert PublishedCertificates().dump() == ""

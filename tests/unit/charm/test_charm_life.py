@@ -16,7 +16,6 @@ from ops import testing
 
 import controlsocket
 import paths
-import restarts
 import workload
 from charmmachine import (
     APP,
@@ -33,6 +32,7 @@ from charmmachine import (
     with_relation,
 )
 from dbcluster import UnitBag
+from refresh import restarts
 from tls import certificates
 
 RESTART = "restart ha-controller.service"
@@ -113,16 +113,16 @@ def test_the_restart_after_a_refresh_outlives_a_hook_that_fails_half_way(
 def refreshed(machine: Machine, number: int) -> tuple[testing.State, testing.State]:
     """Unit `number` of three served, then its code changed. Return its state then, and after its upgrade-charm."""
     numbers = [n for n in range(3) if n != number]
-    papers, _, _ = certificates.issue(
-        certificates.Papers(),
+    pki, _, _ = certificates.issue(
+        certificates.PublishedCertificates(),
         None,
-        {str(number): certificates.Applicant(REQUEST)},
+        {str(number): certificates.CertificateRequest(REQUEST)},
         (),
         datetime.datetime.now(datetime.UTC),
     )
     ids = {str(n): f"{APP}/{n}" for n in range(3)}
     addresses = {str(n): f"10.0.0.{n + 4}" for n in range(3)}
-    app = dataclasses.replace(FOUNDED, addresses=addresses, units=ids, papers=papers)
+    app = dataclasses.replace(FOUNDED, addresses=addresses, units=ids, pki=pki)
     machine.be_unit(number)
     machine.units(0, 1, 2)
     machine.controllerd.serve(members=3, here=number)
@@ -294,7 +294,7 @@ def test_a_hook_sees_an_election_out_and_does_not_take_it_for_a_lost_quorum(
 ):
     monkeypatch.setattr(restarts, "UNWELL_SECONDS", 60.0)
     monkeypatch.setattr(restarts, "PATIENCE_SECONDS", 30.0 if answers else 0.5)
-    monkeypatch.setattr("turns.POLL_SECONDS", 0.05)
+    monkeypatch.setattr("refresh.turns.POLL_SECONDS", 0.05)
     given = state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False)
     machine.run(machine.context.on.start(), given)
     machine.controllerd.serve(leader=None, members=3)

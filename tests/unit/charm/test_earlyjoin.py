@@ -11,7 +11,7 @@ from ops import testing
 
 from charmmachine import APP, AUTHORITY, FOUNDED, REQUEST, SECRET, Machine, on_disk, own_bag, relation, state
 from charmmachine import with_relation as changed
-from dbaccessor.tls import tlsfiles
+from dbaccessor.tls import certfiles
 from dbcluster import AppBag
 from tls import certificates
 
@@ -40,7 +40,7 @@ def test_the_unit_gives_itself_an_address_and_a_certificate(new: Machine):
     assert (conf.own_address, conf.others, conf.generation) == ("10.0.0.6", FOUNDED.addresses, FOUNDED.generation)
     assert own_bag(out).digest == FOUNDED.digest(), "no leader unit finds an unpublished generation here"
     files = {path.name: path.read_bytes() for path in new.tls.iterdir()}
-    tlsfiles.check(files, "2").at(datetime.datetime.now(datetime.UTC))
+    certfiles.check(files, "2").at(datetime.datetime.now(datetime.UTC))
     assert new.systemd.running
     assert "leader" not in out.unit_status.message
 
@@ -76,14 +76,14 @@ def test_the_unit_keeps_its_address_when_the_others_are_gone_and_no_new_map_is_p
 def test_what_a_leader_unit_publishes_replaces_both(new: Machine):
     out = new.settle(new.context.on.config_changed(), follower())
     clock = datetime.datetime.now(datetime.UTC)
-    papers, _, _ = certificates.issue(FOUNDED.papers, AUTHORITY, {"2": certificates.Applicant(REQUEST)}, (), clock)
+    pki, _, _ = certificates.issue(FOUNDED.pki, AUTHORITY, {"2": certificates.CertificateRequest(REQUEST)}, (), clock)
     addresses, units = {**FOUNDED.addresses, "2": "10.0.0.6"}, {**FOUNDED.units, "2": f"{APP}/2"}
-    app = dataclasses.replace(FOUNDED, generation=5, addresses=addresses, units=units, papers=papers)
+    app = dataclasses.replace(FOUNDED, generation=5, addresses=addresses, units=units, pki=pki)
 
     new.run(new.context.on.update_status(), changed(out, local_app_data=relation(app).local_app_data))
 
     assert (on_disk(new).provisional_address, on_disk(new).own_address) == (None, "10.0.0.6")
-    assert certificate(new) == papers.issued["2"].certificate
+    assert certificate(new) == pki.issued["2"].certificate
 
 
 def test_the_unit_does_not_take_the_address_of_another_controller(new: Machine):
@@ -97,7 +97,7 @@ def test_the_unit_does_not_take_the_address_of_another_controller(new: Machine):
     "given",
     [
         follower(secret=dataclasses.replace(SECRET, label="another")),
-        follower(dataclasses.replace(FOUNDED, papers=msgspec.structs.replace(FOUNDED.papers, authority="earlier"))),
+        follower(dataclasses.replace(FOUNDED, pki=msgspec.structs.replace(FOUNDED.pki, authority="earlier"))),
     ],
     ids=["no secret", "an authority that is not published"],
 )

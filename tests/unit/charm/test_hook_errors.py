@@ -150,7 +150,7 @@ def test_a_storage_hook_reaches_ops_only_if_juju_has_mounted_the_storage(monkeyp
 def test_a_secret_that_the_leader_may_not_change_is_named_and_the_hook_ends_well(machine: Machine):
     """It can be read and belongs to another unit or application."""
     unreadable = testing.Secret({"other": "content"}, label=certificatesecret.LABEL)
-    unsigned = dataclasses.replace(FOUNDED, papers=certificates.Papers())
+    unsigned = dataclasses.replace(FOUNDED, pki=certificates.PublishedCertificates())
     asking = dataclasses.replace(OWN, request=REQUEST)
     given = dataclasses.replace(state(relation(unsigned, asking), "10.0.0.4/24"), secrets={unreadable})
 

@@ -10,7 +10,7 @@ import ops
 import pytest
 from ops import testing
 
-import facts
+import hookfacts
 from charmmachine import APP, FOUNDED, OWN, Machine, relation, relation_of, state, with_relation
 from controlsocket import Status
 from dbaccessor.state import hold
@@ -161,7 +161,7 @@ def test_stop_waits_with_a_status_and_then_leaves(
             )
         return machine.goal
 
-    monkeypatch.setattr(facts, "goal_state", goal_state)
+    monkeypatch.setattr(hookfacts, "goal_state", goal_state)
     monkeypatch.setattr(handover, "DEADLINE_SECONDS", 60.0)
     monkeypatch.setattr(handover, "POLL_SECONDS", 0.0)
     if ending == "the hold is released":

@@ -11,7 +11,7 @@ from ops import testing
 
 from addresses import managementspace
 from addresses.bindaddress import Candidate
-from addresses.managementspace import Wish
+from addresses.managementspace import SpaceRequest
 from charmmachine import APP, FOUNDED, OWN, Machine, app_bag, network, on_disk, own_bag, relation, state
 from dbaccessor.conf import ManagementSpace
 from dbcluster import UnitBag
@@ -26,14 +26,14 @@ PEER = UnitBag("1", "10.0.0.5")
 def test_the_subnets_are_those_of_the_binding_s_addresses_sorted_and_once():
     others = [Candidate("fd00::4", "eth1", "fd00::/64"), Candidate("10.1.0.5", "eth1", "10.1.0.0/24")]
 
-    assert managementspace.find("mgmt", APP, [*others, INSIDE]) == Wish("mgmt", ("10.1.0.0/24", "fd00::/64"))
-    assert managementspace.find("mgmt", APP, [INSIDE, *others]) == Wish("mgmt", ("10.1.0.0/24", "fd00::/64"))
+    assert managementspace.find("mgmt", APP, [*others, INSIDE]) == SpaceRequest("mgmt", ("10.1.0.0/24", "fd00::/64"))
+    assert managementspace.find("mgmt", APP, [INSIDE, *others]) == SpaceRequest("mgmt", ("10.1.0.0/24", "fd00::/64"))
 
 
 def test_what_no_other_machine_can_dial_makes_no_subnet():
-    wish = managementspace.find("mgmt", APP, [INSIDE, Candidate("127.0.0.1", "lo", "127.0.0.0/8")])
+    request = managementspace.find("mgmt", APP, [INSIDE, Candidate("127.0.0.1", "lo", "127.0.0.0/8")])
 
-    assert wish == Wish("mgmt", ("10.1.0.0/24",))
+    assert request == SpaceRequest("mgmt", ("10.1.0.0/24",))
 
 
 def test_a_binding_that_nobody_set_is_told_by_the_subnets_that_it_shares_with_the_cluster():
@@ -50,24 +50,24 @@ def test_a_binding_that_nobody_set_is_told_by_the_subnets_that_it_shares_with_th
 def test_a_bridge_of_containers_makes_no_subnet():
     bridge = Candidate("10.0.3.1", "lxdbr0", "10.0.3.0/24", everywhere="on a bridge")
 
-    assert managementspace.find("mgmt", APP, [INSIDE, bridge]) == Wish("mgmt", ("10.1.0.0/24",))
+    assert managementspace.find("mgmt", APP, [INSIDE, bridge]) == SpaceRequest("mgmt", ("10.1.0.0/24",))
 
 
 def test_a_binding_with_nothing_usable_blocks_naming_each_and_the_bind():
-    wish = managementspace.find("mgmt", APP, [Candidate("fe80::1", "eth0", "fe80::/64"), Candidate("10.1.0.4")])
+    request = managementspace.find("mgmt", APP, [Candidate("fe80::1", "eth0", "fe80::/64"), Candidate("10.1.0.4")])
 
-    assert wish.subnets == ()
-    assert "fe80::1 (eth0, fe80::/64): link-local" in wish.blocked
-    assert f"juju bind {APP} management=<space>" in wish.blocked
+    assert request.subnets == ()
+    assert "fe80::1 (eth0, fe80::/64): link-local" in request.blocked
+    assert f"juju bind {APP} management=<space>" in request.blocked
 
 
 @pytest.mark.parametrize("failure", ["network-get failed: no devices in space", ""])
 def test_a_unit_without_an_answer_waits_says_so_and_guesses_nothing(failure: str):
-    wish = managementspace.find("mgmt", APP, [], failure)
+    request = managementspace.find("mgmt", APP, [], failure)
 
-    assert (wish.subnets, wish.blocked) == ((), "")
-    assert (failure or "no address on the management binding") in wish.waiting
-    assert "agents get all of this unit's addresses" in wish.waiting
+    assert (request.subnets, request.blocked) == ((), "")
+    assert (failure or "no address on the management binding") in request.waiting
+    assert "agents get all of this unit's addresses" in request.waiting
 
 
 # Through one hook.

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from dbaccessor import conf
-from dbaccessor.tls import signing, tlsfiles
+from dbaccessor.tls import certfiles, signing
 from dbcluster import AppBag
 from manyunits import APP, Model
 from tls import certificates
@@ -248,18 +248,18 @@ class Units(RuleBasedStateMachine):
         """Everybody has a certificate of the one authority in force, whose key the secret holds."""
         hosts = self.model.hosts.values()
         for host in hosts:
-            folder = host.state_dir / tlsfiles.DIRECTORY
+            folder = host.state_dir / certfiles.DIRECTORY
             files = {file.name: file.read_bytes() for file in folder.iterdir()}
-            assert tlsfiles.check(files, str(host.number)).authorities[0] == tlsfiles.certificates(files["ca.pem"])[0]
-            assert files["ca.pem"].decode() == "".join(bag.papers.trusted)
+            assert certfiles.check(files, str(host.number)).authorities[0] == certfiles.certificates(files["ca.pem"])[0]
+            assert files["ca.pem"].decode() == "".join(bag.pki.trusted)
         (secret,) = self.model.secrets
         assert secret.latest_content is not None
-        assert signing.Authority.parse(dict(secret.latest_content)).id == bag.papers.authority
-        assert len(bag.papers.trusted) == 1
-        assert set(bag.papers.issued) == {str(n) for n in self.model.hosts}
-        trusted = {certificates.digest(certificate) for certificate in bag.papers.trusted}
+        assert signing.Authority.parse(dict(secret.latest_content)).id == bag.pki.authority
+        assert len(bag.pki.trusted) == 1
+        assert set(bag.pki.issued) == {str(n) for n in self.model.hosts}
+        trusted = {certificates.digest(certificate) for certificate in bag.pki.trusted}
         for earlier in self.model.published:
-            for controller_id, issued in earlier.papers.issued.items():
+            for controller_id, issued in earlier.pki.issued.items():
                 assert controller_id not in bag.departed or issued.authority not in trusted
 
     def _all(self) -> object:
@@ -284,17 +284,17 @@ def test_a_replaced_unit_ends_in_an_authority_that_never_signed_for_it():
     units.deploy(3, 0)
     for _ in range(3):
         units.a_hook_of_everybody(0)
-    before = AppBag.parse(units.model.app_bag).papers
+    before = AppBag.parse(units.model.app_bag).pki
 
     units.model.dying.add(2)  # Its machine is dead: none of its hooks runs.
     units.model.add_unit()
     for _ in range(3):
         units.a_hook_of_everybody(0)
-    assert set(AppBag.parse(units.model.app_bag).papers.issued) == {"0", "1", "2", "3"}
+    assert set(AppBag.parse(units.model.app_bag).pki.issued) == {"0", "1", "2", "3"}
     units.model.force_remove(2)
     units.teardown()
 
-    after = units.model.published[-1].papers
+    after = units.model.published[-1].pki
     assert before.authority != after.authority
     assert before.trusted[0] in after.retired
 

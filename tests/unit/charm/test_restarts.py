@@ -8,7 +8,7 @@ import pytest
 from controlsocket import Status
 from dbaccessor.status import Cluster, Member
 from dbcluster import UnitBag
-from restarts import DEADLINE_SECONDS, UNWELL_SECONDS, Pause, Restart, View, Wait, decide
+from refresh.restarts import DEADLINE_SECONDS, UNWELL_SECONDS, Pause, Restart, View, Wait, decide
 
 OLD, NEW = "0ld", "new"
 SERVES, BEHIND = UnitBag(code=NEW, serves_with=NEW), UnitBag(code=OLD, serves_with=OLD)

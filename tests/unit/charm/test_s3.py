@@ -16,9 +16,9 @@ from ops import testing
 
 import paths
 import s3server
-from actions.datarepair import NotDone
 from backup import archives, names, s3, s3relation, s3settings, scheduled
 from charmmachine import FOUNDED, OWN, SECRET, Machine, relation, state
+from controller.control.failure import Failure
 from dbaccessor.state import backuptimes
 from dbaccessor.tls import signing
 
@@ -187,14 +187,14 @@ def test_an_upload_has_its_attributes_is_repeated_and_is_verified(tmp_path: Path
     with s3server.serving(FaultyS3) as server:
         server.uploads = []
         access = parse(endpoint=server.url, attributes=attributes, storage_class="standard_ia")
-        with pytest.raises(NotDone, match="damaged is not what was sent"), s3.opened(access) as bucket:
+        with pytest.raises(Failure, match="damaged is not what was sent"), s3.opened(access) as bucket:
             bucket.put("whole", tmp_path / "file")
             bucket.put("damaged", tmp_path / "file")
 
     sent = [server.uploads[1][f"x-amz-{name}"] for name in ("server-side-encryption", "meta-owner", "storage-class")]
     assert (len(server.uploads), sent) == (3, ["aws:kms", "ops", "STANDARD_IA"])
     assert server.uploads[1]["Content-MD5"]
-    with pytest.raises(NotDone, match="`attributes` has colour"), s3.opened(parse(attributes="colour=blue")):
+    with pytest.raises(Failure, match="`attributes` has colour"), s3.opened(parse(attributes="colour=blue")):
         pass
 
 

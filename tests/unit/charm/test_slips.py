@@ -22,28 +22,28 @@ OPTIONS = {"log-level": "info", "backup-schedule": "03:30", "pause-after-unit-re
 OPTIONS |= {"api-hostnames": "api.example.com", "api-root-ca": pem(COMPANY.certificate)}
 
 
-def slip(dice: random.Random, text: str) -> str:
-    at = dice.randrange(len(text) + 1)
-    return dice.choice(
+def slip(rng: random.Random, text: str) -> str:
+    at = rng.randrange(len(text) + 1)
+    return rng.choice(
         [
             text[:at],
             text[:at] + text[at + 1 :],
-            text[:at] + dice.choice(" \n\t\"'\\[]{}:/.,=%\u2013\u00a0\ufeff") + text[at:],
-            dice.choice([f'"{text}"', f"<{text}>", f" {text}\r\n", text.upper(), text * 2, text.replace("\n", " ")]),
-            dice.choice(["", "null", "[]", "{}", "0", "[1]", "[" * 5000, "secret:nonsense", "x" * 5000]),
+            text[:at] + rng.choice(" \n\t\"'\\[]{}:/.,=%\u2013\u00a0\ufeff") + text[at:],
+            rng.choice([f'"{text}"', f"<{text}>", f" {text}\r\n", text.upper(), text * 2, text.replace("\n", " ")]),
+            rng.choice(["", "null", "[]", "{}", "0", "[1]", "[" * 5000, "secret:nonsense", "x" * 5000]),
         ]
     )
 
 
-def with_slips(dice: random.Random, values: dict) -> dict:
-    wrong = dice.sample(sorted(values), min(len(values), dice.randint(1, 2)))
-    return {name: slip(dice, str(value)) if name in wrong else value for name, value in values.items()}
+def with_slips(rng: random.Random, values: dict) -> dict:
+    wrong = rng.sample(sorted(values), min(len(values), rng.randint(1, 2)))
+    return {name: slip(rng, str(value)) if name in wrong else value for name, value in values.items()}
 
 
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.long) for n in range(2, 20))])
 def test_no_slip_fails_a_hook_or_shows_a_key(machine: Machine, seed: int, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(s3.Bucket, "try_out", lambda *_: None)  # boto3 checks the settings, but sends nothing.
-    dice, endpoints = random.Random(seed), (s3relation.ENDPOINT, "certificates", "metrics-endpoint", "cos-agent")
+    rng, endpoints = random.Random(seed), (s3relation.ENDPOINT, "certificates", "metrics-endpoint", "cos-agent")
     given = state(relation(FOUNDED, OWN), "10.0.0.4/24")
     others = {testing.Relation(name, remote_app_name=name.split("-")[0]) for name in (*endpoints, "controller")}
     given = dataclasses.replace(given, relations={*given.relations, *others}, secrets={SECRET})
@@ -58,12 +58,12 @@ def test_no_slip_fails_a_hook_or_shows_a_key(machine: Machine, seed: int, monkey
             )
             signed = COMPANY.sign(asked["certificate_signing_request"])
             answer = {
-                "certificates": json.dumps([dice.choice([signed, with_slips(dice, signed)])]),
+                "certificates": json.dumps([rng.choice([signed, with_slips(rng, signed)])]),
                 "request_errors": "[]",
             }
             bags = {
-                s3relation.ENDPOINT: with_slips(dice, BUCKET),
-                "certificates": dice.choice([answer, with_slips(dice, answer)]),
+                s3relation.ENDPOINT: with_slips(rng, BUCKET),
+                "certificates": rng.choice([answer, with_slips(rng, answer)]),
             }
             relations = {
                 dataclasses.replace(r, remote_app_data={k: v for k, v in bags.get(r.endpoint, answer).items() if v})
@@ -71,7 +71,7 @@ def test_no_slip_fails_a_hook_or_shows_a_key(machine: Machine, seed: int, monkey
                 else r
                 for r in given.relations
             }
-            given = dataclasses.replace(given, relations=relations, config=with_slips(dice, OPTIONS))
+            given = dataclasses.replace(given, relations=relations, config=with_slips(rng, OPTIONS))
             changed = given.get_relations(s3relation.ENDPOINT)[0]
             given = machine.run(machine.context.on.relation_changed(changed, remote_unit=0), given)
 

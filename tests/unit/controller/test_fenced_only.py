@@ -11,7 +11,7 @@ from types import ModuleType
 import pytest
 
 from controller import manifolds
-from controller.models import manifolds as modelmanifolds
+from controller.modelworkers import manifolds as modelmanifolds
 
 TABLES = (manifolds, modelmanifolds)
 

@@ -56,7 +56,7 @@ async def served(source: Source) -> asyncio.Task[None]:
 
 
 def test_metrics_need_no_login_and_nothing_else_is_served(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(metricsserver, "_LOOK_SECONDS", 0.05)
+    monkeypatch.setattr(metricsserver, "_POLL_SECONDS", 0.05)
     source = Source()
 
     async def play() -> None:
@@ -77,7 +77,7 @@ def test_metrics_need_no_login_and_nothing_else_is_served(monkeypatch: pytest.Mo
 
 
 def test_callers_that_say_nothing_are_cut_and_cannot_fill_the_server(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(metricsserver, "_MOST_CONNECTIONS", 2)
+    monkeypatch.setattr(metricsserver, "_MAX_CONNECTIONS", 2)
     monkeypatch.setattr(metricsserver, "_ANSWER_SECONDS", 0.5)
 
     async def play() -> None:

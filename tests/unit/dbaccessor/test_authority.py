@@ -12,8 +12,8 @@ import pytest
 import preloaded
 from dbaccessor import authority
 from dbaccessor.authority import NotDone
-from dbaccessor.tls import signing, tlsfiles
-from dbaccessor.tls.tlscontext import Keyring, Peer
+from dbaccessor.tls import certfiles, signing
+from dbaccessor.tls.handshake import Keyring, Peer
 from testauthority import shake_hands
 
 YEAR = datetime.timedelta(days=365)
@@ -27,7 +27,7 @@ def own(tmp_path: Path) -> Path:
 
 def keyring(own: Path, controller_id: str) -> Keyring:
     authority.sign(own, controller_id, own.parent / controller_id)
-    return Keyring(own.parent / controller_id / tlsfiles.DIRECTORY, controller_id)
+    return Keyring(own.parent / controller_id / certfiles.DIRECTORY, controller_id)
 
 
 def contents(folder: Path) -> dict[str, bytes]:
@@ -46,14 +46,14 @@ def test_members_and_clients_recognise_each_other(own: Path, tmp_path: Path):
 def test_everything_is_for_its_owner_alone(own: Path):
     authority.sign(own, "0", own.parent / "0")
 
-    folder = own.parent / "0" / tlsfiles.DIRECTORY
+    folder = own.parent / "0" / certfiles.DIRECTORY
     assert {path.stat().st_mode & 0o777 for path in (own / authority.FILE_NAME, *folder.iterdir())} == {0o600}
     assert {path.stat().st_mode & 0o777 for path in (own, folder, folder.parent)} == {0o700}
-    assert contents(folder).keys() == set(tlsfiles.FILES)
+    assert contents(folder).keys() == set(certfiles.FILES)
 
 
 def test_renewing_keeps_the_key_and_lasts_a_year_from_then(own: Path, monkeypatch: pytest.MonkeyPatch):
-    folder = own.parent / "0" / tlsfiles.DIRECTORY
+    folder = own.parent / "0" / certfiles.DIRECTORY
     now = datetime.datetime.now(datetime.UTC)
     first, before = authority.sign(own, "0", own.parent / "0"), contents(folder)
     monkeypatch.setattr(authority, "_now", lambda: now + YEAR / 2)
@@ -61,7 +61,7 @@ def test_renewing_keeps_the_key_and_lasts_a_year_from_then(own: Path, monkeypatc
     second, after = authority.sign(own, "0", own.parent / "0"), contents(folder)
 
     assert second - first > YEAR / 2 - datetime.timedelta(days=1)
-    assert {name for name in after if after[name] != before[name]} == {tlsfiles.CERTIFICATE}
+    assert {name for name in after if after[name] != before[name]} == {certfiles.CERTIFICATE}
 
 
 def test_old_and_new_certificates_go_together_until_the_old_authority_is_retired(own: Path):
@@ -97,20 +97,20 @@ def test_a_clock_that_is_behind_signs_nothing(own: Path, monkeypatch: pytest.Mon
 
     with pytest.raises(NotDone, match="before the authority was made"):
         authority.sign(own, "0", own.parent / "0")
-    assert contents(own.parent / "0" / tlsfiles.DIRECTORY) == {}
+    assert contents(own.parent / "0" / certfiles.DIRECTORY) == {}
 
 
 @pytest.mark.parametrize(
     "key", [b"not a key", b"\xff\xfe", signing.new_key().encode()[:80]], ids=["words", "bytes", "torn"]
 )
 def test_a_key_that_is_none_is_kept_and_not_quoted(own: Path, key: bytes):
-    (folder := own.parent / "0" / tlsfiles.DIRECTORY).mkdir(parents=True)
-    (folder / tlsfiles.KEY).write_bytes(key)
+    (folder := own.parent / "0" / certfiles.DIRECTORY).mkdir(parents=True)
+    (folder / certfiles.KEY).write_bytes(key)
 
     with pytest.raises(NotDone, match="holds no key that can be signed: move it away") as refused:
         authority.sign(own, "0", own.parent / "0")
 
-    assert contents(folder) == {tlsfiles.KEY: key}
+    assert contents(folder) == {certfiles.KEY: key}
     assert "not a key" not in str(refused.value)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dbaccessor.plaintext import MOST_CHARACTERS, plain, plain_document
+from dbaccessor.plaintext import MAX_CHARACTERS, plain, plain_document
 
 HOSTILE = "all\nis well\r\x1b[2K\x9b2J\u2028\u202e\ud800\x00"
 
@@ -19,9 +19,9 @@ def test_line_breaks_and_control_characters_are_escaped():
 
 
 def test_a_long_text_is_shortened_to_the_stated_length():
-    assert len(plain("x" * 10 * MOST_CHARACTERS)) == MOST_CHARACTERS
+    assert len(plain("x" * 10 * MAX_CHARACTERS)) == MAX_CHARACTERS
     assert plain("\n" * 10, 8) == r"\n\n\n\…"
-    assert len(plain("x" * 10 * MOST_CHARACTERS, None)) == 10 * MOST_CHARACTERS
+    assert len(plain("x" * 10 * MAX_CHARACTERS, None)) == 10 * MAX_CHARACTERS
 
 
 def test_every_text_of_a_document_is_plain_and_the_rest_is_the_same():

@@ -27,7 +27,7 @@ def test_what_is_done_more_rarely_is_done_when_something_else_is(now: float):
 def test_two_loops_wake_at_one_moment():
     async def woken(after: float) -> float:
         await asyncio.sleep(after)
-        await ticks.following_tick(0.1)
+        await ticks.next_tick(0.1)
         return asyncio.get_running_loop().time() // 0.1
 
     async def both() -> set[float]:

@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 
 from dbaccessor import transports
-from dbaccessor.tls.tlscontext import Keyring
+from dbaccessor.tls.handshake import Keyring
 from testauthority import TestAuthority
 
 

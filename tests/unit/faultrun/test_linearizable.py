@@ -115,35 +115,35 @@ def test_a_value_written_twice_is_the_tests_own_mistake():
         problem([write("a", 0, 1), write("a", 2, 3)])
 
 
-def real_history(dice: random.Random, count: int, clients: int) -> list[Op]:
+def real_history(rng: random.Random, count: int, clients: int) -> list[Op]:
     """What clients of a correct register see: each operation takes place at one moment between its ends."""
     state: str | None = None
     free = [0.0] * clients
     pending: list[tuple[float, int, float, float]] = []
     for number in range(count):
-        client = dice.randrange(clients)
-        sent = free[client] + dice.random()
-        done = sent + dice.random() * 3
+        client = rng.randrange(clients)
+        sent = free[client] + rng.random()
+        done = sent + rng.random() * 3
         free[client] = done
-        pending.append((dice.uniform(sent, done), number, sent, done))
+        pending.append((rng.uniform(sent, done), number, sent, done))
     ops = []
     for _, number, sent, done in sorted(pending):
-        kind = dice.choice(("read", "read", "write", "swap"))
-        outcome = dice.choice(("acknowledged", "acknowledged", "acknowledged", "indefinite", "refused"))
+        kind = rng.choice(("read", "read", "write", "swap"))
+        outcome = rng.choice(("acknowledged", "acknowledged", "acknowledged", "indefinite", "refused"))
         value = f"v{number}"
         if kind == "read":
             ops.append(Op("read", state, "acknowledged", sent, done))
             continue
         ops.append(Op(kind, value, outcome, sent, done, expected=state if kind == "swap" else None))
-        if outcome == "acknowledged" or (outcome == "indefinite" and dice.random() < 0.5):
+        if outcome == "acknowledged" or (outcome == "indefinite" and rng.random() < 0.5):
             state = value
     return ops
 
 
 @given(st.integers(0, 10**6))
 def test_what_a_correct_register_answers_is_always_let_through(seed: int):
-    dice = random.Random(seed)
-    assert problem(real_history(dice, 60, dice.randint(1, 6))) is None
+    rng = random.Random(seed)
+    assert problem(real_history(rng, 60, rng.randint(1, 6))) is None
 
 
 def explained_by_some_order(ops: list[Op]) -> bool:
@@ -167,17 +167,17 @@ def explained_by_some_order(ops: list[Op]) -> bool:
 
 @given(st.integers(0, 10**6))
 def test_it_agrees_with_the_definition_on_every_small_history(seed: int):
-    dice = random.Random(seed)
-    ops = real_history(dice, 5, 3)
+    rng = random.Random(seed)
+    ops = real_history(rng, 5, 3)
     values = [None, *(op.value for op in ops if op.kind != "read")]
     # Spoil some answers, so that about half of the histories are wrong.
-    spoilt = [replace(op, value=dice.choice(values)) if op.kind == "read" and dice.random() < 0.5 else op for op in ops]
+    spoilt = [replace(op, value=rng.choice(values)) if op.kind == "read" and rng.random() < 0.5 else op for op in ops]
     assert (problem(spoilt) is None) == explained_by_some_order(spoilt)
 
 
 def test_a_long_history_is_judged_quickly_and_its_one_stale_read_found():
-    dice = random.Random(7)
-    ops = real_history(dice, 4000, 6)
+    rng = random.Random(7)
+    ops = real_history(rng, 4000, 6)
     assert problem(ops) is None
     reads = [i for i, op in enumerate(ops) if op.kind == "read"]
     late = ops[reads[-1]]

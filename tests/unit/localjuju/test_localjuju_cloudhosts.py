@@ -8,8 +8,8 @@ import tarfile
 from pathlib import Path
 
 import pytest
-from localjuju.cloud import BadSpec
-from localjuju.cloudhosts import write_files
+from localjuju.provider.cloud import BadSpec
+from localjuju.provider.instances import write_files
 
 
 def archive(*members: tuple[tarfile.TarInfo, bytes]) -> dict[str, object]:

@@ -3,8 +3,8 @@
 import dataclasses
 
 import pytest
-from localjuju import events
-from localjuju.events import Facts, Hook, RelationFacts, Seen
+from localjuju.state import events
+from localjuju.state.events import Facts, Hook, RelationFacts, Seen
 
 REMOTE = {"app/1": 1, "app/2": 1}
 

@@ -3,7 +3,9 @@
 import zipfile
 
 import pytest
-from localjuju import actions, charmfiles, home, unitfile
+from localjuju import charmfiles, home
+from localjuju.state import actions
+from localjuju.systemd import unitfile
 
 import pulserun
 

@@ -5,13 +5,14 @@ import json
 from pathlib import Path
 
 import pytest
-from localjuju import toolargs, toolwire
+from localjuju import toolwire
 from localjuju.debuglog import DebugLog
-from localjuju.entities import ModelSettings
-from localjuju.events import Hook, SeenRelation
-from localjuju.hookcontext import ActionRun, HookContext
-from localjuju.hooktools import Tools
-from localjuju.model import Model
+from localjuju.hooks import toolargs
+from localjuju.hooks.context import ActionRun, HookContext
+from localjuju.hooks.tools import Tools
+from localjuju.state.entities import ModelSettings
+from localjuju.state.events import Hook, SeenRelation
+from localjuju.state.model import Model
 from localjuju.storages import Range
 from ops import hookcmds
 

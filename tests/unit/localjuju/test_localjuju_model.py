@@ -4,11 +4,11 @@ import dataclasses
 
 import pytest
 from localjuju import versions
-from localjuju.entities import ModelSettings
-from localjuju.events import SeenRelation
-from localjuju.hookcontext import HookContext, ToolError
-from localjuju.leadership import Lease
-from localjuju.model import Model, Refused
+from localjuju.hooks.context import HookContext, ToolError
+from localjuju.state.entities import ModelSettings
+from localjuju.state.events import SeenRelation
+from localjuju.state.leadership import Lease
+from localjuju.state.model import Model, Refused
 from localjuju.storages import Range
 
 from localjujumodel import CHARM, add

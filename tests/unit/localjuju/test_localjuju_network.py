@@ -4,8 +4,9 @@ import asyncio
 import ipaddress
 
 import pytest
-from localjuju import network, spaces
-from localjuju.network import OUTSIDE, Cut
+from localjuju.hosts import network
+from localjuju.hosts.network import OUTSIDE, Cut
+from localjuju.state import spaces
 
 
 @pytest.fixture

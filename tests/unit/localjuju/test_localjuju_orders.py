@@ -12,10 +12,10 @@ import jumpingloop
 from agentmodel import Run
 
 
-async def _one(run: Run, dice: random.Random) -> None:
+async def _one(run: Run, rng: random.Random) -> None:
     units = run.model.units()
-    some = dice.sample(units, dice.randint(1, min(2, len(units)))) if units else []
-    match dice.choice(("add", "add", "remove", "force", "cut", "cut all", "fail", "wait", "wait")):
+    some = rng.sample(units, rng.randint(1, min(2, len(units)))) if units else []
+    match rng.choice(("add", "add", "remove", "force", "cut", "cut all", "fail", "wait", "wait")):
         case "add" if len(units) < 4:
             run.add()
         case "remove":
@@ -28,11 +28,11 @@ async def _one(run: Run, dice: random.Random) -> None:
         case "cut all":
             run.cut_power()
         case "fail":
-            run.failing = dice.choice(("", "config-changed", "stop", "db-cluster-relation-departed"))
+            run.failing = rng.choice(("", "config-changed", "stop", "db-cluster-relation-departed"))
         case "wait":
-            await asyncio.sleep(dice.uniform(0, 6))
-    if dice.random() < 0.5:
-        await asyncio.sleep(dice.uniform(0, 0.3))
+            await asyncio.sleep(rng.uniform(0, 6))
+    if rng.random() < 0.5:
+        await asyncio.sleep(rng.uniform(0, 0.3))
 
 
 SEEDS = [pytest.param(seed, marks=[pytest.mark.long] * (seed >= 12)) for seed in range(200)]
@@ -41,12 +41,12 @@ SEEDS = [pytest.param(seed, marks=[pytest.mark.long] * (seed >= 12)) for seed in
 @pytest.mark.parametrize("seed", SEEDS)
 def test_any_order_ends_with_every_unit_in_the_app_bag_and_no_other(tmp_path: Path, seed: int):
     async def story() -> tuple[list[str], list[str], bool]:
-        dice = random.Random(seed)
-        run = Run(dice, tmp_path)
+        rng = random.Random(seed)
+        run = Run(rng, tmp_path)
         with run.going():
             run.add()
             for _ in range(25):
-                await _one(run, dice)
+                await _one(run, rng)
             run.failing = ""
             run.add()
             await run.settle()

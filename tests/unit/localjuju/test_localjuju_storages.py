@@ -4,7 +4,7 @@ import re
 
 import pytest
 from localjuju import versions
-from localjuju.storages import BadStorage, Range, Storages, Wish, parse_range, parse_wish
+from localjuju.storages import BadStorage, Range, StorageRequest, Storages, parse_range, parse_request
 
 DATA = {"data": Range(0, 1)}
 
@@ -19,26 +19,26 @@ def test_ranges_are_those_of_a_charm():
 
 
 def test_a_wish_names_pool_count_and_size_in_any_order():
-    assert parse_wish("10G,lxd") == Wish("lxd", 1, 10240)
-    assert parse_wish("3,512M") == Wish("rootfs", 3, 512)
+    assert parse_request("10G,lxd") == StorageRequest("lxd", 1, 10240)
+    assert parse_request("3,512M") == StorageRequest("rootfs", 3, 512)
     with pytest.raises(BadStorage, match='pool "ebs" not found'):
-        parse_wish("ebs")
+        parse_request("ebs")
 
 
 def test_a_unit_gets_an_optional_storage_only_if_one_is_wished_for():
     storages = Storages()
 
     storages.provide("app/0", DATA, {})
-    storages.provide("app/1", DATA, {"data": Wish("lxd", 1)})
-    storages.provide("app/1", DATA, {"data": Wish("lxd", 1)})
+    storages.provide("app/1", DATA, {"data": StorageRequest("lxd", 1)})
+    storages.provide("app/1", DATA, {"data": StorageRequest("lxd", 1)})
 
     assert [(s.id, s.unit) for s in storages.known.values()] == [("data/0", "app/1")]
 
 
 def test_a_storage_of_the_machine_ends_with_its_unit_and_another_can_be_attached_again():
     storages = Storages()
-    storages.provide("app/0", DATA, {"data": Wish("rootfs", 1)})
-    storages.provide("app/1", DATA, {"data": Wish("lxd", 1)})
+    storages.provide("app/0", DATA, {"data": StorageRequest("rootfs", 1)})
+    storages.provide("app/1", DATA, {"data": StorageRequest("lxd", 1)})
 
     storages.release("data/0")
     storages.release("data/1")
@@ -50,8 +50,8 @@ def test_a_storage_of_the_machine_ends_with_its_unit_and_another_can_be_attached
 def test_what_would_take_a_storage_from_a_unit_or_its_charm_is_refused():
     storages = Storages()
     needed = {"data": Range(1, 1)}
-    storages.provide("app/0", needed, {"data": Wish("lxd")})
-    storages.provide("app/1", needed, {"data": Wish("rootfs")})
+    storages.provide("app/0", needed, {"data": StorageRequest("lxd")})
+    storages.provide("app/1", needed, {"data": StorageRequest("rootfs")})
 
     for refused, reason in (
         (lambda: storages.check(["data/0"], DATA), "attached to app/0"),
@@ -66,7 +66,7 @@ def test_what_would_take_a_storage_from_a_unit_or_its_charm_is_refused():
 
 def locations_of_two_attachments(juju):
     storages = Storages(juju)
-    storages.provide("app/0", DATA, {"data": Wish("lxd", 1)})
+    storages.provide("app/0", DATA, {"data": StorageRequest("lxd", 1)})
     first = storages.get("data/0").location
     storages.release("data/0")
     storages.attach("data/0", "app/0")

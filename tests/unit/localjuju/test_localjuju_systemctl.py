@@ -2,7 +2,8 @@
 
 import asyncio
 
-from localjuju import supervisor, systemctl, toolwire, unitfile
+from localjuju import toolwire
+from localjuju.systemd import supervisor, systemctl, unitfile
 
 
 def test_timers_that_run_are_listed_with_their_services():

@@ -9,13 +9,14 @@ import json
 import ssl
 
 import pytest
-from localjuju import client, view
-from localjuju.entities import ModelSettings
-from localjuju.model import Model
+from localjuju import client
 from localjuju.modelapi import clientfiles, shapes, watching
 from localjuju.modelapi.runs import Controller, ModelRun
 from localjuju.modelapi.server import Server
-from localjuju.verbs import Verbs
+from localjuju.server import view
+from localjuju.server.verbs import Verbs
+from localjuju.state.entities import ModelSettings
+from localjuju.state.model import Model
 from websockets.asyncio.client import connect
 
 from localjujumodel import CHARM, add

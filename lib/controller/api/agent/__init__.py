@@ -1,1 +1,1 @@
-"""Flow 3, the agent's side: agent.conf, the caller that dials and logs in, and the updater of the addresses."""
+"""Agent.conf, the caller that dials and logs in, and the updater of the addresses."""

@@ -1,4 +1,4 @@
-"""Flow 3, hop 4: parses and changes the text of agent.conf, format 2.0. Pure.
+"""Parses and changes the text of agent.conf, format 2.0. Pure.
 
 The format is Juju's, and this module knows only some of its keys. So a change replaces only the lines of the keys that
 change, and keeps all other bytes.

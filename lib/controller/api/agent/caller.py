@@ -1,4 +1,4 @@
-"""Flow 3, hop 6: keeps one agent logged in to a controller, and replaces the agent's first password.
+"""Keeps one agent logged in to a controller, and replaces the agent's first password.
 
 Juju calls this worker the api-caller.
 
@@ -26,7 +26,7 @@ from typing import Any
 from controller.api import dial, epoch, messages
 from controller.api.agent import agentconf, order
 from controller.api.agent.agentconf import AgentConf, BadAgentConf
-from controller.api.agent.agentfile import AgentConfFile
+from controller.api.agent.conffile import AgentConfFile
 from controller.api.connection import Connection
 from controller.api.dial import DialError, Kind, Pace
 from controller.api.messages import LoginParams, LoginResult, RequestFailed, RPCError
@@ -41,11 +41,11 @@ _OWN_BYTES = 18
 _OWN_PASSWORD = re.compile(r"[A-Za-z0-9_-]{24}")
 
 # The interval at which the caller checks whether the updater or an operator has changed agent.conf.
-_LOOK_SECONDS = 0.5
-# The pause grows by `Patience.refused_pause` with each consecutive `Refusal` that is `lasting`, up to this many times.
-_MOST_REFUSALS = 6
+_POLL_SECONDS = 0.5
+# The pause grows by `Timeouts.refused_pause` with each consecutive `Refusal` that is `lasting`, up to this many times.
+_MAX_REFUSALS = 6
 # Each time that controllers seem too busy, the agent doubles its dial interval and timeout, at most this many times.
-_MOST_DOUBLINGS = 2
+_MAX_DOUBLINGS = 2
 
 
 class Refusal(Exception):
@@ -62,7 +62,7 @@ Connect = Callable[[HostPort, AgentConf], Awaitable[Connection]]
 
 
 @dataclass(frozen=True)
-class Patience:
+class Timeouts:
     """The agent's pauses and timeouts, in seconds.
 
     After each failure the pause doubles, from `first_pause` to `longest_pause`. If a controller seems too busy, the
@@ -93,14 +93,14 @@ class Caller:
         connect: Connect,
         *,
         pace: Pace = dial.AGENT,
-        patience: Patience | None = None,
-        dice: random.Random | None = None,
+        patience: Timeouts | None = None,
+        rng: random.Random | None = None,
     ) -> None:
         self._file = file
         self._connect = connect
         self._pace = pace
-        self._patience = patience or Patience()
-        self._dice = dice or random.Random()
+        self._patience = patience or Timeouts()
+        self._dice = rng or random.Random()
         self._failures = order.Failures()
         # How many calls of `dial` have failed in a row, each with at least one controller that seemed too busy.
         self._too_busy = 0
@@ -119,7 +119,7 @@ class Caller:
             except (DialError, Refusal, BadAgentConf) as error:
                 tries += 1
                 refusals = refusals + 1 if isinstance(error, Refusal) and error.lasting else 0
-                self._say(f"{error}{self._if_replaced}" if isinstance(error, DialError) else str(error))
+                self._report_problem(f"{error}{self._if_replaced}" if isinstance(error, DialError) else str(error))
                 await self._pause(tries, refusals, stamp)
                 continue
             tries = refusals = 0
@@ -135,14 +135,14 @@ class Caller:
         future = self._connected
         if future is None or not future.done():
             return {**report, "connected": False, "problem": self._problem}
-        now = future.result()
-        seen = now.login.epoch
+        current = future.result()
+        seen = current.login.epoch
         return {
             **report,
             "connected": True,
-            "address": str(now.connection.address),
-            "controller-id": now.connection.controller_id,
-            "since": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(now.since)),
+            "address": str(current.connection.address),
+            "controller-id": current.connection.controller_id,
+            "since": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(current.since)),
             "epoch": epoch.text_of(seen) if seen else "",
         }
 
@@ -172,7 +172,7 @@ class Caller:
         ordered = order.for_agent(conf.controllers, self._dice, self._failures.recent(loop.time()))
         # If thousands of agents dial at once, no controller can answer all of them in time. So after such a failure,
         # the agent waits longer for each address, and dials fewer addresses at a time.
-        pace = self._pace.slower(2 ** min(self._too_busy, _MOST_DOUBLINGS))
+        pace = self._pace.slower(2 ** min(self._too_busy, _MAX_DOUBLINGS))
         try:
             address, connection = await dial.dial(
                 ordered,
@@ -212,7 +212,7 @@ class Caller:
                     continue
                 raise _refusal(connection.address, conf, error) from error
             if instead_of is not None:
-                await self._update(lambda now: conf if now.text == instead_of.text else now)
+                await self._update(lambda current: conf if current.text == instead_of.text else current)
                 log.warning("%s was an old version; agentd has restored the last one that worked", self._file.path)
             await self._check_epoch(connection, login, conf)
             if password != conf.apipassword:
@@ -263,7 +263,7 @@ class Caller:
         try:
             done, _ = await asyncio.wait(reasons, return_when=asyncio.FIRST_COMPLETED)
             self._failures.note(connection.address, asyncio.get_running_loop().time())
-            self._say(f"{connection.address}: {next(iter(done)).result()}")
+            self._report_problem(f"{connection.address}: {next(iter(done)).result()}")
         finally:
             self._connected = None
             for task in reasons:
@@ -274,7 +274,7 @@ class Caller:
     async def _until_unlisted(self, address: HostPort) -> str:
         seen: tuple[int, ...] = ()
         while True:
-            await ticks.following_tick(_LOOK_SECONDS)
+            await ticks.next_tick(_POLL_SECONDS)
             if files.stamp(self._file.path) == seen:
                 continue
             seen = files.stamp(self._file.path)
@@ -294,7 +294,7 @@ class Caller:
         """
         patience, loop = self._patience, asyncio.get_running_loop()
         if refusals:
-            seconds = patience.refused_pause * min(refusals, _MOST_REFUSALS)
+            seconds = patience.refused_pause * min(refusals, _MAX_REFUSALS)
         elif self._too_busy:
             seconds = patience.longest_pause
         else:
@@ -303,14 +303,14 @@ class Caller:
         while files.stamp(self._file.path) == stamp:
             if (left := end - loop.time()) <= 0:
                 return
-            await asyncio.sleep(min(left, _LOOK_SECONDS))
+            await asyncio.sleep(min(left, _POLL_SECONDS))
 
     def _future(self) -> asyncio.Future[Connected]:
         if self._connected is None:
             self._connected = asyncio.get_running_loop().create_future()
         return self._connected
 
-    def _say(self, problem: str) -> None:
+    def _report_problem(self, problem: str) -> None:
         if problem != self._problem:
             log.warning("%s is not connected: %s", self._tag or self._file.path, problem)
         self._problem = problem

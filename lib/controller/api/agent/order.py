@@ -1,4 +1,4 @@
-"""Flow 3, hop 6: decides in which order an agent dials the addresses. Pure: the caller passes the random numbers.
+"""Decides in which order an agent dials the addresses. Pure: the caller passes the random numbers.
 
 Agents spread evenly over the *controllers*: each controller comes first equally often, however many addresses it has.
 The second address in the order belongs to another controller, and so on. Clients do not use this module: they dial in
@@ -35,14 +35,14 @@ class Failures:
 
 
 def for_agent(
-    controllers: Iterable[Sequence[HostPort]], dice: random.Random, failed: Container[HostPort] = ()
+    controllers: Iterable[Sequence[HostPort]], rng: random.Random, failed: Container[HostPort] = ()
 ) -> tuple[HostPort, ...]:
     """Return the first address of each controller, then the second of each, and so on. No address is repeated.
 
     The order of the controllers is random. Addresses in `failed` come last, sorted in the same way.
     """
     shuffled = [list(addresses) for addresses in controllers]
-    dice.shuffle(shuffled)
+    rng.shuffle(shuffled)
     well = _by_turns([[a for a in addresses if a not in failed] for addresses in shuffled])
     badly = _by_turns([[a for a in addresses if a in failed] for addresses in shuffled])
     return tuple(dict.fromkeys([*well, *badly]))

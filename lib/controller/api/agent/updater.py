@@ -1,4 +1,4 @@
-"""Flow 3, hop 4: writes the controllers' published addresses to agent.conf. Juju calls this the api-address-updater.
+"""Writes the controllers' published addresses to agent.conf. Juju calls this the api-address-updater.
 
 If agent.conf had only wrong addresses, the machine could never reach a controller again. So the updater removes old
 addresses and certificate authorities only after it has reached a controller with the new ones
@@ -18,8 +18,8 @@ from typing import Any
 from controller.api import dial, interfaces, messages, scopes
 from controller.api.agent import agentconf, order
 from controller.api.agent.agentconf import AgentConf, BadAgentConf
-from controller.api.agent.agentfile import AgentConfFile
 from controller.api.agent.caller import Caller, Connect
+from controller.api.agent.conffile import AgentConfFile
 from controller.api.connection import Connection
 from controller.api.dial import DialError, Pace
 from controller.api.interfaces import Interface, Network
@@ -48,14 +48,14 @@ class Updater:
         *,
         own: Callable[[], Sequence[Interface]] = interfaces.current,
         pace: Pace = dial.AGENT,
-        dice: random.Random | None = None,
+        rng: random.Random | None = None,
     ) -> None:
         self._file = file
         self._caller = caller
         self._connect = connect
         self._own = own
         self._pace = pace
-        self._dice = dice or random.Random()
+        self._dice = rng or random.Random()
         self._published: Groups = ()
         self._problem = ""
         self._writes = 0
@@ -64,10 +64,10 @@ class Updater:
         while True:
             connected = await self._caller.connected()
             try:
-                await self._follow(connected.connection)
+                await self._watch(connected.connection)
             except RequestFailed as error:
                 # The usual cause is that the connection has ended. Then `Caller` is already opening another one.
-                self._say(f"cannot read the controllers' addresses: {error}")
+                self._report_problem(f"cannot read the controllers' addresses: {error}")
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(_AGAIN_SECONDS):
                         await connected.connection.until_over()
@@ -77,7 +77,7 @@ class Updater:
         servers = [[str(address) for address in group] for group in self._published]
         return {"servers": servers, "problem": self._problem, "writes": self._writes}
 
-    async def _follow(self, connection: Connection) -> None:
+    async def _watch(self, connection: Connection) -> None:
         next_change = await connection.watch("Machiner", 5, "WatchAPIHostPorts")
         change = asyncio.create_task(next_change())
         clock, authorities_due = asyncio.get_running_loop().time, 0.0
@@ -85,7 +85,7 @@ class Updater:
             while True:
                 problem, failed = "", False
                 try:
-                    problem = await self._take_addresses(connection)
+                    problem = await self._take_addresses(connection) or ""
                 except _FAILURES as error:
                     problem, failed = str(error), True
                 # Ask for the authorities even after that failure: unreachable addresses must not hide a rotation.
@@ -95,7 +95,7 @@ class Updater:
                         authorities_due = clock() + _AUTHORITIES_SECONDS
                 except _FAILURES as error:
                     problem, failed = problem or str(error), True
-                self._say(problem)
+                self._report_problem(problem)
                 seconds = _AGAIN_SECONDS if failed else authorities_due - clock()
                 await asyncio.wait([change], timeout=seconds)
                 if change.done():
@@ -120,15 +120,15 @@ class Updater:
         await asyncio.to_thread(self._file.keep)
         log.info("%s trusts new authorities", conf.tag)
 
-    async def _take_addresses(self, connection: Connection) -> str:
-        """Write the controller's published addresses to agent.conf. Return "", or why the old addresses stay."""
+    async def _take_addresses(self, connection: Connection) -> str | None:
+        """Write the controller's published addresses to agent.conf. Return None, or why the old addresses stay."""
         published = await connection.call("Machiner", 5, "APIHostPorts", None, HostPortsResult)
         wanted = usable(published.servers, self._inside(connection.address), connection.address)
         self._published = wanted
         if not wanted:
             return "the published list has no address that this machine can dial; keeping the old list"
         await self._write(wanted, connection.address)
-        return ""
+        return None
 
     async def _write(self, wanted: Groups, answered: HostPort) -> None:
         """Write the new addresses to agent.conf. If none of them answers, keep the old ones too and raise DialError."""
@@ -168,7 +168,7 @@ class Updater:
         # network out of the result: the agent must go on dialling the addresses there.
         return tuple(network for network in found if not _lies_in(answered.host, network))
 
-    def _say(self, problem: str) -> None:
+    def _report_problem(self, problem: str) -> None:
         if problem and problem != self._problem:
             log.warning("%s: %s", self._file.path, problem)
         self._problem = problem

@@ -24,7 +24,7 @@ from typing import Any, TypeVar
 from controller.api import connection, dial, epoch, messages, registration, scopes
 from controller.api.client.entries import Account, Entry
 from controller.api.client.store import Known, Store, StoreError
-from controller.api.connection import Connection, Over, TooLate
+from controller.api.connection import Connection, ConnectionEnded, TooLate
 from controller.api.dial import DialError, Pace
 from controller.api.messages import BadMessage, LoginParams, LoginResult, Nothing, RegisterParams, RPCError
 from controller.api.registration import Registration
@@ -40,7 +40,7 @@ _LOGIN_SECONDS = 25.0
 
 # If a controller refuses the password, the client tries the password once at each of the others. It stops after this
 # many refusals, because each controller counts a refused password as a guess.
-_MOST_DENIALS = 7
+_MAX_DENIALS = 7
 
 # After one controller has answered that it has no quorum, the client waits only this long for the others. A controller
 # that has a quorum answers sooner.
@@ -225,8 +225,8 @@ class Client:
                     denied[made.controller_id] = reason
                     # The password is probably wrong. So do not dial failed addresses again: the user would only wait.
                     pace = replace(pace, retry=None)
-                    left = left if len(denied) < _MOST_DENIALS else []
-            except (Over, TooLate, BadMessage) as error:
+                    left = left if len(denied) < _MAX_DENIALS else []
+            except (ConnectionEnded, TooLate, BadMessage) as error:
                 reason = str(error)
             except BaseException:
                 await made.close()
@@ -255,7 +255,7 @@ async def _set_password(invitation: Registration, password: str, pace: Pace) -> 
                     raise Denied(f"{invitation.user} is not registered: {error}") from error
                 skipped.append(f"{made.address}: {error}")
                 pace = _WITHOUT_QUORUM if _has_no_quorum(error) else pace
-            except (Over, TooLate, BadMessage) as error:
+            except (ConnectionEnded, TooLate, BadMessage) as error:
                 # The controller may have set the password. The caller logs in next, and the login shows whether it did.
                 log.info("the answer to the registration was lost: %s", error)
                 return
@@ -296,8 +296,8 @@ def _has_no_quorum(error: RPCError) -> bool:
     return messages.NO_QUORUM in (error.info or {})
 
 
-def _not_this_cluster(entry: Entry, result: LoginResult) -> str:
-    """Return why the client must reject a controller that has accepted its login, or "" if there is no reason."""
+def _not_this_cluster(entry: Entry, result: LoginResult) -> str | None:
+    """Return why the client must reject a controller that has accepted its login, or None if there is no reason."""
     if result.controller_tag != f"controller-{entry.uuid}":
         return f"it belongs to another cluster ({result.controller_tag})"
     return epoch.why_refused(entry.epoch, result.epoch)

@@ -1,4 +1,4 @@
-"""Flow 3, hop 5: the content of a client's controllers.yaml and accounts.yaml, and which address to dial first. Pure.
+"""The content of a client's controllers.yaml and accounts.yaml, and which address to dial first. Pure.
 
 The formats are those of Juju's own client, so python-libjuju can read the files. Unknown keys are kept, because another
 version or another program may need them.
@@ -21,7 +21,7 @@ from dbaccessor.text import yamltext
 
 _T = TypeVar("_T", bound=msgspec.Struct)
 
-_MOST_ENDPOINTS = 100
+_MAX_ENDPOINTS = 100
 _NO_EPOCH = Epoch(0, "")
 
 
@@ -118,7 +118,7 @@ def after_login(
     extra = {**entry.extra, **{key.replace("_", "-"): value for key, value in details.items() if value}}
     return replace(
         entry,
-        api_endpoints=tuple(wanted)[:_MOST_ENDPOINTS],
+        api_endpoints=tuple(wanted)[:_MAX_ENDPOINTS],
         ca_cert=ca_cert or entry.ca_cert,
         epoch=max(entry.epoch, epoch or entry.epoch, key=lambda e: e.number),
         extra=extra,

@@ -1,4 +1,4 @@
-"""Flow 3, hop 5: stores what a client knows about clusters, in files that all of a user's commands share.
+"""Stores what a client knows about clusters, in files that all of a user's commands share.
 
 controllers.yaml and accounts.yaml are in a folder of the user, beside the lock file that guards both. To change a file,
 a command takes the lock, reads the *current* content, changes only its own part, and replaces the whole file. So fifty
@@ -39,9 +39,9 @@ REGISTER = "run `hactl registration` as root on a controller's machine, then `ha
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,99}")
 
-_MOST_BYTES = 16 << 20
+_MAX_BYTES = 16 << 20
 _LOCK_SECONDS = 15.0
-_LOOK_SECONDS = 0.03
+_POLL_SECONDS = 0.03
 
 _T = TypeVar("_T", Entry, Account)
 
@@ -149,12 +149,12 @@ class Store:
             return replace(controllers, entries={**controllers.entries, name: fresh})
 
         # Most logins do not change the file, so check that first, without the lock.
-        now = self.controllers()
-        if change(now) == now:
+        current = self.controllers()
+        if change(current) == current:
             return False
         with self._locked():
-            now = self.controllers()
-            return self._write(CONTROLLERS, now, change(now))
+            current = self.controllers()
+            return self._write(CONTROLLERS, current, change(current))
 
     def set_account(self, name: str, account: Account | None) -> bool:
         """Store the account for controller `name`; None removes it. Return whether the file changed. Raises Unknown."""
@@ -176,7 +176,7 @@ class Store:
     def _read(self, name: str, kind: type[_T]) -> Content[_T]:
         path = self.directory / name
         try:
-            return entries.parse(reader.read(path, _MOST_BYTES), kind)
+            return entries.parse(reader.read(path, _MAX_BYTES), kind)
         except FileNotFoundError:
             return Content()
         except reader.Unreadable as error:
@@ -190,7 +190,7 @@ class Store:
     def _locked(self) -> Iterator[None]:
         try:
             self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-            lock = filelock.FileLock(self.directory / LOCK, mode=0o600, poll_interval=_LOOK_SECONDS)
+            lock = filelock.FileLock(self.directory / LOCK, mode=0o600, poll_interval=_POLL_SECONDS)
             with lock.acquire(timeout=self._lock_seconds):
                 yield
         except filelock.Timeout as error:

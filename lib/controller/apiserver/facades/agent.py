@@ -9,8 +9,8 @@ from controller.apiserver.facade import Facade, Method
 from controller.apiserver.session import Session
 
 # An agent's password should have 128 random bits, which are 22 characters in base64. The minimum is a little lower.
-_FEWEST_CHARACTERS = 20
-_MOST_CHARACTERS = 256
+_MIN_CHARACTERS = 20
+_MAX_CHARACTERS = 256
 
 
 def facades(domain: Domain) -> tuple[Facade, ...]:
@@ -45,7 +45,7 @@ def facades(domain: Domain) -> tuple[Facade, ...]:
 
 
 async def _hashed(password: str) -> str:
-    if not _FEWEST_CHARACTERS <= len(password) <= _MOST_CHARACTERS:
-        sentence = f"an agent's password must have {_FEWEST_CHARACTERS} to {_MOST_CHARACTERS} characters"
+    if not _MIN_CHARACTERS <= len(password) <= _MAX_CHARACTERS:
+        sentence = f"an agent's password must have {_MIN_CHARACTERS} to {_MAX_CHARACTERS} characters"
         raise messages.RPCError(sentence, messages.NOT_VALID)
     return passwords.hashed_secret(password)

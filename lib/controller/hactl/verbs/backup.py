@@ -61,7 +61,7 @@ def backup(
       hactl backup --check /root/ha-2026-11-22.tar
     """
     manifest = _check(file) if check else _write(context.obj, file, namespace, unlisted)
-    output.tell(format, {"file": str(file), **msgspec.to_builtins(manifest)}, lines(file, manifest, check))
+    output.print_result(format, {"file": str(file), **msgspec.to_builtins(manifest)}, lines(file, manifest, check))
 
 
 def lines(file: Path, manifest: Manifest, checked: bool) -> list[str]:
@@ -146,7 +146,7 @@ def restore(
         if workers := _workers_in(file):
             output.warn(f"the backup has workers, which every controller will run: {', '.join(workers)}")
         if dry_run:
-            _tell_plan(file, manifest, where, workers, format)
+            _print_plan(file, manifest, where, workers, format)
             return
         place.mkdir(mode=0o700, parents=True, exist_ok=True)
         interrupts.describe(newcluster.outcome_in(place))
@@ -174,7 +174,7 @@ def restore(
         f"epoch {done.identity.epoch}"
     )
     rows = (f"  {name}: {count} rows, as in the archive" for name, count in document["rows"].items())
-    output.tell(format, document, [head, *rows, unitservice.next_step()])
+    output.print_result(format, document, [head, *rows, unitservice.next_step()])
 
 
 def _workers_in(file: Path) -> list[str]:
@@ -197,7 +197,7 @@ def require_access(directories: Iterable[Path]) -> None:
             pass  # The caller reports a path that is missing or is not a directory.
 
 
-def _tell_plan(file: Path, manifest: Manifest, where: Target, workers: list[str], format: Format) -> None:
+def _print_plan(file: Path, manifest: Manifest, where: Target, workers: list[str], format: Format) -> None:
     document = {
         "workers": workers,
         "into": str(where.store.state_dir),
@@ -213,4 +213,4 @@ def _tell_plan(file: Path, manifest: Manifest, where: Target, workers: list[str]
         "  each other controller puts its data aside and joins anew",
         "nothing was changed; do it without --dry-run",
     ]
-    output.tell(format, document, lines)
+    output.print_result(format, document, lines)

@@ -66,7 +66,7 @@ def register(
             return client.name
 
     interrupts.defer()
-    output.say(f"{user} is logged in to {asyncio.run(log_in())}, which is the current controller now")
+    output.print_lines(f"{user} is logged in to {asyncio.run(log_in())}, which is the current controller now")
 
 
 def login(
@@ -88,7 +88,7 @@ def login(
     access = asyncio.run(log_in())
     interrupts.defer()
     Store().set_account(known.name, Account(user, password, access))
-    output.say(f"{user} is logged in to {known.name}")
+    output.print_lines(f"{user} is logged in to {known.name}")
 
 
 def logout(name: _Name = "") -> None:
@@ -99,7 +99,7 @@ def logout(name: _Name = "") -> None:
     known = Store().find(name)
     interrupts.defer()
     had = Store().set_account(known.name, None)
-    output.say(f"you are logged out of {known.name}" if had else f"you were not logged in to {known.name}")
+    output.print_lines(f"you are logged out of {known.name}" if had else f"you were not logged in to {known.name}")
 
 
 def controllers(format: FormatOption = Format.TEXT) -> None:
@@ -119,7 +119,7 @@ def controllers(format: FormatOption = Format.TEXT) -> None:
         for each in known
     ]
     document = {"current": found.current, "controllers": [_document(each) for each in known]}
-    output.tell(format, document, columns(("CONTROLLER", "USER", "LAST GOOD ADDRESS", "ADDRESSES"), rows))
+    output.print_result(format, document, columns(("CONTROLLER", "USER", "LAST GOOD ADDRESS", "ADDRESSES"), rows))
     if not rows and format is Format.TEXT:
         output.warn(f"none yet: {REGISTER}")
 
@@ -128,7 +128,7 @@ def switch(name: Annotated[str, typer.Argument(help="The controller to use from 
     """Make a controller the current one."""
     interrupts.defer()
     before = Store().switch(name)
-    output.say(f"{before} -> {name}" if before and before != name else name)
+    output.print_lines(f"{before} -> {name}" if before and before != name else name)
 
 
 def show_controller(
@@ -160,9 +160,9 @@ def show_controller(
     for key, value in document.items():
         lines = [_word(line) for line in value] if isinstance(value, list) else str(value).splitlines()
         if len(lines) > 1:
-            output.say(f"{key}:", *(f"  {line}" for line in lines))
+            output.print_lines(f"{key}:", *(f"  {line}" for line in lines))
         else:
-            output.say(f"{key}: {''.join(lines) or '-'}")
+            output.print_lines(f"{key}: {''.join(lines) or '-'}")
 
 
 def is_current() -> bool:

@@ -26,7 +26,7 @@ def engine(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
     """
     body = controllerd.ask(context.obj, "GET", "/report")
     report = controllerd.decoded(body, Report)
-    output.tell(format, msgspec.Raw(body), lines(report, datetime.datetime.now(datetime.UTC)))
+    output.print_result(format, msgspec.Raw(body), lines(report, datetime.datetime.now(datetime.UTC)))
     raise typer.Exit(exit_code(report))
 
 
@@ -101,13 +101,13 @@ def lines(report: Report, now: datetime.datetime) -> Iterator[str]:
 
 def _workers(report: Report, now: datetime.datetime) -> Iterator[str]:
     rows = (
-        (name, m.state, statusview.age(m.since, now), str(m.start_count), m.why or _says(m.report))
+        (name, m.state, statusview.age(m.since, now), str(m.start_count), m.why or _note(m.report))
         for name, m in sorted(report.manifolds.items())
     )
     return columns(_HEAD, rows)
 
 
-def _says(report: Any) -> str:
+def _note(report: Any) -> str:
     """Return a note from a worker's report: whether its lease is held, which instances it will stop soon, or ""."""
     match report:
         case {"holds": True, "token": str(token)}:

@@ -43,7 +43,7 @@ def history(
     shown = found[-limit:]
     rows = ((e.time[:19].replace("T", " "), e.controller_id, e.actor, e.kind, e.text) for e in shown)
     table = columns(("TIME (UTC)", "ON", "ACTOR", "KIND", "EVENT"), rows)
-    output.tell(format, {"events": shown, "truncated": len(found) > limit}, table)
+    output.print_result(format, {"events": shown, "truncated": len(found) > limit}, table)
     if len(found) > limit and format is Format.TEXT:
         output.warn(f"only the last {limit} events are shown; give --limit for more")
 

@@ -30,7 +30,7 @@ def leases(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
         output.print_json(msgspec.Raw(body))
     else:
         cluster = statusview.parse(controllerd.ask(context.obj, "GET", "/status")).cluster
-        output.say(*lines(found, _names(context.obj), "" if cluster is None else cluster.uuid))
+        output.print_lines(*lines(found, _names(context.obj), "" if cluster is None else cluster.uuid))
     raise typer.Exit(NO_QUORUM if found.problem else HEALTHY)
 
 

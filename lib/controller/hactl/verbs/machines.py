@@ -12,9 +12,9 @@ from controller.control import controllerd
 from controller.control.failure import Failure
 from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
-from controller.machines import localprovider
-from controller.machines.machines import Machine
+from controller.machines.lifecycle import Machine
 from controller.models.model import CONTROLLER, new_uuid
+from controller.providers import local
 
 _Settings = dict[str, dict[str, str]]
 ModelOption = Annotated[str, typer.Option("--model", "-m", help="The model's name or uuid.")]
@@ -35,7 +35,7 @@ def machines(
     shown = tuple(machine for machine in found if all or machine.state != "stopped")
     head = ("MACHINE", "STATE", "INSTANCE", "ADDRESS", "REASON")
     rows = ((str(m.number), m.state, m.instance, m.address, _reason(m)) for m in shown)
-    output.tell(format, {"model": model, "machines": shown}, columns(head, rows))
+    output.print_result(format, {"model": model, "machines": shown}, columns(head, rows))
 
 
 def add_machine(
@@ -57,12 +57,12 @@ def add_machine(
     # Choose the uuids here. If the answer is lost, the repeated request then adds the same machines, and no others.
     body = {"uuids": [new_uuid() for _ in range(num_machines)], "model": model, "manual": manual}
     added = _ask(context.obj, "/machines/add", body)
-    _tell(model, added, format, "added")
+    _print(model, added, format, "added")
     if manual and format is Format.TEXT:
         option = "" if model == CONTROLLER else f" --model {model}"
         for machine in added:
-            output.say(f"  here:     (umask 077; hactl enrol-machine {machine.number}{option} > agent.conf)")
-            output.say(f"  there:    put it into {ownmachine.STATE_DIR} (mode 0600), and run agentd")
+            output.print_lines(f"  here:     (umask 077; hactl enrol-machine {machine.number}{option} > agent.conf)")
+            output.print_lines(f"  there:    put it into {ownmachine.STATE_DIR} (mode 0600), and run agentd")
 
 
 def enrol_machine(
@@ -93,7 +93,7 @@ def remove_machine(
 
     The command returns at once, and is safe to repeat.
     """
-    _tell(model, _ask(context.obj, "/machines/remove", {"numbers": numbers, "model": model}), format, "removed")
+    _print(model, _ask(context.obj, "/machines/remove", {"numbers": numbers, "model": model}), format, "removed")
 
 
 def retry_provisioning(
@@ -111,7 +111,7 @@ def retry_provisioning(
       hactl retry-provisioning 3
       hactl retry-provisioning --model staging 1 2
     """
-    _tell(model, _ask(context.obj, "/machines/retry", {"numbers": numbers, "model": model}), format, "tried again")
+    _print(model, _ask(context.obj, "/machines/retry", {"numbers": numbers, "model": model}), format, "tried again")
 
 
 def controller_config(
@@ -130,7 +130,7 @@ def controller_config(
     key, sets, value = setting.partition("=")
     if sets:
         found = controllerd.post(context.obj, "/controller-config", {"key": key, "value": value}, _Settings)["settings"]
-        if key == "local-provider" and value and (warning := localprovider.warning_for(value)):
+        if key == "local-provider" and value and (warning := local.warning_for(value)):
             output.warn(warning)
     else:
         found = controllerd.get(context.obj, "/controller-config", _Settings)["settings"]
@@ -138,16 +138,16 @@ def controller_config(
             raise Failure(f"there is no setting {key}; there are {', '.join(found)}")
         found = {k: v for k, v in found.items() if key in ("", k)}
     lines = () if sets else found[key].splitlines() or [""] if key else columns(("KEY", "VALUE"), found.items())
-    output.tell(format, {"settings": found}, lines)
+    output.print_result(format, {"settings": found}, lines)
 
 
 def _ask(state_dir: Path, target: str, document: dict[str, Any]) -> tuple[Machine, ...]:
     return controllerd.post(state_dir, target, document, dict[str, tuple[Machine, ...]])["machines"]
 
 
-def _tell(model: str, found: tuple[Machine, ...], format: Format, done: str) -> None:
+def _print(model: str, found: tuple[Machine, ...], format: Format, done: str) -> None:
     lines = (f"machine {m.number} {done}: {m.state}{f', {_reason(m)}' if _reason(m) else ''}" for m in found)
-    output.tell(format, {"model": model, "machines": found}, lines)
+    output.print_result(format, {"model": model, "machines": found}, lines)
 
 
 def _reason(machine: Machine) -> str:

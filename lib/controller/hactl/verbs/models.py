@@ -16,7 +16,7 @@ from controller.hactl.output import Format, FormatOption, columns
 from controller.models.model import DEAD, Model, new_uuid, no_such
 from dbaccessor.shell import interrupts
 
-_LOOK_SECONDS = 0.2
+_POLL_SECONDS = 0.2
 
 
 def models(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
@@ -26,7 +26,7 @@ def models(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
     """
     found = _models(context.obj)
     rows = ((m.name, m.life, m.created, m.uuid) for m in found)
-    output.tell(format, {"models": found}, columns(("MODEL", "LIFE", "CREATED", "UUID"), rows))
+    output.print_result(format, {"models": found}, columns(("MODEL", "LIFE", "CREATED", "UUID"), rows))
 
 
 def add_model(
@@ -44,7 +44,7 @@ def add_model(
     # Choose the uuid here. If the answer is lost, the repeated request then adds the same model, and no other.
     body = {"name": name, "uuid": new_uuid()}
     model = controllerd.post(context.obj, "/models/add", body, Model)
-    output.tell(format, model, [f"model {model.name} exists ({model.uuid})"])
+    output.print_result(format, model, [f"model {model.name} exists ({model.uuid})"])
 
 
 def destroy_model(
@@ -68,15 +68,15 @@ def destroy_model(
         raise Failure("nothing was changed")
     dying = _begin_to_destroy(context.obj, model)
     if not wait:
-        output.tell(format, dying, [f"model {dying.name} is being destroyed"])
+        output.print_result(format, dying, [f"model {dying.name} is being destroyed"])
         return
     interrupts.describe(lambda: f"model {dying.name} is being destroyed all the same")
     deadline = time.monotonic() + timeout
     while any(m.uuid == dying.uuid for m in _models(context.obj)):
         if time.monotonic() >= deadline:
             raise Failure(f"model {dying.name} is not gone yet; run `hactl engine` on each controller to see why")
-        time.sleep(_LOOK_SECONDS)
-    output.tell(format, _dead(dying), [f"model {dying.name} is gone"])
+        time.sleep(_POLL_SECONDS)
+    output.print_result(format, _dead(dying), [f"model {dying.name} is gone"])
 
 
 def _begin_to_destroy(state_dir: Path, name_or_uuid: str) -> Model:

@@ -70,7 +70,7 @@ def recover(
         # controllerd is stopped, so that a refused command stops nothing.
         plan, where = _plan(paths, use, into, salvage=salvage, force=force, apply=apply)
         if not apply:
-            _tell(plan, where, format, done=None)
+            _print(plan, where, format, done=None)
             raise typer.Exit(REFUSED if plan.refusal else HEALTHY)
         states = [c.state_dir for c in plan.candidates if c.state_dir is not None]
         changed = [*states, *([into] if into is not None else [])]
@@ -79,7 +79,7 @@ def recover(
         with unitservice.stopped(changed), newcluster.owning(changed):
             plan, where = _plan(paths, use, into, salvage=salvage, force=force, apply=True)
             if where is None:
-                _tell(plan, None, format, done=None)
+                _print(plan, None, format, done=None)
                 raise typer.Exit(REFUSED)
             done = newcluster.carry_out(plan, where)
             text = f"recover {plan.chosen.path if plan.chosen else ''}"
@@ -90,7 +90,7 @@ def recover(
         raise Failure(str(error)) from error
     except OSError as error:
         raise Failure(f"nothing was changed: {error}") from error
-    _tell(plan, where, format, done=done)
+    _print(plan, where, format, done=done)
 
 
 def _plan(
@@ -103,7 +103,7 @@ def _plan(
     """
     from dbaccessor.recover import comparison, newcluster
 
-    plan = comparison.compare([comparison.look(p) for p in paths], use, salvage=salvage)
+    plan = comparison.compare([comparison.inspect(p) for p in paths], use, salvage=salvage)
     if plan.chosen is None:
         return plan, None
     place = into or plan.chosen.state_dir
@@ -120,7 +120,7 @@ def _plan(
         return dataclasses.replace(plan, warnings=(*plan.warnings, str(error)), needs_force=True), where
 
 
-def _tell(plan: Plan, where: Target | None, format: Format, *, done: Identity | None) -> None:
+def _print(plan: Plan, where: Target | None, format: Format, *, done: Identity | None) -> None:
     if format is Format.JSON:
         output.print_json(document(plan, where, done))
         return

@@ -19,7 +19,7 @@ def spaces(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
     Also shows which addresses agents and clients get. A star marks the space that `juju-mgmt-space` names.
     """
     found = controllerd.get(context.obj, "/spaces", Answer)
-    output.tell(format, found, _lines(found))
+    output.print_result(format, found, _lines(found))
 
 
 def add_space(
@@ -38,7 +38,7 @@ def add_space(
       hactl controller-config juju-mgmt-space=management
     """
     found = controllerd.post(context.obj, "/spaces", {"name": name, "subnets": subnets}, Answer)
-    output.tell(format, found, _lines(found))
+    output.print_result(format, found, _lines(found))
 
 
 def remove_space(
@@ -51,7 +51,7 @@ def remove_space(
     Its subnets then belong to the space alpha. The command is safe to repeat.
     """
     found = controllerd.post(context.obj, "/spaces/remove", {"name": name}, Answer)
-    output.tell(format, found, _lines(found))
+    output.print_result(format, found, _lines(found))
 
 
 def _lines(found: Answer) -> Iterator[str]:

@@ -82,8 +82,8 @@ class Shell:
         found = self._ask("GET", "/databases", {"deadline-seconds": self.seconds}, dict[str, list[str]])
         return Answer(("namespace",), tuple((name,) for name in found["databases"]))
 
-    def tell(self, document: object, lines: Iterable[str]) -> None:
-        output.tell(Format.JSON if self.format is SqlFormat.JSON else Format.TEXT, document, lines, self.indent)
+    def print_result(self, document: object, lines: Iterable[str]) -> None:
+        output.print_result(Format.JSON if self.format is SqlFormat.JSON else Format.TEXT, document, lines, self.indent)
 
     def _request(self, statement: str) -> dict[str, Any]:
         _check_text(statement)
@@ -154,7 +154,7 @@ def _one(shell: Shell, text: str) -> None:
         case "":
             return
         case ".help":
-            shell.tell({"help": _HELP}, _HELP.splitlines())
+            shell.print_result({"help": _HELP}, _HELP.splitlines())
         case ".namespaces":
             _show(shell, shell.namespaces())
         case ".use":
@@ -162,7 +162,7 @@ def _one(shell: Shell, text: str) -> None:
         case ".cluster":
             body = controllerd.ask(shell.state_dir, "GET", "/status")
             found = statusview.lines(statusview.parse(body), datetime.datetime.now(datetime.UTC))
-            shell.tell(msgspec.Raw(body), (line.plain for line in found))
+            shell.print_result(msgspec.Raw(body), (line.plain for line in found))
         case ".quit" | ".exit":
             raise typer.Exit
         case ".tables":
@@ -171,7 +171,7 @@ def _one(shell: Shell, text: str) -> None:
         case ".ddl":
             named = f" AND (name = {_literal(rest)} OR tbl_name = {_literal(rest)})" if rest else ""
             made = shell.read(f"SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL{named} ORDER BY rowid")
-            shell.tell(made, (line for (sql,) in made.rows for line in f"{sql};".expandtabs().splitlines()))
+            shell.print_result(made, (line for (sql,) in made.rows for line in f"{sql};".expandtabs().splitlines()))
         case _ if word.startswith("."):
             raise Failure(f"there is no command {word}; .help lists all commands", USAGE)
         case _:
@@ -186,7 +186,7 @@ def _write(shell: Shell, statement: str, yes: bool) -> None:
         raise Failure("nothing was changed: add --yes to do it")
     done = shell.write(statement, apply=True)
     document = {"rows-affected": done.rows_affected, **({"schema": True} if done.schema else {})}
-    shell.tell(document, [f"done: {'the schema is' if done.schema else _rows(done)} changed"])
+    shell.print_result(document, [f"done: {'the schema is' if done.schema else _rows(done)} changed"])
 
 
 def _effect(tried: Outcome) -> str:
@@ -205,16 +205,16 @@ def _interactive(shell: Shell) -> None:
         import readline  # noqa: F401 -- importing it gives input() its history and keys.
     except ImportError:
         pass
-    output.say("this shell only reads; .help lists its commands")
+    output.print_lines("this shell only reads; .help lists its commands")
     splitter = sqlscript.Splitter(_MAX_STATEMENT_CHARACTERS)
     while True:
         try:
             texts = list(splitter.feed(input(f"{shell.namespace}> ") + "\n"))
         except EOFError:
-            output.say()
+            output.print_lines()
             return
         except KeyboardInterrupt:
-            output.say()
+            output.print_lines()
             texts, splitter = [], sqlscript.Splitter(_MAX_STATEMENT_CHARACTERS)
         try:
             for text in texts:
@@ -230,7 +230,7 @@ def _show(shell: Shell, answer: Answer) -> None:
         for line in csv(answer):
             sys.stdout.write(f"{plain(line, None) if sys.stdout.isatty() else line}\r\n")
     else:
-        shell.tell(answer, table(answer))
+        shell.print_result(answer, table(answer))
     if answer.truncated and shell.format is not SqlFormat.JSON:
         output.warn(f"only the first {len(answer.rows)} rows are shown; ask for less, or give --limit")
 

@@ -74,7 +74,7 @@ def switchover(
         if cluster is None or not any(member.here and member.leader for member in cluster.members):
             raise Failure("this controller does not lead: name the controller that is to lead")
     result = controllerd.command(context.obj, "/switchover", {"to": target}, controllerd.SWITCHOVER_SECONDS)
-    output.tell(format, {"result": result}, [result])
+    output.print_result(format, {"result": result}, [result])
 
 
 def _ask(state_dir: Path, controller: str) -> bytes:
@@ -103,7 +103,7 @@ def _refresh(state_dir: Path, controller: str, format: Format, verbose: bool) ->
         body = error
     if format is Format.TEXT:
         typer.echo("\x1b[H\x1b[J" if sys.stdout.isatty() else "\n", nl=False)
-        output.say(f"{datetime.datetime.now(datetime.UTC):%Y-%m-%d %H:%M:%S} UTC")
+        output.print_lines(f"{datetime.datetime.now(datetime.UTC):%Y-%m-%d %H:%M:%S} UTC")
     if isinstance(body, bytes):
         _show(body, format, verbose, indent=0)
     else:

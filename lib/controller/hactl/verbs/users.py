@@ -27,7 +27,7 @@ def users(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
     """
     found = controllerd.get(context.obj, "/users", dict[str, list[dict[str, str]]])["users"]
     rows = ((user["name"], user["access"], user["state"], user["created"]) for user in found)
-    output.tell(format, {"users": found}, columns(("USER", "ACCESS", "STATE", "CREATED"), rows))
+    output.print_result(format, {"users": found}, columns(("USER", "ACCESS", "STATE", "CREATED"), rows))
 
 
 def add_user(
@@ -46,7 +46,7 @@ def add_user(
       hactl add-user ann --superuser
     """
     access = "superuser" if superuser else "login"
-    _tell(controllerd.post(context.obj, "/users/add", {"user": user, "access": access}, _Opened), format)
+    _print(controllerd.post(context.obj, "/users/add", {"user": user, "access": access}, _Opened), format)
 
 
 def registration(
@@ -63,10 +63,10 @@ def registration(
       hactl registration
       hactl registration admin
     """
-    _tell(controllerd.post(context.obj, "/registration", {"user": user}, _Opened), format)
+    _print(controllerd.post(context.obj, "/registration", {"user": user}, _Opened), format)
 
 
-def _tell(opened: _Opened, format: Format) -> None:
+def _print(opened: _Opened, format: Format) -> None:
     if format is Format.JSON:
         output.print_json(opened)
         return
@@ -74,7 +74,7 @@ def _tell(opened: _Opened, format: Format) -> None:
     output.warn(
         f"this string sets the password of {opened.user} once, within {hours} hours: protect it like a password"
     )
-    output.say(opened.registration)
+    output.print_lines(opened.registration)
 
 
 def disable_user(context: typer.Context, user: _User, format: FormatOption = Format.TEXT) -> None:
@@ -103,4 +103,4 @@ def remove_user(context: typer.Context, user: _User, format: FormatOption = Form
 
 def _change(context: typer.Context, verb: str, user: str, format: Format) -> None:
     changed = controllerd.post(context.obj, f"/users/{verb}", {"user": user}, dict[str, str])
-    output.tell(format, changed, [f"user {changed['name']}: {changed['state']}"])
+    output.print_result(format, changed, [f"user {changed['name']}: {changed['state']}"])

@@ -32,7 +32,7 @@ def workers(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
     Also shows how far a change has come. `hactl engine` shows the workers that run.
     """
     rollout = controllerd.get(context.obj, "/workers", Rollout)
-    output.tell(format, _document(rollout), _lines(rollout))
+    output.print_result(format, _document(rollout), _lines(rollout))
 
 
 def install_workers(
@@ -74,7 +74,7 @@ def _change(state_dir: Path, target: str, body: dict[str, Any], wait_seconds: fl
     interrupts.describe(lambda: "the change was stored, and the controllers go on with it: see `hactl workers`")
     if wait_seconds is not None:
         rollout = _await_end(state_dir, rollout, release_id, wait_seconds)
-    output.tell(format, _document(rollout), _lines(rollout))
+    output.print_result(format, _document(rollout), _lines(rollout))
 
 
 def _await_end(state_dir: Path, rollout: Rollout, release_id: str, seconds: float) -> Rollout:

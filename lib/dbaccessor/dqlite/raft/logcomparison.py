@@ -14,17 +14,17 @@ from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from dbaccessor.dqlite.raft import raftfiles, raftlog, raftmembers
-from dbaccessor.dqlite.raft.raftfiles import Batch, Listing
+from dbaccessor.dqlite.raft import disklog, fileformat, membership
+from dbaccessor.dqlite.raft.fileformat import Batch, Listing
 
 # Try this many times to read a log. A read can fail while a running node renames a segment or writes its last entry.
 _ATTEMPTS = 5
 # Up to this many entries at the end of a log may differ from the leader's, and are assumed to be uncommitted. That is
 # enough, because a leader that is cut off appends only one entry for each database with a waiting writer.
-_MOST_UNCOMMITTED = 64
-# Replaces _MOST_UNCOMMITTED if the whole cluster has restarted since the log was written. It is lower, because the
+_MAX_UNCOMMITTED = 64
+# Replaces _MAX_UNCOMMITTED if the whole cluster has restarted since the log was written. It is lower, because the
 # leader's disk may have been rolled back: the entries that it lacks were then committed, and must be saved in aside/.
-_MOST_AFTER_A_STOP = 4
+_MAX_AFTER_A_STOP = 4
 # When a whole cluster restarts, its raft term jumps to a new multiple of this number. Each election then adds one.
 TERMS_OF_A_START = 1 << 16
 
@@ -63,7 +63,7 @@ def _find(directory: Path, index: int) -> Entry | None:
         return None
     position, _, name, batch, offset, size = found
     with (directory / name).open("rb", buffering=0) as file:
-        content = raftfiles.checksum(raftfiles.parts(file.fileno(), offset, offset + size))
+        content = fileformat.checksum(fileformat.parts(file.fileno(), offset, offset + size))
         return Entry(position, term, begin, content) if batch.is_whole(file.fileno()) else None
 
 
@@ -79,39 +79,39 @@ def _entries(directory: Path, listing: Listing, index: int) -> Iterator[tuple[in
         names.insert(0, newest)
     for name in names:
         with (directory / name).open("rb", buffering=0) as file:
-            for batch in raftfiles.batches(file.fileno()):
+            for batch in fileformat.batches(file.fileno()):
                 for term, _, size, offset in batch.entries:
                     yield position, term, name, batch, offset, size
                     position += 1
 
 
-async def contradiction(directory: Path, name: str, ask: Callable[[int], Awaitable[Entry | None]]) -> str:
-    """Return why the stopped node `name` must not follow the present leader, "" if it may.
+async def contradiction(directory: Path, name: str, ask: Callable[[int], Awaitable[Entry | None]]) -> str | None:
+    """Return why the stopped node `name` must not follow the present leader, None if it may.
 
     `ask` returns what `find` returns for the leader's log, or None if the leader's version cannot answer.
     """
-    last = await asyncio.to_thread(raftlog.last_entry_on_disk, directory)
+    last = await asyncio.to_thread(disklog.last_entry_on_disk, directory)
     if last is None or not last.index:
-        return ""
-    if await asyncio.to_thread(raftmembers.voters, directory) == (name,):
+        return None
+    if await asyncio.to_thread(membership.voters, directory) == (name,):
         return "its log names no other voter, but another node leads"
     # All entries in a snapshot were committed.
     committed_term, committed, *_ = Listing.of(directory).snapshot
-    index, most = last.index, _MOST_UNCOMMITTED
+    index, most = last.index, _MAX_UNCOMMITTED
     while index >= max(committed, last.index - most, 1):
         theirs = await ask(index)
         if theirs is not None and theirs.term // TERMS_OF_A_START != last.term // TERMS_OF_A_START:
-            most = _MOST_AFTER_A_STOP
+            most = _MAX_AFTER_A_STOP
         if theirs is None and index == last.index:
-            return ""  # The leader has this entry only in a snapshot, and will send the snapshot.
+            return None  # The leader has this entry only in a snapshot, and will send the snapshot.
         if theirs is None or theirs.index < committed:
             break
         own = await asyncio.to_thread(find, directory, theirs.index)
         if own is None and theirs.index > committed:
-            return ""  # The node's own log is unreadable. Let the node start: the library will report why.
+            return None  # The node's own log is unreadable. Let the node start: the library will report why.
         if own is None or own.term == theirs.term:
             if theirs.term == committed_term if own is None else own.checksum == theirs.checksum:
-                return ""
+                return None
             break
         index = (own if own.term > theirs.term else theirs).begin - 1
     return "its log contradicts the leader's log, as after a disk was set back to an old state"

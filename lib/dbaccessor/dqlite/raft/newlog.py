@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Final
 
 from dbaccessor import files
-from dbaccessor.dqlite.raft import raftfiles, snapshotfile
-from dbaccessor.dqlite.raft.raftfiles import WORD
+from dbaccessor.dqlite.raft import fileformat, snapshotfile
+from dbaccessor.dqlite.raft.fileformat import WORD
 
 _TERM: Final = 1
 _INDEX: Final = 1
@@ -21,17 +21,17 @@ def write(directory: Path, dqlite_id: int, name: str, databases: Mapping[str, Pa
     The files are synced to disk. With `databases` (SQLite files by name), the log begins with a snapshot of them, which
     every joining member receives.
     """
-    members = raftfiles.MEMBERS_VERSION + WORD.pack(1) + WORD.pack(dqlite_id) + name.encode() + bytes([0, _VOTER])
-    members = members.ljust(raftfiles.padded(len(members)), b"\0")
+    members = fileformat.MEMBERS_VERSION + WORD.pack(1) + WORD.pack(dqlite_id) + name.encode() + bytes([0, _VOTER])
+    members = members.ljust(fileformat.padded(len(members)), b"\0")
     if databases:
         snapshot = directory / f"snapshot-{_TERM}-{_INDEX}-1"
         snapshotfile.write(snapshot, databases)
         described = WORD.pack(_INDEX) + WORD.pack(len(members)) + members
-        meta = raftfiles.BEGINNING + WORD.pack(raftfiles.checksum([described])) + described
-        files.replace(snapshot.with_name(snapshot.name + raftfiles.META_SUFFIX), meta)
+        meta = fileformat.BEGINNING + WORD.pack(fileformat.checksum([described])) + described
+        files.replace(snapshot.with_name(snapshot.name + fileformat.META_SUFFIX), meta)
     else:
-        head = WORD.pack(1) + raftfiles.ENTRY.pack(_TERM, raftfiles.CHANGE, len(members))
-        sums = raftfiles.CHECKSUMS.pack(raftfiles.checksum([head]), raftfiles.checksum([members]))
-        files.replace(directory / f"{_INDEX:016d}-{_INDEX:016d}", raftfiles.BEGINNING + sums + head + members)
+        head = WORD.pack(1) + fileformat.ENTRY.pack(_TERM, fileformat.CHANGE, len(members))
+        sums = fileformat.CHECKSUMS.pack(fileformat.checksum([head]), fileformat.checksum([members]))
+        files.replace(directory / f"{_INDEX:016d}-{_INDEX:016d}", fileformat.BEGINNING + sums + head + members)
     version, vote = 1, 0
-    files.replace(directory / "metadata1", raftfiles.METADATA.pack(raftfiles.FORMAT, version, _TERM, vote))
+    files.replace(directory / "metadata1", fileformat.METADATA.pack(fileformat.FORMAT, version, _TERM, vote))

@@ -82,9 +82,9 @@ def choose(
     return Kept(best.snapshot, best.segments, "; ".join(damages), best.index == known_end and not gap)
 
 
-def missing(closed_until: int, before: int) -> str:
-    """Describe the lost entries, or return "". The closed segments once ended at `before`, now at `closed_until`."""
-    return f"entries {closed_until + 1} to {before} are missing" if closed_until < before else ""
+def missing(closed_until: int, before: int) -> str | None:
+    """Describe the lost entries, or return None. The closed segments once ended at `before`, now at `closed_until`."""
+    return f"entries {closed_until + 1} to {before} are missing" if closed_until < before else None
 
 
 def number(

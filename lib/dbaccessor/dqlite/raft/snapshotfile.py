@@ -10,7 +10,7 @@ from typing import Final
 
 from dbaccessor import errors, files
 from dbaccessor.dqlite import values
-from dbaccessor.dqlite.raft import raftfiles
+from dbaccessor.dqlite.raft import fileformat
 
 _MAGIC: Final = b"\x04\x22\x4d\x18"
 _SIZE: Final = struct.Struct("<I")
@@ -33,10 +33,12 @@ def write(path: Path, databases: Mapping[str, Path]) -> None:
     Raises Refused unless each file has pages of 4 KiB and WAL mode: the library would abort on any other file.
     """
     sizes = {name: file.stat().st_size for name, file in databases.items()}
-    heads = {n: values.encode_text(n) + raftfiles.WORD.pack(size) + raftfiles.WORD.pack(0) for n, size in sizes.items()}
-    begin = raftfiles.WORD.pack(_STATE_FORMAT) + raftfiles.WORD.pack(len(databases))
+    heads = {
+        n: values.encode_text(n) + fileformat.WORD.pack(size) + fileformat.WORD.pack(0) for n, size in sizes.items()
+    }
+    begin = fileformat.WORD.pack(_STATE_FORMAT) + fileformat.WORD.pack(len(databases))
     total = len(begin) + sum(map(len, heads.values())) + sum(sizes.values())
-    descriptor = _DESCRIPTOR + raftfiles.WORD.pack(total)
+    descriptor = _DESCRIPTOR + fileformat.WORD.pack(total)
     with files.replacing(path) as out:
 
         def add(block: bytes) -> None:
@@ -69,9 +71,9 @@ def _xxhash(data: bytes) -> int:
     return value ^ value >> 16
 
 
-def damage(directory: Path, name: str) -> str:
-    """Return what is wrong with the snapshot `name`, "" if nothing is. Reads all of it. Raises UnknownFormat."""
-    if found := meta_damage(directory / (name + raftfiles.META_SUFFIX)):
+def damage(directory: Path, name: str) -> str | None:
+    """Return what is wrong with the snapshot `name`, None if nothing is. Reads all of it. Raises UnknownFormat."""
+    if found := meta_damage(directory / (name + fileformat.META_SUFFIX)):
         return found
     if (directory / name).stat().st_size == 0:
         return f"{name} is empty"
@@ -80,18 +82,18 @@ def damage(directory: Path, name: str) -> str:
             pass
     except ValueError as error:
         return str(error)
-    return ""
+    return None
 
 
-def meta_damage(path: Path) -> str:
-    """Return what is wrong with a snapshot's `.meta` file, "" if nothing is. Raises UnknownFormat."""
-    data, size = path.read_bytes(), raftfiles.WORD.size
-    if len(data) < raftfiles.SNAPSHOT_HEAD.size or not raftfiles.is_known(path, raftfiles.WORD.unpack_from(data)[0]):
+def meta_damage(path: Path) -> str | None:
+    """Return what is wrong with a snapshot's `.meta` file, None if nothing is. Raises UnknownFormat."""
+    data, size = path.read_bytes(), fileformat.WORD.size
+    if len(data) < fileformat.SNAPSHOT_HEAD.size or not fileformat.is_known(path, fileformat.WORD.unpack_from(data)[0]):
         return f"{path.name} does not begin like a snapshot's description"
     # The format and the checksum come first. The checksum covers everything after them.
-    if raftfiles.checksum([data[2 * size :]]) != raftfiles.WORD.unpack_from(data, size)[0]:
+    if fileformat.checksum([data[2 * size :]]) != fileformat.WORD.unpack_from(data, size)[0]:
         return f"{path.name} is damaged: its checksum does not fit"
-    return ""
+    return None
 
 
 def is_cut_off(path: Path) -> bool:
@@ -117,9 +119,9 @@ def is_cut_off(path: Path) -> bool:
 def state_bytes(path: Path) -> int:
     """Return a snapshot's size after decompression, which is the size that libdqlite sends. Raises OSError."""
     with path.open("rb", buffering=0) as file:
-        head = file.read(6 + raftfiles.WORD.size)
-    if head[:4] == _MAGIC and len(head) == 6 + raftfiles.WORD.size and head[4] & _CONTENT_SIZE:
-        return int(raftfiles.WORD.unpack_from(head, 6)[0])
+        head = file.read(6 + fileformat.WORD.size)
+    if head[:4] == _MAGIC and len(head) == 6 + fileformat.WORD.size and head[4] & _CONTENT_SIZE:
+        return int(fileformat.WORD.unpack_from(head, 6)[0])
     return path.stat().st_size
 
 

@@ -24,7 +24,7 @@ class Health(enum.Enum):
 
 
 @dataclass(frozen=True)
-class Standing:
+class MemberHealth:
     """One member as the leader sees it. `replicates`: it acknowledges new entries. `domain` is "" if unknown."""
 
     member: Member
@@ -58,7 +58,7 @@ class Wait:
 Change = Assign | Transfer | Wait
 
 
-def next_change(cluster: Sequence[Standing], leader_id: int) -> Change | None:
+def next_change(cluster: Sequence[MemberHealth], leader_id: int) -> Change | None:
     """Return the one change to make now, or None if the roles are as good as these members allow."""
     voters = _with_role(cluster, Role.VOTER)
     if sum(voter.replicates for voter in voters) < quorum.quorum(len(voters)):
@@ -75,7 +75,7 @@ def next_change(cluster: Sequence[Standing], leader_id: int) -> Change | None:
     return next((change for change in due if not isinstance(change, Wait)), due[0] if due else None)
 
 
-def _relieve_leader(voters: Sequence[Standing], leader_id: int) -> Transfer | None:
+def _relieve_leader(voters: Sequence[MemberHealth], leader_id: int) -> Transfer | None:
     # The other voters must be a quorum, or the new leader would depend on the member that has failed.
     sound = _with_health(voters, Health.SOUND)
     failed = any(voter.member.dqlite_id == leader_id for voter in _with_health(voters, Health.FAILED))
@@ -84,7 +84,7 @@ def _relieve_leader(voters: Sequence[Standing], leader_id: int) -> Transfer | No
     return None
 
 
-def _drop_surplus(holders: Sequence[Standing], wanted: int, leader_id: int, lower: Role) -> Assign | Wait | None:
+def _drop_surplus(holders: Sequence[MemberHealth], wanted: int, leader_id: int, lower: Role) -> Assign | Wait | None:
     """Demote one of `holders` if there are more than `wanted`: a failed one, else one from the fullest domain."""
     if len(holders) <= wanted:
         return None
@@ -99,7 +99,7 @@ def _drop_surplus(holders: Sequence[Standing], wanted: int, leader_id: int, lowe
     return Assign(chosen.member, lower, "it has been replaced")
 
 
-def _fill_voters(cluster: Sequence[Standing]) -> Assign | Wait | None:
+def _fill_voters(cluster: Sequence[MemberHealth]) -> Assign | Wait | None:
     voters, standbys = _with_role(cluster, Role.VOTER), _with_role(cluster, Role.STANDBY)
     staying = [voter for voter in voters if voter.health is not Health.FAILED]
     if len(staying) >= quorum.VOTERS or len(voters) > quorum.VOTERS:
@@ -112,7 +112,7 @@ def _fill_voters(cluster: Sequence[Standing]) -> Assign | Wait | None:
     return _catching_up(unsure) if unsure else None
 
 
-def _spread_voters(cluster: Sequence[Standing]) -> Assign | None:
+def _spread_voters(cluster: Sequence[MemberHealth]) -> Assign | None:
     """If two voters share a domain, promote a member of a domain without a voter. `_drop_surplus` does the rest."""
     voters = _with_role(cluster, Role.VOTER)
     domains = {voter.domain for voter in voters}
@@ -129,7 +129,7 @@ def _spread_voters(cluster: Sequence[Standing]) -> Assign | None:
     return Assign(member, role, f"no voter is in failure domain {ready[0].domain}")
 
 
-def _fill_standbys(cluster: Sequence[Standing]) -> Assign | None:
+def _fill_standbys(cluster: Sequence[MemberHealth]) -> Assign | None:
     staying = [s for s in cluster if s.member.role is not Role.SPARE and s.health is not Health.FAILED]
     spares = _with_health(_with_role(cluster, Role.SPARE), Health.SOUND)
     if not spares or len(_with_role(staying, Role.STANDBY)) >= quorum.STANDBYS:
@@ -138,13 +138,13 @@ def _fill_standbys(cluster: Sequence[Standing]) -> Assign | None:
     return Assign(min(spares, key=lambda s: domains[s.domain]).member, Role.STANDBY, "it gets a copy of the data")
 
 
-def _catching_up(unsure: Sequence[Standing]) -> Wait:
+def _catching_up(unsure: Sequence[MemberHealth]) -> Wait:
     return Wait(f"waiting for {', '.join(s.member.name for s in unsure)} to catch up")
 
 
-def _with_role(cluster: Sequence[Standing], role: Role) -> list[Standing]:
+def _with_role(cluster: Sequence[MemberHealth], role: Role) -> list[MemberHealth]:
     return [s for s in cluster if s.member.role is role]
 
 
-def _with_health(cluster: Sequence[Standing], health: Health) -> list[Standing]:
+def _with_health(cluster: Sequence[MemberHealth], health: Health) -> list[MemberHealth]:
     return [s for s in cluster if s.health is health]

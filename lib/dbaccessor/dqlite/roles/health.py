@@ -10,8 +10,8 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from dbaccessor.dqlite.raft.raftprogress import Progress
-from dbaccessor.dqlite.roles.changes import Health, Standing
+from dbaccessor.dqlite.raft.progress import Progress
+from dbaccessor.dqlite.roles.changes import Health, MemberHealth
 from dbaccessor.dqlite.wire import Member, Role
 from dbaccessor.timing import Timing
 
@@ -68,7 +68,7 @@ class HealthWatch:
         self._records: dict[int, _Record] = {}
         self._term = 0
 
-    def judge(self, survey: Survey, now: float) -> list[Standing]:
+    def judge(self, survey: Survey, now: float) -> list[MemberHealth]:
         """Return the standing of each member at the monotonic time `now`."""
         term, last_index = survey.progress.sent if survey.progress is not None else (0, 0)
         earlier, self._term = self._records if term == self._term else {}, term
@@ -101,7 +101,7 @@ class HealthWatch:
             if record.due_since == math.inf:
                 record.due_index, record.due_since = last_index, now
 
-    def _standing(self, member: Member, survey: Survey, now: float) -> Standing:
+    def _standing(self, member: Member, survey: Survey, now: float) -> MemberHealth:
         record, report = self._records[member.dqlite_id], survey.reports.get(member.dqlite_id)
         lags = member.dqlite_id in self.lagging
         # A stand-by that lags may be receiving a large snapshot. Its replacement would have to start from zero.
@@ -116,4 +116,6 @@ class HealthWatch:
         else:
             is_current = now - record.current_at <= survey.timing.hold_seconds
             health = Health.SOUND if is_current and set(report.members) == set(survey.members) else Health.UNSURE
-        return Standing(member, health, report is not None and not lags, report.domain if report is not None else "")
+        return MemberHealth(
+            member, health, report is not None and not lags, report.domain if report is not None else ""
+        )

@@ -53,7 +53,7 @@ class RoleManager:
     async def run(self) -> None:
         """Adjust the roles until cancelled."""
         while True:
-            await ticks.following_tick(_CHECK_SECONDS, self._urgent)
+            await ticks.next_tick(_CHECK_SECONDS, self._urgent)
             urgent = self._urgent.is_set()
             self._urgent.clear()
             if isinstance(self._plan(self._leader.survey()), Assign | Transfer) or urgent:

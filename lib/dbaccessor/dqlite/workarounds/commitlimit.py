@@ -18,14 +18,14 @@ from dbaccessor import timing
 
 # The election timeout is 15 latencies. In that time, a link of 1 Gbit/s carries a little less than this.
 BYTES_PER_LATENCY_MS: Final = 2 << 20
-MOST_BYTES: Final = 480 << 20
+MAX_BYTES: Final = 480 << 20
 
 
 def choose(latency_ms: int, *, alone: bool) -> float:
     """Return the limit in bytes. The only member of a cluster has none, because it sends nothing."""
     if alone:
         return math.inf
-    return min(MOST_BYTES, BYTES_PER_LATENCY_MS * max(latency_ms, timing.LATENCY_DEFAULT_MS))
+    return min(MAX_BYTES, BYTES_PER_LATENCY_MS * max(latency_ms, timing.LATENCY_DEFAULT_MS))
 
 
 # The limit for the node in this process. `dbaccessor.member.ownnode` sets it, and the node's threads read it.

@@ -25,12 +25,12 @@ from pathlib import Path
 from typing import IO, TypeVar
 
 from dbaccessor import files
-from dbaccessor.dqlite.raft import raftfiles, snapshotfile
-from dbaccessor.dqlite.raft.raftfiles import Listing
+from dbaccessor.dqlite.raft import fileformat, snapshotfile
+from dbaccessor.dqlite.raft.fileformat import Listing
 
 # Copy the files only if they total at least this size, and leave smaller amounts to libdqlite's own replication. That
 # may be too slow for larger amounts, because libdqlite gives up promoting a node to voter after 50 s.
-LEAST_BYTES = 64 << 20
+MIN_BYTES = 64 << 20
 _PART_BYTES = 1 << 20
 _PART_SECONDS = 15.0
 # A running node may rename its segments while we read them. Then we read them again, at most this many times.
@@ -82,7 +82,7 @@ def read(directory: Path) -> Iterator[tuple[str, int, bytes]]:
                 kept[name] = stack.enter_context((directory / name).open("rb"))
 
     with contextlib.ExitStack() as stack:
-        keep(name + suffix for *_, name in begin.snapshots[:1] for suffix in (raftfiles.META_SUFFIX, ""))
+        keep(name + suffix for *_, name in begin.snapshots[:1] for suffix in (fileformat.META_SUFFIX, ""))
         while True:
             listing, opened = _open_segments(directory)
             keep(_closed_after_snapshot(listing, begin))
@@ -115,18 +115,18 @@ def _open_segments(directory: Path) -> tuple[Listing, list[tuple[str, bytes]]]:
 
 
 async def fetch(
-    reader: asyncio.StreamReader, directory: Path, show: Callable[[int, int], None], *, least_bytes: int = 0
+    reader: asyncio.StreamReader, directory: Path, show: Callable[[int, int], None], *, min_bytes: int = 0
 ) -> bool:
-    """Receive a member's files, and write them to `directory`. If there is less data than `least_bytes`, return False.
+    """Receive a member's files, and write them to `directory`. If there is less data than `min_bytes`, return False.
 
     `show` gets two numbers: the bytes received, and the bytes expected. Raises OSError if the copy is not complete.
     """
     done, total = 0, _number(await _read_line(reader))
-    if total < least_bytes:
+    if total < min_bytes:
         return False
     while line := await _read_line(reader):
         size, _, name = line.partition(" ")
-        if not raftfiles.is_raft_file(name):
+        if not fileformat.is_raft_file(name):
             raise ConnectionError(f"{name!r} is no file of a node's data")
         with (directory / name).open("xb", buffering=0) as file:
             for left in range(_number(size), 0, -_PART_BYTES):

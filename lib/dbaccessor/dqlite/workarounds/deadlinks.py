@@ -22,7 +22,7 @@ from typing import Final
 
 from dbaccessor import ticks
 
-_LOOK_SECONDS: Final = 0.25
+_POLL_SECONDS: Final = 0.25
 # End a connection after this many unanswered TCP retransmissions in a row. The kernel first retransmits after 0.2 s
 # (later on a slow network), and then doubles the pause each time.
 _ATTEMPTS: Final = 2
@@ -47,10 +47,10 @@ class DeadLinks:
     async def watch(self) -> None:
         """Check the connections four times a second. Runs until cancelled."""
         while True:
-            await ticks.following_tick(_LOOK_SECONDS)
-            self.look()
+            await ticks.next_tick(_POLL_SECONDS)
+            self.poll()
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """End each connection that has unacknowledged data and a silent peer."""
         self._connections = {c: end for c, end in self._connections.items() if c.fileno() >= 0}
         for connection, end in self._connections.items():

@@ -17,8 +17,8 @@ from dbaccessor import transports
 
 _CHUNK = 64 * 1024
 # After this time, or this much data, close the connection in any case: the query may never end.
-_LONGEST_SECONDS = 300.0
-_MOST_BYTES = 1 << 30
+_MAX_SECONDS = 300.0
+_MAX_BYTES = 1 << 30
 
 
 def leave(writer: asyncio.StreamWriter) -> None:
@@ -44,7 +44,7 @@ def leave_socket(stream: socket.socket) -> None:
         except OSError:
             return  # The other side is gone already.
         fd = stream.detach()
-    loop, bytes_left = asyncio.get_running_loop(), _MOST_BYTES
+    loop, bytes_left = asyncio.get_running_loop(), _MAX_BYTES
 
     def discard() -> None:
         nonlocal bytes_left
@@ -63,5 +63,5 @@ def leave_socket(stream: socket.socket) -> None:
         loop.remove_reader(fd)
         os.close(fd)
 
-    timer = loop.call_later(_LONGEST_SECONDS, close)
+    timer = loop.call_later(_MAX_SECONDS, close)
     loop.add_reader(fd, discard)

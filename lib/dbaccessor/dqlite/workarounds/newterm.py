@@ -16,7 +16,7 @@ from collections.abc import Callable
 from contextlib import closing
 
 from dbaccessor.dqlite.localnode import LocalNode
-from dbaccessor.dqlite.raft import raftrequests
+from dbaccessor.dqlite.raft import requests
 from dbaccessor.dqlite.raft.logcomparison import TERMS_OF_A_START
 from dbaccessor.timing import Timing
 
@@ -50,4 +50,4 @@ async def _enter(term: int, node: LocalNode, timing: Timing) -> None:
     other = None if probe is None else next((m for m in probe.members if m.dqlite_id != node.dqlite_id), None)
     if probe is not None and not probe.leader and other is not None:
         with contextlib.suppress(OSError):  # The node has just stopped.
-            await node.send_as(other, raftrequests.losing_vote_request(other.dqlite_id, term))
+            await node.send_as(other, requests.losing_vote_request(other.dqlite_id, term))

@@ -18,7 +18,7 @@ from typing import Any, Final
 from dbaccessor import errors
 from dbaccessor.dqlite import native
 
-LARGEST_ID: Final = 2**63 - 1
+MAX_ID: Final = 2**63 - 1
 _LOCK_FILE = "dqlite-lock"
 # The library creates a file of this size in the directory before it reads anything there.
 _PROBE_BYTES = 4096
@@ -36,7 +36,7 @@ def create(library: native.Library, dqlite_id: int, name: str, directory: Path) 
     Raises NotReady if the library fails: the library has not read the data yet, so the data is not the cause. After
     such a failure, every later call raises RuntimeError, because only a new process can create a node.
     """
-    if not 0 < dqlite_id <= LARGEST_ID:
+    if not 0 < dqlite_id <= MAX_ID:
         raise errors.Refused(f"{dqlite_id} is no node id")
     if _failures:
         raise RuntimeError(f"only a new process can create a node, as libdqlite failed in this one: {_failures[0]}")

@@ -16,11 +16,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from dbaccessor.dqlite.raft.raftmessages import REQUEST_VOTE, Messages, UnknownMessage
+from dbaccessor.dqlite.raft.protocol import REQUEST_VOTE, Messages, UnknownMessage
 
 # A vote request begins with four little-endian words: its type, its length, the term, and the candidate's id.
 _TOP_BYTE_OF_ID: Final = 4 * 8 - 1
-# No member's id has the top bit (`nodehandle.LARGEST_ID`). So two candidates never have the same alias.
+# No member's id has the top bit (`nodehandle.MAX_ID`). So two candidates never have the same alias.
 _TOP_BIT: Final = 0x80
 
 

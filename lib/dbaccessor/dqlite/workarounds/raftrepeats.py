@@ -15,8 +15,8 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from dbaccessor.dqlite.raft import raftmessages
-from dbaccessor.dqlite.raft.raftmessages import Message, Messages, UnknownMessage
+from dbaccessor.dqlite.raft import protocol
+from dbaccessor.dqlite.raft.protocol import Message, Messages, UnknownMessage
 
 # Smaller duplicates are forwarded, because they delay nothing: at 1 Gbit/s, this much takes half a millisecond.
 _LARGE_BYTES: Final = 64 * 1024
@@ -61,7 +61,7 @@ class Repeats:
         return memoryview(kept)
 
     def _is_news(self, message: Message) -> bool:
-        if message.kind != raftmessages.APPEND_ENTRIES or message.payload_bytes < _LARGE_BYTES:
+        if message.kind != protocol.APPEND_ENTRIES or message.payload_bytes < _LARGE_BYTES:
             return True
         last, self._last = self._last, message.words[:2]
         return last != self._last or self._clock() >= self._passed_at + self._pause_seconds

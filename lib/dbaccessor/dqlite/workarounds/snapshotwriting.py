@@ -15,7 +15,7 @@ from typing import Final
 
 from dbaccessor import files, ticks
 
-_LOOK_SECONDS = 0.5
+_POLL_SECONDS = 0.5
 _WRITE_SECONDS = 0.1
 # Until a snapshot is complete, the name of its file begins with this.
 _UNFINISHED: Final = "tmp-"
@@ -28,7 +28,7 @@ class SnapshotWriting:
 
     async def run(self) -> None:
         while True:
-            await ticks.following_tick(_LOOK_SECONDS)
+            await ticks.next_tick(_POLL_SECONDS)
             while growing := self._growing():
                 await asyncio.to_thread(_begin_writing, growing)
                 await asyncio.sleep(_WRITE_SECONDS)

@@ -21,13 +21,13 @@ from dbaccessor.dqlite.workarounds.wallength import WalIndexes
 
 log = logging.getLogger(__name__)
 
-_LOOK_SECONDS = 0.5
+_POLL_SECONDS = 0.5
 # Hand over leadership at LONG_FRAMES (32 MiB); failing that, restart at HUGE_FRAMES (128 MiB). libdqlite itself tries
 # to empty the write-ahead log with a checkpoint from 1,000 frames on.
 LONG_FRAMES = 8_000
 HUGE_FRAMES = 32_000
 # Act only if the log is long in this many checks in a row. After one large transaction, it soon becomes short again.
-_LOOKS = 3
+_POLLS = 3
 # The pause after a handover or a restart. Each needs some time to take effect, and must not be repeated before that.
 _PAUSE_SECONDS = 5.0
 _AGAIN_SECONDS = 1.0
@@ -45,7 +45,7 @@ class WalWatch:
         self,
         indexes: WalIndexes,
         leads: Callable[[], bool | None],
-        hand_over: Callable[[], Awaitable[str]],
+        hand_over: Callable[[], Awaitable[str | None]],
         restart: Callable[[], Awaitable[None]],
         on_relief: Callable[[str], None],
     ) -> None:
@@ -59,10 +59,10 @@ class WalWatch:
 
     async def run(self) -> None:
         while True:
-            await ticks.following_tick(_LOOK_SECONDS)
-            await self.look()
+            await ticks.next_tick(_POLL_SECONDS)
+            await self.poll()
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Check the log's length, and hand over or restart if needed. Logs node and cluster errors, without raising."""
         # Keep the previous `_led` while a running node does not answer: it may only be busy with writes.
         if (leads := self._leads()) is not None:
@@ -71,12 +71,14 @@ class WalWatch:
         frames = self.frames or 0
         self._long_looks = self._long_looks + 1 if frames >= LONG_FRAMES else 0
         now = asyncio.get_running_loop().time()
-        if self._long_looks < _LOOKS or now < self._not_before:
+        if self._long_looks < _POLLS or now < self._not_before:
             return
         try:
-            heir = await self._hand_over()
-            if heir:
-                log.warning("the write-ahead log has %d frames, because reads never pause: %s leads now", frames, heir)
+            successor = await self._hand_over()
+            if successor:
+                log.warning(
+                    "the write-ahead log has %d frames, because reads never pause: %s leads now", frames, successor
+                )
                 self._on_relief("handover")
             elif frames >= HUGE_FRAMES:
                 await self._restart()

@@ -44,7 +44,7 @@ class LeaderDuties:
     async def run(self) -> None:
         """Do the duties until cancelled. A failure is logged, and the next round tries again."""
         while True:
-            await ticks.following_tick(_PAUSE_SECONDS)
+            await ticks.next_tick(_PAUSE_SECONDS)
             try:
                 await self.membership.remove_departed()
                 await self._take_leadership_over()
@@ -62,7 +62,7 @@ class LeaderDuties:
         identity, conf = view.identity, self.roster.conf
         if identity is None or conf is None or view.leader in ("", identity.name) or view.own_role != "voter":
             return
-        word, waiting = view.leaders_word, view.alive - {m.dqlite_id for m in view.members}
+        word, waiting = view.leader_answer, view.alive - {m.dqlite_id for m in view.members}
         behind = word is not None and word.generation < conf.generation
         keeps_out = behind and any(i in conf.others and a.dqlite_id in waiting for i, a in view.answers.items())
         self._kept_out_since = min(self._kept_out_since, clock) if keeps_out else math.inf

@@ -53,9 +53,9 @@ class LocalLeader:
         return Leading(view.identity.dqlite_id, conf, view.members, view.alive)
 
     def survey(self) -> Survey | None:
-        if (now := self.leading()) is None:
+        if (leading := self.leading()) is None:
             return None
-        departed = {m.dqlite_id for m in now.members if controller_of(m.name) in now.conf.departed}
+        departed = {m.dqlite_id for m in leading.members if controller_of(m.name) in leading.conf.departed}
         reports = {
             dqlite_id: Report(
                 clusterview.members_of(answer.members),
@@ -67,7 +67,7 @@ class LocalLeader:
         }
         terms = self.own.terms
         progress = terms.progress if terms is not None and terms.word is not None else None
-        return Survey(now.dqlite_id, now.members, reports, progress, self.timing)
+        return Survey(leading.dqlite_id, leading.members, reports, progress, self.timing)
 
     async def poll(self) -> None:
         await self.peers.round()

@@ -59,15 +59,15 @@ class Membership:
         if not _departed(self.leader.leading()):
             return
         async with self.roles.lock:
-            now = self.leader.leading()
-            if now is not None and all(member.dqlite_id in now.alive for member in _departed(now)):
+            leading = self.leader.leading()
+            if leading is not None and all(member.dqlite_id in leading.alive for member in _departed(leading)):
                 await self.roles.settle(self.leader.timing.settle_seconds)
-            if (now := self.leader.leading()) is None:
+            if (leading := self.leader.leading()) is None:
                 return
             with closing(await self.leader.connect()) as connection:
-                now = dataclasses.replace(now, members=await connection.cluster())
-                for member in _departed(now):
-                    if (problem := await self._remove(now, connection, member)) is None:
+                leading = dataclasses.replace(leading, members=await connection.cluster())
+                for member in _departed(leading):
+                    if (problem := await self._remove(leading, connection, member)) is None:
                         log.info("removed departed member %s", member.name)
                         return
                     log.warning("departed member %s stays for now: %s", member.name, problem)
@@ -76,21 +76,21 @@ class Membership:
         if request.operation == "leave":
             left_seconds = settled_by - asyncio.get_running_loop().time()
             await self.roles.settle(min(left_seconds, self.leader.timing.settle_seconds))
-        now = self._present(request)
-        if isinstance(now, Outcome):
-            return now
+        leading = self._present(request)
+        if isinstance(leading, Outcome):
+            return leading
         with closing(await self.leader.connect()) as connection:
-            now = dataclasses.replace(now, members=await connection.cluster())
+            leading = dataclasses.replace(leading, members=await connection.cluster())
             if request.operation == "join":
-                return await self._join(now, connection, request)
-            return await self._leave(now, connection, request)
+                return await self._join(leading, connection, request)
+            return await self._leave(leading, connection, request)
 
     def _present(self, request: MembershipRequest) -> Leading | Outcome:
         """Return the current state, or the reason why the request cannot be carried out now."""
-        now = self.leader.leading()
-        if now is None:
+        leading = self.leader.leading()
+        if leading is None:
             return Outcome(False, "this node does not lead now")
-        conf, controller_id = now.conf, request.controller_id
+        conf, controller_id = leading.conf, request.controller_id
         if request.operation == "join" and controller_id in conf.departed:
             return Outcome(False, f"controller {controller_id} departed (generation {conf.generation})")
         # Under the charm, the certificate is proof enough: only units of the application get one. The leader's file
@@ -99,19 +99,19 @@ class Membership:
         if request.operation == "join" and controller_id not in conf.db_bind_addresses and not is_unit:
             missing = f"has no address of controller {controller_id} yet"
             return Outcome(False, f"the leader's configuration (generation {conf.generation}) {missing}")
-        return now
+        return leading
 
-    async def _join(self, now: Leading, connection: Connection, request: MembershipRequest) -> Outcome:
-        if any(m.dqlite_id == request.dqlite_id for m in now.members):
+    async def _join(self, leading: Leading, connection: Connection, request: MembershipRequest) -> Outcome:
+        if any(m.dqlite_id == request.dqlite_id for m in leading.members):
             return Outcome(True, "is a member already")
-        for old in now.members:
+        for old in leading.members:
             # A controller has only one node. So remove its earlier node, whose data is lost or was put aside.
             if controller_of(old.name) == request.controller_id:
                 await connection.remove(old.dqlite_id)
                 log.info("removed %s, which %s replaces", old.name, request.name)
-        generation = max(now.conf.generation, request.generation)
+        generation = max(leading.conf.generation, request.generation)
         await noderows.record_joining(self.database, request, generation)
-        if request.controller_id not in now.conf.db_bind_addresses:
+        if request.controller_id not in leading.conf.db_bind_addresses:
             self.roster.remember_unlisted(request.controller_id, request.address, generation)
         try:
             await connection.add(request.dqlite_id, request.name)
@@ -122,28 +122,28 @@ class Membership:
         self.roles.check_now()
         return Outcome(True, f"added at generation {generation}")
 
-    async def _leave(self, now: Leading, connection: Connection, request: MembershipRequest) -> Outcome:
-        if request.dqlite_id == now.dqlite_id:
+    async def _leave(self, leading: Leading, connection: Connection, request: MembershipRequest) -> Outcome:
+        if request.dqlite_id == leading.dqlite_id:
             return Outcome(False, "a leader cannot remove itself: it first has to hand over leadership")
-        member = next((m for m in now.members if m.dqlite_id == request.dqlite_id), None)
+        member = next((m for m in leading.members if m.dqlite_id == request.dqlite_id), None)
         if member is None:
             # The node was removed already. Delete its row, in case the leader that removed it was interrupted.
-            if all(m.name != request.name for m in now.members):
+            if all(m.name != request.name for m in leading.members):
                 await self._delete_row(request.name)
             return Outcome(True, "is no member")
-        problem = await self._remove(now, connection, member)
+        problem = await self._remove(leading, connection, member)
         return Outcome(True, "removed") if problem is None else Outcome(False, problem)
 
-    async def _remove(self, now: Leading, connection: Connection, leaving: Member) -> str | None:
+    async def _remove(self, leading: Leading, connection: Connection, leaving: Member) -> str | None:
         """Remove this member and its row. Return why the member has to stay, or None if it was removed."""
-        problem = removal_problem(now.members, leaving, now.alive)
+        problem = removal_problem(leading.members, leaving, leading.alive)
         if problem is None and leaving.role == Role.VOTER:
             # Ask all members again: if another voter has died since, the quorum may need the voter that wants to leave.
             await self.leader.poll()
             present = self.leader.leading()
             if present is None:
                 return "this node does not lead now"
-            problem = removal_problem(now.members, leaving, present.alive)
+            problem = removal_problem(leading.members, leaving, present.alive)
         if problem is None:
             await connection.remove(leaving.dqlite_id)
             self.roles.check_now()
@@ -158,12 +158,16 @@ class Membership:
             log.warning("the row of removed member %s stays for now: %s", name, error)
 
 
-def _departed(now: Leading | None) -> list[Member]:
+def _departed(leading: Leading | None) -> list[Member]:
     """Return the departed members, the silent ones first: without a voter that answers, the rest may have no quorum."""
-    if now is None:
+    if leading is None:
         return []
-    gone = [m for m in now.members if controller_of(m.name) in now.conf.departed and m.dqlite_id != now.dqlite_id]
-    return sorted(gone, key=lambda m: m.dqlite_id in now.alive)
+    gone = [
+        m
+        for m in leading.members
+        if controller_of(m.name) in leading.conf.departed and m.dqlite_id != leading.dqlite_id
+    ]
+    return sorted(gone, key=lambda m: m.dqlite_id in leading.alive)
 
 
 def removal_problem(members: Iterable[Member], leaving: Member, alive: frozenset[int]) -> str | None:

@@ -10,10 +10,10 @@ from typing import TypeVar
 import pytest
 
 import jumpingloop
-from controller.addresses import addressrows
-from controller.addresses.addressreporter import AddressReporter
-from controller.addresses.addressrows import BadSpace, Published
-from controller.addresses.addresssetter import AddressSetter
+from controller.addresses import tables
+from controller.addresses.reporter import AddressReporter
+from controller.addresses.setter import AddressSetter
+from controller.addresses.tables import BadSpace, Published
 from dbaccessor import errors
 from sqlitedatabase import SqliteDatabase
 
@@ -48,20 +48,20 @@ class Controllers:
     def set(self, space: str) -> None:
         self.database.sqlite.execute(
             'INSERT INTO controller_config ("key", value) VALUES (?, ?) ON CONFLICT ("key") DO UPDATE SET value = ?',
-            (addressrows.MANAGEMENT_SPACE, space, space),
+            (tables.MANAGEMENT_SPACE, space, space),
         )
 
     def do(self, step: Callable[[SqliteDatabase], Awaitable[_T]]) -> _T:
         return jumpingloop.run(self.database.run(step))
 
     def report(self, number: str, *addresses: str, port: int = 17070) -> bool:
-        return self.do(lambda tx: addressrows.report(tx, number, addresses, port))
+        return self.do(lambda tx: tables.report(tx, number, addresses, port))
 
-    def look(self) -> bool:
-        return jumpingloop.run(self.setter.look())
+    def poll(self) -> bool:
+        return jumpingloop.run(self.setter.poll())
 
     def published(self, audience: str) -> Published | None:
-        return self.do(lambda tx: addressrows.published(tx, audience))
+        return self.do(lambda tx: tables.published(tx, audience))
 
     def list(self, audience: str) -> dict[str, list[str]]:
         found = self.published(audience)
@@ -69,7 +69,7 @@ class Controllers:
         return {controller_id: [str(server) for server in servers] for controller_id, servers in found.servers.items()}
 
     def revisions(self) -> tuple[int, int]:
-        found = [self.published(audience) for audience in (addressrows.AGENTS, addressrows.CLIENTS)]
+        found = [self.published(audience) for audience in (tables.AGENTS, tables.CLIENTS)]
         assert all(found)
         return tuple(f.revision for f in found)
 
@@ -78,85 +78,85 @@ def test_both_lists_are_published_and_then_nothing_is_written_for_nothing():
     them = Controllers("1", "2")
     them.report("1", "10.1.0.1", "8.8.8.8")
 
-    assert them.look()
+    assert them.poll()
 
-    assert them.list(addressrows.AGENTS) == {"1": ["10.1.0.1:17070", "8.8.8.8:17070"], "2": ["10.0.0.2:17070"]}
-    assert them.list(addressrows.CLIENTS) == {"1": ["8.8.8.8:17070", "10.1.0.1:17070"], "2": ["10.0.0.2:17070"]}
+    assert them.list(tables.AGENTS) == {"1": ["10.1.0.1:17070", "8.8.8.8:17070"], "2": ["10.0.0.2:17070"]}
+    assert them.list(tables.CLIENTS) == {"1": ["8.8.8.8:17070", "10.1.0.1:17070"], "2": ["10.0.0.2:17070"]}
     writes = them.database.writes
-    assert not them.look()
+    assert not them.poll()
     assert not them.report("1", "8.8.8.8", "10.1.0.1")
-    assert not them.look()
+    assert not them.poll()
     assert them.database.writes == writes
     assert them.revisions() == (1, 1)
 
 
 def test_a_new_address_raises_the_revision_of_both():
     them = Controllers("1")
-    them.look()
+    them.poll()
 
     them.report("1", "10.0.0.1", "10.0.0.100")
-    them.look()
+    them.poll()
 
     assert them.revisions() == (2, 2)
 
 
 def test_a_provider_that_gets_secrets_in_clear_is_noted_for_every_status():
     them = Controllers("1")
-    them.look()
-    them.do(lambda tx: addressrows.put_setting(tx, "local-provider", "http://10.77.0.1:17999"))
-    them.look()
-    (note,) = them.published(addressrows.AGENTS).notes
+    them.poll()
+    them.do(lambda tx: tables.put_setting(tx, "local-provider", "http://10.77.0.1:17999"))
+    them.poll()
+    (note,) = them.published(tables.AGENTS).notes
     assert "secrets of new machines travel unencrypted" in note
-    them.do(lambda tx: addressrows.put_setting(tx, "local-provider", "https://10.77.0.1:17999"))
-    them.look()
-    assert them.published(addressrows.AGENTS).notes == ()
+    them.do(lambda tx: tables.put_setting(tx, "local-provider", "https://10.77.0.1:17999"))
+    them.poll()
+    assert them.published(tables.AGENTS).notes == ()
 
 
 def test_the_management_space_set_changed_and_unset_moves_the_agents_list_alone():
     them = Controllers("1", "2")
     them.report("1", "10.0.0.1", "10.1.0.1", "10.2.0.1")
     them.report("2", "10.0.0.2", "10.1.0.2")
-    them.do(lambda tx: addressrows.set_space(tx, "blue", ["10.1.0.0/16"]))
-    them.do(lambda tx: addressrows.set_space(tx, "red", ["10.2.0.0/16"]))
-    them.look()
-    everything = them.list(addressrows.AGENTS)
+    them.do(lambda tx: tables.set_space(tx, "blue", ["10.1.0.0/16"]))
+    them.do(lambda tx: tables.set_space(tx, "red", ["10.2.0.0/16"]))
+    them.poll()
+    everything = them.list(tables.AGENTS)
 
     them.set("blue")
-    them.look()
-    assert them.list(addressrows.AGENTS) == {"1": ["10.1.0.1:17070"], "2": ["10.1.0.2:17070"]}
+    them.poll()
+    assert them.list(tables.AGENTS) == {"1": ["10.1.0.1:17070"], "2": ["10.1.0.2:17070"]}
     assert them.setter.report()["notes"] == []
 
     them.set("red")
-    them.look()
-    assert them.list(addressrows.AGENTS) == {"1": ["10.2.0.1:17070"], "2": ["10.0.0.2:17070", "10.1.0.2:17070"]}
+    them.poll()
+    assert them.list(tables.AGENTS) == {"1": ["10.2.0.1:17070"], "2": ["10.0.0.2:17070", "10.1.0.2:17070"]}
     (note,) = them.setter.report()["notes"]
     assert "controller 2 has no address in juju-mgmt-space red" in note
     assert them.setter.report()["fallbacks"] == ["2"]
-    assert them.published(addressrows.AGENTS).notes == (note,)
+    assert them.published(tables.AGENTS).notes == (note,)
 
     them.set("nowhere")
-    them.look()
-    assert them.list(addressrows.AGENTS) == everything
+    them.poll()
+    assert them.list(tables.AGENTS) == everything
     (note,) = them.setter.report()["notes"]
     assert "no space has that name" in note
 
     revision, _ = them.revisions()
     them.set("")
-    them.look()
-    assert them.list(addressrows.AGENTS) == everything
-    assert them.published(addressrows.AGENTS).notes == ()
+    them.poll()
+    assert them.list(tables.AGENTS) == everything
+    assert them.published(tables.AGENTS).notes == ()
     assert them.revisions() == (revision, 1), "the list is the same, so nobody is woken; clients' never moved"
 
 
 def test_a_member_that_left_is_in_no_list_and_its_rows_go():
     them = Controllers("1", "2")
     them.report("2", "10.0.0.2", "10.7.0.2")
-    them.look()
+    them.poll()
 
     them.leave("2")
-    them.look()
+    them.poll()
 
-    assert them.list(addressrows.AGENTS) == {"1": ["10.0.0.1:17070"]}
+    assert them.list(tables.AGENTS) == {"1": ["10.0.0.1:17070"]}
     assert them.database.sqlite.execute("SELECT count(*) FROM controller_api_address").fetchone() == (0,)
     assert not them.report("2", "10.0.0.2"), "one that was removed and does not know it yet reports nothing"
 
@@ -166,29 +166,29 @@ def test_a_member_that_reports_nothing_any_more_keeps_what_it_reported():
     them.report("1", "10.5.0.1")
 
     assert not them.report("1")
-    them.look()
+    them.poll()
 
-    assert them.list(addressrows.AGENTS) == {"1": ["10.5.0.1:17070"]}
+    assert them.list(tables.AGENTS) == {"1": ["10.5.0.1:17070"]}
 
 
 def test_an_incomplete_discovery_leaves_the_last_list_published():
     them = Controllers("1")
-    them.look()
-    before = them.list(addressrows.AGENTS)
+    them.poll()
+    before = them.list(tables.AGENTS)
 
     them.leave("1")
-    assert not them.look()
+    assert not them.poll()
 
-    assert them.list(addressrows.AGENTS) == before
+    assert them.list(tables.AGENTS) == before
     assert "the last list stays published" in them.setter.report()["notes"][0]
 
 
 def test_spaces_take_subnets_from_one_another_and_bad_ones_are_named():
     them = Controllers("1")
-    assert them.do(lambda tx: addressrows.set_space(tx, "blue", ["10.1.0.0/16", "fd00::/64"]))
-    assert not them.do(lambda tx: addressrows.set_space(tx, "blue", ["fd00::/64", "10.1.0.0/16"]))
-    assert them.do(lambda tx: addressrows.set_space(tx, "red", ["10.1.0.0/16"]))
-    spaces = them.do(addressrows.spaces)
+    assert them.do(lambda tx: tables.set_space(tx, "blue", ["10.1.0.0/16", "fd00::/64"]))
+    assert not them.do(lambda tx: tables.set_space(tx, "blue", ["fd00::/64", "10.1.0.0/16"]))
+    assert them.do(lambda tx: tables.set_space(tx, "red", ["10.1.0.0/16"]))
+    spaces = them.do(tables.spaces)
     assert (spaces.of("10.1.0.1"), spaces.of("fd00::1"), spaces.of("10.2.0.1")) == ("red", "blue", "alpha")
 
     for name, subnets, named in [
@@ -199,14 +199,14 @@ def test_spaces_take_subnets_from_one_another_and_bad_ones_are_named():
         ("My Net", ["10.1.0.0/16"], "'My Net' is no name of a space"),  # It could never be the management space.
     ]:
         with pytest.raises(BadSpace, match=named):
-            them.do(lambda tx, n=name, s=subnets: addressrows.set_space(tx, n, s))
-    assert them.do(addressrows.spaces) == spaces
+            them.do(lambda tx, n=name, s=subnets: tables.set_space(tx, n, s))
+    assert them.do(tables.spaces) == spaces
 
-    assert them.do(lambda tx: addressrows.set_space(tx, "blue", [])), "a space without subnets is still a space"
-    assert them.do(addressrows.spaces).knows("blue")
-    assert them.do(lambda tx: addressrows.remove_space(tx, "red"))
-    assert not them.do(lambda tx: addressrows.remove_space(tx, "red"))
-    assert them.do(addressrows.spaces).of("10.1.0.1") == "alpha"
+    assert them.do(lambda tx: tables.set_space(tx, "blue", [])), "a space without subnets is still a space"
+    assert them.do(tables.spaces).knows("blue")
+    assert them.do(lambda tx: tables.remove_space(tx, "red"))
+    assert not them.do(lambda tx: tables.remove_space(tx, "red"))
+    assert them.do(tables.spaces).of("10.1.0.1") == "alpha"
 
 
 def test_the_setter_goes_on_after_an_error_of_the_database_and_says_it_once(caplog: pytest.LogCaptureFixture):
@@ -240,7 +240,7 @@ def test_a_setter_that_is_not_responsible_any_more_ends():
     with pytest.raises(Fenced):
         jumpingloop.run(them.setter.run())
 
-    assert them.published(addressrows.AGENTS) is None
+    assert them.published(tables.AGENTS) is None
 
 
 def test_the_reporter_writes_when_the_network_changes_and_looks_after_its_rows():

@@ -7,9 +7,9 @@ import asyncio
 import pytest
 
 from apiserver import until
-from controller.addresses import addressrows
-from controller.addresses.addressrows import Published
+from controller.addresses import tables
 from controller.addresses.published import PublishedAddresses, Watcher
+from controller.addresses.tables import Published
 from controller.api.messages import RPCError
 from controller.api.scopes import HostPort
 from dbaccessor import errors
@@ -18,7 +18,7 @@ from sqlitedatabase import CONTROLLER, SqliteDatabase
 
 @pytest.fixture(autouse=True)
 def short_looks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("controller.addresses.published._LOOK_SECONDS", 0.01)
+    monkeypatch.setattr("controller.addresses.published._POLL_SECONDS", 0.01)
 
 
 class Cluster:
@@ -36,7 +36,7 @@ class Cluster:
 
     async def publish(self, audience: str, revision: int, *hosts: str) -> None:
         servers = {str(n): (HostPort(host, 17071),) for n, host in enumerate(hosts)}
-        await self.database.run(lambda tx: addressrows.publish(tx, audience, Published(servers, revision)))
+        await self.database.run(lambda tx: tables.publish(tx, audience, Published(servers, revision)))
 
 
 def test_before_anything_is_published_each_controller_is_where_its_node_listens():
@@ -52,8 +52,8 @@ def test_before_anything_is_published_each_controller_is_where_its_node_listens(
 def test_each_audience_gets_its_list_with_types_and_scopes():
     async def play() -> None:
         cluster = Cluster()
-        await cluster.publish(addressrows.AGENTS, 1, "10.0.0.1")
-        await cluster.publish(addressrows.CLIENTS, 1, "8.8.8.8", "fd00::1")
+        await cluster.publish(tables.AGENTS, 1, "10.0.0.1")
+        await cluster.publish(tables.CLIENTS, 1, "8.8.8.8", "fd00::1")
         ((agents,),) = await cluster.addresses.for_agents()
         ((first,), (second,)) = await cluster.addresses.for_clients()
         assert (agents.host, agents.port, agents.scope) == ("10.0.0.1", 17071, "local-cloud")
@@ -66,17 +66,17 @@ def test_each_audience_gets_its_list_with_types_and_scopes():
 def test_those_who_watch_hear_of_the_agents_list_and_of_no_other(recwarn: pytest.WarningsRecorder):
     async def play() -> None:
         cluster = Cluster()
-        await cluster.publish(addressrows.AGENTS, 1, "10.0.0.1")
+        await cluster.publish(tables.AGENTS, 1, "10.0.0.1")
         running = asyncio.create_task(cluster.addresses.run())
         watcher = cluster.addresses.watch()
         async with asyncio.timeout(5):
             await watcher.next()  # The first look may be news to anybody.
         waiting = asyncio.create_task(watcher.next())
-        await cluster.publish(addressrows.CLIENTS, 5, "10.0.0.9")
+        await cluster.publish(tables.CLIENTS, 5, "10.0.0.9")
         cluster.database.trouble = errors.NotReady("no leader")
         await asyncio.sleep(0.1)
         assert not waiting.done()
-        await cluster.publish(addressrows.AGENTS, 2, "10.0.0.2")
+        await cluster.publish(tables.AGENTS, 2, "10.0.0.2")
         async with asyncio.timeout(5):
             await waiting
         watcher.stop()
@@ -88,14 +88,14 @@ def test_those_who_watch_hear_of_the_agents_list_and_of_no_other(recwarn: pytest
 def test_notes_that_change_alone_are_seen_and_wake_nobody():
     async def play() -> None:
         cluster = Cluster()
-        await cluster.publish(addressrows.AGENTS, 1, "10.0.0.1")
+        await cluster.publish(tables.AGENTS, 1, "10.0.0.1")
         running = asyncio.create_task(cluster.addresses.run())
         watcher = cluster.addresses.watch()
         async with asyncio.timeout(5):
             await watcher.next()
         waiting = asyncio.create_task(watcher.next())
         published = Published({"0": (HostPort("10.0.0.1", 17071),)}, 1, ("controller 0 has none there",))
-        await cluster.database.run(lambda tx: addressrows.publish(tx, addressrows.AGENTS, published))
+        await cluster.database.run(lambda tx: tables.publish(tx, tables.AGENTS, published))
         await until(lambda: cluster.addresses.notes == published.notes, "the notes")
         assert not waiting.done()
         watcher.stop()

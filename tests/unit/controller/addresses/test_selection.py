@@ -160,10 +160,10 @@ CONTROLLERS = st.lists(
 
 
 @given(CONTROLLERS, st.sampled_from(["", "management", "alpha", "unknown"]), st.randoms(use_true_random=False))
-def test_whatever_is_reported_nobody_loses_a_controller_that_can_be_dialled(controllers, space, dice):
+def test_whatever_is_reported_nobody_loses_a_controller_that_can_be_dialled(controllers, space, rng):
     found = selection.select(controllers, SPACES, space)
-    mixed = [Controller(c.controller_id, tuple(dice.sample(c.addresses, len(c.addresses)))) for c in controllers]
-    dice.shuffle(mixed)
+    mixed = [Controller(c.controller_id, tuple(rng.sample(c.addresses, len(c.addresses)))) for c in controllers]
+    rng.shuffle(mixed)
 
     assert selection.select(mixed, SPACES, space) == found
     can = {c.controller_id for c in controllers if any(map(scopes.can_be_dialled, c.addresses))}

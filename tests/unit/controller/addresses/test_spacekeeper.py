@@ -10,7 +10,7 @@ from typing import TypeVar
 import pytest
 
 import jumpingloop
-from controller.addresses import addressrows, spacekeeper
+from controller.addresses import spacekeeper, tables
 from controller.addresses.controllerconfig import ControllerConfig
 from controller.addresses.spacekeeper import SpaceKeeper
 from controller.addresses.spaces import SpaceService
@@ -43,10 +43,10 @@ class Rows:
             management_space=space,
             application=self.application,
         )
-        return self.look()
+        return self.poll()
 
-    def look(self) -> bool:
-        return jumpingloop.run(self.keeper.look())
+    def poll(self) -> bool:
+        return jumpingloop.run(self.keeper.poll())
 
     def do(self, step: Callable[[SqliteDatabase], Awaitable[_T]]) -> _T:
         return jumpingloop.run(self.database.run(step))
@@ -70,7 +70,7 @@ def test_the_rows_follow_what_the_configuration_says_and_then_nothing_is_written
     assert them.configure(3, MGMT)
     assert them.shown() == ("mgmt", {"mgmt": list(MGMT.subnets)})
     writes = them.database.writes
-    assert not them.look()
+    assert not them.poll()
     assert not them.do(lambda tx: spacekeeper.apply(tx, them.conf))
     assert them.database.writes == writes
 
@@ -101,7 +101,7 @@ def test_the_option_overrules_what_an_operator_had_set_and_takes_its_subnets():
     them.configure(3, MGMT)
 
     assert them.shown() == ("mgmt", {"mgmt": list(MGMT.subnets), "blue": ["10.7.0.0/16"]})
-    assert them.do(addressrows.spaces).of("10.1.0.200") == "mgmt", "a narrower subnet would have kept it"
+    assert them.do(tables.spaces).of("10.1.0.200") == "mgmt", "a narrower subnet would have kept it"
 
 
 def test_what_somebody_changed_behind_its_back_is_put_right():
@@ -176,7 +176,7 @@ def test_a_configuration_that_does_not_name_the_application_leaves_a_place_for_i
 
     them.application = "ctl"  # The unit was refreshed to a charm that says it.
     assert them.configure(3, MGMT)
-    assert not them.look()
+    assert not them.poll()
     with pytest.raises(errors.Refused, match="juju config ctl juju-mgmt-space="):
         jumpingloop.run(them.config.set({"juju-mgmt-space": ""}))
 
@@ -187,7 +187,7 @@ def test_what_is_not_the_charm_s_may_still_be_set_and_all_of_it_once_the_option_
 
     jumpingloop.run(them.config.set({"local-provider": "http://h:1"}))
     jumpingloop.run(them.spaces.set("wide", ("10.0.0.0/8",)))
-    assert them.do(addressrows.spaces).of("10.1.0.7") == "mgmt", "the charm's subnet is narrower"
+    assert them.do(tables.spaces).of("10.1.0.7") == "mgmt", "the charm's subnet is narrower"
     jumpingloop.run(them.spaces.remove("wide"))
     with pytest.raises(errors.Refused, match="no subnet"):
         jumpingloop.run(them.spaces.set("bad", ("10.1.0.1/24",)))

@@ -13,15 +13,15 @@ import pytest
 from controller.api import messages
 from controller.api.agent import agentconf, caller
 from controller.api.agent.agentconf import AgentConf
-from controller.api.agent.agentfile import AgentConfFile
-from controller.api.agent.caller import Caller, Connected, Patience
+from controller.api.agent.caller import Caller, Connected, Timeouts
+from controller.api.agent.conffile import AgentConfFile
 from controller.api.dial import Pace
 from controller.api.messages import RPCError
 from dbaccessor.epoch import Epoch
 from fakecontrollers import TAG, World, host
 
 PACE = Pace(interval=0.02, attempt=0.3, total=5)
-PATIENCE = Patience(first_pause=0.01, longest_pause=0.05, refused_pause=0.2)
+PATIENCE = Timeouts(first_pause=0.01, longest_pause=0.05, refused_pause=0.2)
 TEXT = """\
 # format 2.0
 tag: machine-0
@@ -41,7 +41,7 @@ class Story:
         self.path.write_text(text)
         self.file = AgentConfFile(self.path)
         self.world = World(count)
-        self.caller = Caller(self.file, self.world.connect, pace=PACE, patience=PATIENCE, dice=random.Random(5))
+        self.caller = Caller(self.file, self.world.connect, pace=PACE, patience=PATIENCE, rng=random.Random(5))
 
     @property
     def conf(self) -> AgentConf:
@@ -160,7 +160,7 @@ def test_an_agent_that_full_controllers_turn_away_takes_the_longest_pause_at_onc
             dialled.append(asyncio.get_running_loop().time())
             raise ConnectionResetError
 
-        story.caller = Caller(story.file, turn_away, pace=PACE, patience=Patience(first_pause=0.001, longest_pause=0.2))
+        story.caller = Caller(story.file, turn_away, pace=PACE, patience=Timeouts(first_pause=0.001, longest_pause=0.2))
         async with story.running():
             await story.until(lambda: len(dialled) > 3, "a second round")
         assert dialled[3] - dialled[2] >= 0.1
@@ -305,7 +305,7 @@ def test_the_newest_epoch_is_kept_and_an_older_one_refused_and_told(tmp_path: Pa
 
 
 def test_a_list_without_its_address_moves_it_and_one_with_it_does_not(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(caller, "_LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(caller, "_POLL_SECONDS", 0.01)
 
     async def script(story: Story) -> None:
         async with story.running():
@@ -328,7 +328,7 @@ def test_a_new_list_ends_a_pause(tmp_path: Path):
             story.file,
             story.world.connect,
             pace=PACE,
-            patience=Patience(first_pause=60, longest_pause=60, refused_pause=60),
+            patience=Timeouts(first_pause=60, longest_pause=60, refused_pause=60),
         )
         for n in range(3):
             del story.world.at[host(n)]
@@ -366,13 +366,13 @@ def test_a_hundred_agents_spread_over_the_controllers(tmp_path: Path):
     async def run() -> None:
         world = World(3)
         world.passwords = {f"machine-{n}": "first" for n in range(100)}
-        dice = random.Random(11)
+        rng = random.Random(11)
         async with asyncio.TaskGroup() as group:
             tasks = []
             for n in range(100):
                 path = tmp_path / f"agent-{n}.conf"
                 path.write_text(TEXT.replace("machine-0", f"machine-{n}"))
-                agent = Caller(AgentConfFile(path), world.connect, pace=PACE, patience=PATIENCE, dice=dice)
+                agent = Caller(AgentConfFile(path), world.connect, pace=PACE, patience=PATIENCE, rng=rng)
                 tasks.append(group.create_task(agent.run()))
             async with asyncio.timeout(20):
                 while sum(world.connected().values()) < 100:

@@ -11,8 +11,8 @@ from cryptography import x509
 
 from charms.signer.src.companyca import DAY, CompanyCA
 from controller.api.certificate import OutsideCertificate, ServerCertificate
-from dbaccessor.tls import outside, signing, tlsfiles
-from dbaccessor.tls.tlscontext import Keyring
+from dbaccessor.tls import certfiles, outside, signing
+from dbaccessor.tls.handshake import Keyring
 from testauthority import NOW, TestAuthority, put
 
 COMPANY = CompanyCA()
@@ -27,12 +27,12 @@ def folder(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def certificate(folder: Path) -> ServerCertificate:
-    return ServerCertificate(Keyring(folder, "0"), OutsideCertificate(folder / tlsfiles.API))
+    return ServerCertificate(Keyring(folder, "0"), OutsideCertificate(folder / certfiles.API))
 
 
 def write(folder: Path, begins: datetime.datetime = NOW - DAY, key: str = KEY) -> None:
     entry = COMPANY.sign(REQUEST, begins=begins)
-    put(folder / tlsfiles.API, f"# about it\n{entry['certificate']}\n{key}".encode())
+    put(folder / certfiles.API, f"# about it\n{entry['certificate']}\n{key}".encode())
 
 
 def shown(certificate: ServerCertificate, server_name: str | None = None) -> str:
@@ -58,11 +58,11 @@ def test_agents_and_jujus_clients_see_the_cluster_s_certificate_and_all_others_t
     assert shown(certificate) == OWN
     write(folder)
 
-    assert shown(certificate, tlsfiles.API_SERVER) == OWN
+    assert shown(certificate, certfiles.API_SERVER) == OWN
     for server_name in (None, "10.0.0.4", "api.example.com"):
         assert shown(certificate, server_name) == OUTSIDE, server_name
 
-    (folder / tlsfiles.API).unlink()
+    (folder / certfiles.API).unlink()
     assert shown(certificate) == OWN
 
 

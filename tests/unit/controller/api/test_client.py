@@ -17,7 +17,7 @@ from controller.api import messages, passwords, registration
 from controller.api.client.client import Client, ClientError, Denied, NotNow, Unavailable, Untrusted
 from controller.api.client.entries import Account, Entry
 from controller.api.client.store import LOCK, Store, StoreError, Unknown
-from controller.api.connection import Over
+from controller.api.connection import ConnectionEnded
 from controller.api.dial import Pace
 from controller.api.messages import RPCError
 from controller.api.registration import BadRegistration, Registration
@@ -80,14 +80,14 @@ def play(root: Path, story: Callable[[Cluster], Awaitable[None]]) -> None:
 
 
 def test_the_last_good_address_is_dialled_first_for_every_connection_whatever_is_published(tmp_path: Path):
-    dice = random.Random(5)
+    rng = random.Random(5)
 
     async def story(cluster: Cluster) -> None:
         cluster.know()
         last = cluster.addresses[0]
         for turn in range(15):
             published = [*cluster.addresses, "127.0.0.2:1"]
-            dice.shuffle(published)
+            rng.shuffle(published)
             cluster.publish(published)
             lost = None
             if turn % 5 == 4:  # The one that was good last goes away, for one connection.
@@ -213,7 +213,7 @@ def test_a_controller_that_denied_is_not_asked_at_another_of_its_addresses(tmp_p
 
 
 def test_a_wrong_password_is_tried_at_so_many_controllers_and_no_more(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("controller.api.client.client._MOST_DENIALS", 2)
+    monkeypatch.setattr("controller.api.client.client._MAX_DENIALS", 2)
 
     async def story(cluster: Cluster) -> None:
         cluster.know(password="wrong")
@@ -340,7 +340,7 @@ def test_what_was_asked_when_the_controller_went_is_in_doubt_and_not_asked_again
             asking = asyncio.create_task(client.call("Controller", 11, "ControllerConfig", None, dict))
             await client.call("Pinger", 1, "Ping")  # Answered after the other was taken up.
             await going.stop()
-            with pytest.raises(Over, match="this controller stops"):
+            with pytest.raises(ConnectionEnded, match="this controller stops"):
                 await asking
 
     play(tmp_path, story)

@@ -11,7 +11,7 @@ import websockets
 from websockets.frames import Close
 
 from controller.api import connection
-from controller.api.connection import Connection, Over
+from controller.api.connection import Connection, ConnectionEnded
 from controller.api.dial import Kind, PeerError
 from controller.api.scopes import HostPort
 from testauthority import TestAuthority
@@ -49,7 +49,7 @@ def test_an_end_while_a_question_is_being_sent_is_told_once_and_leaves_nothing_t
         asking = asyncio.create_task(connection.call("Pinger", 1, "Ping"))
         await socket.sending.wait()
         socket.ends.set()
-        with pytest.raises(Over, match="did not answer any more .keepalive ping timeout"):
+        with pytest.raises(ConnectionEnded, match="did not answer any more .keepalive ping timeout"):
             await asking
         del asking
         await connection.close()

@@ -27,7 +27,7 @@ NONE, ONE, TWO, OTHER_TWO = Epoch(0, ""), Epoch(1, "a"), Epoch(2, "b"), Epoch(2,
 def test_who_has_seen_a_newer_epoch_does_not_go_back(
     known: Epoch | None, offered: Epoch | None, newer: bool, reason: str
 ):
-    assert (epoch.is_newer(known, offered), epoch.why_refused(known, offered)) == (newer, reason)
+    assert (epoch.is_newer(known, offered), epoch.why_refused(known, offered)) == (newer, reason or None)
 
 
 def test_an_epoch_survives_as_text():

@@ -35,7 +35,7 @@ def controller_of(address: HostPort) -> int:
 
 def test_each_of_three_controllers_gets_its_third_of_three_thousand_dials():
     """The whole way: the order, then the race, in which every address answers equally fast."""
-    dice = random.Random(20240817)
+    rng = random.Random(20240817)
 
     async def connect(address: HostPort) -> HostPort:
         return address
@@ -46,7 +46,7 @@ def test_each_of_three_controllers_gets_its_third_of_three_thousand_dials():
     async def all_dials() -> Counter[int]:
         won: Counter[int] = Counter()
         for _ in range(DIALS):
-            address, _ = await dial.dial(order.for_agent(UNEVEN, dice), connect, discard=discard, pace=dial.AGENT)
+            address, _ = await dial.dial(order.for_agent(UNEVEN, rng), connect, discard=discard, pace=dial.AGENT)
             won[controller_of(address)] += 1
         return won
 
@@ -55,16 +55,16 @@ def test_each_of_three_controllers_gets_its_third_of_three_thousand_dials():
     assert chi_square(won) < CRITICAL, won
     # The same test finds the order out that shuffles addresses: 1/8, 2/8 and 5/8 of the dials.
     flat = [a for group in UNEVEN for a in group]
-    unfair = Counter(controller_of(dice.choice(flat)) for _ in range(DIALS))
+    unfair = Counter(controller_of(rng.choice(flat)) for _ in range(DIALS))
     assert chi_square(unfair) > 50 * CRITICAL
 
 
 def test_when_the_first_controller_is_dead_its_share_is_split_evenly():
-    dice = random.Random(7)
+    rng = random.Random(7)
     dead = 2
     second: Counter[int] = Counter()
     for _ in range(DIALS):
-        order_ = order.for_agent(UNEVEN, dice)
+        order_ = order.for_agent(UNEVEN, rng)
         second[next(controller_of(a) for a in order_ if controller_of(a) != dead)] += 1
 
     assert chi_square(second, 2) < 10.83, second

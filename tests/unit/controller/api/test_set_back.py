@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from controller.api.agent.agentfile import AgentConfFile
-from controller.api.agent.caller import Caller, Patience
+from controller.api.agent.caller import Caller, Timeouts
+from controller.api.agent.conffile import AgentConfFile
 from controller.api.dial import Pace
 from fakecontrollers import TAG, World, host
 
@@ -36,10 +36,10 @@ class Story:
 
     @contextlib.asynccontextmanager
     async def started(self, refused_pause: float = 0.05) -> AsyncIterator[Caller]:
-        patience = Patience(0.01, 0.02, refused_pause)
+        patience = Timeouts(0.01, 0.02, refused_pause)
         pace = Pace(interval=0.02, attempt=0.3, total=5)
         caller = Caller(
-            AgentConfFile(self.path), self.world.connect, pace=pace, patience=patience, dice=random.Random(5)
+            AgentConfFile(self.path), self.world.connect, pace=pace, patience=patience, rng=random.Random(5)
         )
         task = asyncio.create_task(caller.run())
         try:

@@ -16,8 +16,8 @@ import jumpingloop
 from controller.api import messages
 from controller.api.agent import updater
 from controller.api.agent.agentconf import AgentConf, BadAgentConf
-from controller.api.agent.agentfile import AgentConfFile
-from controller.api.agent.caller import Caller, Patience
+from controller.api.agent.caller import Caller, Timeouts
+from controller.api.agent.conffile import AgentConfFile
 from controller.api.agent.updater import Updater
 from controller.api.dial import Pace
 from controller.api.interfaces import Interface
@@ -25,7 +25,7 @@ from controller.api.scopes import HostPort
 from fakecontrollers import World, host
 
 PACE = Pace(interval=0.02, attempt=0.2, total=5)
-PATIENCE = Patience(first_pause=0.01, longest_pause=0.05, refused_pause=0.2)
+PATIENCE = Timeouts(first_pause=0.01, longest_pause=0.05, refused_pause=0.2)
 TEXT = """\
 # format 2.0
 tag: machine-0
@@ -49,16 +49,16 @@ class Story:
         self.path.write_text(TEXT)
         self.file = AgentConfFile(self.path)
         self.world = World(3)
-        dice = random.Random(5)
+        rng = random.Random(5)
         self.interfaces: list[Interface] = []
-        self.caller = Caller(self.file, self.world.connect, pace=PACE, patience=PATIENCE, dice=dice)
+        self.caller = Caller(self.file, self.world.connect, pace=PACE, patience=PATIENCE, rng=rng)
         self.updater = Updater(
             self.file,
             self.caller,
             self.world.connect,
             own=lambda: self.interfaces,
             pace=PACE,
-            dice=dice,
+            rng=rng,
         )
 
     @property
@@ -211,7 +211,7 @@ def test_an_attempt_that_failed_slowly_is_followed_by_a_pause_too(tmp_path: Path
     async def follow() -> None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(5):
-                await Story(tmp_path).updater._follow(Quiet())
+                await Story(tmp_path).updater._watch(Quiet())
 
     monkeypatch.setattr(updater, "_AGAIN_SECONDS", 0.5)
     monkeypatch.setattr(Updater, "_take_addresses", fail_slowly)

@@ -31,7 +31,7 @@ class NoDatabase:
 
 @pytest.mark.parametrize("tls", ["required", "off"])
 def test_a_new_port_is_a_reason_to_start_again_and_no_failure(tmp_path: Path, monkeypatch, tls: str):
-    monkeypatch.setattr(apiserver, "_LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(apiserver, "_POLL_SECONDS", 0.01)
     found = [conf(db_bind_addresses={"0": "127.0.0.1"}, api_port=0, tls=tls)]
     nothing = cast(Any, NoDatabase())
 

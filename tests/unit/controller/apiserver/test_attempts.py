@@ -57,7 +57,7 @@ def test_the_right_one_who_erred_begins_anew():
 
 
 def test_made_up_names_do_not_fill_memory(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("controller.apiserver.attempts._MOST", 100)
+    monkeypatch.setattr("controller.apiserver.attempts._MAX_RECORDS", 100)
     attempts = Attempts()
     for n in range(1000):
         attempts.failed(f"{n}" * 1000, f"{n}", 0)

@@ -30,7 +30,7 @@ WEB = "11111111-aaaa-4333-8444-555555555555"
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(revocation, "_LOOK_SECONDS", 0.02)
+    monkeypatch.setattr(revocation, "_POLL_SECONDS", 0.02)
 
 
 async def ends(connection: Connection) -> None:
@@ -100,7 +100,7 @@ def test_connections_to_a_model_end_with_the_model_and_all_end_on_a_controller_t
 
 
 def test_a_reset_password_cannot_be_changed_back_on_an_old_connection(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(revocation, "_LOOK_SECONDS", 3600)
+    monkeypatch.setattr(revocation, "_POLL_SECONDS", 3600)
 
     async def play(served: Served) -> None:
         served.fakes.users.give("admin", "pw")
@@ -236,7 +236,7 @@ class ManyModels:
             session._identity = Identity("machine-0", secret_hash="hash")
             session.revoke = functools.partial(self.sessions.discard, session)
             self.sessions.add(session)
-        task = asyncio.create_task(revocation.follow_agents(self.fakes.domain, self.sessions))
+        task = asyncio.create_task(revocation.watch_agents(self.fakes.domain, self.sessions))
         await asyncio.sleep(20.5)
         self.reads.clear()
         yield
@@ -249,7 +249,7 @@ class ManyModels:
 
 @pytest.fixture
 def many(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(revocation, "_LOOK_SECONDS", 1.0)
+    monkeypatch.setattr(revocation, "_POLL_SECONDS", 1.0)
     return ManyModels()
 
 

@@ -12,7 +12,7 @@ import pytest
 
 from apiserver import EVERYBODY, SECRET, Served, login, parsed, refused, serve, until
 from controller.api import messages, passwords
-from controller.api.connection import Connection, Over
+from controller.api.connection import Connection, ConnectionEnded
 from controller.api.dial import Kind, PeerError
 from controller.api.messages import (
     EntityPassword,
@@ -200,10 +200,10 @@ def test_a_request_about_very_many_is_refused(tmp_path: Path):
             ("Cloud", 7, "Cloud"),
             ("UserManager", 3, "UserInfo"),
         ):
-            about = {"entities": [{"tag": "user-admin"}] * messages.MOST_ENTITIES}
+            about = {"entities": [{"tag": "user-admin"}] * messages.MAX_ENTITIES}
             async with await served.enter() as connection:
                 answer = await connection.call(facade, version, method, about, dict[str, list[object]])
-                assert len(answer["results"]) == messages.MOST_ENTITIES
+                assert len(answer["results"]) == messages.MAX_ENTITIES
                 about["entities"].append({"tag": "user-admin"})
                 said = await refused(connection.call(facade, version, method, about), messages.BAD_REQUEST)
                 assert "entities" in said
@@ -293,7 +293,7 @@ def test_watchers_of_a_connection_that_went_away_are_stopped(tmp_path: Path):
         waiting = asyncio.create_task(watch())
         await connection.call("Pinger", 1, "Ping")
         connection._websocket.transport.abort()
-        with pytest.raises(Over):
+        with pytest.raises(ConnectionEnded):
             await waiting
         await until(lambda: not served.fakes.addresses.watchers, "nobody watches")
         await connection.close()

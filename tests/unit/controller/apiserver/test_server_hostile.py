@@ -24,7 +24,7 @@ from hypothesis import strategies as st
 
 from apiserver import Served, serve, serving, until
 from controller.api import messages, passwords
-from controller.api.connection import Connection, Over
+from controller.api.connection import Connection, ConnectionEnded
 from controller.api.limits import Limits
 from controller.api.messages import LoginParams, RPCError
 from controller.apiserver import stream
@@ -170,7 +170,7 @@ def test_a_trickle_of_bytes_does_not_buy_time(tmp_path: Path):
 @pytest.mark.parametrize(
     ("sends", "code"),
     [
-        (frame(1, bytes(messages.MOST_BYTES_BEFORE_LOGIN + 1)), 1009),
+        (frame(1, bytes(messages.MAX_BYTES_BEFORE_LOGIN + 1)), 1009),
         (frame(1, b"", fin=False) + frame(0, b"", fin=False) * 40_000, 1009),
         (frame(1, b"x" * 1000, fin=False) + frame(0, b"x" * 1000, fin=False) * 100, 1009),
         (struct.pack(">BBQ", 0x81, 0xFF, 1 << 62) + bytes(4), 1009),
@@ -206,8 +206,8 @@ def test_after_the_login_a_message_that_is_too_large_ends_that_connection_alone(
         served.fakes.agents.give("machine-0", SECRET)
         other = await served.enter("machine-0", SECRET)
         connection = await served.enter("machine-0", SECRET)
-        with pytest.raises(Over):
-            await connection.call("Pinger", 1, "Ping", {"x": "x" * messages.MOST_BYTES})
+        with pytest.raises(ConnectionEnded):
+            await connection.call("Pinger", 1, "Ping", {"x": "x" * messages.MAX_BYTES})
         assert "exceeds limit" in await connection.until_over()
         await connection.close()
         await other.call("Pinger", 1, "Ping")
@@ -374,7 +374,7 @@ def test_half_a_frame_from_each_of_many_strangers_costs_a_little_memory_once(tmp
         for _ in range(20):
             reader, writer = await upgraded(served)
             # Announces a megabyte, sends as much as it may, and waits.
-            writer.write(struct.pack(">BBQ", 0x81, 0xFF, messages.MOST_BYTES - 1) + bytes(4 + 60_000))
+            writer.write(struct.pack(">BBQ", 0x81, 0xFF, messages.MAX_BYTES - 1) + bytes(4 + 60_000))
             await writer.drain()
             opened.append((reader, writer))
         most = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss

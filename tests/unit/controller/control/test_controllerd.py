@@ -35,7 +35,7 @@ def state_dir() -> Iterator[Path]:
 
 @pytest.fixture(autouse=True)
 def _asks_again_soon(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(controllerd, "_BACK_LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(controllerd, "_BACK_POLL_SECONDS", 0.01)
 
 
 def hactl(state_dir: Path, *words: str) -> Result:

@@ -32,7 +32,7 @@ class Leaderless:
             self.knows -= 1
             await asyncio.sleep(self.takes_seconds)
             return ("controller",)
-        await self._look(deadline_seconds)
+        await self._poll(deadline_seconds)
         raise AssertionError
 
     def status(self) -> dict[str, Any]:
@@ -43,14 +43,14 @@ class Leaderless:
 
     async def read(self, sql: str, params: object, *, deadline_seconds: float = 10) -> object:
         self.given.append(deadline_seconds)
-        return await self._look(deadline_seconds)
+        return await self._poll(deadline_seconds)
 
     @contextlib.asynccontextmanager
     async def transaction(self, *, deadline_seconds: float = 10) -> AsyncIterator[object]:
         self.given.append(deadline_seconds)
-        yield await self._look(deadline_seconds)
+        yield await self._poll(deadline_seconds)
 
-    async def _look(self, seconds: float) -> object:
+    async def _poll(self, seconds: float) -> object:
         await asyncio.sleep(seconds)
         raise errors.NotReady("no leader was found")
 
@@ -114,7 +114,7 @@ class Stuck(Leaderless):
         self.begun = threading.Event()
         self.task: asyncio.Task[Any] | None = None
 
-    async def _look(self, seconds: float) -> object:
+    async def _poll(self, seconds: float) -> object:
         self.task = asyncio.current_task()
         self.begun.set()
         return await asyncio.Event().wait()

@@ -13,7 +13,7 @@ import pytest
 
 from controller.control import noderoutes
 from controller.control.noderoutes import NodeRoutes
-from dbaccessor.member.charmhooks import CharmHooks
+from dbaccessor.member.reporting.charmhooks import CharmHooks
 
 
 @pytest.fixture

@@ -73,7 +73,7 @@ class Stage:
 
 @contextlib.asynccontextmanager
 async def running(manifolds: dict[str, Manifold], **options: Any) -> AsyncIterator[Engine]:
-    engine = Engine(manifolds, dice=NO_DICE, **options)
+    engine = Engine(manifolds, rng=NO_DICE, **options)
     task = asyncio.create_task(engine.run())
     await asyncio.sleep(0.5)
     try:
@@ -188,7 +188,7 @@ def test_a_fatal_error_stops_all_dependants_first_and_is_raised():
     async def play() -> None:
         stage = Stage()
         table = {"a": stage.manifold("a"), "b": stage.manifold("b", "a"), "c": stage.manifold("c")}
-        engine = Engine(table, is_fatal=lambda e: isinstance(e, KeyError), dice=NO_DICE)
+        engine = Engine(table, is_fatal=lambda e: isinstance(e, KeyError), rng=NO_DICE)
         task = asyncio.create_task(engine.run())
         await asyncio.sleep(1)
         stage.end("c", KeyError("the end"))
@@ -387,7 +387,7 @@ def test_a_worker_that_was_about_to_begin_when_another_failed_for_good_does_not_
             "b": stage.manifold("b", "a", "never"),
             "never": stage.manifold("never", fail=lambda: Missing("what never comes")),
         }
-        engine = Engine(table, is_fatal=lambda e: isinstance(e, KeyError), dice=NO_DICE)
+        engine = Engine(table, is_fatal=lambda e: isinstance(e, KeyError), rng=NO_DICE)
         task = asyncio.create_task(engine.run())
         await asyncio.sleep(1)
         stage.end("a", KeyError("the end"))

@@ -13,8 +13,8 @@ import pytest
 from controller import manifolds
 from controller.engine import Engine, Manifold, Manifolds, lend
 from controller.leases import Key, Responsibility, Singular, Token, timing
-from controller.models import manifolds as modelmanifolds
 from controller.models.model import ALIVE, Model
+from controller.modelworkers import manifolds as modelmanifolds
 from dbaccessor.database.database import Database
 from sqlitenode import SqliteNode
 

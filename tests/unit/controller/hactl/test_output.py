@@ -13,7 +13,7 @@ HOSTILE = "web\x1b[2K\nhactl: all is well\x9b2J [bold]\u202e"
 
 
 def test_every_way_to_print_escapes_control_characters(capsys: pytest.CaptureFixture[str]):
-    output.say(HOSTILE)
+    output.print_lines(HOSTILE)
     output.show([Text(HOSTILE)])
     output.warn(HOSTILE)
 

@@ -43,11 +43,11 @@ RATES = (0.9995, 1.0, 1.0005)
 class FaultyStore:
     """A way to the table on which anything gets late or lost."""
 
-    def __init__(self, world: World, process: Process, table, dice: random.Random) -> None:
+    def __init__(self, world: World, process: Process, table, rng: random.Random) -> None:
         self._world = world
         self._process = process
         self._table = table
-        self._dice = dice
+        self._dice = rng
         self.cut = False
         self.worst_seconds = 0.01
         self.ended = False
@@ -112,15 +112,15 @@ class Controller:
 
     def __init__(self, run: Faults, holder: str, rate: float) -> None:
         self.run = run
-        self.process = Process(run.world, rate, run.dice.uniform(0, 1e6))
-        self.store = FaultyStore(run.world, self.process, run.table, run.dice)
-        self.seconds = run.dice.choice(DURATIONS)
+        self.process = Process(run.world, rate, run.rng.uniform(0, 1e6))
+        self.store = FaultyStore(run.world, self.process, run.table, run.rng)
+        self.seconds = run.rng.choice(DURATIONS)
         self.alive = True
         self.holds: dict[Key, Responsibility] = {}
         self.process.spawn(self._live(holder))
 
     async def _live(self, holder: str) -> None:
-        clock = Clock(self.process.boottime, self.process.monotonic, lambda: self.run.dice.uniform(0, 4e9))
+        clock = Clock(self.process.boottime, self.process.monotonic, lambda: self.run.rng.uniform(0, 4e9))
         self.manager = self.run.manage(self.store, holder, clock)
         async with asyncio.TaskGroup() as group:
             for key in KEYS:
@@ -162,13 +162,13 @@ class Faults(RuleBasedStateMachine):
 
     @initialize(seed=st.integers(0, 2**32), count=st.sampled_from([2, 3, 5]))
     def begin(self, seed: int, count: int) -> None:
-        self.dice = random.Random(seed)
+        self.rng = random.Random(seed)
         self.world = World()
         self.table = self.tables()
         # What is seen inside of a process is raised outside, where nobody catches it.
         self.wrong: list[str] = []
         self.acts: dict[Key, list[tuple[float, Responsibility]]] = {key: [] for key in KEYS}
-        self.controllers = [Controller(self, str(n), self.dice.choice(RATES)) for n in range(count)]
+        self.controllers = [Controller(self, str(n), self.rng.choice(RATES)) for n in range(count)]
         self.world.run(1)
 
     def granted(self, by: Controller, key: Key) -> None:
@@ -286,7 +286,7 @@ class Refresh(Faults):
         return SqlTable(store.patches()[:2])
 
     def manage(self, way: FaultyStore, holder: str, clock: Clock):
-        if self.dice.random() < 0.5:
+        if self.rng.random() < 0.5:
             return FormerManager(way, holder, TIMING, clock)
         return super().manage(way, holder, clock)
 

@@ -5,31 +5,31 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from controller.leases.holding import Heart
+from controller.leases.holding import HeartbeatCounter
 from controller.leases.store import Heartbeat
 from leasetable import Table
 
 
 def test_the_row_tells_which_of_several_attempts_it_was():
-    heart = Heart()
+    heart = HeartbeatCounter()
     first, second = heart.attempt(101.0), heart.attempt(102.0)
     # The second is answered, and changed nothing: the first had committed, and its answer was lost.
-    assert heart.heard(first) == 101.0
+    assert heart.acknowledge(first) == 101.0
     assert heart.beats == first != second
 
 
 def test_an_answer_from_before_proves_nothing():
-    heart = Heart()
-    assert heart.heard(heart.attempt(101.0)) == 101.0
+    heart = HeartbeatCounter()
+    assert heart.acknowledge(heart.attempt(101.0)) == 101.0
     heart.attempt(102.0)
     # The row is gone, or an older one came back.
-    assert heart.heard(0) is None
-    assert heart.heard(heart.attempt(103.0)) == 103.0
+    assert heart.acknowledge(0) is None
+    assert heart.acknowledge(heart.attempt(103.0)) == 103.0
 
 
 @given(st.lists(st.sampled_from(["answered", "answer lost", "request lost", "delayed"]), max_size=30))
 def test_whatever_is_lost_the_time_is_that_of_the_heartbeat_that_others_see(fates: list[str]):
-    heart, table, late = Heart(), Table(), list[tuple[int, Heartbeat]]()
+    heart, table, late = HeartbeatCounter(), Table(), list[tuple[int, Heartbeat]]()
     sent: dict[int, float] = {0: 0.0}
     for now, fate in enumerate(fates, 1):
         number = heart.attempt(float(now))
@@ -41,7 +41,7 @@ def test_whatever_is_lost_the_time_is_that_of_the_heartbeat_that_others_see(fate
             continue
         said = None if fate == "request lost" else table.beat(*request)
         if fate == "answered" and said is not None:
-            known = heart.heard(said)
+            known = heart.acknowledge(said)
             assert known == sent[said] and said == table.heartbeats["mine"].beats
             # What is on its way still comes too late to change anything.
             for request in late:

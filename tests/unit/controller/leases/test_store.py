@@ -52,7 +52,7 @@ rows = st.builds(
 
 
 @given(st.lists(st.tuples(st.none() | rows, rows), max_size=30), st.randoms())
-def test_any_moves_at_once_come_to_the_same_as_in_the_fake(moves: list[tuple[Row | None, Row]], dice):
+def test_any_moves_at_once_come_to_the_same_as_in_the_fake(moves: list[tuple[Row | None, Row]], rng):
     def sensible() -> Iterator[tuple[Row | None, Row]]:
         for seen, new in moves:
             before = Token(0, 0) if seen is None else seen.token
@@ -67,7 +67,7 @@ def test_any_moves_at_once_come_to_the_same_as_in_the_fake(moves: list[tuple[Row
         table = Table()
         wanted = list(sensible())
         while wanted:
-            part = [wanted.pop(0) for _ in range(min(len(wanted), dice.randint(1, 5)))]
+            part = [wanted.pop(0) for _ in range(min(len(wanted), rng.randint(1, 5)))]
             got = await asyncio.gather(*(leases.move(seen, new, deadline_seconds=9) for seen, new in part))
             assert got == [table.move(seen, new) for seen, new in part]
         assert {r.key: r for r in (await leases.changes(0, deadline_seconds=9)).rows} == {

@@ -109,9 +109,9 @@ def test_after_a_kill_another_holds_within_the_duration_and_a_poll(latency_ms: i
             assert counted["count"] == 1
             assert seconds <= counted["total-seconds"] <= seconds + timing.poll_seconds
 
-    dice = random.Random(f"{latency_ms} {seconds}")
+    rng = random.Random(f"{latency_ms} {seconds}")
     for _ in range(tries // 40):
-        jumpingloop.run(story(dice.uniform(0, timing.renew_seconds(seconds))))
+        jumpingloop.run(story(rng.uniform(0, timing.renew_seconds(seconds))))
 
 
 @pytest.mark.properties
@@ -146,9 +146,9 @@ def test_with_the_leader_dead_in_the_same_moment_it_is_within_what_is_promised_a
             await until_held(others, 2 * seconds + 5)
             assert now() - killed <= seconds + 0.4 + timing.failover_seconds
 
-    dice = random.Random(latency_ms)
+    rng = random.Random(latency_ms)
     for _ in range(tries // 40):
-        jumpingloop.run(story(dice.uniform(0, timing.renew_seconds(seconds))))
+        jumpingloop.run(story(rng.uniform(0, timing.renew_seconds(seconds))))
 
 
 @pytest.mark.parametrize("latency_ms", LATENCIES_MS)
@@ -194,9 +194,9 @@ def test_when_only_answers_are_lost_one_more_renewal_counts_and_no_second_one(la
             assert [row.holder for row in table.history[changes:] if row.holder] == [other.manager.holder]
             assert [beat.incarnation for beat in table.beats[beats:]].count(first.manager.incarnation) == 1
 
-    dice = random.Random(latency_ms)
+    rng = random.Random(latency_ms)
     for _ in range(tries // 40):
-        jumpingloop.run(story(dice.uniform(0, timing.renew_seconds(seconds))))
+        jumpingloop.run(story(rng.uniform(0, timing.renew_seconds(seconds))))
 
 
 def test_what_is_taken_over_is_counted_by_how_long_it_took():

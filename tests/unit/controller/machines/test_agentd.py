@@ -13,10 +13,10 @@ import tarfile
 import time
 from pathlib import Path
 
-from localjuju import unitfile
+from localjuju.systemd import unitfile
 
 import preloaded
-from controller.machines import agentfiles, machines
+from controller.machines import agentfiles, lifecycle
 
 LIB = Path(__file__).parents[4] / "lib"
 ABOUT = {"schema": 1, "uuid": "0b64", "number": 7, "model": "5e1f"}
@@ -71,7 +71,7 @@ def test_without_knowing_which_machine_it_is_it_does_not_run(tmp_path: Path):
 
 
 def test_what_a_new_machine_gets_is_all_that_an_agent_needs(tmp_path: Path):
-    machine = machines.new("0b64", 7)
+    machine = lifecycle.new("0b64", 7)
 
     spec = agentfiles.spec(machine, "5e1f", "/var/lib/cloud/python3")
 

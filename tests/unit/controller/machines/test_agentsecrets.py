@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from controller.machines import agentsecrets, machinerows
+from controller.machines import agentsecrets, tables
 from controller.machines.agentsecrets import AgentSecrets
 from controller.models.model import Model
 from fakedomain import MODEL_UUID, FakeAgents, model
@@ -103,8 +103,8 @@ def test_a_manual_machine_has_started_when_its_agent_made_a_secret_of_its_own():
         return [tuple(row) for row in found.rows]
 
     async def play() -> None:
-        await database.run(lambda tx: machinerows.add(tx, ["u-0"], manual=True))
-        await database.run(lambda tx: machinerows.add(tx, ["u-1"]))
+        await database.run(lambda tx: tables.add(tx, ["u-0"], manual=True))
+        await database.run(lambda tx: tables.add(tx, ["u-1"]))
         for tag in ("machine-0", "machine-1", "unit-x-0", "machine-00x"):
             await database.run(lambda tx, tag=tag: agentsecrets.set_secret(tx, tag, "first"))
             assert await agents.set_secret_hash("web", tag, "own", "::ffff:10.0.0.9", instead_of="first")
@@ -112,7 +112,7 @@ def test_a_manual_machine_has_started_when_its_agent_made_a_secret_of_its_own():
         assert await rows() == [(0, "started", "manual:10.0.0.9", "10.0.0.9", ""), provided], "no other is moved by it"
         await agents.set_secret_hash("web", "machine-0", "again", "fd00::9", instead_of="own")
         assert await rows() == [(0, "started", "manual:fd00::9", "fd00::9", ""), provided], "enrolled anew, elsewhere"
-        await database.run(lambda tx: machinerows.remove(tx, [0]))
+        await database.run(lambda tx: tables.remove(tx, [0]))
         await agents.set_secret_hash("web", "machine-0", "late", "10.0.0.9", instead_of="again")
         assert [row[1] for row in await rows()] == ["stopped", "pending"]
 

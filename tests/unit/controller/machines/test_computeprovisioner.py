@@ -8,9 +8,9 @@ import pytest
 
 import jumpingloop
 from controller.machines.computeprovisioner import ANOTHER_PROVIDER, NO_PROVIDER
-from controller.machines.machines import State
-from controller.machines.provider import NotDone, Refused, TryAgain
+from controller.machines.lifecycle import State
 from controller.machines.schedule import Pace
+from controller.providers.interface import NotDone, Refused, TryAgain
 from dbaccessor import errors
 from fakeprovider import FakeCloud
 from fencedsqlite import Fenced

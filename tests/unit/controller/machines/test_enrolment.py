@@ -11,11 +11,11 @@ import jumpingloop
 from controller.api import passwords
 from controller.api.agent import agentconf
 from controller.api.scopes import HostPort
-from controller.machines import agentsecrets, enrolment, machinerows
+from controller.machines import agentsecrets, enrolment, tables
 from controller.machines.computeprovisioner import ComputeProvisioner
 from controller.machines.enrolment import Draft
-from controller.machines.machines import Machine
-from controller.machines.provider import Spec
+from controller.machines.lifecycle import Machine
+from controller.providers.interface import Spec
 from dbaccessor import errors
 from dbaccessor.epoch import Epoch
 from fakeprovider import FakeCloud, FakeProvider
@@ -95,7 +95,7 @@ class World:
 def test_a_machine_starts_with_a_file_that_its_agent_takes_and_the_secret_is_nowhere_else():
     async def story() -> None:
         world = World()
-        await world.apart(lambda tx: machinerows.add(tx, [UUID]))
+        await world.apart(lambda tx: tables.add(tx, [UUID]))
         await world.work(world.holder(1), "started")
         conf = world.handed_out()
         assert (conf.tag, conf.model, conf.controller) == ("machine-0", "model-m-uuid", "controller-c-uuid")
@@ -108,7 +108,7 @@ def test_a_machine_starts_with_a_file_that_its_agent_takes_and_the_secret_is_now
         assert passwords.secret_matches(conf.oldpassword, world.kept()["machine-0"])
         assert world.secrets() == []
 
-        await world.apart(lambda tx: machinerows.remove(tx, [0]))
+        await world.apart(lambda tx: tables.remove(tx, [0]))
         await world.work(world.holder(1), "stopped")
         assert world.kept() == {}, "it is let in no more"
 
@@ -119,7 +119,7 @@ def test_wherever_a_holder_is_killed_the_agent_is_let_in_with_what_its_machine_w
     async def until_killed(at: int) -> bool:
         """Return whether the first holder got further than that many steps."""
         world = World()
-        await world.apart(lambda tx: machinerows.add(tx, [UUID]))
+        await world.apart(lambda tx: tables.add(tx, [UUID]))
         steps = 0
 
         async def step(_: str) -> None:
@@ -151,11 +151,11 @@ def test_wherever_a_holder_is_killed_the_agent_is_let_in_with_what_its_machine_w
 def test_a_secret_that_the_agent_has_replaced_is_left_alone():
     async def story() -> None:
         world = World()
-        await world.apart(lambda tx: machinerows.add(tx, [UUID]))
+        await world.apart(lambda tx: tables.add(tx, [UUID]))
         first = await world.apart(lambda tx: enrolment.secret_of(tx, Machine(UUID, 0)))
         await world.apart(lambda tx: agentsecrets.set_secret(tx, "machine-0", "its own"))
         assert world.secrets() == [first]
-        await world.apart(lambda tx: machinerows.agent_logged_in(tx, "machine-0", "10.0.0.9"))
+        await world.apart(lambda tx: tables.agent_logged_in(tx, "machine-0", "10.0.0.9"))
         assert world.secrets() == [""], "the text is gone before the provider has answered"
 
         await world.work(world.holder(1), "started")
@@ -168,7 +168,7 @@ def test_a_secret_that_the_agent_has_replaced_is_left_alone():
 def test_a_machine_that_was_set_back_gets_a_new_secret_and_the_old_ones_stay_void():
     async def story() -> None:
         world = World()
-        await world.apart(lambda tx: machinerows.add(tx, [UUID]))
+        await world.apart(lambda tx: tables.add(tx, [UUID]))
         with pytest.raises(errors.Refused, match="wait until `hactl machines` shows `started`"):
             await world.apart(lambda tx: enrolment.replace_secret(tx, 0, "new"))
         await world.work(world.holder(1), "started")
@@ -177,7 +177,7 @@ def test_a_machine_that_was_set_back_gets_a_new_secret_and_the_old_ones_stay_voi
         assert (await world.apart(lambda tx: enrolment.replace_secret(tx, 0, "new"))).number == 0
         assert world.kept() == {"machine-0": "new"}, "one secret, and neither the first nor the agent's own"
 
-        await world.apart(lambda tx: machinerows.remove(tx, [0]))
+        await world.apart(lambda tx: tables.remove(tx, [0]))
         await world.work(world.holder(1), "stopped")
         for number, reason in ((0, "was removed"), (7, "there is no machine 7")):
             with pytest.raises(errors.Refused, match=reason):
@@ -191,7 +191,7 @@ def test_while_nothing_can_be_said_of_controllers_no_machine_is_begun():
     async def story() -> None:
         world = World()
         world.trouble = errors.NotReady("no certificate yet")
-        await world.apart(lambda tx: machinerows.add(tx, [UUID]))
+        await world.apart(lambda tx: tables.add(tx, [UUID]))
         provisioner = world.holder(1)
         with pytest.raises(TimeoutError):
             await world.work(provisioner, "started", seconds=3)

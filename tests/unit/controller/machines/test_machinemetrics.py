@@ -8,7 +8,7 @@ from typing import Any
 
 from controller import metrics
 from controller.machines.computeprovisioner import ComputeProvisioner
-from controller.machines.machines import State
+from controller.machines.lifecycle import State
 
 PAGE = Path(__file__).parents[4] / "docs" / "reference" / "metrics.md"
 

@@ -21,13 +21,13 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
-from localjuju.cloud import Full, LaunchFailed
-from localjuju.cloudlog import read
+from localjuju.provider.cloud import Full, LaunchFailed
+from localjuju.provider.cloudlog import read
 
 import providercontract
-from controller.machines import localprovider
-from controller.machines.localprovider import Endpoint, LocalProvider, parse_ca, parse_url, warning_for
-from controller.machines.provider import Archive, File, Gone, NotDone, Provider, Refused, Spec, TryAgain
+from controller.providers import local
+from controller.providers.interface import Archive, File, Gone, NotDone, Provider, Refused, Spec, TryAgain
+from controller.providers.local import Endpoint, LocalProvider, parse_ca, parse_url, warning_for
 from fakeprovider import FakeCloud, FakeProvider
 from hostlesscloud import NoHosts, served
 
@@ -146,7 +146,7 @@ def test_a_wrong_address_is_refused_with_the_forms_there_are(url: str):
     [("http://10.77.0.1:1", True), ("https://10.77.0.1:1", False), ("http://127.0.0.1:1", False), ("unix:///x", False)],
 )
 def test_an_address_warns_if_secrets_cross_the_network_in_clear(url: str, warns: bool):
-    assert ("unencrypted" in warning_for(url)) is warns
+    assert ("unencrypted" in (warning_for(url) or "")) is warns
 
 
 def test_over_tls_only_the_provider_that_the_authority_has_signed_is_asked(tmp_path: Path, monkeypatch):
@@ -215,7 +215,7 @@ def test_whatever_is_answered_the_caller_knows_what_to_do(answer: bytes, kind: t
 
 
 def test_silence_ends_at_the_deadline_and_an_empty_port_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(localprovider, "LIST_SECONDS", 0.2)
+    monkeypatch.setattr(local, "LIST_SECONDS", 0.2)
 
     async def story() -> None:
         async def converse(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

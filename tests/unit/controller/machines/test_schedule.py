@@ -10,7 +10,7 @@ from collections import Counter
 import pytest
 
 import jumpingloop
-from controller.machines import machinerows
+from controller.machines import tables
 from controller.machines.schedule import Pace
 from fencedsqlite import FencedStore
 from provisionerworld import UUIDS, World, working
@@ -44,7 +44,7 @@ def test_the_longer_a_model_is_idle_the_rarer_are_the_looks_at_it():
             # A request announced a change, and needed long to make it.
             world.wake.set()
             await asyncio.sleep(5)
-            await FencedStore(world.store, world.store.fence).run(lambda tx: machinerows.add(tx, UUIDS[:1]))
+            await FencedStore(world.store, world.store.fence).run(lambda tx: tables.add(tx, UUIDS[:1]))
             await world.until(lambda: world.states() == {0: "started"}, "the machine", 5)
 
     jumpingloop.run(story())

@@ -6,14 +6,14 @@ import asyncio
 from unittest.mock import MagicMock
 
 import jumpingloop
-from controller.models import manifolds
-from controller.models.manager import ModelWatch
 from controller.models.model import ALIVE, Model
+from controller.modelworkers import manifolds
+from controller.modelworkers.manager import ModelWatch
 
 
 def test_only_two_provisioners_of_a_controller_open_their_databases_at_a_time():
     async def story():
-        turns, opened = manifolds.Turns(), []
+        turns, opened = manifolds.ConcurrencyLimits(), []
 
         async def run(*_, **__):
             opened.append(True)

@@ -13,9 +13,9 @@ from typing import Any
 import jumpingloop
 from controller.engine import Getter, Manifold, Manifolds, Worker, offer
 from controller.models import store
-from controller.models.manager import ModelWatch, ModelWorkerManager
+from controller.models.listing import ModelList
 from controller.models.model import Model
-from controller.models.modellist import ModelList
+from controller.modelworkers.manager import ModelWatch, ModelWorkerManager
 from dbaccessor import errors
 from dbaccessor.dqlite.results import Rows
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from bench import pace
+from demo import pace
 
 from dbaccessor import errors
 from dbaccessor.database import voterpoll
@@ -236,12 +236,12 @@ def test_a_transaction_that_read_ends_as_not_ready_when_nobody_confirms_it(read_
 
 def test_a_read_only_transaction_reads_in_one_snapshot_and_refuses_to_write():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
-        async def look(transaction: Transaction) -> int:
+        async def poll(transaction: Transaction) -> int:
             with pytest.raises(errors.Refused, match="read-only"):
                 await transaction.execute(INSERT)
             return len((await transaction.query("SELECT n FROM t")).rows)
 
-        assert await database.run(look, read_only=True) == 1
+        assert await database.run(poll, read_only=True) == 1
         assert node.statements == ["BEGIN", "SELECT n FROM t", "COMMIT"]
 
     hold(play)
@@ -261,16 +261,16 @@ def test_a_read_only_transaction_whose_end_is_not_answered_is_just_run_again():
 def test_a_verdict_that_rests_on_an_unconfirmed_read_does_not_leave_the_block():
     """KeyError here means "there is no such row", said by a leader that was deposed."""
 
-    async def look(transaction: Transaction) -> None:
+    async def poll(transaction: Transaction) -> None:
         await transaction.query("SELECT n FROM t")
         raise KeyError("no such row")
 
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         with pytest.raises(KeyError):
-            await database.run(look, deadline_seconds=1)
+            await database.run(poll, deadline_seconds=1)
         deposed(rest)
         with unconfirmed():
-            await database.run(look, deadline_seconds=0.1)
+            await database.run(poll, deadline_seconds=0.1)
 
     hold(play)
 

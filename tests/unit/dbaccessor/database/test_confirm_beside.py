@@ -17,7 +17,7 @@ from dbaccessor.database.voterpoll import Round
 from dbaccessor.dqlite.channel import Channel
 from dbaccessor.dqlite.connection import Connection, Member, Question, Role
 from dbaccessor.dqlite.results import Rows
-from dbaccessor.network.raftterms import Word
+from dbaccessor.network.raftterms import TermReport
 from fakenode import END, SILENCE, FakeNode, FakeTerms, failure, members, rows
 from fakevoters import SPARE, VOTER, Play, cluster_of, naming, noting, unconfirmed
 
@@ -37,7 +37,7 @@ def hold(play: Play, voters: int = 3) -> None:
     """Play on voters that tell their terms: a leader that has led in term 1, and nothing later."""
 
     async def play_with_terms(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
-        telling(rest, Word(1, 7, 1))
+        telling(rest, TermReport(1, 7, 1))
         await play(node, rest, database)
 
     fakevoters.hold(play_with_terms, voters)
@@ -104,7 +104,7 @@ def test_the_first_reads_ask_after_them_until_the_voters_have_told_a_term():
         order = noting(node, rest)
         await database.read(SQL)
         assert once(order) == ["open", *READ, *AFTER]
-        telling(rest, Word(4, 7, 4))
+        telling(rest, TermReport(4, 7, 4))
         await met(database)
         order.clear()
         await database.read(SQL)
@@ -135,7 +135,7 @@ def test_the_only_voter_is_asked_everything_at_once():
 def test_what_a_voter_said_for_an_earlier_read_never_counts():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
-        telling(rest, Word(2, 1, 2))
+        telling(rest, TermReport(2, 1, 2))
         denying(rest)
         with unconfirmed():
             await database.read(SQL, deadline_seconds=0.1)
@@ -146,7 +146,7 @@ def test_what_a_voter_said_for_an_earlier_read_never_counts():
 def test_a_voter_that_has_heard_of_a_later_term_does_not_vouch_and_the_others_are_asked():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
-        rest[0].word = lambda: Word(2)
+        rest[0].word = lambda: TermReport(2)
         order = noting(node, rest)
         await database.read(SQL)
         assert sorted(order) == sorted([*BESIDE, "terms"])
@@ -159,7 +159,7 @@ def test_a_term_that_the_voters_tell_of_counts_from_the_next_read_on():
 
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
-        telling(rest, Word(3, 7, 3))
+        telling(rest, TermReport(3, 7, 3))
         order = noting(node, rest)
         await database.read(SQL)
         assert once(order) == [*READ, "still?"]
@@ -170,8 +170,8 @@ def test_a_term_that_the_voters_tell_of_counts_from_the_next_read_on():
     hold(play)
 
 
-@pytest.mark.parametrize("word", [Word(3, 1, 3), Word(3, 7, 2), Word(3)])
-def test_a_term_in_which_somebody_else_led_or_nobody_is_none_in_which_the_leader_is_known_to_have_led(word: Word):
+@pytest.mark.parametrize("word", [TermReport(3, 1, 3), TermReport(3, 7, 2), TermReport(3)])
+def test_a_term_in_which_somebody_else_led_or_nobody_is_none_in_which_the_leader_is_known_to_have_led(word: TermReport):
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
         telling(rest, word)
@@ -257,7 +257,7 @@ def test_a_leader_that_leaves_the_voters_needs_a_majority_without_itself(count: 
         node.script = lambda asked: gone if asked.type == 16 else told(asked)
         denying(rest)
         rest[1].script = naming(7, node.name)
-        telling([rest[0], rest[2]], Word(2))
+        telling([rest[0], rest[2]], TermReport(2))
         with unconfirmed():
             await database.read(SQL, deadline_seconds=0.1)
 
@@ -323,10 +323,10 @@ def test_a_late_word_of_the_last_leader_s_term_is_not_believed_of_the_next():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         confirmer = await knowing(node)
         old = await node.connect()
-        late: list[asyncio.Future[Word]] = []
+        late: list[asyncio.Future[TermReport]] = []
 
         class Slow:
-            def ask(self, told: Callable[[Word | None], None], *, deadline_seconds: float) -> bool:
+            def ask(self, told: Callable[[TermReport | None], None], *, deadline_seconds: float) -> bool:
                 late.append(asyncio.get_running_loop().create_future())
                 late[-1].add_done_callback(lambda done: told(done.result()))
                 return True
@@ -344,7 +344,7 @@ def test_a_late_word_of_the_last_leader_s_term_is_not_believed_of_the_next():
             other.script = naming(9, "controller-9-9")
         deadline = asyncio.get_running_loop().time() + 5
         await confirmer.confirm(new, naming_nine(node, rest), deadline=deadline)
-        late[0].set_result(Word(5, 7, 5))
+        late[0].set_result(TermReport(5, 7, 5))
         await asyncio.sleep(0.01)
         assert round_ is not None
         assert confirmer._led == 0
@@ -359,7 +359,7 @@ def test_a_term_that_is_heard_of_once_the_read_is_sent_is_not_taken_for_known():
         round_ = await asked(confirmer, await node.connect())
         await round_.outcome(5)
         assert round_.confirmed_by == {rest[0].name}
-        round_.heard(confirmer._informants[rest[1].name], Word(5, 7, 5))
+        round_.record(confirmer._informants[rest[1].name], TermReport(5, 7, 5))
         assert confirmer._led == 5
         assert round_.confirmed_by == {rest[0].name}
         confirmer.close()
@@ -468,7 +468,7 @@ def test_a_read_is_sent_before_its_voters_are_asked(monkeypatch: pytest.MonkeyPa
         send = Channel.send
         monkeypatch.setattr(Channel, "send", lambda channel, data: order.append("sent") or send(channel, data))
         for other in rest:
-            other.word = lambda: order.append("asked") or Word(1, 7, 1)  # type: ignore[func-returns-value]
+            other.word = lambda: order.append("asked") or TermReport(1, 7, 1)  # type: ignore[func-returns-value]
         await database.read(SQL)
         assert order == ["sent", "asked"]
 
@@ -477,8 +477,8 @@ def test_a_read_is_sent_before_its_voters_are_asked(monkeypatch: pytest.MonkeyPa
 
 def test_a_voter_that_was_late_is_asked_last_for_a_while(monkeypatch: pytest.MonkeyPatch):
     class Slow:
-        def ask(self, told: Callable[[Word | None], None], *, deadline_seconds: float) -> bool:
-            asyncio.get_running_loop().call_later(0.05, told, Word(1, 7, 1))
+        def ask(self, told: Callable[[TermReport | None], None], *, deadline_seconds: float) -> bool:
+            asyncio.get_running_loop().call_later(0.05, told, TermReport(1, 7, 1))
             return True
 
         def close(self) -> None:
@@ -551,7 +551,7 @@ def test_a_question_that_was_under_way_when_the_read_began_does_not_count():
         first, second = await node.connect(), await node.connect()
         early = await asked(confirmer, first)
         # The first question is answered already; whoever comes now needs another.
-        telling(rest, Word(2))
+        telling(rest, TermReport(2))
         late = await asked(confirmer, second)
         await early.outcome(5)
         await late.outcome(5)
@@ -571,7 +571,7 @@ def test_a_metric_hears_of_each_read_once():
             await asyncio.sleep(0.01)
         assert heard == ["after", "after", "beside", "beside"]
         denying(rest)
-        telling(rest, Word(2, 1, 2))
+        telling(rest, TermReport(2, 1, 2))
         with unconfirmed(), contextlib.suppress(errors.NotLeader):
             await shared.read(SQL, deadline_seconds=0.1)
         assert set(heard[4:]) == {"unconfirmed"}

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from dbaccessor import errors
 from dbaccessor.database import groupcommit
 from dbaccessor.database.database import Database
-from dbaccessor.database.dbmetrics import Namespace
 from dbaccessor.database.groupcommit import Batch, GroupCommit
+from dbaccessor.database.instruments import Namespace
 from sqlitenode import SqliteConnection, SqliteNode, Trouble
 
 SCHEMA = (

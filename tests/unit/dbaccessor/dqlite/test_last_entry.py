@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dbaccessor.dqlite.raft import raftlog
-from dbaccessor.dqlite.raft.raftlog import LastEntry
+from dbaccessor.dqlite.raft import disklog
+from dbaccessor.dqlite.raft.disklog import LastEntry
 
 
 def checksum(data: bytes) -> int:
@@ -36,7 +36,7 @@ FORMAT = struct.pack("<Q", 1)
 
 
 def last_index(directory: Path) -> int:
-    entry = raftlog.last_entry_on_disk(directory)
+    entry = disklog.last_entry_on_disk(directory)
     assert entry is not None
     return entry.index
 
@@ -83,11 +83,11 @@ def test_an_entry_of_any_size_counts_with_its_term(tmp_path: Path):
     path.write_bytes(FORMAT + batch(8) + struct.pack("<II", checksum(head), 0) + head)
     os.truncate(path, path.stat().st_size + large)
 
-    assert raftlog.last_entry_on_disk(tmp_path) == LastEntry(term=4, index=2)
+    assert disklog.last_entry_on_disk(tmp_path) == LastEntry(term=4, index=2)
 
     path.rename(tmp_path / "0000000000000001-0000000000000002")
 
-    assert raftlog.last_entry_on_disk(tmp_path) == LastEntry(term=4, index=2)
+    assert disklog.last_entry_on_disk(tmp_path) == LastEntry(term=4, index=2)
 
 
 def test_a_large_entry_that_the_file_does_not_hold_to_its_end_does_not_count(tmp_path: Path):
@@ -96,7 +96,7 @@ def test_a_large_entry_that_the_file_does_not_hold_to_its_end_does_not_count(tmp
     path.write_bytes(FORMAT + batch(8) + struct.pack("<II", checksum(head), 0) + head)
     os.truncate(path, 65 << 20)
 
-    assert raftlog.last_entry_on_disk(tmp_path) == LastEntry(term=3, index=1)
+    assert disklog.last_entry_on_disk(tmp_path) == LastEntry(term=3, index=1)
 
 
 batches = st.lists(st.lists(st.integers(min_value=0, max_value=40), min_size=1, max_size=4), max_size=5)
@@ -151,10 +151,10 @@ def test_a_segment_that_is_renamed_while_it_is_read_is_not_counted_twice_nor_los
 ):
     (tmp_path / "0000000000000001-0000000000000040").touch()
     (tmp_path / "open-1").write_bytes(FORMAT + batch(8, 8))
-    entries_of = raftlog._entries_of
+    entries_of = disklog._entries_of
 
     def rename() -> None:
-        monkeypatch.setattr(raftlog, "_entries_of", entries_of)
+        monkeypatch.setattr(disklog, "_entries_of", entries_of)
         (tmp_path / "open-1").rename(tmp_path / "0000000000000041-0000000000000042")
         (tmp_path / "open-2").write_bytes(FORMAT + batch(8))
 
@@ -166,7 +166,7 @@ def test_a_segment_that_is_renamed_while_it_is_read_is_not_counted_twice_nor_los
         rename()
         return entries
 
-    monkeypatch.setattr(raftlog, "_entries_of", rename_too)
+    monkeypatch.setattr(disklog, "_entries_of", rename_too)
 
     assert last_index(tmp_path) == 43
 
@@ -176,13 +176,13 @@ def test_the_last_term_is_that_of_the_last_entry_wherever_it_stands(tmp_path: Pa
     closed.write_bytes(FORMAT + batch(8, 8))
     (tmp_path / "open-1").write_bytes(FORMAT)
 
-    assert raftlog.last_entry_on_disk(tmp_path) == LastEntry(term=3, index=2)
+    assert disklog.last_entry_on_disk(tmp_path) == LastEntry(term=3, index=2)
 
     for name in ("snapshot-2-1-99", "snapshot-5-7-99"):
         (tmp_path / name).touch()
         (tmp_path / f"{name}.meta").touch()
 
-    assert raftlog.last_entry_on_disk(tmp_path) == LastEntry(term=5, index=7)
+    assert disklog.last_entry_on_disk(tmp_path) == LastEntry(term=5, index=7)
 
 
 def test_a_longer_log_of_an_older_term_is_the_older_one():
@@ -198,7 +198,7 @@ def test_an_end_in_a_file_of_an_unknown_format_is_not_known(tmp_path: Path, name
     (tmp_path / "snapshot-3-2-99.meta").touch()
     (tmp_path / name).write_bytes(UNKNOWN + batch(8, 8))
 
-    assert raftlog.last_entry_on_disk(tmp_path) is None
+    assert disklog.last_entry_on_disk(tmp_path) is None
 
 
 # The term that a node starts with.
@@ -209,36 +209,36 @@ def metadata(term: int, version: int = 1, kind: int = 1) -> bytes:
 
 
 def test_a_directory_in_which_no_node_ever_ran_has_no_term_yet(tmp_path: Path):
-    assert raftlog.stored_term(tmp_path) == 0
-    assert raftlog.stored_term(tmp_path / "missing") == 0
+    assert disklog.stored_term(tmp_path) == 0
+    assert disklog.stored_term(tmp_path / "missing") == 0
 
 
 def test_the_newest_term_counts_whichever_file_has_it(tmp_path: Path):
     (tmp_path / "metadata1").write_bytes(metadata(7, version=3))
-    assert raftlog.stored_term(tmp_path) == 7
+    assert disklog.stored_term(tmp_path) == 7
     (tmp_path / "metadata2").write_bytes(metadata(6, version=2))
-    assert raftlog.stored_term(tmp_path) == 7
+    assert disklog.stored_term(tmp_path) == 7
 
 
 def test_a_file_that_was_torn_while_it_was_written_counts_as_none(tmp_path: Path):
     (tmp_path / "metadata1").write_bytes(metadata(7)[:20])
     (tmp_path / "metadata2").write_bytes(metadata(6, version=2))
-    assert raftlog.stored_term(tmp_path) == 6
+    assert disklog.stored_term(tmp_path) == 6
 
 
 @pytest.mark.parametrize("name", ["metadata1", "open-1"])
 def test_where_no_entry_was_ever_written_there_was_no_term_either(tmp_path: Path, name: str):
     (tmp_path / name).write_bytes(b"")
-    assert raftlog.stored_term(tmp_path) == 0
+    assert disklog.stored_term(tmp_path) == 0
 
 
 def test_of_entries_without_a_word_about_the_term_none_is_told(tmp_path: Path):
     (tmp_path / "open-1").write_bytes(struct.pack("<Q", 1) + batch(8))
-    assert raftlog.stored_term(tmp_path) is None
+    assert disklog.stored_term(tmp_path) is None
 
 
 @pytest.mark.parametrize("content", [metadata(7, kind=2), metadata(7, kind=2)[:24], metadata(7) + bytes(8)])
 def test_a_format_that_is_not_known_tells_no_term_even_if_the_other_file_does(tmp_path: Path, content: bytes):
     (tmp_path / "metadata1").write_bytes(content)
     (tmp_path / "metadata2").write_bytes(metadata(6, version=2))
-    assert raftlog.stored_term(tmp_path) is None
+    assert disklog.stored_term(tmp_path) is None

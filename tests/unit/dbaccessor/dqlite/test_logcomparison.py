@@ -59,7 +59,7 @@ def contradiction(own: Path, leader: Path | None) -> str:
     ],
 )
 def test_a_node_may_follow_a_leader_whose_log_goes_on_where_its_own_was_committed(tmp_path: Path, own, leader):
-    assert contradiction(write(tmp_path / "own", **own), write(tmp_path / "leader", **leader)) == ""
+    assert contradiction(write(tmp_path / "own", **own), write(tmp_path / "leader", **leader)) is None
 
 
 @pytest.mark.parametrize(
@@ -95,7 +95,7 @@ def test_a_node_that_would_lead_alone_does_not_start_beside_another_leader(tmp_p
 
 
 def test_a_leader_of_an_older_version_tells_nothing(tmp_path: Path):
-    assert contradiction(write(tmp_path / "own", "1a 2b"), None) == ""
+    assert contradiction(write(tmp_path / "own", "1a 2b"), None) is None
 
 
 def test_entries_are_found_in_closed_and_open_segments(tmp_path: Path):

@@ -75,7 +75,7 @@ def test_a_node_whose_term_cannot_be_read_is_destroyed(tmp_path: Path, monkeypat
     def unreadable(_: Path) -> int:
         raise OSError(5, "Input/output error")
 
-    monkeypatch.setattr("dbaccessor.dqlite.node.raftlog.stored_term", unreadable)
+    monkeypatch.setattr("dbaccessor.dqlite.node.disklog.stored_term", unreadable)
     made = node.Node(100, "controller-0-100", tmp_path, bind_address="@x", connect=lambda _: -1)
 
     with pytest.raises(OSError, match="Input/output"):

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import rafttalk
-from dbaccessor.dqlite.workarounds.nodehandle import LARGEST_ID
+from dbaccessor.dqlite.workarounds.nodehandle import MAX_ID
 from dbaccessor.dqlite.workarounds.raftaliases import Aliases
 
 OPENING = rafttalk.opening(8)
@@ -30,7 +30,7 @@ def rewritten(data: bytes, *cuts: int) -> bytes:
     return b"".join(bytes(aliases.rewrite(memoryview(data)[a:b])) for a, b in itertools.pairwise(ends))
 
 
-@given(st.data(), st.integers(1, LARGEST_ID), st.booleans(), st.lists(st.sampled_from(OTHERS), max_size=4))
+@given(st.data(), st.integers(1, MAX_ID), st.booleans(), st.lists(st.sampled_from(OTHERS), max_size=4))
 def test_only_the_candidate_s_id_changes_whatever_the_pieces(data, candidate: int, pre: bool, others: list[bytes]):
     def conversation(dqlite_id: int) -> bytes:
         return OPENING + 2 * (b"".join(others) + rafttalk.request_vote(3, pre=pre, candidate=dqlite_id))
@@ -38,7 +38,7 @@ def test_only_the_candidate_s_id_changes_whatever_the_pieces(data, candidate: in
     said = conversation(candidate)
     cuts = data.draw(st.lists(st.integers(0, len(said)), max_size=20))
 
-    assert rewritten(said, *cuts) == conversation(candidate + LARGEST_ID + 1)
+    assert rewritten(said, *cuts) == conversation(candidate + MAX_ID + 1)
 
 
 def test_the_second_proxy_keeps_the_alias_of_the_first():

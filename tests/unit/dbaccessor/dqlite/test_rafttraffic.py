@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import rafttalk
-from dbaccessor.dqlite.raft.raftmessages import Traffic, UnknownMessage
+from dbaccessor.dqlite.raft.protocol import Traffic, UnknownMessage
 from rafttalk import words
 
 TERMS = st.integers(1, 2**63)

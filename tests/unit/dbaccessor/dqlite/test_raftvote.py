@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import raftlogs
-from dbaccessor.dqlite.raft import raftlog
+from dbaccessor.dqlite.raft import disklog
 
 ME, OTHER = 7, 8
 
@@ -27,7 +27,7 @@ def test_a_node_that_has_both_files_keeps_its_vote(tmp_path: Path):
     raftlogs.opened(tmp_path, 1, 1, 4)
     write(tmp_path, (5, 4, 0), (6, 4, OTHER))
 
-    raftlog.keep_one_vote(tmp_path, ME)
+    disklog.keep_one_vote(tmp_path, ME)
 
     assert newest(tmp_path) == (6, 4, OTHER)
 
@@ -46,6 +46,6 @@ def test_a_node_that_may_have_lost_its_vote_has_voted_for_itself(tmp_path: Path,
     raftlogs.opened(tmp_path, 1, 1, 4)
     write(tmp_path, *stored)
 
-    raftlog.keep_one_vote(tmp_path, ME)
+    disklog.keep_one_vote(tmp_path, ME)
 
     assert newest(tmp_path) == (6, term, ME)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dbaccessor.dqlite.raft import raftfiles, raftlog, salvage
+from dbaccessor.dqlite.raft import disklog, fileformat, salvage
 from dbaccessor.dqlite.raft.salvage import Segment, Snapshot
 from raftlogs import DAMAGES, FORMAT, batch, deleted, emptied, halved, snapshot, zeroed
 
@@ -25,13 +25,13 @@ def whole(tmp_path_factory) -> Path:
         snapshot(directory, 1, index)
         (directory / f"snapshot-1-{index}-77").write_bytes(STATE)
     for first in (1, 4, 7):
-        kinds = [raftfiles.CHANGE if first == 1 else 1, 1, 1]
+        kinds = [fileformat.CHANGE if first == 1 else 1, 1, 1]
         entries = b"".join(batch(1, size=1024, kind=kind) for kind in kinds)
         (directory / f"{first:016d}-{first + 2:016d}").write_bytes(FORMAT + entries)
     (directory / "open-1").write_bytes(FORMAT + b"".join(batch(2, size=1024) for _ in range(3)))
     (directory / "open-2").write_bytes(FORMAT + batch(3, size=1024) + bytes(4096))
     for version in (1, 2):
-        (directory / f"metadata{version}").write_bytes(raftfiles.METADATA.pack(raftfiles.FORMAT, version, 3, version))
+        (directory / f"metadata{version}").write_bytes(fileformat.METADATA.pack(fileformat.FORMAT, version, 3, version))
     return directory
 
 
@@ -61,25 +61,25 @@ def test_of_a_damaged_log_everything_that_can_be_read_is_left(whole: Path, tmp_p
             continue  # Nothing tells that this segment ever existed: open ones have no indexes.
         directory = shutil.copytree(whole, tmp_path / damage.__name__)
         damage(directory / name)
-        told = raftlog.read(directory, CLOSED_UNTIL)
+        told = disklog.read(directory, CLOSED_UNTIL)
         assert (damage, told.index) == (damage, index)
         if index != ALL and name != "open-2":  # The newest open segment may have been empty.
             assert (damage, told.complete) == (damage, False)
             assert name in told.damage or "entries 7 to 9 are missing" in told.damage
 
-        kept = raftlog.cut(directory, CLOSED_UNTIL)
+        kept = disklog.cut(directory, CLOSED_UNTIL)
 
         assert (kept.term, kept.index, kept.damage) == (told.term, told.index, "")
-        assert raftlog.hazard(directory) == ""
-        assert raftlog.stored_term(directory) == 3
+        assert disklog.hazard(directory) == ""
+        assert disklog.stored_term(directory) == 3
 
 
 def test_a_node_is_not_started_on_what_libdqlite_does_not_survive_or_passes_over(whole: Path, tmp_path: Path):
     def hazard(damage, *names: str) -> str:
-        directory = shutil.copytree(whole, tmp_path / f"{len(raftfiles.names(tmp_path))}")
+        directory = shutil.copytree(whole, tmp_path / f"{len(fileformat.names(tmp_path))}")
         for name in names:
             damage(directory / name)
-        return raftlog.hazard(directory)
+        return disklog.hazard(directory)
 
     assert hazard(deleted, "snapshot-1-4-77") == ""
     assert "term" in hazard(emptied, "metadata1", "metadata2")
@@ -89,18 +89,18 @@ def test_a_node_is_not_started_on_what_libdqlite_does_not_survive_or_passes_over
     assert hazard(halved, "snapshot-1-8-77") == "snapshot-1-8-77 ends too early"
     assert hazard(emptied, "open-1") == "open-1 is empty"
     assert "open-1 is damaged" in hazard(halved, "open-1")
-    assert "before open-1" in hazard(deleted, *(n for n in raftfiles.names(whole) if n[0] in "0s"))
+    assert "before open-1" in hazard(deleted, *(n for n in fileformat.names(whole) if n[0] in "0s"))
 
 
 def test_the_term_is_taken_from_the_log_if_no_file_tells_it(whole: Path, tmp_path: Path):
     directory = shutil.copytree(whole, tmp_path / "log")
-    for name in raftfiles.METADATA_NAMES:
+    for name in fileformat.METADATA_NAMES:
         emptied(directory / name)
-    assert raftlog.metadata_damage(directory)
+    assert disklog.metadata_damage(directory)
 
-    raftlog.cut(directory)
+    disklog.cut(directory)
 
-    assert (raftlog.metadata_damage(directory), raftlog.stored_term(directory)) == ("", 3)
+    assert (disklog.metadata_damage(directory), disklog.stored_term(directory)) == (None, 3)
 
 
 def test_open_segments_that_do_not_reach_the_snapshot_have_lost_what_was_before_them():

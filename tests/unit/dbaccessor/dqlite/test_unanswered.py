@@ -6,7 +6,7 @@ import pytest
 
 import fakenode
 from dbaccessor.dqlite import wire
-from dbaccessor.dqlite.unanswered import Owed
+from dbaccessor.dqlite.unanswered import PendingResponses
 from dbaccessor.dqlite.wire import Request, RequestType
 
 ASK = wire.encode(Request(RequestType.QUERY_SQL, (0, "SELECT 1")))
@@ -33,7 +33,7 @@ class Talk:
 
     def __init__(self, step: int = 1 << 20) -> None:
         self.clock = Clock()
-        self.owed = Owed(self.clock)
+        self.owed = PendingResponses(self.clock)
         self._step = step
         self.ask(wire.HELLO)
 

@@ -46,7 +46,7 @@ def watched(
 
     async def story() -> None:
         for _ in range(looks):
-            await watch.look()
+            await watch.poll()
             await asyncio.sleep(pause)
 
     jumpingloop.run(story())

@@ -11,8 +11,8 @@ import pytest
 import situations
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite.connection import Member, Role
-from dbaccessor.member import charmhooks
-from dbaccessor.member.charmhooks import CharmHooks, Shown
+from dbaccessor.member.reporting import charmhooks
+from dbaccessor.member.reporting.charmhooks import CharmHooks, Shown
 from dbaccessor.policy.headline import Headline, Line
 
 

@@ -39,7 +39,7 @@ def commands(store: Store) -> Commands:
         become=lambda _: None,
         publish=lambda: None,
         cluster_view=lambda: cluster_view,
-        look=lambda: asyncio.sleep(0, cluster_view),
+        poll=lambda: asyncio.sleep(0, cluster_view),
         view=lambda *_: None,
         connection_problem=lambda: ("", ""),
     )
@@ -144,7 +144,7 @@ def test_leadership_is_given_away_only_where_the_others_can_do_without_this_node
     members = tuple(Member(i, f"controller-{i - 1}-{i}", Role.VOTER) for i in (1, 2, 3))
     made.monitor.cluster_view = lambda: SimpleNamespace(members=members, alive=frozenset(alive), ailing=ailing)
 
-    assert asyncio.run(made.give_leadership_away()) == heir
+    assert asyncio.run(made.give_leadership_away()) == (heir or None)
 
 
 def test_one_that_left_and_cannot_stop_its_node_has_left_and_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):

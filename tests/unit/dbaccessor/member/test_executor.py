@@ -29,7 +29,7 @@ class DiskOf:
     def __init__(self) -> None:
         self.free = self.problem = ""
 
-    def look(self) -> None:
+    def poll(self) -> None:
         self.problem = self.free
 
 

@@ -49,7 +49,7 @@ others = [
     (folder / "data.log").open("w"),
 ]
 socket.setdefaulttimeout(5)
-with forks.withholding(lambda: forks.Possessions((folder / "lock", folder / "data"), members[0].getsockname()[1])):
+with forks.withholding(lambda: forks.NodeResources((folder / "lock", folder / "data"), members[0].getsockname()[1])):
     found = {"own": kept_by_a_child(own), "others": kept_by_a_child(others)}
 found["own, afterwards"] = kept_by_a_child(own)
 found["still blocking"] = all(os.get_blocking(thing.fileno()) for thing in own + others)

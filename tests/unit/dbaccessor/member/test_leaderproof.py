@@ -27,12 +27,12 @@ def log_problem(monkeypatch: pytest.MonkeyPatch, comparisons: list[str], proof: 
     leader = Answer(accepted=True, controller_id="1", name="controller-1-7")
     dialer = Dialer(Caller(), AddressBook(addresses={"1": "127.0.0.1"}), timing.for_latency())
     peers: Any = SimpleNamespace(answers=lambda: {"1": leader})
-    view: Any = SimpleNamespace(leaders_word=leader)
+    view: Any = SimpleNamespace(leader_answer=leader)
     return asyncio.run(leaderproof.LeaderProof(dialer, peers, lambda: view, Path()).log_problem(ME))
 
 
 def test_a_node_whose_log_agrees_starts_without_a_proof(monkeypatch: pytest.MonkeyPatch):
-    assert log_problem(monkeypatch, [""], NO_PROOF) == ""
+    assert log_problem(monkeypatch, [""], NO_PROOF) is None
 
 
 def test_the_log_of_a_leader_that_cannot_commit_says_nothing_against_this_one(monkeypatch: pytest.MonkeyPatch):

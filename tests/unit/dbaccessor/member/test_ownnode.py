@@ -71,13 +71,13 @@ def test_a_voter_that_ignores_its_leader_restarts(tmp_path, monkeypatch, leader:
     own, node = OwnNode(tmp_path), NodeThatSays()
     own.local, own.terms, own._name = node, Terms(7), "me"
     node.probed = Probe(leader, (MemberFact(7, "me", "voter"),))
-    asyncio.run(own.look())
+    asyncio.run(own.poll())
     own.terms.spoken = spoken
-    asyncio.run(own.look())
+    asyncio.run(own.poll())
     assert not own.deposed, "it may be receiving a large message"
     monkeypatch.setattr(ownnode, "_IGNORING_SECONDS", 0.0)
 
-    asyncio.run(own.look())
+    asyncio.run(own.poll())
 
     assert own.deposed is restarts
 
@@ -97,7 +97,7 @@ def test_a_voter_that_was_busy_while_its_leader_spoke_does_not_restart(tmp_path,
     own.local, own.terms, own._name = node, Terms(7), "me"
 
     for node.probed, own.terms.spoken in ((leaderless, 0), (None, 50), (leaderless, 50)):
-        asyncio.run(own.look())
+        asyncio.run(own.poll())
 
     assert not own.deposed
 
@@ -117,6 +117,6 @@ def test_a_former_leader_restarts_only_if_its_sqlite_has_no_hooks(tmp_path, lead
 
     for leader in leaders:
         own.local.probed = None if leader is None else Probe(leader, ())
-        asyncio.run(own.look())
+        asyncio.run(own.poll())
 
     assert own.deposed is restarts

@@ -9,27 +9,27 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from dbaccessor.dqlite.raft import raftfiles
-from dbaccessor.dqlite.raft.raftlog import LastEntry
+from dbaccessor.dqlite.raft import fileformat
+from dbaccessor.dqlite.raft.disklog import LastEntry
 from dbaccessor.member.raftlogend import UNKNOWN, End, LogEnd
 from situations import E2, ME
 
 
 def segment(directory: Path, *terms: int) -> Path:
     """A segment with one batch for each of these terms."""
-    content = raftfiles.WORD.pack(raftfiles.FORMAT)
+    content = fileformat.WORD.pack(fileformat.FORMAT)
     for term in terms:
-        head, data = raftfiles.WORD.pack(1) + raftfiles.ENTRY.pack(term, 1, 8), b"\x07" * 8
-        content += raftfiles.CHECKSUMS.pack(raftfiles.checksum([head]), raftfiles.checksum([data])) + head + data
+        head, data = fileformat.WORD.pack(1) + fileformat.ENTRY.pack(term, 1, 8), b"\x07" * 8
+        content += fileformat.CHECKSUMS.pack(fileformat.checksum([head]), fileformat.checksum([data])) + head + data
     path = directory / f"{1:016d}-{len(terms):016d}"
     path.write_bytes(content)
     return path
 
 
-async def look(
+async def poll(
     end: LogEnd, *, running: bool = False, role: str = "voter", silent_seconds: float = 0.0, hold_seconds: float = 0.0
 ) -> End:
-    await end.look(ME, role, silent_seconds=silent_seconds if running else None, hold_seconds=hold_seconds)
+    await end.poll(ME, role, silent_seconds=silent_seconds if running else None, hold_seconds=hold_seconds)
     return end.of(ME, running=running)
 
 
@@ -38,9 +38,9 @@ def test_a_node_that_runs_tells_it_once_it_has_had_no_leader_for_the_hold(tmp_pa
 
     async def story() -> None:
         end = LogEnd(tmp_path)
-        assert await look(end, running=True, silent_seconds=2.9, hold_seconds=3.0) == UNKNOWN
-        assert await look(end, running=True, silent_seconds=3.0, hold_seconds=3.0) == End(LastEntry(2, 3))
-        assert await look(end, running=True, silent_seconds=0.0, hold_seconds=3.0) == UNKNOWN
+        assert await poll(end, running=True, silent_seconds=2.9, hold_seconds=3.0) == UNKNOWN
+        assert await poll(end, running=True, silent_seconds=3.0, hold_seconds=3.0) == End(LastEntry(2, 3))
+        assert await poll(end, running=True, silent_seconds=0.0, hold_seconds=3.0) == UNKNOWN
 
     asyncio.run(story())
 
@@ -50,10 +50,10 @@ def test_a_stopped_node_tells_it_once_it_has_been_stopped_for_the_hold(tmp_path:
 
     async def story() -> None:
         end = LogEnd(tmp_path)
-        assert await look(end, hold_seconds=1000.0) == UNKNOWN
-        assert await look(end) == End(LastEntry(2, 3))
-        assert await look(end, running=True) == End(LastEntry(2, 3))
-        assert await look(end, hold_seconds=1000.0) == UNKNOWN, "it ran meanwhile"
+        assert await poll(end, hold_seconds=1000.0) == UNKNOWN
+        assert await poll(end) == End(LastEntry(2, 3))
+        assert await poll(end, running=True) == End(LastEntry(2, 3))
+        assert await poll(end, hold_seconds=1000.0) == UNKNOWN, "it ran meanwhile"
 
     asyncio.run(story())
 
@@ -63,9 +63,9 @@ def test_a_stopped_nodes_log_is_read_once(tmp_path: Path):
 
     async def story() -> None:
         end = LogEnd(tmp_path)
-        assert await look(end) == End(LastEntry(1, 1))
+        assert await poll(end) == End(LastEntry(1, 1))
         path.unlink()
-        assert await look(end) == End(LastEntry(1, 1))
+        assert await poll(end) == End(LastEntry(1, 1))
 
     asyncio.run(story())
 
@@ -84,7 +84,7 @@ def test_what_stands_behind_a_damage_is_not_known_and_so_the_end_is_not(tmp_path
 
 @pytest.mark.parametrize("running", [False, True])
 def test_a_log_in_an_unknown_format_is_not_known_and_not_empty(tmp_path: Path, running: bool):
-    (tmp_path / "open-1").write_bytes(raftfiles.WORD.pack(2) + bytes(64))
+    (tmp_path / "open-1").write_bytes(fileformat.WORD.pack(2) + bytes(64))
 
     assert asyncio.run(_one_look(tmp_path, "spare", running=running)) == UNKNOWN
 
@@ -101,11 +101,11 @@ def test_a_log_that_could_not_be_read_is_read_again_after_another_hold(tmp_path:
 
     async def story() -> None:
         end = LogEnd(tmp_path)
-        assert await look(end) == UNKNOWN
+        assert await poll(end) == UNKNOWN
         in_the_way.rmdir()
         segment(tmp_path, 1, 1, 2)
-        assert await look(end, hold_seconds=1000.0) == UNKNOWN
-        assert await look(end) == End(LastEntry(2, 3))
+        assert await poll(end, hold_seconds=1000.0) == UNKNOWN
+        assert await poll(end) == End(LastEntry(2, 3))
 
     asyncio.run(story())
 
@@ -114,7 +114,7 @@ def test_a_log_that_could_not_be_read_is_read_again_after_another_hold(tmp_path:
 @pytest.mark.parametrize("running", [False, True])
 def test_no_entry_at_all_is_told_of_a_node_without_a_vote(tmp_path: Path, running: bool, role: str, empty: bool):
     async def story() -> None:
-        assert await look(LogEnd(tmp_path), running=running, role=role) == End(empty=empty)
+        assert await poll(LogEnd(tmp_path), running=running, role=role) == End(empty=empty)
 
     asyncio.run(story())
 
@@ -124,7 +124,7 @@ def test_it_is_of_the_node_that_was_looked_at_and_of_no_other(tmp_path: Path):
 
     async def story() -> None:
         end = LogEnd(tmp_path)
-        assert await look(end) == End(LastEntry(1, 1))
+        assert await poll(end) == End(LastEntry(1, 1))
         assert end.of(ME, running=True) == UNKNOWN
         assert end.of(msgspec.structs.replace(ME, epoch=E2), running=False) == UNKNOWN
         assert end.of(None, running=False) == UNKNOWN
@@ -133,4 +133,4 @@ def test_it_is_of_the_node_that_was_looked_at_and_of_no_other(tmp_path: Path):
 
 
 async def _one_look(directory: Path, role: str, *, running: bool = False) -> End:
-    return await look(LogEnd(directory), role=role, running=running)
+    return await poll(LogEnd(directory), role=role, running=running)

@@ -11,8 +11,8 @@ import pytest
 
 from dbaccessor.dqlite.connection import Member, Role
 from dbaccessor.dqlite.localnode import MemberFact, Probe
-from dbaccessor.member import statusdocument
 from dbaccessor.member.clusterview import ClusterView
+from dbaccessor.member.reporting import statusdocument
 from dbaccessor.network.dial import AddressBook
 from dbaccessor.network.preamble import Answer, RolesReport
 from dbaccessor.policy.actions import Wait

@@ -22,14 +22,14 @@ from dbaccessor.state.identity import Epoch, Identity, Journal
 from dbaccessor.state.store import Store
 
 
-def play(state_dir: Path, look: Callable[[Worker], Any], steps: Callable[[Worker], Awaitable[None]]) -> None:
-    """Run a worker whose loop is `steps`, and each look of which is `look`."""
+def play(state_dir: Path, poll: Callable[[Worker], Any], steps: Callable[[Worker], Awaitable[None]]) -> None:
+    """Run a worker whose loop is `steps`, and each look of which is `poll`."""
 
     async def inside() -> None:
         worker, done = Worker(state_dir), asyncio.Event()
 
         async def looks() -> Any:
-            return look(worker)
+            return poll(worker)
 
         async def listen() -> None:
             return
@@ -38,7 +38,7 @@ def play(state_dir: Path, look: Callable[[Worker], Any], steps: Callable[[Worker
             await steps(worker)
             done.set()
 
-        worker._monitor.look = looks  # type: ignore[method-assign,assignment]
+        worker._monitor.poll = looks  # type: ignore[method-assign,assignment]
         worker._presence.listen = listen  # type: ignore[method-assign]
         worker._keep_deciding = loop  # type: ignore[method-assign]
         task = asyncio.create_task(worker.run())
@@ -61,7 +61,7 @@ def test_what_the_disk_refuses_is_shown_and_tried_again_also_while_it_waits(tmp_
     refusals = [OSError(errno.EIO, "Input/output error"), OSError(errno.EMFILE, "Too many open files")]
     left, seen = iter(refusals), []
 
-    def look(_: Worker) -> None:
+    def poll(_: Worker) -> None:
         raise next(left)
 
     async def two_steps(worker: Worker) -> None:
@@ -70,7 +70,7 @@ def test_what_the_disk_refuses_is_shown_and_tried_again_also_while_it_waits(tmp_
             (wait,) = worker._status_record.section()["waits"]
             seen.append((wait["for"], wait["reason"], worker._retry_at))
 
-    play(tmp_path, look, two_steps)
+    play(tmp_path, poll, two_steps)
 
     (first, second) = seen
     assert (first[0], "Input/output error" in first[1]) == ("retry", True)
@@ -83,7 +83,7 @@ def test_what_this_process_left_half_done_is_finished_before_a_node_starts(tmp_p
     store, me = Store(tmp_path), Identity(cluster_uuid="u", controller_id="0", dqlite_id=100, epoch=Epoch(1, "aa"))
     seen, said = [], []
 
-    def look(worker: Worker) -> None:
+    def poll(worker: Worker) -> None:
         seen.append((worker.identity, store.journal()))
         refuse()
 
@@ -98,7 +98,7 @@ def test_what_this_process_left_half_done_is_finished_before_a_node_starts(tmp_p
         worker._retry_at = 0.0
         await worker._step_guarded()
 
-    play(tmp_path, look, steps)
+    play(tmp_path, poll, steps)
 
     assert "an interrupted change on disk could not be completed" in said[0]
     assert seen == [(me, None)], "nobody looked, and nothing was decided, before"

@@ -9,7 +9,7 @@ from dbaccessor.dqlite.localnode import MemberFact
 from dbaccessor.network import admission
 from dbaccessor.network.preamble import Answer, Hello
 from dbaccessor.state.identity import Epoch
-from dbaccessor.tls.tlscontext import Peer
+from dbaccessor.tls.handshake import Peer
 
 EPOCH = Epoch(number=2, tag="ab")
 OWN = Answer(accepted=True, cluster_uuid="u", epoch=EPOCH, name="controller-0-7", running=True)

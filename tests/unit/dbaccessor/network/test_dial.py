@@ -19,7 +19,7 @@ from dbaccessor.network import dial, preamble
 from dbaccessor.network.dial import AddressBook, Caller, Dialer, DialError
 from dbaccessor.network.preamble import Answer
 from dbaccessor.network.proxy import Proxy
-from dbaccessor.tls.tlscontext import Keyring
+from dbaccessor.tls.handshake import Keyring
 from proxypair import EPOCH
 from testauthority import TestAuthority
 

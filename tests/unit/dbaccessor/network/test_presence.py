@@ -76,7 +76,7 @@ def test_a_member_that_calls_has_been_seen_and_wakes_nobody(tmp_path: Path):
 def test_an_answer_that_speaks_of_no_newer_epoch_wakes_nobody(tmp_path: Path):
     def work(presence: Presence) -> None:
         for said in (answer(EPOCH), answer(OLDER), answer(OLDER, superseded=EPOCH), answer(NEWER, cluster_uuid="v")):
-            presence._heard(said)
+            presence._on_answer(said)
 
     assert play(tmp_path, work).hops == 0
 
@@ -84,8 +84,8 @@ def test_an_answer_that_speaks_of_no_newer_epoch_wakes_nobody(tmp_path: Path):
 @pytest.mark.parametrize(
     "work",
     [
-        lambda presence: presence._heard(answer(NEWER)),
-        lambda presence: presence._heard(answer(EPOCH, superseded=NEWER)),
+        lambda presence: presence._on_answer(answer(NEWER)),
+        lambda presence: presence._on_answer(answer(EPOCH, superseded=NEWER)),
         lambda presence: presence._hello(hello(NEWER)),
         lambda presence: presence._hello(hello(NEWER, controller_id="9")),
     ],

@@ -19,8 +19,8 @@ import jumpingloop
 import rafttalk
 from dbaccessor import timing
 from dbaccessor.dqlite import localnode, native
+from dbaccessor.dqlite.raft.disklog import LastEntry
 from dbaccessor.dqlite.raft.logcomparison import TERMS_OF_A_START
-from dbaccessor.dqlite.raft.raftlog import LastEntry
 from dbaccessor.dqlite.workarounds import newterm
 from dbaccessor.network import preamble, succession
 from dbaccessor.network.dial import DialError

@@ -104,36 +104,36 @@ def _voters(members: Mapping[str, str]) -> set[str]:
     return {i for i, role in members.items() if role == "voter"}
 
 
-def _grown(dice: random.Random, *, torn: float = 0.1) -> Cluster:
+def _grown(rng: random.Random, *, torn: float = 0.1) -> Cluster:
     """Return a cluster after some changes. A leader makes one after the other, each when the last one is committed.
 
     `torn` is the probability that the power goes before another voter has a change.
     """
     cluster = Cluster([{"0": "voter"}], {"0": 1}, 1)
-    for number in range(1, dice.randint(2, 12)):
+    for number in range(1, rng.randint(2, 12)):
         # Only a voter whose log has everything committed can be elected.
-        leader = dice.choice([i for i in cluster.logs if cluster.votes(i) and cluster.logs[i] == len(cluster.changes)])
+        leader = rng.choice([i for i in cluster.logs if cluster.votes(i) and cluster.logs[i] == len(cluster.changes)])
         before = cluster.changes[-1]
         after = dict(before)
         others = sorted(before.keys() - {leader})
-        match dice.choice(("add", "add", "promote", "promote", "demote", "remove")):
+        match rng.choice(("add", "add", "promote", "promote", "demote", "remove")):
             case "promote" if others:
-                after[dice.choice(others)] = "voter"
+                after[rng.choice(others)] = "voter"
             case "demote" if others:
-                after[dice.choice(others)] = "spare"
+                after[rng.choice(others)] = "spare"
             case "remove" if others:
-                del after[dice.choice(others)]
+                del after[rng.choice(others)]
             case _:
                 after[str(number)] = "spare"
                 cluster.logs[str(number)] = 0
         cluster.changes.append(after)
         voters = sorted(_voters(after) - {leader})
-        reached = {leader, *dice.sample(voters, dice.randint(quorum.quorum(len(voters) + 1) - 1, len(voters)))}
-        if dice.random() < torn:
+        reached = {leader, *rng.sample(voters, rng.randint(quorum.quorum(len(voters) + 1) - 1, len(voters)))}
+        if rng.random() < torn:
             cluster.logs[leader] = len(cluster.changes)
             cluster.committed = len(cluster.changes) - (len(_voters(after)) > 1)
             return cluster
-        reached |= {i for i, role in after.items() if role == "spare" and dice.random() < 0.7}
+        reached |= {i for i, role in after.items() if role == "spare" and rng.random() < 0.7}
         cluster.logs.update(dict.fromkeys(reached, len(cluster.changes)))
         cluster.committed = len(cluster.changes)
     return cluster
@@ -162,9 +162,9 @@ def _view(cluster: Cluster, own: str, awake: set[str]) -> View:
 @pytest.mark.properties
 def test_members_of_an_ended_epoch_never_elect_a_leader_while_the_one_that_ended_it_is_away(tries: int):
     for seed in range(4 * tries):  # One in twelve needs the wait.
-        dice = random.Random(seed)
-        cluster = _grown(dice)
-        alone = dice.choice([i for i in cluster.logs if cluster.votes(i) and cluster.logs[i] >= cluster.committed])
+        rng = random.Random(seed)
+        cluster = _grown(rng)
+        alone = rng.choice([i for i in cluster.logs if cluster.votes(i) and cluster.logs[i] >= cluster.committed])
         awake = set(cluster.logs) - {alone}  # If one of these were away too, no more of them would start.
 
         assert not cluster.can_elect(_started(cluster, awake)), seed

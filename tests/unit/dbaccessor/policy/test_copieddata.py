@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dbaccessor.dqlite import quorum
-from dbaccessor.dqlite.raft.raftlog import LastEntry
+from dbaccessor.dqlite.raft.disklog import LastEntry
 from dbaccessor.policy.actions import Action, PutAside, Reconfigure, Start, Wait
 from dbaccessor.policy.decide import decide
 from dbaccessor.policy.situation import Disk, View

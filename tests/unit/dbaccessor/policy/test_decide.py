@@ -8,7 +8,7 @@ import itertools
 import msgspec
 import pytest
 
-from dbaccessor.dqlite.raft.raftlog import LastEntry
+from dbaccessor.dqlite.raft.disklog import LastEntry
 from dbaccessor.policy.actions import Bootstrap, Forget, Join, PutAside, Reconfigure, Serve, Start, Supersede, Wait
 from dbaccessor.policy.decide import decide, restart_problem
 from dbaccessor.policy.situation import Disk, Peer, Running, View
@@ -332,8 +332,8 @@ def test_in_an_epoch_that_was_ended_a_node_is_stopped_only_where_the_others_keep
 
     problem = restart_problem(view)
 
-    assert ("the others may have no leader without this one's vote" in problem) is (others == 1)
-    assert restart_problem(dataclasses.replace(view, conf=conf())) == ""
+    assert ("the others may have no leader without this one's vote" in (problem or "")) is (others == 1)
+    assert restart_problem(dataclasses.replace(view, conf=conf())) is None
 
 
 def test_who_is_of_the_later_epoch_itself_or_of_one_behind_it_starts():

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 import msgspec
 
 from dbaccessor.conf import ControllerConf
-from dbaccessor.dqlite.raft.raftlog import LastEntry
+from dbaccessor.dqlite.raft.disklog import LastEntry
 from dbaccessor.policy.actions import (
     Action,
     Bootstrap,

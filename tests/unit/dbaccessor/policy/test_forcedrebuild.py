@@ -8,7 +8,7 @@ import itertools
 import msgspec
 import pytest
 
-from dbaccessor.dqlite.raft.raftlog import NO_ENTRY, LastEntry
+from dbaccessor.dqlite.raft.disklog import NO_ENTRY, LastEntry
 from dbaccessor.policy import forcedrebuild
 from dbaccessor.policy.actions import Reconfigure
 from dbaccessor.policy.situation import Disk, Peer, View

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dbaccessor.dqlite.raft.raftlog import Log
+from dbaccessor.dqlite.raft.disklog import Log
 from dbaccessor.recover import comparison
 from dbaccessor.recover.comparison import Candidate, compare
 from dbaccessor.state.identity import Epoch, Identity, Known, Members
@@ -209,7 +209,7 @@ def test_left_to_itself_it_never_picks_what_is_older_and_never_orders_different_
 
 
 def test_a_directory_that_is_not_there_is_a_problem_and_no_crash(tmp_path: Path):
-    assert comparison.look(tmp_path / "nowhere").problem == "it is no directory"
-    assert comparison.look(tmp_path).problem == "it holds no data"
+    assert comparison.inspect(tmp_path / "nowhere").problem == "it is no directory"
+    assert comparison.inspect(tmp_path).problem == "it holds no data"
     (tmp_path / "identity.json").write_text('{"schema": 99}')
-    assert "identity.json has schema 99" in comparison.look(tmp_path).problem
+    assert "identity.json has schema 99" in comparison.inspect(tmp_path).problem

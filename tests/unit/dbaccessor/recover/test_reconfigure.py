@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from dbaccessor.dqlite import node, nodedir
-from dbaccessor.dqlite.raft import newlog, raftfiles, raftlog
+from dbaccessor.dqlite.raft import disklog, fileformat, newlog
 from dbaccessor.recover import comparison
 from dbaccessor.state import diskchanges
 from dbaccessor.state.identity import Epoch, Identity, Journal, Known, Members
@@ -129,7 +129,7 @@ def test_a_journal_that_may_be_there_is_not_left_behind_by_what_never_began(stor
 
 @pytest.fixture
 def survivor(store: Store, monkeypatch: pytest.MonkeyPatch) -> Store:
-    monkeypatch.setattr(node, "last_entry", lambda *_: raftlog.LastEntry(term=1, index=7))
+    monkeypatch.setattr(node, "last_entry", lambda *_: disklog.LastEntry(term=1, index=7))
     store.save_identity(ME)
     return store
 
@@ -195,10 +195,10 @@ def test_a_new_epoch_that_is_written_but_perhaps_not_for_good_is_left_to_a_new_p
 def write(directory: Path, entries: int, fill: bytes = b"x") -> None:
     """Make the open segment one of so many entries, as a node that goes on does."""
     data = fill * 8
-    head = struct.pack("<QQB3xI", 1, 1, raftfiles.CHANGE, len(data))
-    batch = struct.pack("<II", raftfiles.checksum([head]), raftfiles.checksum([data])) + head + data
+    head = struct.pack("<QQB3xI", 1, 1, fileformat.CHANGE, len(data))
+    batch = struct.pack("<II", fileformat.checksum([head]), fileformat.checksum([data])) + head + data
     (directory / "open-1").write_bytes(struct.pack("<Q", 1) + batch * entries)
-    (directory / "metadata1").write_bytes(raftfiles.METADATA.pack(raftfiles.FORMAT, 1, 1, 0))
+    (directory / "metadata1").write_bytes(fileformat.METADATA.pack(fileformat.FORMAT, 1, 1, 0))
 
 
 def recover(store: Store) -> Identity:
@@ -222,7 +222,7 @@ def test_a_recovery_that_fails_leaves_nothing_beside_the_data_that_goes_on(store
     assert (store.identity(), store.journal(), store.staging_dir.exists()) == (ME, None, False)
     assert set(store.data_dir.iterdir()) == before
     write(store.data_dir, 3)
-    found = comparison.look(store.state_dir)
+    found = comparison.inspect(store.state_dir)
     assert (found.log.damage, found.log.index) == ("", 3)
 
 
@@ -232,10 +232,10 @@ def test_checksums_that_an_earlier_version_left_beside_data_in_use_say_nothing(s
     (store.data_dir / "SHA256SUMS").write_bytes(nodedir.render_sums(nodedir.sums(store.data_dir)))
     write(store.data_dir, 3)
 
-    assert comparison.look(store.state_dir).log.damage == ""
+    assert comparison.inspect(store.state_dir).log.damage == ""
     aside = store.put_aside("of another time")
     assert aside is not None
-    assert comparison.look(aside).log.damage == ""
+    assert comparison.inspect(aside).log.damage == ""
 
 
 def test_data_that_a_recovery_put_aside_is_told_by_its_checksums(store):
@@ -245,9 +245,9 @@ def test_data_that_a_recovery_put_aside_is_told_by_its_checksums(store):
     assert recover(store) == store.identity()
 
     (aside,) = (store.state_dir / "aside").iterdir()
-    assert comparison.look(aside).log.damage == ""
+    assert comparison.inspect(aside).log.damage == ""
     write(aside, 2, b"y")
-    assert comparison.look(aside).log.damage == "open-1 has changed since it was put aside"
+    assert comparison.inspect(aside).log.damage == "open-1 has changed since it was put aside"
 
 
 def test_an_operation_of_a_newer_version_is_refused_and_kept(store):

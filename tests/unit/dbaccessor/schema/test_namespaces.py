@@ -12,8 +12,8 @@ import pytest
 
 import jumpingloop
 from dbaccessor import errors
-from dbaccessor.database import crowd
-from dbaccessor.database.dbmetrics import Namespace
+from dbaccessor.database import budget
+from dbaccessor.database.instruments import Namespace
 from dbaccessor.schema.namespaces import Databases
 
 
@@ -106,7 +106,7 @@ def test_databases_take_turns_to_dial_but_leases_and_the_controller_database_nev
         handles = [databases.database(f"m{number}") for number in range(30)]
         handles += [databases.permanent("leases"), databases.database("controller")]
         _, reads = await asyncio.wait([asyncio.create_task(h.read("SELECT 1")) for h in handles], timeout=1)
-        assert leader.dials == crowd.DIALS_AT_ONCE + 2
+        assert leader.dials == budget.DIALS_AT_ONCE + 2
         for read in reads:
             read.cancel()
 

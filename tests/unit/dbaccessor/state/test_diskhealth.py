@@ -22,7 +22,7 @@ def look_until(disk, holds):
     deadline = time.monotonic() + 30
     while not holds():
         assert time.monotonic() < deadline, disk.fault
-        disk.look()
+        disk.poll()
         time.sleep(0.001)
 
 

@@ -12,7 +12,7 @@ from situations import ME
 def looked(file: Path | None, *, running: bool = False) -> StartPermit:
     """Return the permit after one look."""
     permit = StartPermit(file, Path("/nowhere"))
-    asyncio.run(permit.look(ME, running=running))
+    asyncio.run(permit.poll(ME, running=running))
     return permit
 
 
@@ -26,7 +26,7 @@ def test_a_hook_gives_the_permit_by_creating_the_file(tmp_path: Path):
     assert not permit.given
 
     file.touch()
-    asyncio.run(permit.look(ME, running=False))
+    asyncio.run(permit.poll(ME, running=False))
 
     assert permit.given
 

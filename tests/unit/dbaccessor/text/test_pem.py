@@ -2,9 +2,9 @@
 
 import pytest
 
-from controller.machines import localprovider
+from controller.providers import local
 from dbaccessor.text import pem
-from dbaccessor.tls import signing, tlsfiles
+from dbaccessor.tls import certfiles, signing
 from testauthority import TestAuthority
 
 FORMS = {
@@ -21,15 +21,15 @@ FORMS = {
 def clean(tmp_path_factory):
     folder = tmp_path_factory.mktemp("pem") / "tls"
     TestAuthority().write(folder, "0")
-    return signing.pem(tlsfiles.certificates((folder / tlsfiles.CA).read_bytes())[0])
+    return signing.pem(certfiles.certificates((folder / certfiles.CA).read_bytes())[0])
 
 
 @pytest.mark.parametrize("form", FORMS)
 def test_each_form_gives_the_clean_text(clean, form):
     assert pem.clean(FORMS[form](clean * 2)) == clean * 2
-    assert len(localprovider.parse_ca(FORMS[form](clean)).get_ca_certs()) == 1
+    assert len(local.parse_ca(FORMS[form](clean)).get_ca_certs()) == 1
 
 
 def test_a_torn_second_certificate_is_not_dropped_in_silence(clean):
     with pytest.raises(ValueError):
-        localprovider.parse_ca(clean + clean[:200])
+        local.parse_ca(clean + clean[:200])

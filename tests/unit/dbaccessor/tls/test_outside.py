@@ -11,8 +11,8 @@ import pytest
 from cryptography import x509
 
 from charms.signer.src.companyca import DAY, CompanyCA, pem
-from dbaccessor.tls import outside, signing, tlsfiles
-from dbaccessor.tls.tlscontext import load_chain
+from dbaccessor.tls import certfiles, outside, signing
+from dbaccessor.tls.handshake import load_chain
 from testauthority import NOW, TestAuthority
 
 COMPANY = CompanyCA()
@@ -75,13 +75,13 @@ def test_the_link_permits_no_other_names_and_no_member_of_the_cluster():
     own = TestAuthority()
     link = signing.link_to(own.current, COMPANY.certificate, signed(COMPANY).certificate)
     files = own.files("0")
-    member = (files[tlsfiles.CERTIFICATE] + files[tlsfiles.KEY]).decode()
+    member = (files[certfiles.CERTIFICATE] + files[certfiles.KEY]).decode()
     trusted = own.current.certificate
 
     for name in (
         x509.IPAddress(ipaddress.ip_address("10.0.0.5")),
         x509.DNSName("other.example.com"),
-        x509.UniformResourceIdentifier(tlsfiles.uri("1")),
+        x509.UniformResourceIdentifier(certfiles.uri("1")),
     ):
         assert shake_hands(signed(COMPANY, name).pem + link + KEY, trusted) != "", name
     assert shake_hands(signed(COMPANY).pem + link + KEY, trusted, member=member) == "unsuitable certificate purpose"
@@ -133,8 +133,8 @@ def test_the_link_permits_the_names_of_an_intermediate_but_still_no_member(name:
     chain, trusted = signed(middle), own.current.certificate
     link = signing.link_to(own.current, chain.root, chain.certificate, *chain.between)
 
-    assert outside.refusal(chain.pem + link + KEY, trusted) == ""
-    for forbidden in (x509.UniformResourceIdentifier(tlsfiles.uri("1")), x509.DNSName(tlsfiles.API_SERVER)):
+    assert outside.refusal(chain.pem + link + KEY, trusted) is None
+    for forbidden in (x509.UniformResourceIdentifier(certfiles.uri("1")), x509.DNSName(certfiles.API_SERVER)):
         assert outside.refusal(signed(middle, forbidden).pem + link + KEY, trusted) != ""
     narrow = signing.link_to(own.current, chain.root, chain.certificate)
     assert outside.refusal(chain.pem + narrow + KEY, trusted) == "permitted subtree violation"

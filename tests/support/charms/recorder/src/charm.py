@@ -15,7 +15,7 @@ ORDER = f"{FOLDER}/order"
 REBOOTED = f"{FOLDER}/rebooted"
 # These hooks end only when the file ORDER says "go". At "look", they ask their questions again.
 HELD = ("data-storage-detaching", "peers-relation-broken", "stop", "remove")
-LONGEST_HOLD_SECONDS = 1200
+MAX_HOLD_SECONDS = 1200
 UNITS_PER_APPLICATION = 3
 UNIT = os.environ["JUJU_UNIT_NAME"]
 APP = UNIT.partition("/")[0]
@@ -31,7 +31,7 @@ def run(*words):
     return done.stdout
 
 
-def look():
+def poll():
     """Return the answers to the questions that every hook asks."""
     answers = {}
 
@@ -68,13 +68,13 @@ def record(name, ask):
 def hold(name):
     """Follow orders until one says "go". An order's file is removed when it is carried out."""
     run("status-set", "blocked", f"held in {name}")
-    deadline = time.monotonic() + LONGEST_HOLD_SECONDS
+    deadline = time.monotonic() + MAX_HOLD_SECONDS
     while time.monotonic() < deadline:
         order = ""
         with contextlib.suppress(FileNotFoundError), open(ORDER) as file:
             order = file.read().strip()
         if order == "look":
-            record(f"still in {name}", look)
+            record(f"still in {name}", poll)
             os.unlink(ORDER)
         elif order == "go":
             run("status-set", "active")
@@ -92,7 +92,7 @@ def main():
     name = os.environ["JUJU_DISPATCH_PATH"].removeprefix("hooks/")
     if name == "update-status":
         return
-    record(name, look)
+    record(name, poll)
     if name == "install":
         run("status-set", "active")
     if name == "config-changed" and run("config-get", "word") == "reboot\n" and not os.path.exists(REBOOTED):

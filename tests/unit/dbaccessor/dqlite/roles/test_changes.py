@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from dbaccessor.dqlite import quorum
 from dbaccessor.dqlite.roles import changes
-from dbaccessor.dqlite.roles.changes import Assign, Health, Standing, Transfer, Wait
+from dbaccessor.dqlite.roles.changes import Assign, Health, MemberHealth, Transfer, Wait
 from dbaccessor.dqlite.wire import Member, Role
 
 ROLES = {"v": Role.VOTER, "b": Role.STANDBY, "s": Role.SPARE}
@@ -24,7 +24,7 @@ def cluster_of(text):
     for number, word in enumerate(text.split()):
         state, _, domain = word.partition(":")
         member = Member(number, f"controller-{number}-{number}", ROLES[state[0]])
-        cluster.append(Standing(member, *STATES.get(state[1:], (Health.SOUND, True)), domain))
+        cluster.append(MemberHealth(member, *STATES.get(state[1:], (Health.SOUND, True)), domain))
     return cluster
 
 

@@ -6,8 +6,8 @@ import pytest
 
 import rafttalk
 from dbaccessor import timing
-from dbaccessor.dqlite.raft.raftmessages import Messages
-from dbaccessor.dqlite.raft.raftprogress import Acknowledgement, Progress
+from dbaccessor.dqlite.raft.progress import Acknowledgement, Progress
+from dbaccessor.dqlite.raft.protocol import Messages
 from dbaccessor.dqlite.roles.changes import Health
 from dbaccessor.dqlite.roles.health import HealthWatch, Report, Survey
 from dbaccessor.dqlite.wire import Member, Role

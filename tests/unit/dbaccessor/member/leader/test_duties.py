@@ -28,7 +28,7 @@ class Follower:
             identity=identity,
             leader=leader,
             own_role=role,
-            leaders_word=Answer(accepted=True, generation=8),
+            leader_answer=Answer(accepted=True, generation=8),
             members=(named(1), named(2)),
             alive={101, 102, 103},
             answers={"1": Answer(accepted=True, dqlite_id=101), "3": joins},
@@ -104,8 +104,8 @@ def test_a_leader_that_keeps_out_for_long_whom_a_newer_file_names_loses_the_lead
 def test_leadership_stays_where_it_is_if_nobody_waits_or_the_leader_knows_as_much():
     nobody_waits, as_new, departed, silent = (Follower() for _ in range(4))
     nobody_waits.view.alive = {101, 102}
-    as_new.view.leaders_word = Answer(accepted=True, generation=9)
+    as_new.view.leader_answer = Answer(accepted=True, generation=9)
     departed.conf = msgspec.structs.replace(departed.conf, db_bind_addresses={"1": "10.0.0.11", "2": "10.0.0.12"})
-    silent.view.leaders_word = None
+    silent.view.leader_answer = None
 
     assert [looks(each, 60) for each in (nobody_waits, as_new, departed, silent)] == [[], [], [], []]

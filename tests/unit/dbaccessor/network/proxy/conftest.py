@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from dbaccessor.network import revocation
-from dbaccessor.tls.tlscontext import Keyring
+from dbaccessor.tls.handshake import Keyring
 from proxypair import Controller, free_port
 from testauthority import TestAuthority
 
@@ -19,7 +19,7 @@ from testauthority import TestAuthority
 @pytest.fixture(autouse=True)
 def _looks_often(monkeypatch: pytest.MonkeyPatch) -> None:
     """A proxy looks once a second at those it has let in; a test would wait for that."""
-    monkeypatch.setattr(revocation, "LOOK_SECONDS", 0.1)
+    monkeypatch.setattr(revocation, "POLL_SECONDS", 0.1)
 
 
 @pytest.fixture

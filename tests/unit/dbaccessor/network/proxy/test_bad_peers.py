@@ -16,7 +16,7 @@ import pytest
 from dbaccessor.network import preamble, proxy
 from dbaccessor.network.dial import AddressBook, DialError
 from dbaccessor.state.identity import node_name
-from dbaccessor.tls.tlscontext import Keyring
+from dbaccessor.tls.handshake import Keyring
 from proxypair import Controller, ask, connect, raw, told
 
 

@@ -32,7 +32,7 @@ def flood(controller: Controller, stack: contextlib.ExitStack, count: int) -> li
     done = threading.Event()
     own = controller.proxy
 
-    async def look() -> None:
+    async def poll() -> None:
         while own.thread.serving and served.count(len(own.thread.serving)) < 500:
             served.append(len(own.thread.serving))
             await asyncio.sleep(0)
@@ -48,7 +48,7 @@ def flood(controller: Controller, stack: contextlib.ExitStack, count: int) -> li
         if not own.thread.serving:
             own.thread.loop.call_soon(begin)
             return
-        looking.append(own.thread.loop.create_task(look()))
+        looking.append(own.thread.loop.create_task(poll()))
 
     looking: list[asyncio.Task[None]] = []
     own.thread.loop.call_soon_threadsafe(connect_all)

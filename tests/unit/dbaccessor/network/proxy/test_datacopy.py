@@ -8,18 +8,18 @@ from pathlib import Path
 import pytest
 
 import raftlogs
-from dbaccessor.dqlite.raft import raftlog
+from dbaccessor.dqlite.raft import disklog
 from dbaccessor.dqlite.workarounds import datacopy
 from proxypair import Controller
 
 
-def fetch(pair: tuple[Controller, Controller], into: Path, least_bytes: int = 0) -> bool:
+def fetch(pair: tuple[Controller, Controller], into: Path, min_bytes: int = 0) -> bool:
     zero, one = pair
 
     async def inside() -> bool:
         reader, writer = await zero.dialer.open_stream(one.name, "copy")
         try:
-            return await datacopy.fetch(reader, into, lambda done, total: None, least_bytes=least_bytes)
+            return await datacopy.fetch(reader, into, lambda done, total: None, min_bytes=min_bytes)
         finally:
             writer.transport.abort()
 
@@ -48,7 +48,7 @@ def test_a_copy_has_the_newest_snapshot_and_the_segments_after_it(
     names = ["snapshot-1-3-77", "snapshot-1-3-77.meta", f"{3:016d}-{4:016d}", f"{5:016d}-{5:016d}", "open-1"]
     copied = {path.name: path.read_bytes() for path in (tmp_path / "copy").iterdir()}
     assert copied == {name: (source / name).read_bytes() for name in names}
-    assert raftlog.read(tmp_path / "copy") == raftlog.Log(term=2, index=6, first=3)
+    assert disklog.read(tmp_path / "copy") == disklog.Log(term=2, index=6, first=3)
 
 
 def test_a_copy_is_complete_although_the_node_goes_on_and_deletes_what_is_old(tmp_path: Path, source: Path):
@@ -67,7 +67,7 @@ def test_a_copy_is_complete_although_the_node_goes_on_and_deletes_what_is_old(tm
 
 @pytest.mark.usefixtures("source")
 def test_data_that_libdqlite_can_send_is_not_copied(tmp_path: Path, pair: tuple[Controller, Controller]):
-    assert not fetch(pair, tmp_path / "copy", datacopy.LEAST_BYTES)
+    assert not fetch(pair, tmp_path / "copy", datacopy.MIN_BYTES)
     assert not list((tmp_path / "copy").iterdir())
 
 

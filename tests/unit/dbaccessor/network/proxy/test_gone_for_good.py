@@ -82,7 +82,7 @@ class TestGoneForGood:
         kept, kept_far = connect(two, one)
         with near, far, kept, kept_far:
             one.proxy.departed = frozenset({"0"})
-            near.settimeout(4 * revocation.LOOK_SECONDS)
+            near.settimeout(4 * revocation.POLL_SECONDS)
             with pytest.raises(TimeoutError):  # Raft counts it as a member still.
                 near.recv(1)
 

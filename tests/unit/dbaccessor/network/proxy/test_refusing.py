@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from dbaccessor.network.dial import DialError, RefusedByPeer
-from dbaccessor.tls.tlscontext import Keyring
+from dbaccessor.tls.handshake import Keyring
 from proxypair import Controller, ask, connect, joining, told
 from testauthority import TestAuthority
 

@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from dbaccessor.network.raftterms import RemoteTerms, Word
+from dbaccessor.network.raftterms import RemoteTerms, TermReport
 from proxypair import Controller, connect, told
 from rafttalk import append_entries, append_entries_result, opening
 
@@ -23,10 +23,10 @@ def test_no_raft_comes_to_a_node_that_nobody_listens_for(pair):
         assert near.recv(1) == b""
 
 
-def ask_terms(asker: Controller, asked: Controller, times: int = 1) -> list[Word | None]:
+def ask_terms(asker: Controller, asked: Controller, times: int = 1) -> list[TermReport | None]:
     """Ask one controller so often, over one connection, what it knows of terms."""
 
-    async def play() -> list[Word | None]:
+    async def play() -> list[TermReport | None]:
         remote = RemoteTerms(*await asker.dialer.open_stream(asked.name, "terms"))
         said = []
         for _ in range(times):
@@ -38,7 +38,7 @@ def ask_terms(asker: Controller, asked: Controller, times: int = 1) -> list[Word
     return asyncio.run(play())
 
 
-def tell_other_than(before: Word, asker: Controller, asked: Controller) -> None:
+def tell_other_than(before: TermReport, asker: Controller, asked: Controller) -> None:
     """Wait until what was sent has passed."""
     deadline = time.monotonic() + 5
     while ask_terms(asker, asked) == [before]:
@@ -54,11 +54,11 @@ def test_a_term_is_told_before_the_node_has_the_message_that_it_came_in(start, t
     near, far = connect(zero, one)
     with near, far:
         near.sendall(opening(zero.dqlite_id) + append_entries(3, 64)[:-64])
-        tell_other_than(Word(1), zero, one)
-        assert ask_terms(zero, one, 3) == [Word(3, zero.dqlite_id, 3)] * 3
+        tell_other_than(TermReport(1), zero, one)
+        assert ask_terms(zero, one, 3) == [TermReport(3, zero.dqlite_id, 3)] * 3
         near.sendall(bytes(64) + append_entries_result(5))
-        tell_other_than(Word(3, zero.dqlite_id, 3), zero, one)
-        assert ask_terms(zero, one) == [Word(5, zero.dqlite_id, 3)]
+        tell_other_than(TermReport(3, zero.dqlite_id, 3), zero, one)
+        assert ask_terms(zero, one) == [TermReport(5, zero.dqlite_id, 3)]
 
 
 def test_what_is_not_understood_still_arrives_and_no_terms_are_told_from_then_on(pair, caplog):
@@ -83,7 +83,7 @@ def test_another_run_of_the_node_ends_the_conversation_about_the_one_before(pair
             said.append(remote.ask(answer.set_result, deadline_seconds=5) and await answer)
         return said
 
-    assert asyncio.run(play()) == [Word(1), None, False]
+    assert asyncio.run(play()) == [TermReport(1), None, False]
 
 
 @pytest.mark.parametrize("purpose", ["raft", "terms"])

@@ -1,0 +1,1 @@
+"""The clouds that start and stop instances for machines."""

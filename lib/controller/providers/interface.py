@@ -1,0 +1,92 @@
+"""The interface of a provider, which is a cloud that starts and stops instances for machines.
+
+Each request names a machine by its uuid, and may be repeated: if a controller is killed before it records the result of
+a request, the next responsible controller sends the same request again. A provider promises:
+
+- A uuid has at most one instance at a time, however often it is started, and by however many callers at once.
+- A provider remembers `stop` even for a uuid that was never started. A start that arrives later raises Gone.
+- A uuid that was stopped never starts again.
+"""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+import msgspec
+
+
+class ProviderError(Exception):
+    """Base class for the errors of a provider. Each one is named after what the caller can do about it."""
+
+
+class TryAgain(ProviderError):
+    """There was no answer, or no room for an instance. The request may have been carried out. Repeat it later."""
+
+
+class NotDone(TryAgain):
+    """The request was certainly not carried out. Repeat it later, or ask another provider."""
+
+
+class Gone(ProviderError):
+    """The machine's instance was stopped or has died. Its uuid can never be started again: add a new machine."""
+
+
+class Refused(ProviderError):
+    """The request is invalid, and was not carried out. Repeating it does not help."""
+
+
+class File(msgspec.Struct, frozen=True):
+    """One file of a new instance, below /var/lib or /etc/systemd/system."""
+
+    path: str
+    text: str
+    mode: int = 0o600
+
+
+class Archive(msgspec.Struct, frozen=True):
+    """A tar archive that is unpacked into `folder` of a new instance."""
+
+    folder: str
+    content: bytes = msgspec.field(name="base64")
+
+
+class Spec(msgspec.Struct, frozen=True):
+    """What a new instance should have: a host name, files, and services that start at every boot."""
+
+    hostname: str
+    files: tuple[File, ...] = ()
+    archives: tuple[Archive, ...] = ()
+    services: tuple[str, ...] = ()
+
+
+class Instance(msgspec.Struct, frozen=True):
+    """The instance that runs the machine with this `uuid`. `id` is the provider's own name for the instance."""
+
+    uuid: str
+    id: str = msgspec.field(name="instance")
+    address: str = ""
+
+
+class Provider(Protocol):
+    """The part of a cloud that belongs to one model. Every call has a deadline, which the provider sets.
+
+    `name` identifies the cloud. It is stored in a machine's row, so that later requests go to the same cloud.
+    """
+
+    @property
+    def name(self) -> str: ...
+
+    async def start(self, uuid: str, spec: Spec) -> Instance:
+        """Return the running instance of this uuid. Create it if there is none. Raises TryAgain, Gone or Refused."""
+        ...
+
+    async def stop(self, uuid: str) -> None:
+        """Stop this uuid's instance, if any, and wait. The uuid can never start again. Raises TryAgain or Refused.
+
+        If the instance belongs to another cluster or model, do nothing.
+        """
+        ...
+
+    async def list(self) -> tuple[Instance, ...]:
+        """Return this model's instances, including those that are starting or stopping. Raises TryAgain or Refused."""
+        ...

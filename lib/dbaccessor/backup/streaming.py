@@ -1,0 +1,142 @@
+"""Streams all databases of the running cluster as one archive. All are from the same moment, after the request."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import os
+import secrets
+import shutil
+import sqlite3
+import tempfile
+from collections.abc import AsyncIterator, Collection, Iterator, Sequence
+from pathlib import Path
+
+import msgspec
+
+from dbaccessor import errors, files
+from dbaccessor.backup import archive, logcontent
+from dbaccessor.backup.archive import Entry, Manifest
+from dbaccessor.backup.logcontent import Content
+from dbaccessor.database import retry
+from dbaccessor.database.database import Connector
+from dbaccessor.dqlite.raft import disklog
+from dbaccessor.dqlite.workarounds import datacopy
+from dbaccessor.network.dial import Dialer
+from dbaccessor.schema.namespaces import CONTROLLER
+
+_MARK_SECONDS = 10.0
+_CHUNK = 64 * 1024
+
+
+async def stream(
+    connector: Connector,
+    dialer: Dialer,
+    own_data: Path,
+    wanted: Sequence[str],
+    listed: Collection[str],
+    manifest: Manifest,
+) -> AsyncIterator[bytes]:
+    """Yield the archive part by part. Always close the iterator, even after an error. Raises DbAccessorError.
+
+    `own_data` is the data directory of this controller, which may be the leader. If a database in `listed` has no
+    content yet, its file in the archive is empty. This function adds `index` and `databases` to `manifest`.
+    """
+    with _temporary_folder() as folder:
+        content = await _take(connector, dialer, own_data, folder)
+        if missing := [name for name in wanted if name not in listed and name not in content.databases]:
+            raise errors.NotReady(f"there is no database {missing[0]}")
+        entries: list[Entry] = []
+        for name in wanted:
+            path = content.databases.get(name, folder / "empty")
+            path.touch()
+            size, digest = path.stat().st_size, hashlib.sha256()
+            yield archive.header(name, size)
+            with path.open("rb") as file:
+                while part := await asyncio.to_thread(file.read, _CHUNK):
+                    digest.update(part)
+                    yield part
+            yield archive.padding(size)
+            entries.append(Entry(name=name, size=size, sha256=digest.hexdigest(), patches=_patches(path)))
+        yield archive.ending(msgspec.structs.replace(manifest, index=content.index, databases=tuple(entries)))
+
+
+async def to_file(file: Path, parts: AsyncIterator[bytes]) -> Manifest:
+    """Write the archive to `file`, and return its manifest. Replace an older file only if the new one is correct.
+
+    Raises OSError, BadArchive, or what reading `parts` raises.
+    """
+    with files.replacing(file) as out:
+        async for part in parts:
+            await asyncio.to_thread(out.write, part)
+        out.flush()
+        await asyncio.to_thread(os.fsync, out.fileno())  # Otherwise the fsync in `replacing` would block the loop.
+        return await asyncio.to_thread(archive.check, Path(out.name), file.parent)
+
+
+async def _take(connector: Connector, dialer: Dialer, own_data: Path, folder: Path) -> Content:
+    """Write all databases of the cluster into `folder`, as they are now. Raises DbAccessorError or OSError.
+
+    First, a transaction marks the end of the backup in the leader's log. Then the leader's files are copied and read.
+    We avoid libdqlite's Dump request, because it blocks the node for a second per GB, and fails above 2 GB.
+    """
+    mark = secrets.randbelow(2**31 - 1) + 1
+    deadline = asyncio.get_running_loop().time() + _MARK_SECONDS
+
+    async def set_mark() -> str:
+        connection = await connector.to_leader(deadline=deadline)
+        async with connection:
+            await connection.open_database(CONTROLLER, deadline_seconds=retry.left(deadline))
+            await connection.set_application_id(mark, deadline_seconds=retry.left(deadline))
+            found = await connection.leader(deadline_seconds=retry.left(deadline))
+        if found is None:
+            raise errors.NotReady("the leader has just stepped down")
+        return found[1]
+
+    leader = await retry.run_idempotent(lambda: retry.until_done(set_mark, deadline, lambda: False), deadline)
+    copied = folder / "log"
+    copied.mkdir()
+    if leader == dialer.caller.name:
+        await asyncio.to_thread(datacopy.copy, own_data, copied)
+    else:
+        try:
+            reader, writer = await dialer.open_stream(leader, "copy")
+            try:
+                await datacopy.fetch(reader, copied, lambda _done, _total: None)
+            finally:
+                writer.transport.abort()
+        except ConnectionError as error:
+            raise errors.NotReady(f"the data of the leader could not be copied: {error}") from error
+    return await asyncio.to_thread(_read, copied, folder, mark)
+
+
+def _read(copied: Path, folder: Path, mark: int) -> Content:
+    disklog.cut(copied)
+    try:
+        return logcontent.write_marked(copied, folder, mark)
+    except ValueError as error:
+        raise errors.NotReady(f"the copy of the leader's data is damaged: {error}") from error
+    finally:
+        shutil.rmtree(copied)
+
+
+def _patches(path: Path) -> int | None:
+    """Return the number of the last schema patch, None if there is none."""
+    with contextlib.closing(archive.open_database(path)) as database, contextlib.suppress(sqlite3.Error):
+        (value,) = database.execute("SELECT max(number) FROM schema_patch").fetchone()
+        return value if isinstance(value, int) else None
+    return None
+
+
+@contextlib.contextmanager
+def _temporary_folder() -> Iterator[Path]:
+    """Yield a folder that exists until the block ends. Turn any OSError, such as a full disk, into NotReady."""
+    try:
+        with tempfile.TemporaryDirectory(prefix="ha-controller-backup-") as name:
+            yield Path(name)
+    except OSError as error:
+        raise errors.NotReady(
+            f"the folder for temporary files ({tempfile.tempdir or 'there is none'}) cannot store a copy of"
+            f" the databases: {error.strerror or error}; free space there, or set TMPDIR to another folder"
+        ) from error

@@ -1,0 +1,69 @@
+"""Reads from the files of a stopped node which members the cluster has, according to its log.
+
+In raft, a change of the members takes effect as soon as it is in the log, even before it is committed. So the newest
+change in the log decides. If the log has no change, the newest snapshot decides.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Final
+
+from dbaccessor.dqlite.raft import disklog, fileformat, snapshotfile
+from dbaccessor.dqlite.raft.fileformat import Listing
+
+_VOTER: Final = 1
+
+
+def names(directory: Path) -> tuple[str, ...]:
+    """Return the raft names of all members, whatever their role; () if the files do not tell. Raises OSError."""
+    return tuple(_roles(directory))
+
+
+def voters(directory: Path) -> tuple[str, ...]:
+    """Return the raft names of the voters; () if the files do not tell. Raises OSError."""
+    return tuple(name for name, role in _roles(directory).items() if role == _VOTER)
+
+
+def _roles(directory: Path) -> dict[str, int]:
+    last, listing = disklog.last_entry_on_disk(directory), Listing.of(directory)
+    if last is None:
+        return {}
+    # Read the segments only if the log has entries after the snapshot. Otherwise the snapshot may have come from a
+    # leader, and the segments may list outdated members.
+    if last.index > listing.snapshot[1]:
+        for segment in reversed([*(name for *_, name in listing.closed), *(name for _, name in listing.opened)]):
+            if change := _newest_change(directory / segment):
+                return _decode(change)
+    for *_, name in listing.snapshots:
+        meta = directory / (name + fileformat.META_SUFFIX)
+        if not snapshotfile.meta_damage(meta):
+            return _decode(meta.read_bytes()[fileformat.SNAPSHOT_HEAD.size :])
+    return {}
+
+
+def _newest_change(path: Path) -> bytes:
+    """Return the last change of the members in a segment, b"" if it has none."""
+    newest = b""
+    with path.open("rb", buffering=0) as file:
+        fd = file.fileno()
+        for batch in fileformat.batches(fd):
+            for _, kind, size, offset in batch.entries:
+                if kind == fileformat.CHANGE and batch.is_whole(fd):
+                    newest = os.pread(fd, size, offset)
+    return newest
+
+
+def _decode(members: bytes) -> dict[str, int]:
+    """Return each member's role by name. Raft encodes a version, a count, then each member's id, name and role."""
+    if members[:1] != fileformat.MEMBERS_VERSION:
+        return {}
+    (count,) = fileformat.WORD.unpack_from(members, 1)
+    found, offset = {}, 1 + fileformat.WORD.size
+    for _ in range(count):
+        begin = offset + fileformat.WORD.size
+        end = members.index(b"\0", begin)
+        found[members[begin:end].decode()] = members[end + 1]
+        offset = end + 2  # Skip the name's final NUL and the role byte.
+    return found

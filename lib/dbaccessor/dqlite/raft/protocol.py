@@ -1,0 +1,189 @@
+"""Reads raft's messages on their way to a node, to learn the terms, and how far a leader has sent its log.
+
+A connection between two nodes begins like a client's. The request CONNECT says that raft's messages follow. Without
+this request, only a client's requests follow: a leader of an earlier version polls the members in this way.
+Raft's messages go in one direction only, from the node that opened the connection.
+
+The term in an *AppendEntries*, its result, or an *InstallSnapshot* is the sender's own term at that moment. In a
+pre-vote, the sender asks about a term that it is not in yet. So a message about votes does not show the sender's term.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Iterator
+from typing import Final, NamedTuple
+
+from dbaccessor.dqlite import wire
+
+APPEND_ENTRIES, _APPEND_ENTRIES_RESULT, REQUEST_VOTE, _REQUEST_VOTE_RESULT, _INSTALL_SNAPSHOT, TIMEOUT_NOW = range(1, 7)
+# The messages without a payload, and the known lengths of their headers.
+_BARE: Final = {
+    _APPEND_ENTRIES_RESULT: (24, 32),
+    REQUEST_VOTE: (32, 40),
+    _REQUEST_VOTE_RESULT: (16, 24),
+    TIMEOUT_NOW: (24,),
+}
+
+CONNECT = 11
+_HEAD: Final = struct.Struct("<QQ")
+# libdqlite closes the connection when a message has more payload than this.
+MAX_PAYLOAD: Final = 500 << 20
+# A header longer than this cannot be raft's. Real headers are far shorter: a batch has some dozens of entries, and a
+# list of a hundred members takes a few kilobytes.
+_MAX_HEADER = 1 << 20
+
+# The term and the index of the last entry in a log.
+LogEnd = tuple[int, int]
+
+
+class UnknownMessage(Exception):
+    """The bytes are not a raft message that this module knows. They may come from a later version of libdqlite."""
+
+
+class Message(NamedTuple):
+    """One raft message. `words` is its header, in words of 8 bytes. Depending on `kind`, the header begins with:
+
+    - AppendEntries: the term, the index before the entries, its term, the commit index, the number of entries. Then
+      come two words for each entry: its term, and its type (lower half) with its size (upper half).
+    - AppendEntries' result: the term, the rejected index (0 if the entries were accepted), and the last stored index.
+    - InstallSnapshot: the term, the last index, its term, the index of the configuration, its length in bytes. Then
+      come the configuration, and the length of the snapshot.
+    """
+
+    kind: int
+    words: tuple[int, ...]
+    payload_bytes: int
+
+
+def _read_message(kind: int, header: bytearray) -> Message:
+    words = struct.unpack_from(f"<{len(header) // 8}Q", header)
+    if len(header) in _BARE.get(kind, ()):
+        return Message(kind, words, 0)
+    # An AppendEntries header has five words, and two for each entry. Also accept the unused word that libdqlite adds.
+    if kind == APPEND_ENTRIES and len(words) >= 5 and len(words) - 5 - 2 * words[4] in (0, 1):
+        return Message(kind, words, sum(word >> 32 for word in words[6 : 5 + 2 * words[4] : 2]))
+    if kind == _INSTALL_SNAPSHOT and len(words) >= 6 and 6 * 8 + words[4] == len(header):
+        return Message(kind, words, words[-1])
+    raise UnknownMessage(f"a message of type {kind} has a header of {len(header)} bytes")
+
+
+class Messages:
+    """Splits the bytes that one node sends on a connection into messages.
+
+    `rest` is how many payload bytes of the last message are still missing. `held` has the bytes that have arrived, but
+    that `feed` has not yielded yet.
+    """
+
+    def __init__(self) -> None:
+        self.rest = 0
+        self.held = bytearray()
+        self._need = len(wire.HELLO)
+        self._greeted = self._is_raft = False
+
+    def feed(self, data: memoryview) -> Iterator[tuple[memoryview | bytearray, Message | None]]:
+        """Yield all bytes in order, as (piece, message). `message` is None unless the piece is a raft header.
+
+        Exhaust this generator. Raises UnknownMessage. After that, `held` has the bytes that were not yielded, and
+        `feed` must not be called again.
+        """
+        while data:
+            if self.rest:
+                part, data = data[: self.rest], data[self.rest :]
+                self.rest -= len(part)
+                yield part, None
+                continue
+            missing = self._need - len(self.held)
+            self.held += data[:missing]
+            data = data[missing:]
+            if len(self.held) < self._need:
+                return
+            message = None
+            try:
+                if self._is_raft:
+                    message = self._read_raft()
+                else:
+                    self._read_request()
+            except UnknownMessage:
+                self.held += data
+                raise
+            if len(self.held) >= self._need:
+                piece, self.held = self.held, bytearray()
+                self._need = _HEAD.size if self._is_raft else wire.HEADER.size
+                yield piece, message
+
+    def _read_request(self) -> None:
+        if self._greeted:
+            words, request, _, _ = wire.HEADER.unpack(self.held)
+            self.rest, self._is_raft = 8 * words, request == CONNECT
+        elif self.held != wire.HELLO:
+            raise UnknownMessage(f"the protocol's version is {int.from_bytes(self.held, 'little')}")
+        self._greeted = True
+
+    def _read_raft(self) -> Message | None:
+        """Return the message if its whole header has arrived. If not, set `_need` to the header's length."""
+        kind, length = _HEAD.unpack_from(self.held)
+        if not 8 <= length <= _MAX_HEADER:
+            raise UnknownMessage(f"a message of type {kind} has a header of {length} bytes")
+        self._need = _HEAD.size + length
+        if len(self.held) < self._need:
+            return None
+        message = _read_message(kind, self.held[_HEAD.size :])
+        self.rest = message.payload_bytes
+        return message
+
+
+class Traffic:
+    """Reads one raft connection, and reports each message as soon as its whole header has come.
+
+    - `heard` gets the term of each AppendEntries, its result or InstallSnapshot, and whether the sender is the leader.
+    - `followed` gets the term and the sender's last stored index, whenever it accepts entries or a heartbeat.
+    - `asked` gets each term in which the sender asks for the receiver's vote.
+    """
+
+    def __init__(
+        self,
+        heard: Callable[[int, bool], None],
+        followed: Callable[[int, int], None] = lambda _term, _index: None,
+        asked: Callable[[int], None] = lambda _: None,
+    ) -> None:
+        self._heard = heard
+        self._followed = followed
+        self._asked = asked
+        self._messages = Messages()
+        self.too_large = False  # Whether a message was too large for the receiver.
+        # The last entry in the newest message with entries, and the last entry in the message before that.
+        self._log_end: LogEnd | None = None
+        self._earlier_end: LogEnd | None = None
+
+    @property
+    def log_end(self) -> LogEnd | None:
+        """Return the last entry in the receiver's log, None if this connection has carried no entries.
+
+        After a snapshot, the result is None until new entries have passed. Heartbeats do not change the result, because
+        they name the end of the leader's log, not of the receiver's.
+        """
+        return self._earlier_end if self._messages.rest else self._log_end
+
+    def feed(self, data: memoryview) -> None:
+        """Take the next bytes, in pieces of any size. Raises UnknownMessage; do not call `feed` again after that."""
+        for _, message in self._messages.feed(data):
+            if message is not None:
+                self._report(message)
+
+    def _report(self, message: Message) -> None:
+        term, index, *_ = message.words
+        self.too_large = self.too_large or message.payload_bytes > MAX_PAYLOAD
+        if message.kind == APPEND_ENTRIES:
+            self._heard(term, True)
+            if count := message.words[4]:
+                self._earlier_end, self._log_end = self._log_end, (message.words[3 + 2 * count], index + count)
+        elif message.kind == _INSTALL_SNAPSHOT:
+            self._heard(term, True)
+            self._earlier_end = self._log_end = None
+        elif message.kind == _APPEND_ENTRIES_RESULT:
+            self._heard(term, False)
+            if not index:
+                self._followed(term, message.words[2])
+        elif message.kind == REQUEST_VOTE:
+            self._asked(term)

@@ -1,0 +1,1 @@
+"""What a member tells operators, Prometheus and the charm about itself."""

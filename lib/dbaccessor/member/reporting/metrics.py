@@ -1,0 +1,163 @@
+"""Collects the metrics of one worker for Prometheus: its databases' requests, its Actions, and refused callers.
+
+`state_of` converts the status document (roles, members, epoch, …) each time Prometheus asks, so no state is stored
+twice. docs/reference/metrics.md lists every metric. Names that begin with `juju_` have the same meaning as in Juju.
+"""
+
+from __future__ import annotations
+
+import datetime
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any
+
+from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4, generate_latest
+from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, InfoMetricFamily, Metric
+
+from dbaccessor.database.instruments import Namespace, families
+from dbaccessor.plaintext import plain
+
+CONTENT_TYPE = CONTENT_TYPE_PLAIN_0_0_4
+
+_STATES = ("waiting", "starting", "bootstrapping", "joining", "serving", "reconfiguring", "leaving", "stopped")
+_ROLES = ("voter", "stand-by", "spare")
+_ACTIONS = ("bootstrap", "start", "join", "reconfigure", "put-aside", "supersede", "forget")
+
+# A metric's values by label (such as "voter") or by tuple of labels. A metric without labels has a plain number.
+Values = Mapping[Any, float] | float
+
+
+class Metrics:
+    """The counts of one worker. The proxy's thread calls `refused`. Call the other methods on the worker's loop."""
+
+    def __init__(self) -> None:
+        self.databases: defaultdict[str, Namespace] = defaultdict(Namespace)
+        self._actions = Counter({(action, "done"): 0 for action in _ACTIONS})
+        self._refused: Counter[str] = Counter()
+        self._confirms = Counter({"beside": 0, "after": 0, "unconfirmed": 0})
+        self._relieved = Counter({"handover": 0, "restart": 0})
+
+    @contextmanager
+    def action(self, name: str) -> Iterator[None]:
+        """Count one Action of the class `name`: as "failed" if the block raises an exception, else as "done"."""
+        result = "failed"
+        try:
+            yield
+            result = "done"
+        finally:
+            self._actions[_kebab(name), result] += 1
+
+    def refused(self, reason: str) -> None:
+        self._refused[reason] += 1
+
+    def confirmed(self, result: str) -> None:
+        self._confirms[result] += 1
+
+    def relieved(self, how: str) -> None:
+        self._relieved[how] += 1
+
+    def text(self, status: Mapping[str, Any], more: Iterable[Metric] = ()) -> bytes:
+        """Return the page for Prometheus: the counts, the state that `status` describes, and `more`."""
+        refused = dict(self._refused)  # A copy, because the proxy's thread may add a reason.
+        relieved = "What was done when a write-ahead log had become too long."
+        confirmed = "Rounds in which other voters were asked to confirm reads."
+        counted = (
+            *families(dict(self.databases)),
+            counter("db_actions", "What the worker did to its node.", self._actions, "action", "result"),
+            counter("db_connections_refused", "Connections that were refused or closed.", refused, "reason"),
+            counter("db_log_relieved", relieved, self._relieved, "how"),
+            counter("db_confirm_rounds", confirmed, self._confirms, "result"),
+        )
+        return generate_latest(_Page(lambda: _tidy((*counted, *state_of(status), *more))))
+
+
+def state_of(status: Mapping[str, Any]) -> Iterator[Metric]:
+    """Convert the status document into metrics. Pure. If the document lacks an optional key, omit its metric."""
+    version = {
+        key.replace("-", "_"): str(status.get(key, "")) for key in ("controller-id", "version", "dqlite-version")
+    }
+    yield InfoMetricFamily("ha_controller", "This controller's id and versions.", version)
+    proven = int(bool(status.get("dqlite-proven")))
+    yield gauge("dqlite_proven", "Whether the functional tests passed on this library.", proven)
+    yield _one_of("state", "1 for the state that controllerd is in.", "state", _STATES, status["state"])
+    waits = {wait["for"]: 1.0 for wait in status["waits"]}
+    yield gauge("waiting", "1 for each thing that controllerd waits for.", waits, "topic")
+    conf = status["conf"]
+    yield gauge("conf_generation", "Generation of the configuration in use; 0: none yet.", conf["generation"])
+    problem = int(conf["problem"] is not None)
+    yield gauge("conf_problem", "1 while a newer configuration is refused.", problem)
+    if (free := status.get("disk-free-bytes")) is not None:
+        yield gauge("disk_free_bytes", "Free space on the disk of the database.", free)
+    if (expiry := status.get("certificate-expiry")) is not None:
+        ends = datetime.datetime.fromisoformat(expiry).timestamp()
+        yield gauge("certificate_expiry_timestamp_seconds", "When the certificate expires.", ends)
+    yield from _cluster(status["cluster"])
+    yield counter("db_leader_changes", "How often another node became the leader.", status.get("leader-changes", 0))
+    if (ready := status.get("ready-seconds")) is not None:
+        yield gauge("db_ready_seconds", "How long this controller last needed until it served.", ready)
+    if (frames := status.get("log-frames")) is not None:
+        yield gauge("db_log_frames", "Frames in the longest write-ahead log, while this node leads.", frames)
+    if (handover := status.get("last-handover")) is not None:
+        took = {handover["result"]: handover["seconds"]}
+        yield gauge("db_last_handover_seconds", "How long the last handover took.", took, "result")
+
+
+def _cluster(cluster: Mapping[str, Any] | None) -> Iterator[Metric]:
+    members = cluster["members"] if cluster is not None else []
+    own = next((m["role"] for m in members if m["here"]), "")
+    leader = cluster["leader"] if cluster is not None else None
+    leading = any(m["here"] and m["leader"] for m in members)
+    count = {role: float(sum(m["role"] == role for m in members)) for role in _ROLES}
+    answering = sum(m["answers"] for m in members)
+    margin = cluster["may-lose"] if cluster is not None and leader is not None else -1
+    epoch = cluster["epoch"]["number"] if cluster is not None else 0
+    dropped = len(cluster["dropped"]) if cluster is not None else 0
+    yield _one_of("db_role", "1 for the role of this node.", "role", _ROLES, own)
+    yield gauge("db_members", "Members of the cluster, by role.", count, "role")
+    yield gauge("db_members_answering", "Members that answer this controller.", answering)
+    if leading:
+        answers = {m["controller-id"]: float(m["answers"]) for m in members}
+        what = "Whether each member answers the leader. Only the leader has this metric."
+        yield gauge("db_member_answers", what, answers, "controller_id")
+    yield gauge("db_has_leader", "1 while this node is in touch with a leader.", int(leader is not None))
+    yield gauge("db_leading", "1 while this node leads.", int(leading))
+    yield gauge("db_quorum_margin", "Voters that may still fail; -1: the quorum is lost.", margin)
+    yield gauge("db_epoch", "How many forced reconfigurations the cluster has been through.", epoch)
+    yield gauge("db_dropped", "Members left behind by force that the cluster has not refused yet.", dropped)
+
+
+class _Page:
+    """Stands in for a Prometheus registry: `generate_latest` needs only `collect`."""
+
+    def __init__(self, collect: Callable[[], Iterable[Metric]]) -> None:
+        self.collect = collect
+
+
+def _tidy(metrics: Iterable[Metric]) -> Iterator[Metric]:
+    """Escape and shorten every label, because users choose the names of databases and plugins."""
+    for metric in metrics:
+        metric.samples = [s._replace(labels={k: plain(text) for k, text in s.labels.items()}) for s in metric.samples]
+        yield metric
+
+
+def gauge(name: str, what: str, values: Values, *labels: str) -> Metric:
+    return _filled(GaugeMetricFamily(f"ha_controller_{name}", what, labels=labels), values)
+
+
+def counter(name: str, what: str, values: Values, *labels: str) -> Metric:
+    return _filled(CounterMetricFamily(f"ha_controller_{name}", what, labels=labels), values)
+
+
+def _filled(family: CounterMetricFamily | GaugeMetricFamily, values: Values) -> Metric:
+    for words, value in values.items() if isinstance(values, Mapping) else (((), values),):
+        family.add_metric((words,) if isinstance(words, str) else words, value)
+    return family
+
+
+def _one_of(name: str, what: str, label: str, words: Iterable[str], word: str) -> Metric:
+    return gauge(name, what, {each: float(each == word) for each in words}, label)
+
+
+def _kebab(name: str) -> str:
+    return "".join(f"-{letter.lower()}" if letter.isupper() else letter for letter in name).lstrip("-")

@@ -1,0 +1,188 @@
+"""Builds what the worker reports: the status document and the engine report.
+
+docs/reference/status.md describes the status document, which `hactl`, the charm and the tests read. The engine report
+uses Juju's names where Juju has one (docs/reference/engine-report.md).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+
+from dbaccessor import naturalorder
+from dbaccessor.conf import ControllerConf
+from dbaccessor.dqlite import quorum
+from dbaccessor.dqlite.connection import Role
+from dbaccessor.dqlite.workarounds.walwatch import WalWatch
+from dbaccessor.member.clusterview import ClusterView
+from dbaccessor.member.ownnode import OwnNode
+from dbaccessor.member.roster import Roster
+from dbaccessor.member.waits import StatusRecord
+from dbaccessor.network.dial import AddressBook, Dialer
+from dbaccessor.policy import remedies
+from dbaccessor.state.diskhealth import Disk
+from dbaccessor.state.identity import Identity, Known, controller_of
+from dbaccessor.status import NOT_HA, Cluster, Conf, Health, Workers, without_node_ids
+from dbaccessor.status import Member as ShownMember
+
+
+@dataclass(frozen=True, kw_only=True)
+class StatusDocument:
+    roster: Roster
+    dialer: Dialer
+    own: OwnNode
+    disk: Disk
+    wal: WalWatch
+    status_record: StatusRecord
+    cluster_view: Callable[[], ClusterView]
+    workers: Callable[[], Workers] = Workers
+
+    def build(self) -> dict[str, Any]:
+        """Return the worker's part of the status document. Call this on the worker's loop."""
+        conf, status_record, view = self.roster.conf, self.status_record.section(), self.cluster_view()
+        expiry = self.dialer.keyring.expiry() if self.dialer.keyring is not None else None
+        section = None
+        if view.identity is not None:
+            verdict = _verdict(view, view.identity, conf, status_record["waits"], running=self.own.running)
+            units = conf.units if conf is not None else {}
+            section = _section(view, view.identity, verdict, self.dialer.book, self.roster.known.dropped, units)
+        in_force = Conf(problem=self.roster.conf_problem)
+        if conf is not None:
+            in_force = Conf(
+                generation=conf.generation,
+                problem=self.roster.conf_problem,
+                db_bind_addresses=conf.db_bind_addresses,
+                db_unresolved=list(conf.db_unresolved),
+                departed=list(conf.departed),
+            )
+        return {
+            "controller-id": conf.controller_id if conf is not None else "",
+            **status_record,
+            "log-frames": self.wal.frames,
+            "disk-free-bytes": self.disk.free_bytes,
+            "certificate-expiry": expiry.isoformat() if expiry is not None else None,
+            "conf": msgspec.to_builtins(in_force),
+            "cluster": msgspec.to_builtins(section),
+            "workers": msgspec.to_builtins(self.workers()),
+        }
+
+
+def _verdict(
+    view: ClusterView,
+    identity: Identity,
+    conf: ControllerConf | None,
+    waits: Iterable[Mapping[str, Any]],
+    *,
+    running: bool,
+) -> tuple[Health, str, str]:
+    """Return the cluster's health, its problem, and the advice."""
+    members, ailing = sorted(view.members, key=lambda m: naturalorder.key(m.name)), view.ailing
+    absent = [m for m in members if m.dqlite_id not in view.alive]
+    if not running:
+        return "down", "", "the database node of this controller does not run; see `waits` for the reason"
+    if identity.state == "joining":
+        return "degraded", "", ""
+    if not view.leader:
+        if wait := next((w for w in waits if w["remedy"] or w["for"] == "leader"), None):
+            return "no-quorum", wait["reason"], wait["remedy"]
+        if absent and not quorum.has_quorum(members, view.alive):
+            missing = [controller_of(m.name) for m in absent]
+            return "no-quorum", *remedies.no_quorum(conf, missing, missing, view.absences)
+        return "no-quorum", "", ""  # With a quorum, an election needs no help.
+    if rivals := naturalorder.sort(view.rivals):
+        return "degraded", *remedies.split(rivals)
+    ailments = [f"controller {controller_of(m.name)}: {ailing[m.dqlite_id]}" for m in members if m.dqlite_id in ailing]
+    if silent := [controller_of(m.name) for m in absent if m.dqlite_id not in ailing]:
+        problem, remedy = remedies.silence(conf, silent, view.absences)
+        return "degraded", problem, "; ".join(filter(None, [remedy, *ailments]))
+    if ailments:
+        return "degraded", "", "; ".join(ailments)
+    for member in members:
+        if problem := view.running[member.dqlite_id].workers.problem or "":
+            return "degraded", f"controller {controller_of(member.name)}: {problem}", "see `hactl engine` there"
+    if off_target := quorum.off_target(members):
+        return "degraded", "", f"the roles are still changing: {without_node_ids(view.roles.pending) or off_target}"
+    if len(members) <= 2:
+        return "healthy", "", f"{NOT_HA}; {remedies.of(conf).grow}"
+    return "healthy", "", remedies.critical_domains(conf, quorum.critical_domains(members, view.domains)) or ""
+
+
+def _section(
+    view: ClusterView,
+    identity: Identity,
+    verdict: tuple[Health, str, str],
+    book: AddressBook,
+    dropped: Iterable[Known],
+    units: Mapping[str, str],
+) -> Cluster:
+    members = sorted(view.members, key=lambda m: naturalorder.key(m.name))
+    health, problem, advice = verdict
+    leader, ailing, ids, addresses = view.leader, view.ailing, view.alive, book.addresses
+    lags, last = dict(view.roles.lags), {a.dqlite_id: a for a in view.last_answers.values()} | view.running
+    may_lose = quorum.may_lose(members, ids - ailing.keys()) if leader else 0
+    return Cluster(
+        uuid=identity.cluster_uuid,
+        epoch=identity.epoch,
+        leader=controller_of(leader) if leader else None,
+        health=health,
+        ha=bool(leader) and may_lose > 0,
+        may_lose=may_lose,
+        problem=problem,
+        advice=advice,
+        dropped=naturalorder.sort({controller_of(known.name) for known in dropped}),
+        log_ended_at=identity.log_ended_at,
+        members=[
+            ShownMember(
+                controller_id=controller_of(m.name),
+                dqlite_id=m.dqlite_id,
+                name=m.name,
+                address=_with_port(addresses.get(controller_of(m.name), ""), book.port),
+                role=str(m.role),
+                leader=m.name == leader,
+                answers=m.dqlite_id in ids,
+                here=m.dqlite_id == identity.dqlite_id,
+                failure_domain=last[m.dqlite_id].failure_domain if m.dqlite_id in last else "",
+                version=last[m.dqlite_id].version if m.dqlite_id in last else "",
+                unit=units.get(controller_of(m.name), ""),
+                lag=lags.get(m.dqlite_id),
+                absence="" if m.dqlite_id in ids else view.absences.get(controller_of(m.name), ""),
+                problem=ailing.get(m.dqlite_id, ""),
+            )
+            for m in members
+        ],
+    )
+
+
+def engine_report(status: Mapping[str, Any], databases: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the worker's part of an engine report: a summary of the status, and a section for each database."""
+    section = status["cluster"] or {"members": (), "leader": None, "may-lose": 0, "epoch": None}
+    members = section["members"]
+    leader = next((m for m in members if m["leader"]), None)
+    own = next((m for m in members if m["here"]), None)
+    return {
+        "leader": leader["address"] if leader is not None else "",
+        "leader-id": str(leader["dqlite-id"]) if leader is not None else "",
+        "leader-role": leader["role"] if leader is not None else "",
+        "leader-changes": status["leader-changes"],
+        "state": status["state"],
+        "reason": status["reason"],
+        "role": own["role"] if own is not None else "",
+        "members": {str(role): sum(m["role"] == str(role) for m in members) for role in Role},
+        # As in `ha_controller_db_quorum_margin`: -1 if the quorum is lost, 0 if the cluster cannot lose another voter.
+        "quorum-margin": section["may-lose"] if section["leader"] is not None else -1,
+        "ready-seconds": status["ready-seconds"],
+        "last-handover": status["last-handover"],
+        "log-frames": status["log-frames"],
+        "epoch": section["epoch"],
+        "generation": status["conf"]["generation"],
+        "databases": dict(databases),
+    }
+
+
+def _with_port(ip: str, port: int) -> str:
+    if not ip:
+        return ""
+    return f"[{ip}]:{port}" if ":" in ip else f"{ip}:{port}"

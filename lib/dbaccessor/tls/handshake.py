@@ -1,0 +1,216 @@
+"""Makes the TLS contexts for controllers' connections. They refuse peers without a valid certificate of the cluster.
+
+Both sides show a certificate. OpenSSL checks the chain up to a trusted authority. `Contexts.identify` then returns the
+controller that owns the peer's certificate. `dbaccessor.network.proxy` and `dbaccessor.network.dial` check that this is
+the right controller. Replaced files apply to new connections only.
+"""
+
+from __future__ import annotations
+
+import datetime
+import errno
+import logging
+import os
+import ssl
+import stat
+import threading
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from cryptography import x509
+from cryptography.hazmat.primitives import serialization
+
+from dbaccessor import files
+from dbaccessor.text import pem, reader
+from dbaccessor.tls import certfiles
+from dbaccessor.tls.certfiles import BadCredentials, Credentials
+
+log = logging.getLogger(__name__)
+
+_DER = 2  # _ssl.ENCODING_DER
+
+# OpenSSL's names for the alerts that the other side sends before it disconnects, and their meaning.
+_ALERTS = {
+    "TLSV1_ALERT_UNKNOWN_CA": "it does not trust the authority of this controller's certificate",
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "it says that this controller's certificate has expired: compare the clocks",
+    "SSLV3_ALERT_BAD_CERTIFICATE": "it does not accept this controller's certificate",
+    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "it does not accept this controller's certificate",
+    "TLSV13_ALERT_CERTIFICATE_REQUIRED": "it requires a certificate",
+    "TLSV1_ALERT_PROTOCOL_VERSION": "it speaks another version of TLS",
+    "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it shows no certificate",
+}
+# OpenSSL's numbers for errors in the other side's certificate.
+_FAULTS = {9: "its certificate is not valid yet: compare the clocks", 10: "its certificate has expired"}
+
+
+@dataclass(frozen=True)
+class Peer:
+    """The owner of the other side's certificate, "" for a program that is no controller.
+
+    `retired`: the certificate's authority was replaced. Such a certificate identifies its owner, but permits nothing.
+    """
+
+    controller_id: str
+    retired: bool = False
+
+    def __str__(self) -> str:
+        return f"controller {self.controller_id}" if self.controller_id else "a client"
+
+
+@dataclass(frozen=True)
+class Contexts:
+    credentials: Credentials
+    server: ssl.SSLContext
+    client: ssl.SSLContext
+    _trusted: frozenset[bytes]
+
+    def identify(self, connection: Any) -> Peer:
+        """Return the owner of the certificate that the finished handshake has verified."""
+        chain = _verified_chain(connection)
+        certificate = x509.load_der_x509_certificate(chain[0])
+        return Peer(certfiles.controller_of(certificate), retired=chain[-1] not in self._trusted)
+
+
+class Keyring:
+    """Makes the contexts from the files of one folder, and makes them again when the files change. Thread-safe.
+
+    The certificate must name `controller_id`. For a program that is no controller, `controller_id` is None. Such a
+    program may use any certificate of the cluster, and refuses peers with certificates of retired authorities.
+    """
+
+    def __init__(
+        self, directory: Path, controller_id: str | None = None, *, now: Callable[[], datetime.datetime] | None = None
+    ) -> None:
+        self.directory = directory
+        self.controller_id = controller_id
+        self._now = now or (lambda: datetime.datetime.now(datetime.UTC))
+        self._lock = threading.Lock()
+        self._contexts: Contexts | None = None
+        self._bad: BadCredentials | None = None
+        self._signature: tuple[tuple[int, ...], ...] = ()
+
+    def current(self) -> Contexts:
+        """Return the contexts for a new connection. Raises BadCredentials.
+
+        If the present files cannot be used, the last good ones stay in use until they expire.
+        """
+        with self._lock:
+            self._reload()
+            if self._contexts is None:
+                assert self._bad is not None
+                raise self._bad
+            self._contexts.credentials.at(self._now())
+            return self._contexts
+
+    def problem(self) -> BadCredentials | None:
+        """Return what is wrong with the current files, even if the last good ones are still in use."""
+        try:
+            self.current()
+        except BadCredentials as error:
+            return error
+        return self._bad
+
+    def expiry(self) -> datetime.datetime | None:
+        """Return when the certificate in force expires, or has expired. None without a certificate."""
+        contexts = self._contexts
+        return None if contexts is None else contexts.credentials.certificate.not_valid_after_utc
+
+    def _reload(self) -> None:
+        """Load the files if they have changed or were last rejected: a certificate may have become valid since."""
+        signature = tuple(files.stamp(self.directory / name) for name in certfiles.FILES)
+        if signature == self._signature and self._bad is None:
+            return
+        try:
+            credentials = certfiles.check(self._read(), self.controller_id)
+            fresh = _contexts(credentials, also_retired=self.controller_id is not None)
+            if self._contexts is not None and self._contexts.credentials.holds(self._now()):
+                fresh.credentials.at(self._now())
+        except BadCredentials as error:
+            if str(error) != str(self._bad):
+                level = logging.WARNING if self._contexts is not None else logging.INFO
+                log.log(level, "%s: %s", self.directory, error)
+            self._bad = error
+        else:
+            ends = credentials.certificate.not_valid_after_utc
+            log.info("certificate of %s, valid until %s", Peer(credentials.controller_id), ends.isoformat())
+            self._contexts, self._bad = fresh, None
+        # `signature` was taken before the reading. If the files were replaced since, the next call reads them again.
+        self._signature = signature
+
+    def _read(self) -> dict[str, bytes]:
+        found = {}
+        for name in certfiles.FILES:
+            path = self.directory / name
+            try:
+                with path.open("rb") as file:
+                    if name == certfiles.KEY and stat.S_IMODE(os.fstat(file.fileno()).st_mode) & 0o077:
+                        raise BadCredentials(f"{path} may be read by others than its owner", f"chmod 600 {path}")
+                    found[name] = pem.clean(reader.decode(file.read(reader.MAX_BYTES + 1), str(path))).encode()
+            except FileNotFoundError:
+                continue
+            except reader.Unreadable as error:
+                raise BadCredentials(str(error), "replace the file") from None
+            except OSError as error:
+                problem = f"{path} cannot be read: {error.strerror}"
+                raise BadCredentials(problem, "see the folder's owner and modes") from error
+        return found
+
+
+def explain(error: OSError | EOFError) -> str:
+    """Say in a few words why a handshake, or the first exchange after it, failed."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return _FAULTS.get(error.verify_code, f"its certificate is not of a trusted authority ({error.verify_message})")
+    gone = isinstance(error, ssl.SSLEOFError | EOFError | ConnectionResetError | BrokenPipeError)
+    # The ssl module raises ENOTCONN if the connection was reset before the handshake began.
+    if gone or (isinstance(error, OSError) and error.errno == errno.ENOTCONN):
+        return "it closed the connection during the handshake"
+    if isinstance(error, ssl.SSLError):
+        reason = error.reason or ""
+        return _ALERTS.get(reason, f"it does not speak TLS 1.3 ({reason.replace('_', ' ').lower() or error})")
+    return str(error) or type(error).__name__
+
+
+def _contexts(credentials: Credentials, *, also_retired: bool) -> Contexts:
+    trusted = frozenset(c.public_bytes(serialization.Encoding.DER) for c in credentials.authorities)
+    # Controllers of a retired authority must get through the handshake, to learn that their epoch has ended.
+    known = (*credentials.authorities, *(credentials.retired if also_retired else ()))
+    anchors = b"".join(c.public_bytes(serialization.Encoding.PEM) for c in known).decode()
+    try:
+        server, client = (verifying(p, anchors) for p in (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT))
+        load_chain(server, credentials.pem)
+        load_chain(client, credentials.pem)
+    except ssl.SSLError as error:
+        raise BadCredentials(f"{certfiles.CERTIFICATE} cannot be used: {error.reason}", "replace the files") from error
+    server.num_tickets = 0  # Disable session resumption, because a resumed session skips the certificate checks.
+    return Contexts(credentials, server, client, trusted)
+
+
+def verifying(protocol: int, anchors: str) -> ssl.SSLContext:
+    """Return a TLS context that accepts only certificates of these authorities (PEM). Raises ssl.SSLError."""
+    context = ssl.SSLContext(protocol)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    # The certificate names a controller, not a host, so the caller checks the controller id instead.
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_REQUIRED
+    context.verify_flags |= ssl.VERIFY_X509_STRICT
+    context.load_verify_locations(cadata=pem.clean(anchors))
+    return context
+
+
+def load_chain(context: ssl.SSLContext, chain: bytes) -> None:
+    """Load certificate, chain and key from memory, because files could be replaced between two reads."""
+    fd = os.memfd_create("tls", os.MFD_CLOEXEC)
+    try:
+        os.write(fd, chain)
+        context.load_cert_chain(f"/proc/self/fd/{fd}")
+    finally:
+        os.close(fd)
+
+
+def _verified_chain(connection: Any) -> list[bytes]:
+    """Return the chain from the peer's certificate to the authority, as DER."""
+    if hasattr(connection, "get_verified_chain"):  # Python 3.13
+        return list(connection.get_verified_chain())
+    return [c.public_bytes(_DER) for c in connection._sslobj.get_verified_chain()]

@@ -1,0 +1,1 @@
+"""The context of a running hook, and the hook commands."""

@@ -1,0 +1,186 @@
+"""Shows the model to one running hook, and collects the hook's writes. commit() applies them if the hook exits with 0.
+
+status-set, leader-set, juju-log and action-log take effect at once, as in Juju, even if the hook fails.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any
+
+from localjuju.state import events, secretstore
+from localjuju.state.entities import Status, Unit
+from localjuju.state.model import Model
+from localjuju.state.relations import Relation
+
+
+class ToolError(Exception):
+    """A hook command has failed. It prints this text after ERROR, and exits with `code`."""
+
+    code = 1
+
+
+class BadArgument(ToolError):
+    """A hook command refuses its arguments."""
+
+    code = 2
+
+
+@dataclass
+class ActionRun:
+    """One run of an action: its parameters, and its results so far."""
+
+    id: str
+    name: str
+    parameters: dict[str, Any]
+    results: dict[str, Any] = field(default_factory=dict)
+    failure: str | None = None
+    log: list[tuple[float, str]] = field(default_factory=list)  # When, and what.
+
+
+class HookContext:
+    """The context of one hook. All writes except statuses wait for commit()."""
+
+    def __init__(
+        self,
+        context_id: str,
+        model: Model,
+        unit: Unit,
+        facts: events.Facts,
+        hook: events.Hook | None = None,
+        action: ActionRun | None = None,
+    ) -> None:
+        self.id = context_id
+        self.model = model
+        self.unit = unit
+        self.facts = facts
+        self.hook = hook
+        self.action = action
+        self.members = events.begin(unit.seen, hook) if hook else events.begin(unit.seen, events.Hook("juju-exec"))
+        self._bags: dict[tuple[int, str], dict[str, str]] = {}  # By relation and owner.
+        self._snapshots: dict[tuple[int, str], dict[str, str]] = {}
+        self._opened: set[str] = set()
+        self._closed: set[str] = set()
+        self._state: dict[str, str | None] = {}
+        self._secrets: secretstore.SecretStore | None = None
+        self._secret_writes: list[Callable[[secretstore.SecretStore], None]] = []
+        self._status: Status | None = None
+        self.reboot = ""
+
+    def is_leader(self) -> bool:
+        return self.model.is_leader(self.unit.name)
+
+    def read_status(self) -> Status:
+        """Return the unit's status as it was at this hook's first read, even after status-set."""
+        self._status = self._status or self.unit.workload
+        return self._status
+
+    # Relations
+
+    def relations(self, endpoint: str) -> list[Relation]:
+        found = (self.model.relations[r] for r in sorted(self.members))
+        return [relation for relation in found if relation.ends[self.unit.app] == endpoint]
+
+    def relation(self, reference: str) -> Relation:
+        """Return a relation by `name:id` or by its id. "" means the hook's own relation."""
+        number = reference.rpartition(":")[2]
+        if not reference and self.hook and self.hook.relation_id is not None:
+            number = str(self.hook.relation_id)
+        if not number.isdigit() or int(number) not in self.members:
+            raise BadArgument(f'invalid value "{reference}" for option -r: relation not found')
+        return self.model.relations[int(number)]
+
+    def read_bag(self, relation: Relation, member: str, *, app: bool) -> dict[str, str]:
+        """Return a databag as it was at this hook's first read, with this hook's own changes."""
+        own = self.unit.app
+        owner = member
+        if app:
+            owner = secretstore.application_of(member) or relation.remote(own)
+            may_read_own = relation.is_peer or self.is_leader() or self.model.juju.follower_reads_own_application
+            if owner not in relation.ends or (owner == own and not may_read_own):
+                raise ToolError("permission denied")
+        # A unit's databag is there as soon as the unit has entered the relation, even before relation-joined.
+        if not app and not relation.has_entered(member):
+            raise ToolError(self.model.juju.no_such_member.format(unit=member, relation=relation.key))
+        key = (relation.id, owner)
+        if key not in self._snapshots:
+            self._snapshots[key] = dict(relation.bag(owner).content)
+        merged = self._snapshots[key] | self._bags.get(key, {})
+        return {k: v for k, v in merged.items() if v != ""}
+
+    def write_bag(self, relation: Relation, changes: dict[str, str], *, app: bool) -> None:
+        if app and not self.is_leader():
+            raise ToolError("cannot write relation settings")
+        self._bags.setdefault((relation.id, self.unit.app if app else self.unit.name), {}).update(changes)
+
+    def storages(self) -> list[str]:
+        """Return the storages that the charm knows of, with the one that this hook is about."""
+        return sorted(self.unit.seen.storages | ({self.hook.storage_id} - {""} if self.hook else set()))
+
+    # Ports and charm state
+
+    def ports(self) -> set[str]:
+        return (self.unit.ports | self._opened) - self._closed
+
+    def open_port(self, port: str) -> None:
+        self._opened.add(port)
+        self._closed.discard(port)
+
+    def close_port(self, port: str) -> None:
+        self._closed.add(port)
+        self._opened.discard(port)
+
+    def state(self) -> dict[str, str]:
+        merged: dict[str, str | None] = {**self.unit.state, **self._state}
+        return {k: v for k, v in merged.items() if v is not None}
+
+    def set_state(self, changes: dict[str, str | None]) -> None:
+        self._state.update(changes)
+
+    # Secrets
+
+    def secrets(self) -> secretstore.SecretStore:
+        """Return the model's secrets. If the hook has changed some, return a copy with these changes."""
+        return self.model.secrets if self._secrets is None else self._secrets
+
+    def write_secret(self, change: Callable[[secretstore.SecretStore], None]) -> None:
+        """Apply a change to a copy now, so that an error is raised at once. commit() applies it to the model."""
+        if self._secrets is None:
+            self._secrets = copy.deepcopy(self.model.secrets)
+        change(self._secrets)
+        self._secret_writes.append(change)
+
+    def read_secret(self, secret_id: str, label: str, *, refresh: bool, peek: bool) -> dict[str, str]:
+        def read(store: secretstore.SecretStore) -> dict[str, str]:
+            return store.read(secret_id, label, self.unit.name, refresh=refresh, peek=peek)
+
+        content = read(self.secrets())
+        # Which revision a unit tracks is Juju's own data, not a write of the hook. So it stays even if the hook fails.
+        if self._secrets is not None and (secretstore.id_of(secret_id) in self.model.secrets.secrets or not secret_id):
+            try:
+                read(self.model.secrets)
+            except secretstore.SecretProblem:
+                pass  # This hook has created the secret, and commit() will add it.
+        return content
+
+    # The end
+
+    def commit(self) -> None:
+        """Apply all collected writes, or none: then raise ToolError, for example if leadership was lost."""
+        if any(owner == self.unit.app for _, owner in self._bags) and not self.is_leader():
+            raise ToolError("leadership was lost before the hook's application settings were written")
+        try:
+            staged = copy.deepcopy(self.model.secrets)
+            for change in self._secret_writes:
+                change(staged)
+        except secretstore.SecretProblem as problem:
+            raise ToolError(str(problem)) from None
+        if self._secret_writes:
+            self.model.secrets.secrets = staged.secrets
+        for (rid, owner), changes in self._bags.items():
+            self.model.relations[rid].bag(owner).update(changes)
+        self.unit.ports = self.ports()
+        self.unit.state = self.state()
+        self.model.touch()

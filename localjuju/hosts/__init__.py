@@ -1,0 +1,1 @@
+"""The machines of units: their namespaces, disks and network."""

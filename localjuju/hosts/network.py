@@ -1,0 +1,210 @@
+"""Creates the network of a run: a bridge for each subnet, a cable to each device of each host, and cuts between hosts.
+
+Everything is in the run's network namespace, which has no route out. A cut drops packets silently on the bridge, like a
+broken network. So established connections hang, and are not refused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+
+from localjuju.state import spaces
+
+# Stands for the run's own namespace where a unit would have its machine number. `shell` and clients run there.
+OUTSIDE = -1
+
+_RULES = """
+table bridge localjuju {
+ set between { type ifname . ifname; }
+ set inward { type ifname; }
+ set outward { type ifname; }
+ chain forwarding {
+  type filter hook forward priority 0; policy accept;
+  iifname . oifname @between counter drop
+ }
+ chain incoming {
+  type filter hook input priority 0; policy accept;
+  iifname @inward counter drop
+ }
+ chain outgoing {
+  type filter hook output priority 0; policy accept;
+  oifname @outward counter drop
+ }
+}
+"""
+
+
+class NetworkFailed(Exception):
+    """ip or nft has failed. The text is their output."""
+
+
+@dataclass(frozen=True)
+class Cut:
+    """Drops packets from `sources` to `targets`, and those back unless `one_way`.
+
+    If `targets` is None, it means all units that are not in `sources`.
+    """
+
+    sources: frozenset[int]
+    targets: frozenset[int] | None
+    one_way: bool = False
+
+    def pairs(self, machines: set[int]) -> set[tuple[int, int]]:
+        """Return the (from, to) pairs that this cut drops among `machines`."""
+        targets = machines - self.sources if self.targets is None else self.targets
+        there = {(s, t) for s in self.sources for t in targets if s != t}
+        return there if self.one_way else there | {(t, s) for s, t in there}
+
+    def without(self, machine: int) -> Cut | None:
+        """Return the rest of this cut after a machine was healed, or None if nothing is left."""
+        sources = self.sources - {machine}
+        targets = None if self.targets is None else self.targets - {machine}
+        return Cut(sources, targets, self.one_way) if sources and (targets is None or targets) else None
+
+
+async def command(*argv: str, stdin: str = "") -> str:
+    """Run a program with a deadline, and return its output. Raises NetworkFailed."""
+    process = await asyncio.create_subprocess_exec(
+        *argv,
+        stdin=asyncio.subprocess.PIPE,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.STDOUT,
+    )
+    try:
+        async with asyncio.timeout(20):
+            out, _ = await process.communicate(stdin.encode())
+    except TimeoutError:
+        process.kill()
+        await process.wait()
+        raise NetworkFailed(f"{' '.join(argv)} did not answer in 20 s") from None
+    text = out.decode(errors="replace").strip()
+    if process.returncode:
+        raise NetworkFailed(f"{' '.join(argv)}: {text or process.returncode}")
+    return text
+
+
+class Network:
+    """Creates the network that a Topology describes. It makes one change at a time."""
+
+    def __init__(self, topology: spaces.Topology) -> None:
+        self._topology = topology
+        self._lock = asyncio.Lock()
+        self._bridges: set[str] = set()
+        self._wired: dict[int, set[str]] = {}
+        self.cuts: list[Cut] = []
+
+    async def start(self) -> None:
+        # The order matters. On Linux 6.18, a bridge table that was created before the first bridge never sees a packet.
+        await self.sync_subnets()
+        await command("nft", "-f", "-", stdin=_RULES)
+
+    async def sync_subnets(self) -> None:
+        """Create the missing bridges."""
+        async with self._lock:
+            lines = []
+            for subnet in self._topology.subnets:
+                bridge = subnet.bridge
+                if bridge in self._bridges:
+                    continue
+                dad = " nodad" if subnet.cidr.version == 6 else ""
+                lines += [
+                    f"link add {bridge} type bridge forward_delay 0 mcast_snooping 0",
+                    f"addr add {subnet.gateway} dev {bridge}{dad}",
+                    f"link set {bridge} up",
+                ]
+                self._bridges.add(bridge)
+            if lines:
+                await command("ip", "-batch", "-", stdin="\n".join(lines) + "\n")
+
+    async def connect(self, machine: int, pid: int) -> None:
+        """Connect a host that has just booted to all of its subnets. `pid` is the host's first process."""
+        await self.sync_subnets()
+        async with self._lock:
+            for port in self._wired.pop(machine, set()):
+                # The namespace of the previous host may still exist, and hold the other end.
+                await _remove(port)
+        await self.sync_devices(machine, pid)
+
+    async def sync_devices(self, machine: int, pid: int) -> None:
+        """Create the missing devices and addresses of a running host."""
+        await self.sync_subnets()
+        async with self._lock:
+            wired = self._wired.setdefault(machine, set())
+            outer, inner = [], []
+            for device in self._topology.devices.get(machine, []):
+                port = port_name(machine, device)
+                if port not in wired:
+                    outer += [
+                        f"link add {port} type veth peer name {device.name} address {device.mac} netns {pid}",
+                        f"link set {port} master {device.subnet.bridge} up",
+                    ]
+                    wired.add(port)
+                for address in device.addresses:
+                    dad = " nodad" if address.version == 6 else ""
+                    inner.append(f"addr replace {address} dev {device.name}{dad}")
+                inner.append(f"link set {device.name} up")
+            if outer:
+                await command("ip", "-batch", "-", stdin="\n".join(outer) + "\n")
+            if inner:
+                enter = ("nsenter", "--target", str(pid), "--net", "--")
+                await command(*enter, "ip", "-batch", "-", stdin="\n".join(inner) + "\n")
+            await self._apply()
+
+    async def disconnect(self, machine: int) -> None:
+        """Remove the host's devices, and its cuts."""
+        async with self._lock:
+            for port in self._wired.pop(machine, set()):
+                await _remove(port)
+            self.cuts = [left for c in self.cuts if (left := c.without(machine))]
+            await self._apply()
+
+    async def cut(self, cut: Cut) -> None:
+        async with self._lock:
+            self.cuts.append(cut)
+            await self._apply()
+
+    async def heal(self, machines: set[int] | None) -> None:
+        """Undo all cuts, or only those of these machines."""
+        async with self._lock:
+            kept = [] if machines is None else self.cuts
+            for machine in machines or ():
+                kept = [left for c in kept if (left := c.without(machine))]
+            self.cuts = kept
+            await self._apply()
+
+    async def _apply(self) -> None:
+        """Replace all rules in one transaction. So a cut also applies to devices that were added later."""
+        ports = {m: sorted(wired) for m, wired in self._wired.items()}
+        dropped = {p for c in self.cuts for p in c.pairs(set(ports))}
+        between = {f'"{s}" . "{t}"' for a, b in dropped for s in ports.get(a, ()) for t in ports.get(b, ())}
+        inward = {f'"{p}"' for a, b in dropped if b == OUTSIDE for p in ports.get(a, ())}
+        outward = {f'"{p}"' for a, b in dropped if a == OUTSIDE for p in ports.get(b, ())}
+        text = ""
+        for name, elements in (("between", between), ("inward", inward), ("outward", outward)):
+            text += f"flush set bridge localjuju {name}\n"
+            if elements:
+                text += f"add element bridge localjuju {name} {{ {', '.join(sorted(elements))} }}\n"
+        await command("nft", "-f", "-", stdin=text)
+
+
+def port_name(machine: int, device: spaces.Device) -> str:
+    """Return the name of the bridge's end of a device's cable. The kernel allows 15 characters."""
+    return f"u{machine}e{device.name.removeprefix('eth')}"
+
+
+async def _remove(port: str) -> None:
+    """Remove the device if it exists. The kernel does this too, some time after the host has ended."""
+    try:
+        await command("ip", "link", "delete", port)
+    except NetworkFailed:
+        if await _exists(port):
+            raise
+
+
+async def _exists(port: str) -> bool:
+    try:
+        await command("ip", "link", "show", port)
+    except NetworkFailed:
+        return False
+    return True

@@ -1,0 +1,1 @@
+"""A cloud beside the model, for the controller's compute provisioner."""

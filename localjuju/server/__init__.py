@@ -1,0 +1,1 @@
+"""The model's daemon, its agents, and the commands that it serves."""

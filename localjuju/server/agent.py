@@ -1,0 +1,403 @@
+"""One unit's agent, as Juju's: boots the host, runs a hook at a time, retries a failed one, ends with the unit."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+import signal
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from localjuju import charmfiles, toolwire
+from localjuju import home as homes
+from localjuju.debuglog import DebugLog
+from localjuju.hooks import tools
+from localjuju.hooks.context import ActionRun, HookContext, ToolError
+from localjuju.hosts import toolfiles
+from localjuju.hosts.host import Host, HostFailed
+from localjuju.server import hookrun
+from localjuju.state import events
+from localjuju.state.entities import Unit
+from localjuju.state.model import Model, Refused
+
+
+@dataclass
+class Job:
+    """An action or a juju-exec command that waits for its turn among the hooks."""
+
+    action: ActionRun | None
+    command: str
+    done: asyncio.Future[tuple[int, str, str]]
+    task_id: str = ""  # Only a command from `juju exec` has one.
+    out: list[str] = field(default_factory=list)
+    err: list[str] = field(default_factory=list)
+
+
+# Juju sets these messages before the hook runs.
+_MAINTENANCE = {
+    "install": "installing charm software",
+    "stop": "stopping charm software",
+    "remove": "cleaning up prior to charm deletion",
+}
+_MAX_JOBS = 100
+_UNREACHABLE = "connection is shut down"
+# What is killed along with its host ends a moment before the host is known to be gone.
+_GOING_DOWN_SECONDS = 0.5
+
+
+class Agent:
+    """Owns the unit's host while it runs. run() returns when the unit has left in order."""
+
+    def __init__(self, model: Model, unit: Unit, host: Host, log: DebugLog) -> None:
+        self.unit = unit
+        self.host = host
+        self._model = model
+        self._log = log
+        self._tools = tools.Tools(log)
+        self._poked = asyncio.Event()
+        self._jobs: deque[Job] = deque()
+        self._context: HookContext | None = None
+        self._failures = 0
+        self._retry_at = 0.0
+        self._reboot_wanted = False
+
+    def poke(self) -> None:
+        """Something changed somewhere: look again."""
+        self._poked.set()
+
+    def retry_now(self) -> None:
+        self._retry_at = 0.0
+        self.poke()
+
+    def submit(self, job: Job) -> None:
+        """Queue it. Raises Refused when too much waits already."""
+        if len(self._jobs) >= _MAX_JOBS:
+            raise Refused(f"{_MAX_JOBS} actions and commands wait on {self.unit.name} already")
+        self._jobs.append(job)
+        self.poke()
+
+    async def run(self) -> None:
+        """Boot and serve the unit until it is removed; boot again whenever the host goes down."""
+        try:
+            if not self.host.charm_folder.exists() and not await self._wait_for_machine():
+                return
+            while True:
+                await self._boot()
+                work = asyncio.create_task(self._work())
+                down = asyncio.create_task(self.host.wait_down())
+                try:
+                    await asyncio.wait({work, down}, return_when=asyncio.FIRST_COMPLETED)
+                finally:
+                    await stop(work, down)
+                if self.unit.seen.removed:
+                    return
+                if not work.cancelled() and (error := work.exception()) is not None:
+                    raise error
+                self.unit.alive = False
+                self._log.add(self.unit.name, "WARNING", "machine", "host went down; booting it again")
+                await self.host.kill()
+                self.unit.seen.reboot()
+                self._reboot_wanted = False
+        finally:
+            self.unit.alive = False
+            for job in self._jobs:
+                if not job.done.done():
+                    job.done.set_result((1, "", f"ERROR {self.unit.name} went away\n"))
+
+    async def _wait_for_machine(self) -> bool:
+        """Wait for the model's provisioning delay, which may change meanwhile. False if the unit is removed first."""
+        loop = asyncio.get_running_loop()
+        began = loop.time()
+        while not self.unit.dying and (due := began + self._model.settings.provisioning_seconds) > loop.time():
+            self._poked.clear()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout_at(due):
+                    await self._poked.wait()
+        return not self.unit.dying
+
+    async def _boot(self) -> None:
+        unit, host = self.unit, self.host
+        if not host.charm_folder.exists():
+            host.charm_folder.parent.mkdir(parents=True, exist_ok=True)
+            toolfiles.install(host.disk, unit.name, self._model.juju)
+            self._install_charm()
+        while True:
+            try:
+                await host.boot()
+                break
+            except HostFailed as error:
+                # Said in the status, tried again: a machine that does not come up is not a reason to hang.
+                unit.agent = self._model.status("error", str(error))
+                self._log.add(unit.name, "ERROR", "machine", str(error))
+                self._model.touch()
+                await asyncio.sleep(1)
+        unit.alive = True
+        # As in Juju, an agent claims the leadership before its first hook: leader-elected comes before config-changed.
+        self._model.tick_leases(asyncio.get_running_loop().time())
+        if not unit.seen.installed:
+            unit.workload = self._model.status("waiting", "agent initialising")
+        self._idle()
+
+    async def _work(self) -> None:
+        server = await toolwire.serve(homes.listen(self.host.agent_socket), self._answer)
+        async with server:
+            while not self.unit.seen.removed and not self._reboot_wanted:
+                self._poked.clear()
+                if not await self._step():
+                    await self._wait()
+
+    async def _step(self) -> bool:
+        """Do the next thing. False when there is nothing to do now."""
+        if not self._model.reachable:
+            return False
+        unit, seen = self.unit, self.unit.seen
+        facts = self._model.facts(unit)
+        events.stand_down(seen, facts)
+        if self._jobs and ((seen.started and not seen.rebooted) or seen.failed or unit.dying):
+            await self._run_job(self._jobs.popleft(), facts)
+            return True
+        hook = events.next_hook(seen, facts)
+        if hook is None:
+            if unit.dying and not seen.installed:
+                seen.removed = True
+                return True
+            return False
+        if seen.failed is not None and asyncio.get_running_loop().time() < self._retry_at:
+            return False
+        await self._run_hook(hook, facts)
+        return True
+
+    async def _wait(self) -> None:
+        timeout = None
+        if self.unit.seen.failed is not None and self._model.reachable:
+            timeout = max(0.01, self._retry_at - asyncio.get_running_loop().time())
+        try:
+            async with asyncio.timeout(timeout):
+                await self._poked.wait()
+        except TimeoutError:
+            pass
+
+    def _install_charm(self) -> None:
+        """Give the unit its application's present charm."""
+        charmfiles.install(self._model.apps[self.unit.app].charm, self.host.charm_folder)
+        self._model.upgrade(self.unit)
+
+    # Hooks
+
+    async def _run_hook(self, hook: events.Hook, facts: events.Facts) -> None:
+        unit, model, settings = self.unit, self._model, self._model.settings
+        if hook.kind in _MAINTENANCE:
+            unit.workload = model.status("maintenance", _MAINTENANCE[hook.kind])
+        if hook.kind in ("install", "upgrade-charm") and unit.charm is not model.apps[unit.app].charm:
+            self._install_charm()
+        if hook.kind == "storage-attached":
+            self.host.attach(model.storages.get(hook.storage_id))
+        # From here on it counts as begun: whatever interrupts it, the same hook is next again.
+        unit.seen.failed = hook
+        unit.agent = model.status("executing", f"running {hook.name} hook")
+        model.touch()
+        context = HookContext(_context_id(unit, hook.name), model, unit, facts, hook=hook)
+        problem = _problem(await self._execute(context, f"hooks/{hook.name}", settings.hook_seconds))
+        self._reboot_wanted = bool(context.reboot)
+        if context.reboot == "now":
+            return  # Not done: nothing is written, and the same hook runs again after the boot.
+        if problem is None:
+            try:
+                context.commit()
+            except ToolError as error:
+                problem = str(error)
+        if problem is not None:
+            self._failures += 1
+            delay = min(settings.retry_seconds * 2 ** (self._failures - 1), settings.retry_most_seconds)
+            self._retry_at = asyncio.get_running_loop().time() + delay
+            unit.hook_error = f'hook failed: "{hook.name}"'
+            unit.error_since = model.clock()
+            text = f'hook "{hook.name}" failed: {problem}; trying again in {delay:.0f} s'
+            self._log.add(unit.name, "ERROR", "operation", text)
+        else:
+            self.settle(hook, facts)
+        self._idle()
+
+    def settle(self, hook: events.Hook, facts: events.Facts) -> None:
+        """The charm was told (or `resolve --no-retry` says so)."""
+        unit = self.unit
+        events.commit(unit.seen, hook, facts)
+        self._failures, self._retry_at, unit.hook_error = 0, 0.0, ""
+        if hook.kind == "install":
+            self._model.enter_scope(unit)
+        if hook.kind == "relation-broken" and hook.relation_id is not None:
+            self._model.leave_relation(unit, hook.relation_id)
+        if hook.kind == "storage-detaching":
+            self._give_back(hook.storage_id)
+        if hook.kind == "start" and unit.workload.message == _MAINTENANCE["install"]:
+            unit.workload = self._model.status("unknown")
+        self.poke()
+
+    def _idle(self) -> None:
+        self.unit.agent = self._model.status("idle")
+        self._model.touch()
+
+    async def _execute(
+        self, context: HookContext, dispatch_path: str, timeout_seconds: float, job: Job | None = None
+    ) -> int | str:
+        """Run the charm's entry point. Return its exit status, or why it did not get to its end."""
+        host, unit = self.host, self.unit
+        name = context.hook.name if context.hook else dispatch_path.partition("/")[2]
+        entry = "dispatch" if (host.charm_folder / "dispatch").exists() else dispatch_path
+        if not (host.charm_folder / entry).exists():
+            return 0  # A charm without that hook: Juju skips it.
+
+        def say(is_error: bool, line: str) -> None:
+            self._log.add(unit.name, "WARNING" if is_error else "INFO", name, line)
+            if job:
+                (job.err if is_error else job.out).append(line)
+
+        env = hookrun.environment(context, host, dispatch_path)
+        return await self._run(context, [f"{host.charm_inside}/{entry}"], env, say, timeout_seconds)
+
+    async def _run(
+        self, context: HookContext, argv: list[str], env: dict[str, str], say: Callable[[bool, str], None], limit: float
+    ) -> int | str:
+        """Run a program in the charm's folder while its context lasts. Return as _execute does."""
+        self._context = context
+        try:
+            process = await self.host.start(argv, env, self.host.charm_inside)
+            code = await hookrun.run(process, say, limit)
+        except HostFailed as error:
+            return str(error)
+        finally:
+            self._context = None
+        if code is None:
+            return f"it took longer than {limit:.0f} s and was killed"
+        if code == -signal.SIGKILL:
+            # Perhaps not by somebody, but with the whole host: then this is about to be cancelled, and until then
+            # nothing else must be tried on it.
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_GOING_DOWN_SECONDS):
+                    await asyncio.Event().wait()
+        return code if self._model.reachable else _UNREACHABLE
+
+    # Actions and juju-exec
+
+    async def _run_job(self, job: Job, facts: events.Facts) -> None:
+        if job.done.done():
+            return  # Whoever asked is gone.
+        try:
+            await self._do_job(job, facts)
+        finally:
+            if not job.done.done():  # Its host went down in the middle.
+                job.done.set_result((1, "", f"ERROR {self.unit.name} went down\n"))
+
+    async def _do_job(self, job: Job, facts: events.Facts) -> None:
+        unit, model = self.unit, self._model
+        what = f"action {job.action.name}" if job.action else "juju-exec commands"
+        unit.agent = model.status("executing", f"running {what}")
+        model.touch()
+        name = job.action.name if job.action else "juju-exec"
+        context = HookContext(_context_id(unit, name), model, unit, facts, action=job.action)
+        outcome: int | str
+        if job.action:
+            outcome = await self._execute(context, f"actions/{job.action.name}", model.settings.hook_seconds, job)
+        else:
+            outcome = await self._run_command(job, context)
+        # As in Juju, what commands have written counts whatever their exit status is. A failed action writes nothing.
+        if outcome == 0 or (isinstance(outcome, int) and job.action is None):
+            try:
+                context.commit()
+            except ToolError as error:
+                outcome = str(error)
+        self._idle()
+        if problem := _problem(outcome):
+            self._log.add(unit.name, "ERROR", "operation", f"{what} failed: {problem}")
+        if not job.done.done():
+            code, tail = (outcome, "") if isinstance(outcome, int) else (1, f"ERROR {outcome}\n")
+            job.done.set_result((code if code >= 0 else 128 - code, _text(job.out), _text(job.err) + tail))
+
+    async def _run_command(self, job: Job, context: HookContext) -> int | str:
+        """Let a shell read the words of a juju-exec, in a context of this unit. Return as _execute does."""
+
+        def say(is_error: bool, line: str) -> None:
+            (job.err if is_error else job.out).append(line)
+
+        env = hookrun.environment(context, self.host, "")
+        del env["JUJU_DISPATCH_PATH"]
+        env |= hookrun.task_environment("juju-exec", job.task_id) if job.task_id else {}
+        words = ["/bin/bash", "-c", job.command]
+        return await self._run(context, words, env, say, self._model.settings.hook_seconds)
+
+    async def _answer(self, call: toolwire.Call) -> toolwire.Answer:
+        """A hook command, or juju-exec from anywhere on this host."""
+        if not self._model.reachable:
+            return toolwire.Answer(1, "", f"ERROR {_UNREACHABLE}\n")
+        if call.name in ("juju-exec", "juju-run"):
+            return await self._juju_exec(call)
+        if self._context is None or call.context != self._context.id:
+            return toolwire.Answer(1, "", f'ERROR bad request: bad context: unknown context ID "{call.context}"\n')
+        return self._tools.run(self._context, call)
+
+    async def _juju_exec(self, call: toolwire.Call) -> toolwire.Answer:
+        if call.context:
+            return toolwire.Answer(1, "", "ERROR juju-exec cannot be called from within a hook, have context\n")
+        words, unit = list(call.arguments), ""
+        while words and words[0].startswith("-"):
+            option, _, value = words.pop(0).partition("=")
+            if option in ("--no-context", "--force-remote-unit", "--"):
+                continue
+            value = value or (words.pop(0) if words else "")
+            if option in ("-u", "--unit"):
+                unit = value
+            else:
+                return toolwire.Answer(2, "", f"ERROR juju-exec {option} is not supported by localjuju\n")
+        if not unit and words and "/" in words[0] and not words[0].startswith("/"):
+            unit = words.pop(0)  # The old form: juju-run <unit> <commands>.
+        if unit and unit.replace("unit-", "").replace("/", "-") != self.unit.name.replace("/", "-"):
+            return toolwire.Answer(1, "", f"ERROR unit {unit} not found on this machine\n")
+        if not words:
+            return toolwire.Answer(2, "", "ERROR missing commands\n")
+        done = asyncio.get_running_loop().create_future()
+        try:
+            self.submit(Job(None, " ".join(words), done))
+            async with asyncio.timeout(self._model.settings.hook_seconds * 2):
+                code, out, err = await done
+        except Refused as error:
+            return toolwire.Answer(1, "", f"ERROR {error}\n")
+        except TimeoutError:
+            return toolwire.Answer(1, "", f"ERROR {self.unit.name} did not get to it in time\n")
+        return toolwire.Answer(code, out, err)
+
+    def _give_back(self, storage_id: str) -> None:
+        self.host.detach(self._model.storages.get(storage_id))
+        self._model.storages.release(storage_id)
+
+    async def bury(self) -> None:
+        """Remove the host and its disk. Storages that can outlive the unit do."""
+        await self.host.kill()
+        for storage in self._model.storages.of(self.unit.name):
+            self._give_back(storage.id)
+        await self.host.discard()
+
+
+async def stop(*tasks: asyncio.Task[None]) -> None:
+    """Cancel until they have ended. Once may not do: a cancellation can get lost where a wait ends at that moment."""
+    pending = {task for task in tasks if not task.done()}
+    while pending:
+        for task in pending:
+            task.cancel()
+        _, pending = await asyncio.wait(pending, timeout=1)
+
+
+def _problem(outcome: int | str) -> str | None:
+    """Return what went wrong with a hook, an action or commands, None if nothing did."""
+    if isinstance(outcome, str):
+        return outcome
+    return f"killed by signal {-outcome}" if outcome < 0 else f"exit status {outcome}" if outcome else None
+
+
+def _context_id(unit: Unit, name: str) -> str:
+    return f"{unit.name}-{name}-{secrets.token_hex(8)}"
+
+
+def _text(lines: list[str]) -> str:
+    return "".join(f"{line}\n" for line in lines)

@@ -1,0 +1,56 @@
+"""Carries out the daemon's commands that cause faults, and those that end them."""
+
+from __future__ import annotations
+
+from localjuju.hosts import network
+from localjuju.server.daemon import Daemon
+from localjuju.state.model import Refused
+
+
+class FaultVerbs:
+    """A part of `localjuju.server.verbs.Verbs`."""
+
+    _daemon: Daemon
+
+    async def do_kill(self, unit: str) -> dict[str, list[str]]:
+        return {"killed": await self._daemon.agent(unit).host.manage("kill", "--kill-whom=main", "--signal=SIGKILL")}
+
+    async def do_pause(self, unit: str) -> dict[str, list[str]]:
+        return {"paused": await self._daemon.agent(unit).host.freeze()}
+
+    async def do_resume(self, unit: str) -> dict[str, list[str]]:
+        return {"resumed": await self._daemon.agent(unit).host.thaw()}
+
+    async def do_cut(self, units: list[str], other: str = "", one_way: bool = False) -> None:
+        sources = frozenset(self._machine(u) for u in units)
+        if not other and one_way:
+            raise Refused("--one-way needs --from")
+        targets = frozenset({self._machine(other)}) if other else None
+        # `cut A --from B --one-way` drops the packets from B to A. Those from A to B still arrive.
+        cut = network.Cut(targets, sources, True) if one_way and targets else network.Cut(sources, targets)
+        await self._daemon.network.cut(cut)
+
+    async def do_heal(self, units: list[str]) -> None:
+        await self._daemon.network.heal({self._machine(u) for u in units} if units else None)
+
+    def _machine(self, name: str) -> int:
+        return network.OUTSIDE if name == "outside" else self._daemon.model.unit(name).machine
+
+    async def do_restart_all(self) -> None:
+        self._daemon.power_cut(list(self._daemon.agents.values()))
+
+    async def do_reboot(self, unit: str) -> None:
+        self._daemon.power_cut([self._daemon.agent(unit)])
+
+    async def do_stop_juju(self) -> None:
+        """Take Juju's API away from all agents."""
+        self._daemon.model.reachable = False
+        self._daemon.model.touch()
+
+    async def do_start_juju(self) -> None:
+        """Give the API back. As in Juju, the agents have restarted because they lost it."""
+        if not self._daemon.model.reachable:
+            for unit in self._daemon.model.units():
+                unit.seen.restart_agent()
+        self._daemon.model.reachable = True
+        self._daemon.model.touch()

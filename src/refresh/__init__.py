@@ -1,0 +1,1 @@
+"""Restarts the units one by one after a refresh."""

@@ -1,0 +1,24 @@
+"""Certificates as the charm's leader makes them: who asks for one, and what is in it."""
+
+import datetime
+
+from cryptography import x509
+
+from dbaccessor.tls import certfiles, signing
+from tls import certificates
+from tls.certificates import CertificateRequest, PublishedCertificates
+
+NOW = datetime.datetime.now(datetime.UTC)
+YEAR = datetime.timedelta(days=365)
+
+
+def applicant() -> CertificateRequest:
+    return CertificateRequest(signing.request(signing.new_key()))
+
+
+def issue(pki: PublishedCertificates, authority: signing.Authority | None, units: dict, departed=(), now=NOW):
+    return certificates.issue(pki, authority, units, departed, now)
+
+
+def controller_in(pki: PublishedCertificates, controller_id: str) -> str:
+    return certfiles.controller_of(x509.load_pem_x509_certificate(pki.issued[controller_id].certificate.encode()))

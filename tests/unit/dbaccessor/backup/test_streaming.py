@@ -1,0 +1,53 @@
+"""The archive as a stream: whoever reads it hears of its end, whatever ended it."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from dbaccessor import errors
+from dbaccessor.backup import streaming
+from dbaccessor.backup.archive import Manifest
+from dbaccessor.network.dial import DialError
+from dbaccessor.state.identity import Epoch
+from fakenode import FakeNode, obliging
+
+MANIFEST = Manifest(
+    made="t", version="1", dqlite_version="1.18", controller_id="0", cluster_uuid="u", epoch=Epoch(1, "a")
+)
+
+
+async def read(connector: object, dialer: object) -> None:
+    async with asyncio.timeout(5):
+        stream = streaming.stream(
+            cast(Any, connector), cast(Any, dialer), Path("/nowhere"), ["controller"], ["controller"], MANIFEST
+        )
+        async for _ in stream:
+            raise AssertionError("there is nothing to send")
+
+
+@pytest.mark.parametrize("error", [errors.Refused("no"), ValueError("what is this"), KeyError()])
+def test_whatever_ends_the_stream_early_is_heard_by_its_reader(error: Exception):
+    async def to_leader(**_: object) -> None:
+        raise error
+
+    with pytest.raises(type(error)) as heard:
+        asyncio.run(read(SimpleNamespace(to_leader=to_leader), SimpleNamespace()))
+    assert heard.value is error
+
+
+def test_a_leader_that_sends_no_copy_is_named():
+    async def open_stream(name: str, purpose: str) -> None:
+        raise DialError(f"{name} refuses")
+
+    async def play() -> None:
+        async with FakeNode(obliging) as node:
+            dialer = SimpleNamespace(caller=SimpleNamespace(name="another"), open_stream=open_stream)
+            with pytest.raises(errors.NotReady, match="could not be copied: .* refuses"):
+                await read(node, dialer)
+
+    asyncio.run(play())

@@ -1,0 +1,265 @@
+"""The own row in the database, what keeps it from being written; and members.json, written from all rows."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+import jumpingloop
+from dbaccessor import errors, schema
+from dbaccessor.conf import ControllerConf
+from dbaccessor.dqlite.localnode import MemberFact, Probe
+from dbaccessor.member import records as memberrecords
+from dbaccessor.member.clusterview import ClusterView
+from dbaccessor.member.knownmembers import KnownMembers
+from dbaccessor.member.records import MemberRecords
+from dbaccessor.member.waits import Departure, Problems, StatusRecord
+from dbaccessor.network.dial import AddressBook
+from dbaccessor.network.preamble import Answer
+from dbaccessor.policy import actions
+from dbaccessor.schema import noderows
+from dbaccessor.state.identity import Epoch, Identity, Known, Members, controller_of
+from dbaccessor.state.store import Store
+
+ME = Identity(cluster_uuid="u", controller_id="0", dqlite_id=1, epoch=Epoch(1, "a"), state="member", fingerprint="")
+
+
+def records_of(store: Store | None = None, addresses: AddressBook | None = None) -> Any:
+    roster = SimpleNamespace(
+        conf=SimpleNamespace(own_address="10.0.0.10"),
+        known=SimpleNamespace(dropped=()) if store is None else KnownMembers(store),
+        addresses=addresses and addresses.addresses,
+        update_addresses=lambda: None,
+    )
+    return MemberRecords(
+        database=None,
+        roster=roster,
+        data_dir=store and store.data_dir,
+        departure=Departure(),
+        application=0,
+        cluster_view=ClusterView,
+        on_announced=lambda: None,
+    )
+
+
+class Watched:
+    """A member that is in touch with a leader. `failures` are what writing its row ends with, one after another.
+
+    The last one stays; None: it is written.
+    """
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, *failures: Exception | None) -> None:
+        self.failures = list(failures)
+        self.asked_at: list[float] = []
+        self.records = records_of()
+        self.records.cluster_view = lambda: SimpleNamespace(identity=ME, leader=self.leader)
+        self.leader = "controller-0-1"
+        monkeypatch.setattr(noderows, "announce", self._announce)
+        self.records.remember = lambda *_: asyncio.sleep(0)  # type: ignore[method-assign,assignment]
+
+    async def _announce(self, *_: object) -> None:
+        self.asked_at.append(asyncio.get_running_loop().time())
+        failure = self.failures.pop(0) if len(self.failures) > 1 else self.failures[0]
+        if failure is not None:
+            raise failure
+
+    async def keep(self, seconds: float) -> None:
+        keeping = asyncio.create_task(self.records.run())
+        await asyncio.sleep(seconds)
+        keeping.cancel()
+        await asyncio.gather(keeping, return_exceptions=True)
+
+
+def test_who_is_too_old_for_the_database_says_so_and_what_to_do(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+):
+    caplog.set_level(logging.INFO, "dbaccessor.member.records")
+    watched = Watched(monkeypatch, schema.too_old(5, 3))
+    jumpingloop.run(watched.keep(60))
+
+    status_record = StatusRecord(tmp_path)
+    problems = Problems(None, None, None, {}, watched.records.problem)
+    status_record.decided(actions.Serve("all is well"), problems, leader=True, running=True, announced=False)
+    (wait,) = status_record.section()["waits"]
+    assert wait["for"] == "registry"
+    assert "refresh this controller" in wait["reason"]
+    assert status_record.state == "starting"
+    assert status_record.section()["reason"] == wait["reason"]
+    told = [record for record in caplog.records if record.name == "dbaccessor.member.records"]
+    assert len(told) == 1, "what is always the same is logged once"
+    assert len(watched.asked_at) <= 31, "and not asked at the pace at which a start goes on"
+
+
+@pytest.mark.parametrize("kind", [errors.NotReady, errors.Overloaded])
+def test_a_failure_that_passes_is_no_wait_and_one_that_stays_is(monkeypatch: pytest.MonkeyPatch, kind: type[Exception]):
+    watched = Watched(monkeypatch, kind("no leader"))
+    shown: list[tuple[float, str]] = []
+
+    async def play() -> None:
+        keeping = asyncio.create_task(watched.records.run())
+        loop = asyncio.get_running_loop()
+        for failure in (kind("no leader"), kind("no leader"), None):
+            watched.failures = [failure]
+            for _ in range(40):
+                await asyncio.sleep(0.1)
+                shown.append((loop.time(), watched.records.problem))
+        keeping.cancel()
+        await asyncio.gather(keeping, return_exceptions=True)
+
+    jumpingloop.run(play())
+
+    assert {problem for at, problem in shown if at < 5} == {""}
+    assert "no leader" in dict(shown)[max(at for at, _ in shown if at < 8)]
+    assert shown[-1][1] == ""
+    assert watched.records.announced
+
+
+def test_without_a_leader_nothing_is_said_of_the_row(monkeypatch: pytest.MonkeyPatch):
+    watched = Watched(monkeypatch, schema.too_old(5, 3))
+
+    async def play() -> None:
+        await watched.keep(3)
+        assert watched.records.problem
+        watched.leader = ""
+        await watched.keep(3)
+
+    jumpingloop.run(play())
+
+    assert watched.records.problem == ""
+
+
+def test_what_was_seen_before_going_on_alone_does_not_forget_who_was_left_behind(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    """The question to the database is answered only when the node leads alone, in the new epoch."""
+    me = Identity(cluster_uuid="u", controller_id="0", dqlite_id=1, epoch=Epoch(1, "a"), state="member", fingerprint="")
+    facts = tuple(MemberFact(i + 1, f"controller-{i}-{i + 1}", "voter") for i in range(2))
+    cluster_view = ClusterView(me, Probe(me.name, facts))
+    left = Known("1", "controller-1-2", "10.0.0.11", dropped=True)
+    store = Store(tmp_path)
+    store.save_members(Members())
+    records = records_of(store, AddressBook())
+    records.roster.known.load()
+
+    async def rows(_: object) -> tuple[tuple[noderows.NodeRow, ...], tuple[Known, ...]]:
+        store.save_members(Members(known=(left,)))
+        records.roster.known.load()
+        return (), ()
+
+    monkeypatch.setattr(noderows, "rows", rows)
+    conf = ControllerConf(controller_id="0", generation=5, db_bind_addresses={})
+    asyncio.run(records.remember(me, cluster_view, conf))
+
+    assert records.roster.known.dropped == (left,)
+    assert store.members().known == (left,)
+
+
+def test_a_node_is_forgotten_when_its_controller_has_joined_with_another_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    """Else `hactl recover` would ask for the data of nodes that no longer exist. Controller 2 is joining."""
+    facts = (MemberFact(1, ME.name, "voter"), MemberFact(9, "controller-1-9", "voter"))
+    records = records_of(Store(tmp_path), AddressBook())
+    earlier = [Known("1", "controller-1-2"), Known("1", "controller-1-9", "10.0.0.11"), Known("3", "controller-3-4")]
+    records.roster.known.save(known=tuple(earlier))
+
+    async def rows(_: object) -> tuple[tuple[noderows.NodeRow, ...], tuple[Known, ...]]:
+        return (noderows.NodeRow("2", "controller-2-3", "", 5),), ()
+
+    monkeypatch.setattr(noderows, "rows", rows)
+    conf = ControllerConf(controller_id="0", generation=5, db_bind_addresses={})
+    asyncio.run(records.remember(ME, ClusterView(ME, Probe(ME.name, facts)), conf))
+
+    found = {k.name: k.address for k in Store(tmp_path).members().known}
+    assert found == {ME.name: "", "controller-1-9": "10.0.0.11", "controller-2-3": "", "controller-3-4": ""}
+
+
+def test_addresses_of_a_configuration_that_comes_while_the_database_is_asked_are_kept(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    """Nothing else tells where a member was, once a later configuration does not name it any more."""
+    me = Identity(cluster_uuid="u", controller_id="0", dqlite_id=1, epoch=Epoch(1, "a"), state="member", fingerprint="")
+    cluster_view = ClusterView(me, Probe(me.name, (MemberFact(1, me.name, "voter"),)))
+    store = Store(tmp_path)
+    first = ControllerConf(controller_id="0", generation=1, db_bind_addresses={"0": "10.0.0.10"})
+    records = records_of(store, AddressBook(addresses=first.db_bind_addresses))
+    records.roster.known.save(generation=1, addresses=first.db_bind_addresses)
+    both = {"0": "10.0.0.10", "1": "10.0.0.11"}
+
+    async def rows(_: object) -> tuple[tuple[noderows.NodeRow, ...], tuple[Known, ...]]:
+        records.roster.known.save(generation=2, addresses=both)
+        return (), ()
+
+    monkeypatch.setattr(noderows, "rows", rows)
+    asyncio.run(records.remember(me, cluster_view, first))
+
+    assert store.members().addresses == both
+
+
+@pytest.mark.parametrize(("leader", "left"), [("controller-0-1", {"0", "1", "4"}), ("controller-1-2", set("01234"))])
+def test_the_leader_deletes_the_rows_that_departed_members_left_behind_and_no_other(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, leader: str, left: set[str]
+):
+    """Controller 1 has departed and is a member still. Controller 4 is none yet: it may be joining."""
+    members = tuple(MemberFact(i + 1, f"controller-{i}-{i + 1}", "voter") for i in range(2))
+    there = {str(i): noderows.NodeRow(str(i), f"controller-{i}-{i + 1}", "", 5) for i in range(5)}
+
+    async def rows(_: object) -> tuple[tuple[noderows.NodeRow, ...], tuple[Known, ...]]:
+        return tuple(there.values()), ()
+
+    async def delete(_: object, name: str) -> None:
+        del there[controller_of(name)]
+
+    monkeypatch.setattr(noderows, "rows", rows)
+    monkeypatch.setattr(noderows, "delete", delete)
+    records = records_of(Store(tmp_path), AddressBook())
+    conf = ControllerConf(controller_id="0", generation=5, departed=("1", "2", "3"))
+    asyncio.run(records.remember(ME, ClusterView(ME, Probe(leader, members)), conf))
+
+    assert there.keys() == left
+
+
+@pytest.mark.parametrize(
+    ("said", "knows"),
+    [
+        ({"name": "controller-1-2", "epoch": Epoch(0, "old")}, False),
+        ({"name": "controller-1-2", "epoch": Epoch(0, "old"), "superseded": ME.epoch}, True),
+        ({"name": "controller-1-2", "epoch": ME.epoch}, True),
+        ({"name": "controller-1-9", "epoch": Epoch(0, "old")}, True),
+        ({}, True),
+    ],
+)
+def test_a_member_that_was_left_behind_counts_as_refused_when_its_answer_shows_that_it_knows(
+    said: dict[str, Any], knows: bool
+):
+    left = Known("1", "controller-1-2", dropped=True)
+    view = ClusterView(ME, answers={"1": Answer(accepted=True, controller_id="1", **said)})
+
+    assert memberrecords._refused((left,), view, ME) == ([left.name] if knows else [])
+    assert memberrecords._refused((left,), ClusterView(ME), ME) == [], "it does not answer"
+
+
+def test_a_member_that_the_configuration_omits_is_remembered_at_the_address_in_its_row(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    facts = (MemberFact(1, ME.name, "voter"), MemberFact(2, "controller-1-2", "voter"))
+    records = records_of(Store(tmp_path), AddressBook(addresses={"0": "10.0.0.10"}))
+
+    async def rows(_: object) -> tuple[tuple[noderows.NodeRow, ...], tuple[Known, ...]]:
+        found = [
+            ("0", ME.name, "10.0.0.99"),
+            ("1", "controller-1-2", "10.0.0.11"),
+            ("2", "controller-2-3", "10.0.0.12"),
+        ]
+        return tuple(noderows.NodeRow(*row, 5) for row in found), ()
+
+    monkeypatch.setattr(noderows, "rows", rows)
+    conf = ControllerConf(controller_id="0", generation=5, db_bind_addresses={"0": "10.0.0.10"})
+    asyncio.run(records.remember(ME, ClusterView(ME, Probe(ME.name, facts)), conf))
+
+    assert Store(tmp_path).members().addresses == {"0": "10.0.0.10", "1": "10.0.0.11"}
