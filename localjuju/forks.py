@@ -1,4 +1,10 @@
-"""Python programs that begin as forks of the run's fork server (forkserver.py): which may, and how one is asked for."""
+"""Asks the fork server (`localjuju.forkserver`) to start Python programs, and decides which programs it can start.
+
+These always start in a new interpreter:
+
+- the hooks of a packed charm, or of a source tree with its own `dispatch`;
+- services that use another Python than localjuju's, run as another user, or bring their own shared libraries.
+"""
 
 from __future__ import annotations
 

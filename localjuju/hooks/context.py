@@ -1,6 +1,10 @@
 """Shows the model to one running hook, and collects the hook's writes. commit() applies them if the hook exits with 0.
 
 status-set, leader-set, juju-log and action-log take effect at once, as in Juju, even if the hook fails.
+Within one hook, relation-get and status-get repeat their first answer. goal-state does not.
+
+Any process on the host can call `juju-exec -u UNIT COMMANDS`. The commands get such a context as soon as no hook runs,
+and their writes are applied even if they fail.
 """
 
 from __future__ import annotations

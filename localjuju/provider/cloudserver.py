@@ -6,7 +6,25 @@
 | `PUT /v1/instances/UUID`, body: the spec | the instance, when it runs |
 | `DELETE /v1/instances/UUID[?KEY=VALUE…]` | `{}`, when nothing of it is left. An instance without these tags stays |
 
-An error is `{"error": "Gone" | "Full" | "BadSpec" | "LaunchFailed", "reason": …}` with status 410, 507, 400 or 503.
+PUT succeeds if the instance exists already, and DELETE if there is none. The spec has these keys:
+
+| key | value |
+|---|---|
+| `hostname`, `tags` | the instance's host name and tags |
+| `files` | each with `path`, `mode`, and `text` or `base64`. The path is below /var/lib or /etc/systemd/system |
+| `archives` | tar files to unpack, each with `folder` and `base64` |
+| `services` | the services to start at every boot |
+
+An error is `{"error": …, "reason": …}`:
+
+| status | error | cause |
+|---|---|---|
+| 400 | BadSpec | the request is invalid |
+| 410 | Gone | this UUID was deleted earlier, and cannot be used again |
+| 503 | LaunchFailed | the host did not start |
+| 507 | Full | the cloud has no room for another instance |
+
+`cloud.log` in the run's home records each request, with the caller's name from the header `X-Asked-By`.
 """
 
 from __future__ import annotations

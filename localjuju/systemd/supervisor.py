@@ -1,6 +1,9 @@
 """A unit's service manager, inside its pid 1: starts, watches, restarts and stops services as systemd would.
 
-What a service left behind is found by session, where systemd has a control group: each service leads its own session.
+It supports the types simple, exec, notify and oneshot, as well as `Restart`, start limits, timeouts, kill mode,
+resource limits, niceness and environment.
+
+Each service leads its own session. That is how its remaining processes are found, where systemd uses a control group.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ from localjuju import versions
 from recorder import recordings
 
 ROOT = Path(__file__).parents[2]
-PAGE = ROOT / "docs/reference/localjuju-differences.md"
+PAGE = ROOT / "docs/contribute/localjuju.md"
 
 
 @dataclass(frozen=True)
