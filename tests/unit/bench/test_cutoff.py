@@ -1,4 +1,4 @@
-"""Where a peer can be cut off, and what the fault runs' own measure says of it."""
+"""bench.cutoff: whether a peer can be cut off here, and the medians that the fault runs' measure returns."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ from bench import cutoff
 
 
 def program(returncode: int, stdout: str = "", stderr: str = "") -> SimpleNamespace:
-    """Stand in for the subprocess module: every program ends like this."""
+    """Stand in for the subprocess module: every program ends with this result."""
     return SimpleNamespace(run=lambda words, **_: subprocess.CompletedProcess(words, returncode, stdout, stderr))
 
 
-def test_without_the_tools_it_is_told_which_are_missing(monkeypatch: pytest.MonkeyPatch):
+def test_available_names_the_missing_tools(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(cutoff.shutil, "which", lambda tool: None if tool in ("nft", "ip") else f"/usr/bin/{tool}")
 
     assert cutoff.available() == "ip and nft not found: scripts/setup --runtime installs them"
 
 
-def test_without_a_right_to_networks_it_is_told_why(monkeypatch: pytest.MonkeyPatch):
+def test_available_says_why_unshare_is_not_permitted(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(cutoff.shutil, "which", lambda tool: f"/usr/bin/{tool}")
     monkeypatch.setattr(cutoff, "subprocess", program(1, stderr="unshare: not permitted\n"))
 
@@ -35,14 +35,14 @@ def test_both_medians_are_taken_from_the_measures_document(monkeypatch: pytest.M
     assert cutoff.measure() == (5.17, 5.42)
 
 
-def test_a_measure_that_fails_is_an_error_with_its_last_words(monkeypatch: pytest.MonkeyPatch):
+def test_failed_measure_raises_bench_error_with_its_stderr(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(cutoff, "subprocess", program(1, stderr="TimeoutError: three voters again"))
 
     with pytest.raises(cutoff.BenchError, match="three voters again"):
         cutoff.measure()
 
 
-def test_the_measure_is_one_that_the_fault_runs_have():
+def test_cutoff_name_is_a_measure_of_the_fault_runs():
     from faultrun import measure
 
     assert cutoff.NAME in measure.MEASURES

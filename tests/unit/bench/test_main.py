@@ -1,4 +1,4 @@
-"""A run from end to end, of members and an etcd that say what the test gives them."""
+"""A benchmark run from end to end, with fake members and a fake etcd."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from typer.testing import CliRunner
 
 
 class Said:
-    """The numbers of every member, and of etcd."""
+    """The numbers that the fake members and the fake etcd return."""
 
     def __init__(self) -> None:
         self.member: dict[str, Any] = {
@@ -67,7 +67,7 @@ class Members:
 
 
 def grow(said: Said, note: Callable[[str, float], None]) -> None:
-    """Everything costs as much for each MB, whatever the size."""
+    """Everything costs as much for each MB, at every size."""
     for megabytes in (10, 100, 1000):
         for name in ("join", "backup", "restore"):
             note(f"{name} at {megabytes} MB, s", megabytes / 10)
@@ -115,7 +115,7 @@ def outcomes(document: dict[str, Any]) -> dict[str, str]:
     return {record["of"]: record["outcome"] for record in document["promises"]}
 
 
-def test_a_run_measures_everything_that_is_promised(said: Said, tmp_path: Path):
+def test_full_run_measures_and_meets_every_promise(said: Said, tmp_path: Path):
     code, document, printed = run(tmp_path, "--check")
 
     assert code == 0, printed
@@ -134,7 +134,7 @@ def test_a_file_without_a_folder_is_refused_before_anything_is_measured(said: Sa
     assert done.output.endswith(f"its folder does not exist. Make it: mkdir -p {tmp_path}/gone\n")
 
 
-def test_a_file_that_can_no_longer_be_written_costs_no_result(said: Said, tmp_path: Path, monkeypatch):
+def test_unwritable_json_file_still_prints_the_results(said: Said, tmp_path: Path, monkeypatch):
     folder = tmp_path / "results"
     folder.mkdir()
     monkeypatch.setattr(command.growth, "measure", lambda note, data: (grow(said, note), folder.rmdir()))
@@ -146,7 +146,7 @@ def test_a_file_that_can_no_longer_be_written_costs_no_result(said: Said, tmp_pa
     assert "8 of 8 promises met" in done.output
 
 
-def test_a_broken_promise_fails_only_a_check(said: Said, tmp_path: Path):
+def test_broken_promise_fails_the_run_only_with_check(said: Said, tmp_path: Path):
     said.member["p99_ms"] = 0.7
 
     for words, expected in (((), 0), (("--check",), 1)):
@@ -169,7 +169,7 @@ def test_a_slow_machine_breaks_the_bound_and_not_the_ratio(said: Said, tmp_path:
     assert found["linearizable read on the leader, p99 / a fixed piece of work"] == "met"
 
 
-def test_a_check_names_what_it_could_not_measure_and_goes_by_the_rest(said: Said, tmp_path: Path, monkeypatch):
+def test_check_passes_and_names_promises_skipped_without_etcd(said: Said, tmp_path: Path, monkeypatch):
     monkeypatch.setattr(etcd, "available", lambda: "etcd is not here")
 
     code, document, printed = run(tmp_path, "--check")
@@ -180,7 +180,7 @@ def test_a_check_names_what_it_could_not_measure_and_goes_by_the_rest(said: Said
     assert printed.endswith("; etcd is not here\n")
 
 
-def test_a_check_fails_for_what_nothing_explains(said: Said, tmp_path: Path, monkeypatch):
+def test_check_fails_for_a_measure_missing_without_a_reason(said: Said, tmp_path: Path, monkeypatch):
     monkeypatch.setattr(command.Bench, "frozen", lambda *_: None)
 
     code, _, printed = run(tmp_path, "--check")
@@ -189,7 +189,7 @@ def test_a_check_fails_for_what_nothing_explains(said: Said, tmp_path: Path, mon
     assert "frozen, while / before\n  promised: at most 2 times; nothing says why" in printed
 
 
-def test_a_quick_run_is_checked_too_and_says_what_that_is_worth(said: Said, tmp_path: Path):
+def test_quick_check_warns_that_one_round_proves_little(said: Said, tmp_path: Path):
     code, document, printed = run(tmp_path, "--check", "--quick")
 
     assert code == 0, printed
@@ -211,7 +211,7 @@ def test_growth_can_be_measured_and_checked_alone(said: Said, tmp_path: Path):
     assert run(tmp_path, "--growth", "--check")[0] == 1
 
 
-def test_what_was_taken_away_is_told_from_before_and_after(said: Said, tmp_path: Path):
+def test_steal_is_measured_before_and_after_the_run(said: Said, tmp_path: Path):
     _, document, _ = run(tmp_path)
 
     measures = document["measures"]
@@ -220,9 +220,7 @@ def test_what_was_taken_away_is_told_from_before_and_after(said: Said, tmp_path:
     assert measures["time that other programs had, %"]["rounds"] == [60, 60]
 
 
-def test_a_peer_that_is_cut_off_is_held_against_a_promise_or_left_out_with_a_reason(
-    said: Said, tmp_path: Path, monkeypatch
-):
+def test_cut_off_peer_is_judged_or_skipped_with_a_reason(said: Said, tmp_path: Path, monkeypatch):
     of = "one cut off peer, p50 while / before"
     said.cut_off = 4.1
     code, document, _ = run(tmp_path, "--check")
@@ -246,7 +244,7 @@ def test_every_measure_has_a_short_name_and_the_table_fits_into_80_columns(said:
     assert max(map(len, shown)) <= 80
 
 
-def test_a_run_with_many_models_measures_nothing_else(said: Said, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_scale_run_measures_only_many_models(said: Said, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     names = table.HEADINGS["Three controllers with many models"]
     monkeypatch.setattr(command.scale, "measure", lambda note, _, models, *__: [note(name, models) for name in names])
 
@@ -257,7 +255,7 @@ def test_a_run_with_many_models_measures_nothing_else(said: Said, tmp_path: Path
     assert "…" not in printed
 
 
-def test_a_measure_without_a_short_name_is_shown_by_its_own():
+def test_measure_without_a_short_name_shows_its_full_name():
     spread = {"median": 1.0, "min": 1.0, "max": 1.0}
     console = Console(width=80, file=io.StringIO())
 

@@ -15,7 +15,7 @@ def test_a_percentile_is_one_of_the_values():
         numbers.percentile([], 0.5)
 
 
-def test_a_summary_counts_and_measures_whatever_the_order():
+def test_summary_of_unsorted_latencies_has_count_rate_and_percentiles():
     found = numbers.summary([0.003, 0.001, 0.002], 0.5)
     assert found == {"count": 3, "per_s": 6.0, "p50_ms": 2.0, "p99_ms": 3.0}
     assert numbers.summary([], 1)["per_s"] == 0

@@ -1,4 +1,4 @@
-"""Whether a run kept what is promised."""
+"""bench.promises: how measurements are judged against the promised bounds."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_a_bound_holds_in_its_own_direction(promise: Promise, value: float, outc
 @pytest.mark.parametrize(
     ("promise", "found"), [(SLOW, spread(9, least=3, most=30)), (RATIO, spread(2.2, least=1.4, most=3))]
 )
-def test_the_median_decides_and_it_is_said_when_the_worst_round_says_otherwise(promise, found):
+def test_median_decides_and_verdict_notes_a_failing_worst_round(promise, found):
     verdict = judged(promise, found)
 
     assert (verdict.outcome, verdict.value, verdict.median_alone) == ("met", found["median"], True)
@@ -51,19 +51,19 @@ def test_the_median_decides_and_it_is_said_when_the_worst_round_says_otherwise(p
     assert not verdict.failed
 
 
-def test_rounds_on_the_right_side_of_the_bound_are_no_remark():
+def test_verdict_has_no_remark_if_every_round_meets_the_bound():
     assert str(judged(SLOW, spread(9, least=1, most=10))) == "met"
     assert str(judged(RATIO, spread(2.2, least=2, most=9))) == "met"
 
 
-def test_what_holds_always_is_judged_by_the_worst_round():
+def test_promise_with_always_is_judged_by_the_worst_round():
     verdict = judged(LEASE, spread(0.03, least=0.02, most=1.4))
 
     assert (verdict.outcome, verdict.value) == ("not met", 1.4)
     assert "in every round" in str(verdict.promise)
 
 
-def test_what_was_not_measured_fails_unless_the_run_says_why():
+def test_unmeasured_promise_fails_unless_it_has_an_excuse():
     assert judged(RATIO, None).outcome == judged(RATIO, None, theirs="not installed").outcome == "not measured"
     assert judged(RATIO, None).failed
     assert judged(RATIO, None, another="not installed").failed
@@ -73,11 +73,11 @@ def test_what_was_not_measured_fails_unless_the_run_says_why():
         assert [verdict.excuse] == list(reason.values())
 
 
-def test_what_was_measured_is_judged_whatever_was_skipped_later():
+def test_measured_promise_is_judged_despite_a_later_skip():
     assert judged(RATIO, spread(1), **{"theirs, 500 clients": "it gave up"}).failed
 
 
-def test_a_record_has_the_bound_and_what_was_found():
+def test_verdict_record_has_the_bound_and_the_value():
     assert judged(RATIO, spread(2.2, least=1.4, most=3)).record() == {
         "of": "ours / theirs",
         "direction": "at least",

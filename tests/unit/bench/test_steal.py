@@ -1,4 +1,4 @@
-"""What is counted as taken away from a busy loop."""
+"""bench.steal: which gaps in a busy loop count as stolen time."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ US = 1000
 
 
 def moments(*steps: tuple[int, int]) -> list[tuple[int, int]]:
-    """Return moments that are so many microseconds apart, with so many switches in each step."""
+    """Return samples from steps, each of which has a length in microseconds and a number of context switches."""
     now, switches, found = 5_000_000, 7, [(5_000_000, 7)]
     for microseconds, switched in steps:
         now, switches = now + microseconds * US, switches + switched
@@ -28,21 +28,21 @@ def test_a_gap_with_a_switch_belongs_to_another_program():
     ]
 
 
-def test_a_switch_that_was_counted_before_the_long_step_belongs_to_it():
-    """It came after the clock was read and before the counter was."""
+def test_switch_counted_just_before_a_gap_belongs_to_it():
+    """The switch came after the clock was read and before the counter was."""
     assert steal.gaps(moments((1, 0), (1, 1), (300, 0), (1, 0))) == [(300 * US, True)]
 
 
-def test_a_switch_long_before_has_no_part_in_a_gap():
+def test_earlier_switch_does_not_belong_to_a_gap():
     assert steal.gaps(moments((1, 1), (1, 0), (1, 0), (300, 0))) == [(300 * US, False)]
     assert steal.gaps(moments((300, 0))) == [(300 * US, False)]
 
 
-def test_nothing_read_is_no_gap():
+def test_no_samples_give_no_gaps():
     assert steal.gaps([]) == steal.gaps(moments()) == []
 
 
-def test_the_summary_is_of_one_processor_on_average():
+def test_summary_averages_over_the_processors():
     one = [(100 * US, False), (201 * US, False), (10_000 * US, True)]
     another = [(999 * US, False)]
 
@@ -50,14 +50,14 @@ def test_the_summary_is_of_one_processor_on_average():
     assert steal.summary([[], []], 2) == {"long_per_s": 0, "lost_percent": 0, "others_percent": 0}
 
 
-def test_a_loop_on_each_processor_says_what_it_saw():
+def test_measure_returns_rate_and_percentages():
     found = steal.measure(0.1)
 
     assert set(found) == {"long_per_s", "lost_percent", "others_percent"}
     assert min(found.values()) >= 0
 
 
-def test_a_loop_that_ends_early_ends_the_measure(monkeypatch: pytest.MonkeyPatch):
+def test_loop_that_ends_early_raises_bench_error(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(steal.os, "sched_getaffinity", lambda _: {100_000})
 
     with pytest.raises(steal.BenchError, match="ended early"):

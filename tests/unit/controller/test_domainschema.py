@@ -1,4 +1,4 @@
-"""What waits for older controllers is applied later, while everybody works already."""
+"""Patches that wait for older controllers are applied later, while the workers already run."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from dbaccessor.schema import Patch
 LATER = Patch(2, "0002-later.sql", (), needs=2)
 
 
-def test_patches_that_wait_are_tried_again_until_none_is_left_and_doubts_do_not_end_it():
+def test_waiting_patches_are_retried_despite_indefinite_and_not_ready():
     async def play() -> None:
         answers = [(LATER,), errors.Indefinite("?"), errors.NotReady("?"), ()]
         asked: list[float] = []
@@ -45,7 +45,7 @@ def test_patches_that_wait_are_tried_again_until_none_is_left_and_doubts_do_not_
     jumpingloop.run(play())
 
 
-def test_a_database_that_needs_newer_code_ends_it_with_the_reason():
+def test_refused_patch_ends_the_worker_with_the_reason():
     async def play() -> None:
         async def again() -> tuple[Patch, ...]:
             raise errors.Refused("refresh this controller")
@@ -56,7 +56,7 @@ def test_a_database_that_needs_newer_code_ends_it_with_the_reason():
     jumpingloop.run(play())
 
 
-def test_a_process_keeps_the_patches_that_it_began_with(monkeypatch: pytest.MonkeyPatch):
+def test_patches_are_read_once_per_process(monkeypatch: pytest.MonkeyPatch):
     """Juju replaces the files of the charm while controllerd runs on."""
     daemon._read_patches()
     monkeypatch.setattr("dbaccessor.schema.load", lambda _: pytest.fail("the files were read again"))

@@ -1,4 +1,4 @@
-"""What runs once asks for no database but to fence it: read off the source of every single-instance worker."""
+"""Single-instance workers use only fenced databases, which is checked in their source."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def starts(table: ModuleType) -> Iterator[ast.FunctionDef]:
 
 
 def single_instance() -> dict[str, ast.AST]:
-    """Every start, and the whole module of the worker that it returns."""
+    """Return the syntax tree of each start function, and of the module of the worker that it returns."""
     found: dict[str, ast.AST] = {}
     for table in TABLES:
         for start in starts(table):
@@ -49,7 +49,7 @@ def unfenced(tree: ast.AST) -> list[str]:
     return [ast.unparse(call) for name, call in calls if name in ("database", "_database") and id(call) not in kept]
 
 
-def test_every_single_instance_worker_is_looked_at():
+def test_scan_finds_every_single_instance_worker():
     workers = {name for name in single_instance() if not name.startswith("_")}
 
     assert workers == {"AddressSetter", "SpaceKeeper", "Pruner", "Undertaker", "ComputeProvisioner"}
@@ -60,7 +60,7 @@ def test_a_single_instance_worker_takes_databases_only_to_fence_them(name: str):
     assert unfenced(single_instance()[name]) == []
 
 
-def test_a_database_that_is_kept_plain_is_found():
+def test_scan_finds_an_unfenced_database():
     tree = ast.parse("held.fenced(a.database(x)); held.fenced(_database(get)); kept = a.database(y), _database(get)")
 
     assert unfenced(tree) == ["a.database(y)", "_database(get)"]

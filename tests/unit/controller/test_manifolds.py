@@ -1,4 +1,4 @@
-"""What the table of controllerd's workers hands on from one to another."""
+"""The table of controllerd's manifolds passes the configuration to the workers."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from situations import conf
 
 
 @pytest.mark.parametrize(("latency_ms", "lease_seconds"), [(10, 5), (50, 30)])
-def test_leases_are_timed_as_the_configuration_describes(latency_ms: int, lease_seconds: int):
+def test_lease_timing_follows_the_configuration(latency_ms: int, lease_seconds: int):
     databases = SimpleNamespace(
         permanent=lambda name: SimpleNamespace(group_commit=lambda batch: None),
         identity=SimpleNamespace(controller_id="0"),

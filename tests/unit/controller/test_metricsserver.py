@@ -1,4 +1,4 @@
-"""The port on which Prometheus asks for the metrics: whom it answers, and when it moves."""
+"""The metrics port for Prometheus: its pages, its connection limits, and a change of its endpoint."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def test_metrics_need_no_login_and_nothing_else_is_served(monkeypatch: pytest.Mo
     asyncio.run(play())
 
 
-def test_callers_that_say_nothing_are_cut_and_cannot_fill_the_server(monkeypatch: pytest.MonkeyPatch):
+def test_silent_connections_time_out_and_free_their_slots(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(metricsserver, "_MAX_CONNECTIONS", 2)
     monkeypatch.setattr(metricsserver, "_ANSWER_SECONDS", 0.5)
 

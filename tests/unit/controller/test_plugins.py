@@ -1,4 +1,4 @@
-"""Other people's manifolds join the table, or are left out with a reason; nothing they do is fatal."""
+"""A plugin's manifolds join the table, or are left out with a reason. A broken plugin is never fatal."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def plugins(*names: str, group: str = CONTROLLER_GROUP) -> Plugins:
     return Plugins(group, [Here(name.replace("_", "-"), name, group) for name in names])
 
 
-def test_manifolds_of_plugins_join_the_table_in_whatever_order_they_need_each_other():
+def test_plugins_merge_in_any_dependency_order():
     found = plugins("needs_two", "two")
 
     assert sorted(found.merge(TABLE)) == ["base", "one", "three", "two"]
@@ -101,7 +101,7 @@ def test_a_broken_plugin_is_left_out_as_a_whole_and_named_with_the_reason(name: 
     assert why in caplog.text
 
 
-def test_a_reason_that_is_no_text_is_told_as_far_as_it_is(monkeypatch: pytest.MonkeyPatch):
+def test_plugin_error_with_invalid_unicode_is_still_reported(monkeypatch: pytest.MonkeyPatch):
     # What a test logs is sent on as UTF-8, where tests run in several processes.
     monkeypatch.setattr(logging.getLogger("controller.plugins"), "disabled", True)
     found = plugins("reads_a_file")

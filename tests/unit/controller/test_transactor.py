@@ -1,4 +1,4 @@
-"""A worker waits for the database as long as waiting can help."""
+"""transactor.until_done retries transient database errors, and raises the others."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ def outcome(*failures: Exception) -> str:
 
 
 @pytest.mark.parametrize("kind", [errors.NotReady, errors.NotLeader, errors.Overloaded, errors.Indefinite])
-def test_it_waits_until_a_passing_error_is_over(kind: type[errors.DbAccessorError]):
+def test_until_done_retries_transient_errors(kind: type[errors.DbAccessorError]):
     assert outcome(kind("now"), kind("again")) == "done"
 
 
-def test_a_refusal_ends_the_wait():
+def test_until_done_raises_refused():
     with pytest.raises(errors.Refused):
         outcome(errors.NotReady("no leader"), REFUSED)
 
 
-def test_a_refusal_ends_no_doubt():
+def test_refused_after_indefinite_raises_indefinite():
     with pytest.raises(errors.Indefinite, match="the connection ended; asked again: no such table"):
         outcome(DOUBT, errors.NotReady("no leader"), REFUSED)

@@ -1,4 +1,4 @@
-"""What is promised in seconds, on machines of different speeds."""
+"""demo.allowance: time limits scale with the speed of the machine."""
 
 from __future__ import annotations
 
@@ -16,5 +16,5 @@ from demo.allowance import quick_enough
         (21.0, 2.0, False, "; this machine takes 2.0 times as long as usual for everything"),
     ],
 )
-def test_a_limit_stretches_by_as_much_as_the_machine_is_slower(took: float, slowness: float, ok: bool, remark: str):
+def test_limit_scales_with_the_slowness_of_the_machine(took: float, slowness: float, ok: bool, remark: str):
     assert quick_enough(took, 10.0, lambda: slowness) == (ok, remark)

@@ -1,4 +1,4 @@
-"""demo.history: a broken promise of the database must show, whichever it is."""
+"""demo.history: every kind of lost or wrong write is found."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def attempt(number: int, outcome: Outcome = "acknowledged", done: float = 0.0) -
 MADE = [attempt(1), attempt(2, "refused"), attempt(3, "indefinite"), attempt(4, "indefinite"), attempt(5)]
 
 
-def test_a_history_that_was_kept_has_nothing_wrong():
+def test_correct_history_has_no_violations():
     verdict = history.judge(MADE, {1: 1, 3: 1, 5: 1})
 
     assert verdict.wrong == {}
@@ -37,12 +37,12 @@ def test_every_kind_of_broken_promise_is_named(rows: dict[int, int], wrong: dict
     assert history.judge(MADE, rows).wrong == wrong
 
 
-def test_a_number_used_twice_proves_nothing():
+def test_duplicate_attempt_number_raises_value_error():
     with pytest.raises(ValueError, match="two attempts"):
         history.judge([attempt(1, "refused"), attempt(1)], {1: 1})
 
 
-def test_the_gap_is_the_longest_time_without_an_acknowledgement_around_the_outage():
+def test_gap_is_the_longest_time_without_an_acknowledgement():
     times = [1.0, 1.01, 1.02, 1.30, 1.31, 1.40]
     made = [attempt(n, done=t) for n, t in enumerate(times)]
 
@@ -56,7 +56,7 @@ def test_refused_and_indefinite_rows_do_not_end_a_gap():
     assert history.gap_ms(made, Outage(begun=1.05, ended=2.0)) == 500.0
 
 
-def test_an_outage_that_nothing_followed_has_no_gap():
+def test_outage_without_a_later_acknowledgement_has_no_gap():
     assert history.gap_ms([attempt(1, done=1.0), attempt(2, done=1.1)], Outage(begun=1.2, ended=2.0)) is None
     assert history.gap_ms([], Outage(begun=1.2, ended=2.0)) is None
 
@@ -74,7 +74,7 @@ def test_first_acknowledged_was_sent_after_the_moment_not_only_answered():
     assert history.first_acknowledged(made, after=2.0) is None
 
 
-def test_lines_come_back_as_they_went_and_a_cut_off_one_is_left_out():
+def test_lines_round_trip_and_a_truncated_one_is_ignored():
     told = history.line("write", number=1, outcome="refused", sent=1.0, done=2.0, reason="busy\nreally")
     cut = history.line("write", number=2, outcome="refused", sent=1.0, done=2.0, reason="")[:-5]
 

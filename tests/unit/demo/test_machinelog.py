@@ -1,4 +1,4 @@
-"""demo.machinelog: who had instances, who had two, and who took over when."""
+"""demo.machinelog: the lives of instances, duplicate instances, and take-overs."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def event(at: float, name: str, uuid: str, instance: str) -> dict[str, Any]:
     return {"at": at, "event": name, "uuid": uuid, "instance": instance, "by": ""}
 
 
-def test_an_instance_lives_from_its_start_until_nothing_of_it_is_left():
+def test_instance_lives_from_start_to_stopped():
     log = [
         event(1, "start", "a", "i-1"),
         event(2, "running", "a", "i-1"),
@@ -29,7 +29,7 @@ def test_an_instance_lives_from_its_start_until_nothing_of_it_is_left():
     assert machinelog.doubled(machinelog.lives(log)) == []
 
 
-def test_two_at_once_and_two_in_a_row_are_both_seen_and_a_failed_one_is_not_one():
+def test_doubled_finds_second_instances_except_after_a_failure():
     assert "at once" in machinelog.doubled([Life("a", "i-1", 1), Life("a", "i-2", 2)])[0]
     assert "at once" in machinelog.doubled([Life("a", "i-1", 1, 3, "failed"), Life("a", "i-2", 2)])[0]
     assert "after another" in machinelog.doubled([Life("a", "i-1", 1, 2, "stopped"), Life("a", "i-2", 3)])[0]
@@ -37,7 +37,7 @@ def test_two_at_once_and_two_in_a_row_are_both_seen_and_a_failed_one_is_not_one(
     assert machinelog.doubled([Life("a", "i-1", 1), Life("b", "i-2", 1)]) == []
 
 
-def test_who_takes_over_is_the_next_other_one_that_asks():
+def test_takeover_is_the_next_request_from_another_holder():
     first, second = "controller 0, token 1.1", "controller 2, token 1.2"
     log = [asked(1, first), asked(5, first), asked(8, second)]
 

@@ -20,7 +20,7 @@ EVENTS = [
 ]
 
 
-def test_a_row_waits_from_the_first_attempt_on_and_a_rest_is_no_wait():
+def test_wait_runs_from_the_first_attempt_to_the_acknowledgement():
     attempts = [
         Attempt(1, "acknowledged", 1.0, 1.25),
         Attempt(2, "refused", 9.0, 9.5),
@@ -42,7 +42,7 @@ def test_the_picture_has_each_controller_in_order_and_each_fault():
 
 
 @pytest.mark.parametrize(("lost", "says"), [(0, "0 of them were lost"), (None, "they could not be counted")])
-def test_the_page_says_first_whether_all_held(lost: int | None, says: str):
+def test_page_reports_failed_checks_and_lost_rows(lost: int | None, says: str):
     checks = [{"name": "a <b>", "ok": False, "detail": "late"}]
     report = {"ok": False, "acknowledged": 7, "lost": lost, "checks": checks}
 

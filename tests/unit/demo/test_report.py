@@ -24,7 +24,7 @@ def findings(**changes: object) -> Findings:
     return whole
 
 
-def test_the_data_has_the_promised_keys():
+def test_as_data_has_the_documented_keys():
     data = as_data(findings())
 
     assert data["ok"] is True
@@ -34,11 +34,11 @@ def test_the_data_has_the_promised_keys():
     assert (data["acknowledged"], data["lost"]) == (1, 0)
 
 
-def test_one_check_that_did_not_hold_is_not_ok():
+def test_one_failed_check_is_not_ok():
     assert not findings(checks=[Check("a", True, ""), Check("b", False, "")]).ok
 
 
-def test_rows_that_were_never_read_back_are_not_called_zero_lost():
+def test_unread_rows_give_lost_none_instead_of_zero():
     data = as_data(findings(verdict=None))
 
     assert data["ok"] is False
@@ -49,7 +49,7 @@ def test_lost_rows_are_counted():
     assert as_data(findings(verdict=LOST))["lost"] == 1
 
 
-def test_the_table_shows_the_median_and_says_so_when_something_was_not_reached():
+def test_table_shows_the_median_and_a_dash_for_missing_values():
     console = Console(width=100, record=True, file=open("/dev/null", "w"))  # noqa: SIM115
     console.print(as_table(findings(scale_to_one_s=None)))
     console.file.close()

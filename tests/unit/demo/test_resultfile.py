@@ -24,11 +24,11 @@ def test_the_demo_refuses_a_file_without_a_folder_before_it_starts(option: str, 
     assert done.output.endswith(f"Make it: mkdir -p '{folder}'\n")
 
 
-def test_a_folder_in_which_nothing_can_be_written_is_named():
+def test_problem_names_an_unwritable_folder():
     assert resultfile.problem(Path("/proc/run.svg")).startswith("nothing can be written in /proc: ")
 
 
-def test_the_check_leaves_nothing_behind_and_what_is_there_unchanged(tmp_path: Path):
+def test_problem_creates_and_changes_no_file(tmp_path: Path):
     (tmp_path / "old").write_text("kept")
 
     assert [resultfile.problem(tmp_path / name) for name in ("new", "old")] == ["", ""]
@@ -37,7 +37,7 @@ def test_the_check_leaves_nothing_behind_and_what_is_there_unchanged(tmp_path: P
     assert (tmp_path / "old").read_text() == "kept"
 
 
-def test_a_link_leads_to_the_new_content_and_a_device_stays_one(tmp_path: Path):
+def test_write_follows_symlinks_and_keeps_devices(tmp_path: Path):
     (tmp_path / "target").write_text("old")
     (tmp_path / "link").symlink_to("target")
     (tmp_path / "device").symlink_to("/dev/null")
@@ -51,7 +51,7 @@ def test_a_link_leads_to_the_new_content_and_a_device_stays_one(tmp_path: Path):
     assert Path("/dev/null").is_char_device()
 
 
-def test_a_file_that_can_no_longer_be_written_is_named_and_the_other_results_are_kept(tmp_path: Path):
+def test_save_reports_an_unwritable_file_and_writes_the_others(tmp_path: Path):
     said = Console(file=io.StringIO())
 
     assert not resultfile.save(said, tmp_path / "gone" / "run.svg", b"")

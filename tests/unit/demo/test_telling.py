@@ -36,7 +36,7 @@ def test_brackets_in_messages_are_text_and_not_markup(terminal: bool):
     assert "[eth0]" in told(terminal=terminal)
 
 
-def test_a_fault_is_what_takes_a_controller_away_without_a_warning():
+def test_recording_marks_kills_restarts_and_forced_removals_as_faults():
     recording = telling.Recording(telling.Plain(Console(file=io.StringIO())))
     faults = ["kill controller/0", "restart-all", "remove-unit --force controller/1"]
 

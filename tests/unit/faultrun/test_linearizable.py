@@ -1,4 +1,4 @@
-"""The judge is judged: it must find every wrong history, or a fault run proves nothing."""
+"""The linearizability checker must find every wrong history, or a fault run proves nothing."""
 
 from __future__ import annotations
 
@@ -97,26 +97,26 @@ BAD = {
 
 
 @pytest.mark.parametrize("name", GOOD)
-def test_a_history_with_an_explanation_is_let_through(name: str):
+def test_linearizable_history_is_accepted(name: str):
     assert problem(GOOD[name]) is None
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_a_history_without_one_is_found(name: str):
+def test_non_linearizable_history_is_rejected(name: str):
     assert problem(BAD[name])
 
 
-def test_the_sentence_names_the_operation_that_does_not_fit():
+def test_problem_names_the_offending_operation():
     assert "read a" in (problem(BAD["a stale read"]) or "")
 
 
-def test_a_value_written_twice_is_the_tests_own_mistake():
+def test_value_written_twice_raises_value_error():
     with pytest.raises(ValueError, match="written twice"):
         problem([write("a", 0, 1), write("a", 2, 3)])
 
 
 def real_history(rng: random.Random, count: int, clients: int) -> list[Op]:
-    """What clients of a correct register see: each operation takes place at one moment between its ends."""
+    """Return a history of a correct register: each operation takes effect between its start and its end."""
     state: str | None = None
     free = [0.0] * clients
     pending: list[tuple[float, int, float, float]] = []
@@ -141,7 +141,7 @@ def real_history(rng: random.Random, count: int, clients: int) -> list[Op]:
 
 
 @given(st.integers(0, 10**6))
-def test_what_a_correct_register_answers_is_always_let_through(seed: int):
+def test_history_of_a_correct_register_is_always_accepted(seed: int):
     rng = random.Random(seed)
     assert problem(real_history(rng, 60, rng.randint(1, 6))) is None
 
@@ -166,7 +166,7 @@ def explained_by_some_order(ops: list[Op]) -> bool:
 
 
 @given(st.integers(0, 10**6))
-def test_it_agrees_with_the_definition_on_every_small_history(seed: int):
+def test_checker_agrees_with_brute_force_on_small_histories(seed: int):
     rng = random.Random(seed)
     ops = real_history(rng, 5, 3)
     values = [None, *(op.value for op in ops if op.kind != "read")]

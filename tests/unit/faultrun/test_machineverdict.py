@@ -1,4 +1,4 @@
-"""The judge of machines, against logs that are wrong on purpose."""
+"""The verdict on machines, checked with logs that are wrong on purpose."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from faultrun import machineverdict
 
 
 def log(*events: str) -> list[dict[str, Any]]:
-    """`start a i-1` and so on, one a second."""
+    """Return a log of events such as `start a i-1`, one each second."""
     found = []
     for at, words in enumerate(events):
         event, uuid, *rest = words.split()
@@ -26,7 +26,7 @@ GOOD = log("asked-start a", "start a i-1", "running a i-1", "start b i-2", "stop
 ROWS = [row("a", "started", "i-1"), row("b", "stopped")]
 
 
-def test_a_good_run_has_no_problems_and_names_who_asked():
+def test_good_run_has_no_problems_and_lists_the_askers():
     verdict = machineverdict.judge(GOOD, ["a", "b"], ROWS)
 
     assert verdict.problems == ()

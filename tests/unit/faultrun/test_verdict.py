@@ -1,4 +1,4 @@
-"""Each promise that a fault run judges, kept and broken by hand."""
+"""The verdict of a fault run, checked with histories that keep and break each promise."""
 
 from __future__ import annotations
 
@@ -56,11 +56,11 @@ def test_a_good_history_has_no_problems_and_is_counted():
     assert result.acknowledged("swap") == 2
 
 
-def test_an_acknowledged_row_that_is_gone_is_found():
+def test_lost_acknowledged_row_is_found():
     assert "acknowledged and not there: [2]" in good().problems(entries=[["w", 1, 1]])
 
 
-def test_a_refused_row_that_is_there_is_found():
+def test_stored_refused_row_is_found():
     story = good().op("append", "refused", number=3)
     assert "refused and there: [3]" in story.problems(entries=[*LAST["entries"], ["w", 3, 3]])
 
@@ -75,7 +75,7 @@ def test_a_row_that_was_applied_twice_is_found():
     assert "applied more than once: [2]" in good().problems(entries=[*LAST["entries"], ["w", 2, 3]])
 
 
-def test_a_question_whose_client_died_is_indefinite():
+def test_operation_without_a_result_is_indefinite():
     story = good().op("append", number=3, ticket=3)
     del story.events[-1]
     story.events[-1]["number"] = 3
@@ -103,7 +103,7 @@ def test_a_count_that_misses_an_acknowledged_row_is_found():
     assert "stale or wrong count" in good().op("count", rows=1, last=1).problems()
 
 
-def test_a_count_of_rows_that_nobody_sent_is_found():
+def test_count_of_unsent_rows_is_found():
     assert "stale or wrong count" in good().op("count", rows=3, last=3).problems()
 
 
@@ -120,15 +120,15 @@ def test_a_swap_that_lost_against_an_old_value_is_found():
     assert "register a: " in good().op("swap", key="a", new="v4", expected="v0", swapped=False, value="v1").problems()
 
 
-def test_the_value_at_the_end_belongs_to_the_history():
+def test_stale_final_register_value_is_found():
     assert "register a: " in good().problems(registers=[["a", "v1"]])
 
 
 @pytest.mark.parametrize("balances", [[60, 50], [110, -10]])
-def test_money_from_nowhere_is_found(balances: list[int]):
+def test_wrong_or_negative_balances_are_found(balances: list[int]):
     assert "the accounts hold" in good().op("balances", balances=balances).problems()
     assert "at the end" in good().problems(bank=list(enumerate(balances)))
 
 
-def test_a_run_that_could_not_be_read_at_its_end_proves_nothing():
+def test_run_without_a_final_read_fails():
     assert verdict.judge(good().events, 100).problems

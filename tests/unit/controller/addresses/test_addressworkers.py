@@ -1,4 +1,4 @@
-"""The reporter and the address setter, on rows: what is written, what is not, and who is woken."""
+"""The address reporter and the address setter: which rows they write, and when revisions rise."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _T = TypeVar("_T")
 
 
 class Controllers:
-    """A database with members, and what one does to it."""
+    """A database with members, and helpers that change it."""
 
     def __init__(self, *members: str) -> None:
         self.database = SqliteDatabase(*PATCHES)
@@ -74,7 +74,7 @@ class Controllers:
         return tuple(f.revision for f in found)
 
 
-def test_both_lists_are_published_and_then_nothing_is_written_for_nothing():
+def test_setter_publishes_both_lists_and_skips_unchanged_ones():
     them = Controllers("1", "2")
     them.report("1", "10.1.0.1", "8.8.8.8")
 
@@ -100,7 +100,7 @@ def test_a_new_address_raises_the_revision_of_both():
     assert them.revisions() == (2, 2)
 
 
-def test_a_provider_that_gets_secrets_in_clear_is_noted_for_every_status():
+def test_unencrypted_provider_adds_a_note_to_the_published_list():
     them = Controllers("1")
     them.poll()
     them.do(lambda tx: tables.put_setting(tx, "local-provider", "http://10.77.0.1:17999"))
@@ -112,7 +112,7 @@ def test_a_provider_that_gets_secrets_in_clear_is_noted_for_every_status():
     assert them.published(tables.AGENTS).notes == ()
 
 
-def test_the_management_space_set_changed_and_unset_moves_the_agents_list_alone():
+def test_management_space_changes_only_the_agents_list():
     them = Controllers("1", "2")
     them.report("1", "10.0.0.1", "10.1.0.1", "10.2.0.1")
     them.report("2", "10.0.0.2", "10.1.0.2")
@@ -145,10 +145,10 @@ def test_the_management_space_set_changed_and_unset_moves_the_agents_list_alone(
     them.poll()
     assert them.list(tables.AGENTS) == everything
     assert them.published(tables.AGENTS).notes == ()
-    assert them.revisions() == (revision, 1), "the list is the same, so nobody is woken; clients' never moved"
+    assert them.revisions() == (revision, 1), "an unchanged list keeps its revision"
 
 
-def test_a_member_that_left_is_in_no_list_and_its_rows_go():
+def test_departed_member_loses_its_list_entries_and_rows():
     them = Controllers("1", "2")
     them.report("2", "10.0.0.2", "10.7.0.2")
     them.poll()
@@ -158,10 +158,10 @@ def test_a_member_that_left_is_in_no_list_and_its_rows_go():
 
     assert them.list(tables.AGENTS) == {"1": ["10.0.0.1:17070"]}
     assert them.database.sqlite.execute("SELECT count(*) FROM controller_api_address").fetchone() == (0,)
-    assert not them.report("2", "10.0.0.2"), "one that was removed and does not know it yet reports nothing"
+    assert not them.report("2", "10.0.0.2"), "a removed member cannot report addresses"
 
 
-def test_a_member_that_reports_nothing_any_more_keeps_what_it_reported():
+def test_empty_report_keeps_the_previous_addresses():
     them = Controllers("1")
     them.report("1", "10.5.0.1")
 
@@ -183,7 +183,7 @@ def test_an_incomplete_discovery_leaves_the_last_list_published():
     assert "the last list stays published" in them.setter.report()["notes"][0]
 
 
-def test_spaces_take_subnets_from_one_another_and_bad_ones_are_named():
+def test_set_space_moves_subnets_and_rejects_bad_input():
     them = Controllers("1")
     assert them.do(lambda tx: tables.set_space(tx, "blue", ["10.1.0.0/16", "fd00::/64"]))
     assert not them.do(lambda tx: tables.set_space(tx, "blue", ["fd00::/64", "10.1.0.0/16"]))
@@ -209,7 +209,7 @@ def test_spaces_take_subnets_from_one_another_and_bad_ones_are_named():
     assert them.do(tables.spaces).of("10.1.0.1") == "alpha"
 
 
-def test_the_setter_goes_on_after_an_error_of_the_database_and_says_it_once(caplog: pytest.LogCaptureFixture):
+def test_setter_survives_a_database_error_and_logs_it_once(caplog: pytest.LogCaptureFixture):
     them = Controllers("1")
 
     async def play() -> None:
@@ -233,7 +233,7 @@ class Fenced(Exception):
     """As the leases raise it: another holder has raised the fence."""
 
 
-def test_a_setter_that_is_not_responsible_any_more_ends():
+def test_fenced_setter_ends_without_publishing():
     them = Controllers("1")
     them.database.trouble = Fenced("another holder")
 
@@ -243,7 +243,7 @@ def test_a_setter_that_is_not_responsible_any_more_ends():
     assert them.published(tables.AGENTS) is None
 
 
-def test_the_reporter_writes_when_the_network_changes_and_looks_after_its_rows():
+def test_reporter_writes_changed_addresses_and_restores_deleted_rows():
     them = Controllers("1")
     own: list[str] = ["10.0.0.1"]
     asked = 0
@@ -269,7 +269,7 @@ def test_the_reporter_writes_when_the_network_changes_and_looks_after_its_rows()
         assert rows() == ["10.0.0.8", "10.0.0.9"]
         own[:] = []
         await asyncio.sleep(1)
-        assert rows() == ["10.0.0.8", "10.0.0.9"], "a network that is away for a moment is no news"
+        assert rows() == ["10.0.0.8", "10.0.0.9"], "an empty address list keeps the rows"
         own[:] = ["error"]
         await asyncio.sleep(1)
         assert reporter.report()["problem"] == "the kernel does not answer"

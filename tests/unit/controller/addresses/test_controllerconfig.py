@@ -1,4 +1,4 @@
-"""The settings of the controllers, on rows; and a fake that keeps the same promises."""
+"""The controller settings, in the database and in a fake with the same contract."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def test_settings_are_set_and_unset_and_an_unknown_key_changes_nothing(config: C
     asyncio.run(play())
 
 
-def test_a_new_provider_is_announced_to_the_provisioners_of_all_models_that_had_machines():
+def test_new_provider_is_announced_to_models_that_had_machines():
     database = SqliteDatabase(*CONTROLLER)
 
     def announced() -> dict[str, int]:
@@ -56,7 +56,7 @@ def test_a_new_provider_is_announced_to_the_provisioners_of_all_models_that_had_
     asyncio.run(play())
 
 
-def test_what_the_cluster_keeps_beside_the_settings_is_neither_told_nor_changed():
+def test_cluster_uuid_is_neither_listed_nor_settable():
     database = SqliteDatabase(*CONTROLLER)
     database.sqlite.execute("INSERT INTO controller_config VALUES ('cluster-uuid', 'u')")
 

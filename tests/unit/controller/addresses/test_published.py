@@ -39,7 +39,7 @@ class Cluster:
         await self.database.run(lambda tx: tables.publish(tx, audience, Published(servers, revision)))
 
 
-def test_before_anything_is_published_each_controller_is_where_its_node_listens():
+def test_unpublished_lists_fall_back_to_bind_addresses():
     async def play() -> None:
         cluster = Cluster()
         found = await cluster.addresses.for_clients()
@@ -63,14 +63,14 @@ def test_each_audience_gets_its_list_with_types_and_scopes():
     asyncio.run(play())
 
 
-def test_those_who_watch_hear_of_the_agents_list_and_of_no_other(recwarn: pytest.WarningsRecorder):
+def test_watcher_wakes_only_for_the_agents_list(recwarn: pytest.WarningsRecorder):
     async def play() -> None:
         cluster = Cluster()
         await cluster.publish(tables.AGENTS, 1, "10.0.0.1")
         running = asyncio.create_task(cluster.addresses.run())
         watcher = cluster.addresses.watch()
         async with asyncio.timeout(5):
-            await watcher.next()  # The first look may be news to anybody.
+            await watcher.next()  # The first poll may wake every watcher.
         waiting = asyncio.create_task(watcher.next())
         await cluster.publish(tables.CLIENTS, 5, "10.0.0.9")
         cluster.database.trouble = errors.NotReady("no leader")
@@ -85,7 +85,7 @@ def test_those_who_watch_hear_of_the_agents_list_and_of_no_other(recwarn: pytest
     asyncio.run(play())
 
 
-def test_notes_that_change_alone_are_seen_and_wake_nobody():
+def test_changed_notes_are_read_without_waking_watchers():
     async def play() -> None:
         cluster = Cluster()
         await cluster.publish(tables.AGENTS, 1, "10.0.0.1")
@@ -105,7 +105,7 @@ def test_notes_that_change_alone_are_seen_and_wake_nobody():
     asyncio.run(play())
 
 
-def test_a_stopped_watcher_ends_whoever_waits_and_hears_of_nothing_more():
+def test_stopped_watcher_fails_its_waiter_and_unregisters():
     async def play() -> None:
         watchers: set[Watcher] = set()
         watcher, other = Watcher(watchers), Watcher(watchers)

@@ -1,4 +1,4 @@
-"""The two selections: what agents get, what clients get, and what is not published."""
+"""Address selection: the list for agents, the list for clients, and the addresses in neither."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def hosts(part: Servers) -> dict[str, list[str]]:
     return {controller_id: [server.host for server in servers] for controller_id, servers in part.items()}
 
 
-def test_without_a_management_space_both_get_everything_in_their_own_order():
+def test_without_management_space_both_lists_have_all_addresses():
     found = chosen(A, B, C)
 
     assert hosts(found.agents) == {
@@ -53,7 +53,7 @@ def test_the_management_space_narrows_the_agents_list_and_leaves_the_clients_alo
     assert found.fallbacks == ()
 
 
-def test_a_controller_with_no_address_in_the_space_offers_all_of_its_own_and_it_is_said():
+def test_controller_outside_the_space_falls_back_to_all_addresses():
     found = chosen(A, C, space="management")
 
     assert hosts(found.agents) == {"0": ["10.1.0.1"], "2": ["10.0.0.3", "8.8.4.4"]}
@@ -61,7 +61,7 @@ def test_a_controller_with_no_address_in_the_space_offers_all_of_its_own_and_it_
     assert "controller 2 has no address in juju-mgmt-space management" in found.notes[0]
 
 
-def test_a_space_that_nobody_knows_is_no_space_and_it_is_said():
+def test_unknown_management_space_falls_back_with_a_note():
     found = chosen(A, B, C, space="nowhere")
 
     assert found.agents == chosen(A, B, C).agents
@@ -70,7 +70,7 @@ def test_a_space_that_nobody_knows_is_no_space_and_it_is_said():
     assert "no space has that name" in note
 
 
-def test_what_no_subnet_holds_is_in_the_default_space():
+def test_address_outside_all_subnets_is_in_the_default_space():
     found = chosen(A, C, space="alpha")
 
     assert hosts(found.agents) == {"0": ["10.0.0.1", "203.0.113.1"], "2": ["10.0.0.3", "8.8.4.4"]}
@@ -88,32 +88,32 @@ def test_the_narrowest_subnet_decides():
     ]
 
 
-def test_addresses_of_the_machine_or_the_link_are_in_neither_list():
+def test_loopback_and_link_local_addresses_are_in_neither_list():
     found = chosen(Controller("0", ("127.0.0.1", "::1", "169.254.1.1", "fe80::1", "10.0.0.1", "0.0.0.0", "ff0e::1")))
 
     assert hosts(found.agents) == hosts(found.clients) == {"0": ["10.0.0.1"]}
 
 
-def test_a_controller_that_has_reported_nothing_yet_is_dialled_where_its_node_listens():
+def test_controller_without_a_report_uses_its_bind_address():
     found = chosen(A, Controller("1", (), "10.0.0.2"))
 
     assert hosts(found.agents)["1"] == hosts(found.clients)["1"] == ["10.0.0.2"]
 
 
-def test_where_all_nodes_are_on_one_machine_its_addresses_will_do():
+def test_loopback_is_used_if_all_nodes_share_one_machine():
     found = chosen(Controller("0", ("127.0.0.10",), "127.0.0.10"), Controller("1", (), "127.0.0.11"))
 
     assert hosts(found.agents) == hosts(found.clients) == {"0": ["127.0.0.10"], "1": ["127.0.0.11"]}
 
 
-def test_a_controller_that_nobody_can_dial_is_skipped_and_counted():
+def test_controller_without_a_diallable_address_is_skipped():
     found = chosen(A, Controller("1", ("127.0.0.1",), "127.0.0.1"), Controller("3", ()))
 
     assert hosts(found.agents).keys() == hosts(found.clients).keys() == {"0"}
     assert found.skipped == ("1", "3")
 
 
-def test_nothing_that_can_be_dialled_is_not_published():
+def test_selection_without_diallable_addresses_is_not_published():
     for controllers in ((), (Controller("0", ()),), (Controller("0", ("127.0.0.1",)), Controller("1", ("fe80::2",)))):
         found = selection.select(controllers, NO_SPACES)
 
@@ -127,7 +127,7 @@ def test_one_address_in_two_spellings_is_one_address():
     assert hosts(found.agents) == {"0": ["10.0.0.1", "fd00::1"]}
 
 
-def test_controllers_and_addresses_stand_in_the_order_of_numbers():
+def test_controllers_and_addresses_are_sorted_numerically():
     found = chosen(Controller("10", ("10.0.0.10", "10.0.0.9")), Controller("9", ("10.0.0.100", "10.0.0.20")))
 
     assert list(found.agents) == ["9", "10"]
@@ -140,7 +140,7 @@ def test_each_controller_is_dialled_at_its_own_port():
     assert [str(server) for (server,) in found.agents.values()] == ["10.0.0.1:17071", "10.0.0.1:17070"]
 
 
-def test_equal_sets_are_the_same_list_whatever_their_order():
+def test_same_ignores_order():
     one, two = HostPort("10.0.0.1", 1), HostPort("10.0.0.2", 1)
 
     assert selection.same({"0": (one, two), "1": ()}, {"1": (), "0": (two, one)})
@@ -160,7 +160,7 @@ CONTROLLERS = st.lists(
 
 
 @given(CONTROLLERS, st.sampled_from(["", "management", "alpha", "unknown"]), st.randoms(use_true_random=False))
-def test_whatever_is_reported_nobody_loses_a_controller_that_can_be_dialled(controllers, space, rng):
+def test_select_keeps_every_diallable_controller_for_any_report(controllers, space, rng):
     found = selection.select(controllers, SPACES, space)
     mixed = [Controller(c.controller_id, tuple(rng.sample(c.addresses, len(c.addresses)))) for c in controllers]
     rng.shuffle(mixed)

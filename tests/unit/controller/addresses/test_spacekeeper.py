@@ -1,4 +1,4 @@
-"""The charm's management space on rows: brought in line, taken away again, and nobody else's meanwhile."""
+"""The space keeper applies and removes the charm's management space, and protects it from other changes."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class Rows:
 NOTHING: tuple[str, dict[str, list[str]]] = ("", {})
 
 
-def test_the_rows_follow_what_the_configuration_says_and_then_nothing_is_written():
+def test_keeper_applies_the_configured_space_and_skips_unchanged_rows():
     them = Rows()
 
     assert them.configure(3, MGMT)
@@ -82,7 +82,7 @@ def test_the_rows_follow_what_the_configuration_says_and_then_nothing_is_written
     assert them.shown() == NOTHING
 
 
-def test_a_set_without_the_option_is_the_operator_s_alone():
+def test_without_the_option_the_keeper_leaves_operator_spaces_alone():
     them = Rows()
     them.operator_sets("blue", "10.1.0.0/24")
     writes = them.database.writes
@@ -94,7 +94,7 @@ def test_a_set_without_the_option_is_the_operator_s_alone():
     assert them.database.writes == writes
 
 
-def test_the_option_overrules_what_an_operator_had_set_and_takes_its_subnets():
+def test_option_overrides_the_operator_space_and_takes_its_subnets():
     them = Rows()
     them.operator_sets("blue", "10.1.0.0/24", "10.1.0.128/25", "10.7.0.0/16")
 
@@ -104,7 +104,7 @@ def test_the_option_overrules_what_an_operator_had_set_and_takes_its_subnets():
     assert them.do(tables.spaces).of("10.1.0.200") == "mgmt", "a narrower subnet would have kept it"
 
 
-def test_what_somebody_changed_behind_its_back_is_put_right():
+def test_keeper_restores_deleted_rows():
     them = Rows()
     them.configure(3, MGMT)
     them.database.sqlite.execute("DELETE FROM subnet")
@@ -121,7 +121,7 @@ def test_what_somebody_changed_behind_its_back_is_put_right():
     assert them.shown() == ("mgmt", {"mgmt": list(MGMT.subnets)})
 
 
-def test_a_controller_whose_unit_lags_behind_undoes_nothing():
+def test_older_generation_does_not_undo_a_newer_one():
     them = Rows()
     them.configure(5, MGMT)
 
@@ -133,8 +133,8 @@ def test_a_controller_whose_unit_lags_behind_undoes_nothing():
     assert them.shown() == NOTHING
 
 
-def test_another_cluster_s_generations_count_for_nothing():
-    """As where a backup was restored into a new set of controllers."""
+def test_generation_of_another_cluster_is_ignored():
+    """This happens when a backup is restored into a new set of controllers."""
     them = Rows()
     them.configure(50, MGMT)
 
@@ -143,7 +143,7 @@ def test_another_cluster_s_generations_count_for_nothing():
     assert them.shown() == ("fresh", {"fresh": []})
 
 
-def test_whoever_else_would_set_the_space_is_refused_and_told_who_can():
+def test_changing_the_charm_space_is_refused_with_the_juju_command():
     them = Rows()
     them.configure(3, MGMT)
     how = "`juju config ctl juju-mgmt-space=…`"
@@ -163,10 +163,10 @@ def test_whoever_else_would_set_the_space_is_refused_and_told_who_can():
         assert named in str(error.value)
 
     assert them.shown() == ("mgmt", {"mgmt": list(MGMT.subnets)})
-    assert jumpingloop.run(them.config.all())["local-provider"] == "", "all of a request, or nothing of it"
+    assert jumpingloop.run(them.config.all())["local-provider"] == "", "a refused request changes no setting"
 
 
-def test_a_configuration_that_does_not_name_the_application_leaves_a_place_for_it():
+def test_remedy_has_a_placeholder_if_the_application_is_unknown():
     them = Rows()
     them.application = ""
     them.configure(3, MGMT)
@@ -181,7 +181,7 @@ def test_a_configuration_that_does_not_name_the_application_leaves_a_place_for_i
         jumpingloop.run(them.config.set({"juju-mgmt-space": ""}))
 
 
-def test_what_is_not_the_charm_s_may_still_be_set_and_all_of_it_once_the_option_is_unset():
+def test_only_the_charm_space_is_locked_until_the_option_is_unset():
     them = Rows()
     them.configure(3, MGMT)
 
@@ -197,7 +197,7 @@ def test_what_is_not_the_charm_s_may_still_be_set_and_all_of_it_once_the_option_
     assert them.shown() == ("mgmt", {"mgmt": ["10.1.0.0/24"]})
 
 
-def test_what_the_charm_set_last_is_no_setting():
+def test_charm_space_record_is_not_a_setting():
     them = Rows()
     them.configure(3, MGMT)
 
@@ -208,7 +208,7 @@ def test_what_the_charm_set_last_is_no_setting():
     assert them.do(spacekeeper.charm_space).space == "mgmt"
 
 
-def test_it_goes_on_after_an_error_and_waits_for_a_configuration():
+def test_keeper_waits_for_a_configuration_and_survives_errors():
     them = Rows()
 
     async def play() -> None:

@@ -1,4 +1,4 @@
-"""agent.conf, the text: what is read, what a change touches, and what is refused."""
+"""The text of agent.conf: parsing, the keys that a change touches, and invalid input."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from dbaccessor.epoch import Epoch
 
 A, A2, B, C = (HostPort(h, 17070) for h in ("10.0.0.1", "fd00::1", "10.0.0.2", "10.0.0.3"))
 
-# As Juju writes it, with one key that nobody knows and a comment that somebody left.
+# As Juju writes it, with one unknown key and an operator's comment.
 JUJU = """\
 # format 2.0
 tag: machine-3
@@ -55,7 +55,7 @@ def document(text: str) -> dict[str, object]:
     return loaded
 
 
-def test_what_an_agent_needs_is_read():
+def test_parse_reads_the_keys_that_an_agent_needs():
     conf = agentconf.parse(JUJU)
 
     assert conf.tag == "machine-3"
@@ -90,7 +90,7 @@ def test_the_same_set_in_another_order_changes_no_byte():
     assert agentconf.with_servers(conf, [(B,), (A2, A)]) is conf
 
 
-def test_an_address_that_two_controllers_have_stands_once_and_the_groups_stay():
+def test_address_shared_by_two_controllers_is_listed_once():
     told = [(A, C), (B, C), (C,)]
 
     changed = agentconf.with_servers(agentconf.parse(JUJU), told)
@@ -100,7 +100,7 @@ def test_an_address_that_two_controllers_have_stands_once_and_the_groups_stay():
     assert agentconf.with_servers(changed, told) is changed
 
 
-def test_new_addresses_touch_their_two_keys_and_nothing_else():
+def test_with_servers_changes_only_addresses_and_groups():
     conf = agentconf.parse(JUJU)
 
     changed = agentconf.with_servers(conf, [(C,), (B, A2)])
@@ -118,7 +118,7 @@ def test_new_addresses_touch_their_two_keys_and_nothing_else():
     assert [line for line in changed.text.splitlines() if line in untouched] == untouched
 
 
-def test_a_key_that_was_not_there_comes_at_the_end():
+def test_new_keys_are_appended_at_the_end():
     conf = agentconf.parse("# format 2.0\ntag: machine-0\nzebra: 1  # stripes\n# the end")
 
     changed = agentconf.with_servers(conf, [(A,)])
@@ -137,7 +137,7 @@ def test_a_comment_before_the_next_key_stays_when_a_key_changes():
     assert agentconf.with_passwords(changed, "new", "12345678901234567890") is changed
 
 
-def test_no_address_at_all_is_refused():
+def test_empty_addresses_or_authorities_are_refused():
     conf = agentconf.parse(JUJU)
 
     for nothing in ([], [()], [(), ()]):
@@ -147,14 +147,14 @@ def test_no_address_at_all_is_refused():
         agentconf.with_authorities(conf, " \n")
 
 
-def test_a_list_that_somebody_else_wrote_has_no_groups():
+def test_groups_that_do_not_match_the_addresses_are_ignored():
     for groups in ("2,2", "3,0", "x", "", "-1,4", "٣"):
         conf = agentconf.parse(JUJU.replace("api-address-groups: 2,1", f"api-address-groups: '{groups}'"))
 
         assert conf.controllers == ((A,), (A2,), (B,)), groups
 
 
-def test_the_newest_epoch_is_kept():
+def test_epoch_is_stored_and_an_invalid_one_is_ignored():
     conf = agentconf.with_epoch(agentconf.parse(JUJU), Epoch(3, "abc"))
 
     assert conf.epoch == Epoch(3, "abc")
@@ -208,7 +208,7 @@ HEAD = "# format 2.0\ntag: machine-0\n"
         (HEAD + "a: " + "[" * 700, "nested"),
     ],
 )
-def test_what_is_no_agent_conf_is_refused_by_name(text: str, named: str):
+def test_invalid_agent_conf_is_refused_with_the_reason(text: str, named: str):
     with pytest.raises(BadAgentConf) as refused:
         agentconf.parse(text)
 
@@ -249,7 +249,7 @@ SERVERS = st.lists(st.lists(st.sampled_from([A, A2, B, C]), max_size=3, unique=T
 
 @settings(max_examples=settings().max_examples // 4)  # Each reads and writes the file a dozen times.
 @given(UNKNOWN, SERVERS, st.integers(0, 6), TEXTS)
-def test_whatever_else_is_in_the_file_stays_byte_by_byte(unknown, servers, position: int, password: str):
+def test_unknown_keys_survive_changes_byte_for_byte(unknown, servers, position: int, password: str):
     parts = [
         yaml.safe_dump({key: value}, default_style=style, allow_unicode=True).replace("...\n", "") + filling
         for key, value, style, filling in unknown

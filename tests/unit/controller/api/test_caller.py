@@ -1,4 +1,4 @@
-"""The agent's caller: who is dialled, what the login does, and what becomes of a connection that is lost."""
+"""The agent's caller: dial order, login, and reconnection after a lost connection."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def play(root: Path, script: Callable[[Story], Awaitable[None]], text: str = TEX
     return asyncio.run(run())
 
 
-def test_it_connects_logs_in_and_says_to_whom(tmp_path: Path):
+def test_caller_logs_in_and_reports_its_controller(tmp_path: Path):
     async def script(story: Story) -> None:
         assert story.caller.report() == {
             "tag": "",
@@ -104,7 +104,7 @@ def test_it_connects_logs_in_and_says_to_whom(tmp_path: Path):
     assert play(tmp_path, script).path.read_text() == TEXT
 
 
-def test_a_lost_controller_is_replaced_by_another_at_once_and_comes_last(tmp_path: Path):
+def test_lost_controller_is_replaced_at_once_and_dialled_last(tmp_path: Path):
     async def script(story: Story) -> None:
         async with story.running():
             first = await story.caller.connected()
@@ -112,12 +112,12 @@ def test_a_lost_controller_is_replaced_by_another_at_once_and_comes_last(tmp_pat
             first.connection.controller.die()
             second = await story.next_after(first)
             assert second.connection.controller is not first.connection.controller
-            assert story.world.dialled == [second.connection.address], "the one that was lost is not tried first"
+            assert story.world.dialled == [second.connection.address], "the lost controller is not dialled first"
 
     play(tmp_path, script)
 
 
-def test_with_all_controllers_away_it_goes_on_until_one_is_back(tmp_path: Path):
+def test_caller_retries_until_a_controller_is_back(tmp_path: Path):
     async def script(story: Story) -> None:
         for controller in story.world.controllers:
             controller.alive = False
@@ -132,7 +132,7 @@ def test_with_all_controllers_away_it_goes_on_until_one_is_back(tmp_path: Path):
     play(tmp_path, script)
 
 
-def test_a_silent_controller_costs_an_interval(tmp_path: Path):
+def test_silent_controllers_are_skipped(tmp_path: Path):
     async def script(story: Story) -> None:
         story.world.controllers[0].silent = story.world.controllers[1].silent = True
         async with story.running():
@@ -142,7 +142,7 @@ def test_a_silent_controller_costs_an_interval(tmp_path: Path):
     play(tmp_path, script)
 
 
-def test_an_agent_waits_longer_for_controllers_that_are_too_busy_to_answer_in_time(tmp_path: Path):
+def test_caller_waits_longer_for_busy_controllers(tmp_path: Path):
     async def script(story: Story) -> None:
         for controller in story.world.controllers:
             controller.busy_seconds = 3 * PACE.attempt
@@ -152,7 +152,7 @@ def test_an_agent_waits_longer_for_controllers_that_are_too_busy_to_answer_in_ti
     play(tmp_path, script)
 
 
-def test_an_agent_that_full_controllers_turn_away_takes_the_longest_pause_at_once(tmp_path: Path):
+def test_connection_reset_causes_the_longest_pause_at_once(tmp_path: Path):
     async def script(story: Story) -> None:
         dialled: list[float] = []
 
@@ -168,7 +168,7 @@ def test_an_agent_that_full_controllers_turn_away_takes_the_longest_pause_at_onc
     play(tmp_path, script)
 
 
-def test_somebody_else_s_certificate_is_said_and_never_logged_in_to(tmp_path: Path):
+def test_untrusted_certificate_is_reported_and_gets_no_login(tmp_path: Path):
     async def script(story: Story) -> None:
         for controller in story.world.controllers:
             controller.foreign = True
@@ -179,7 +179,7 @@ def test_somebody_else_s_certificate_is_said_and_never_logged_in_to(tmp_path: Pa
     play(tmp_path, script)
 
 
-def test_a_password_that_somebody_else_gave_is_replaced(tmp_path: Path):
+def test_initial_password_is_replaced_once(tmp_path: Path):
     async def script(story: Story) -> None:
         async with story.running():
             await story.caller.connected()
@@ -189,13 +189,13 @@ def test_a_password_that_somebody_else_gave_is_replaced(tmp_path: Path):
         first = story.conf.apipassword
         async with story.running():
             await story.caller.connected()
-            assert story.conf.apipassword == first, "its own password stays"
+            assert story.conf.apipassword == first, "the agent's own password is kept"
 
     play(tmp_path, script, TEXT.replace("apipassword: first", "apipassword: ''\noldpassword: first"))
 
 
 @pytest.mark.parametrize("where", ["before the controller took it", "after, and the answer was lost"])
-def test_killed_between_the_two_steps_of_a_new_password_it_finds_the_one_that_works(tmp_path: Path, where: str):
+def test_interrupted_password_change_recovers_the_working_password(tmp_path: Path, where: str):
     async def script(story: Story) -> None:
         story.world.passwords[TAG] = "new" if where.startswith("after") else "first"
         async with story.running():
@@ -207,7 +207,7 @@ def test_killed_between_the_two_steps_of_a_new_password_it_finds_the_one_that_wo
     play(tmp_path, script, TEXT.replace("apipassword: first", "apipassword: new\noldpassword: first"))
 
 
-def test_an_answer_that_is_lost_leaves_a_password_that_works(tmp_path: Path):
+def test_lost_reply_to_a_password_change_leaves_a_working_password(tmp_path: Path):
     async def script(story: Story) -> None:
         story.world.forgets_passwords = True
         async with story.running():
@@ -219,7 +219,7 @@ def test_an_answer_that_is_lost_leaves_a_password_that_works(tmp_path: Path):
     play(tmp_path, script, TEXT.replace("apipassword: first", "oldpassword: first"))
 
 
-def test_a_password_that_is_set_long_after_it_was_asked_for_strands_nobody(tmp_path: Path):
+def test_delayed_password_change_does_not_lock_the_agent_out(tmp_path: Path):
     async def script(story: Story) -> None:
         story.world.parks_passwords = True
         async with story.running():
@@ -232,12 +232,12 @@ def test_a_password_that_is_set_long_after_it_was_asked_for_strands_nobody(tmp_p
             for controller in story.world.controllers:
                 for connection in list(controller.connections):
                     connection.end("the connection broke")
-            await story.until(lambda: story.caller.report()["connections"] == 2, "it is let in again")
+            await story.until(lambda: story.caller.report()["connections"] == 2, "it logs in again")
 
     play(tmp_path, script, TEXT.replace("apipassword: first", "oldpassword: first"))
 
 
-def test_a_password_that_is_not_taken_keeps_the_old_one_and_is_said(tmp_path: Path):
+def test_refused_new_password_is_reported_and_the_old_one_kept(tmp_path: Path):
     async def script(story: Story) -> None:
         story.world.password_error = "no room"
         async with story.running():
@@ -247,14 +247,14 @@ def test_a_password_that_is_not_taken_keeps_the_old_one_and_is_said(tmp_path: Pa
     play(tmp_path, script, TEXT.replace("apipassword: first", "oldpassword: first"))
 
 
-def test_an_agent_that_is_not_let_in_says_what_to_do_and_asks_rarely(tmp_path: Path):
+def test_rejected_password_reports_the_remedy_and_slows_retries(tmp_path: Path):
     async def script(story: Story) -> None:
         story.world.passwords[TAG] = "another"
         async with story.running():
             await story.until_problem("rejects the password of machine-0: run `hactl enrol-machine 0` on a controller")
             logins = sum(len(c.heard) for c in story.world.controllers)
             await asyncio.sleep(0.05)
-            assert sum(len(c.heard) for c in story.world.controllers) == logins, "half of 0.2 s at least"
+            assert sum(len(c.heard) for c in story.world.controllers) == logins, "the pause is at least half of 0.2 s"
             story.world.passwords[TAG] = "first"
             await story.caller.connected()
 
@@ -262,7 +262,7 @@ def test_an_agent_that_is_not_let_in_says_what_to_do_and_asks_rarely(tmp_path: P
 
 
 @pytest.mark.parametrize("code", [messages.TRY_AGAIN, messages.REDIRECT, ""])
-def test_a_controller_that_cannot_log_anybody_in_is_passed_over(tmp_path: Path, code: str):
+def test_controller_with_a_login_error_is_skipped(tmp_path: Path, code: str):
     async def script(story: Story) -> None:
         for controller in story.world.controllers[:2]:
             controller.login_error = RPCError("not now", code)
@@ -273,7 +273,7 @@ def test_a_controller_that_cannot_log_anybody_in_is_passed_over(tmp_path: Path, 
     play(tmp_path, script)
 
 
-def test_the_newest_epoch_is_kept_and_an_older_one_refused_and_told(tmp_path: Path):
+def test_caller_keeps_the_newest_epoch_and_refuses_older_ones(tmp_path: Path):
     old, new = Epoch(1, "a"), Epoch(2, "b")
 
     async def script(story: Story) -> None:
@@ -282,7 +282,7 @@ def test_the_newest_epoch_is_kept_and_an_older_one_refused_and_told(tmp_path: Pa
         async with story.running():
             first = await story.caller.connected()
             assert story.conf.epoch == old
-            # Everybody but one goes on with a new epoch; that one was left behind and does not know it.
+            # Two controllers go on with a new epoch. The third was left behind and does not know it.
             for controller in story.world.controllers:
                 controller.epoch = new if controller is not first.connection.controller else old
             first.connection.end("the connection broke")
@@ -293,7 +293,7 @@ def test_the_newest_epoch_is_kept_and_an_older_one_refused_and_told(tmp_path: Pa
                 if controller is not first.connection.controller:
                     controller.die()
             await story.until_problem("go to another controller")
-            assert first.connection.controller.heard[-1].epoch == new, "it was told"
+            assert first.connection.controller.heard[-1].epoch == new, "the login carried the newer epoch"
             # One that does not compare by itself is refused here.
             first.connection.controller.epoch = None
             await story.until_problem("it was left behind: it has epoch 0, and epoch 2 was seen before")
@@ -304,7 +304,7 @@ def test_the_newest_epoch_is_kept_and_an_older_one_refused_and_told(tmp_path: Pa
     play(tmp_path, script)
 
 
-def test_a_list_without_its_address_moves_it_and_one_with_it_does_not(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_caller_reconnects_only_if_its_address_leaves_the_list(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(caller, "_POLL_SECONDS", 0.01)
 
     async def script(story: Story) -> None:
@@ -322,7 +322,7 @@ def test_a_list_without_its_address_moves_it_and_one_with_it_does_not(tmp_path: 
     play(tmp_path, script)
 
 
-def test_a_new_list_ends_a_pause(tmp_path: Path):
+def test_new_address_list_ends_the_retry_pause(tmp_path: Path):
     async def script(story: Story) -> None:
         story.caller = Caller(
             story.file,
@@ -351,7 +351,7 @@ def test_a_new_list_ends_a_pause(tmp_path: Path):
         ("torn", "first line"),
     ],
 )
-def test_a_file_that_cannot_be_used_is_said_and_looked_at_again(tmp_path: Path, text: str, words: str):
+def test_unusable_agent_conf_is_reported_and_read_again(tmp_path: Path, text: str, words: str):
     async def script(story: Story) -> None:
         async with story.running():
             await story.until_problem(words)

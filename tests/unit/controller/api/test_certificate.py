@@ -1,4 +1,4 @@
-"""Which certificate the API shows to whom, with and without one from an outside authority."""
+"""Which certificate the API serves to which client, with and without one from an outside authority."""
 
 from __future__ import annotations
 
@@ -52,9 +52,7 @@ def shown(certificate: ServerCertificate, server_name: str | None = None) -> str
     return OUTSIDE if seen.issuer == COMPANY.name else OWN
 
 
-def test_agents_and_jujus_clients_see_the_cluster_s_certificate_and_all_others_the_outside_one(
-    folder: Path, certificate: ServerCertificate
-):
+def test_server_name_selects_the_cluster_or_the_outside_certificate(folder: Path, certificate: ServerCertificate):
     assert shown(certificate) == OWN
     write(folder)
 
@@ -69,7 +67,7 @@ def test_agents_and_jujus_clients_see_the_cluster_s_certificate_and_all_others_t
 @pytest.mark.parametrize(
     "unusable", [{"begins": NOW - 91 * DAY}, {"begins": NOW + DAY}, {"key": signing.new_key()}, {"key": ""}]
 )
-def test_an_outside_certificate_that_cannot_be_used_now_is_not_shown(
+def test_unusable_outside_certificate_is_not_served(
     folder: Path, certificate: ServerCertificate, unusable: dict[str, object]
 ):
     write(folder, **unusable)

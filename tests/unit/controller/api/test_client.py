@@ -1,4 +1,4 @@
-"""The client: the last good address first, the others after it, clear errors, and a store that says what is true."""
+"""The API client: it dials the last good address first, raises clear errors, and keeps the store up to date."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def play(root: Path, story: Callable[[Cluster], Awaitable[None]]) -> None:
     asyncio.run(run())
 
 
-def test_the_last_good_address_is_dialled_first_for_every_connection_whatever_is_published(tmp_path: Path):
+def test_last_good_address_is_always_dialled_first(tmp_path: Path):
     rng = random.Random(5)
 
     async def story(cluster: Cluster) -> None:
@@ -99,7 +99,7 @@ def test_the_last_good_address_is_dialled_first_for_every_connection_whatever_is
             dialled = [served.dialled - b for served, b in zip(cluster.all, before, strict=True)]
             if lost is None:
                 assert now == last
-                assert dialled == [int(a == last) for a in cluster.addresses], "somebody else was dialled too"
+                assert dialled == [int(a == last) for a in cluster.addresses], "another address was dialled too"
             else:
                 assert now != last
                 port = int(last.rpartition(":")[2])
@@ -114,9 +114,9 @@ def test_the_last_good_address_is_dialled_first_for_every_connection_whatever_is
     play(tmp_path, story)
 
 
-def test_one_that_does_not_answer_costs_a_short_delay_and_no_time_out(tmp_path: Path):
+def test_silent_address_costs_one_interval_and_no_timeout(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
-        with socket.create_server(("127.0.0.1", 0)) as mute:  # The kernel answers; nobody accepts.
+        with socket.create_server(("127.0.0.1", 0)) as mute:  # The kernel answers; no process accepts.
             cluster.know(f"127.0.0.1:{mute.getsockname()[1]}", cluster.addresses[2])
             patient = Pace(interval=0.3, attempt=30.0, total=60.0)
             async with asyncio.timeout(15), await Client.connect(cluster.store, "prod", pace=patient) as client:
@@ -125,7 +125,7 @@ def test_one_that_does_not_answer_costs_a_short_delay_and_no_time_out(tmp_path: 
     play(tmp_path, story)
 
 
-def test_when_nobody_can_be_reached_each_address_is_named_with_its_reason(tmp_path: Path):
+def test_unavailable_names_each_address_with_its_reason(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
         cluster.know("127.0.0.1:1", "127.0.0.1:2")
         with pytest.raises(Unavailable) as raised:
@@ -137,7 +137,7 @@ def test_when_nobody_can_be_reached_each_address_is_named_with_its_reason(tmp_pa
     play(tmp_path, story)
 
 
-def test_when_all_controllers_are_lost_the_error_has_the_command_to_register_again(tmp_path: Path):
+def test_error_for_lost_controllers_says_how_to_register_again(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
         remedy = "`hactl register --replace --name prod` here"
         cluster.know("127.0.0.1:1")
@@ -155,7 +155,7 @@ def test_when_all_controllers_are_lost_the_error_has_the_command_to_register_aga
     play(tmp_path, story)
 
 
-def test_a_certificate_of_somebody_else_is_said_to_be_so_and_no_password_is_sent(tmp_path: Path):
+def test_foreign_or_invalid_ca_cert_raises_untrusted(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
         cluster.know(ca_cert=TestAuthority().current.certificate)
         with pytest.raises(Untrusted, match="not of a trusted authority"):
@@ -167,7 +167,7 @@ def test_a_certificate_of_somebody_else_is_said_to_be_so_and_no_password_is_sent
     play(tmp_path, story)
 
 
-def test_a_wrong_password_names_the_user_and_is_tried_once_at_each_controller(tmp_path: Path):
+def test_wrong_password_raises_denied_after_one_try_per_controller(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
         cluster.know(password="wrong")
         with pytest.raises(Denied) as raised:
@@ -188,7 +188,7 @@ def test_a_wrong_password_names_the_user_and_is_tried_once_at_each_controller(tm
     play(tmp_path, story)
 
 
-def test_one_that_was_left_behind_with_an_older_password_keeps_nobody_out(tmp_path: Path):
+def test_stale_controller_with_an_old_password_is_skipped(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
         cluster.know()
         cluster.all[0].fakes.users.give("admin", "the one before")
@@ -212,7 +212,7 @@ def test_a_controller_that_denied_is_not_asked_at_another_of_its_addresses(tmp_p
     play(tmp_path, story)
 
 
-def test_a_wrong_password_is_tried_at_so_many_controllers_and_no_more(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_wrong_password_stops_after_max_denials(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("controller.api.client.client._MAX_DENIALS", 2)
 
     async def story(cluster: Cluster) -> None:
@@ -224,7 +224,7 @@ def test_a_wrong_password_is_tried_at_so_many_controllers_and_no_more(tmp_path: 
     play(tmp_path, story)
 
 
-def test_who_is_denied_does_not_wait_long_for_those_who_do_not_answer_and_hears_of_them(tmp_path: Path):
+def test_denied_ends_retries_and_names_unreachable_addresses(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
         cluster.know(cluster.addresses[0], "127.0.0.1:1", password="wrong")
         stubborn = Pace(interval=0.3, attempt=30.0, total=60.0, retry=2.0)
@@ -237,7 +237,7 @@ def test_who_is_denied_does_not_wait_long_for_those_who_do_not_answer_and_hears_
     play(tmp_path, story)
 
 
-def test_a_controller_that_cannot_let_anybody_in_now_is_passed_over(tmp_path: Path):
+def test_controller_without_quorum_is_skipped(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
         cluster.know()
         for served in cluster.all[:2]:
@@ -252,7 +252,7 @@ def test_a_controller_that_cannot_let_anybody_in_now_is_passed_over(tmp_path: Pa
     play(tmp_path, story)
 
 
-def test_a_controller_that_was_left_behind_is_told_so_and_passed_over(tmp_path: Path):
+def test_controller_with_an_older_or_rival_epoch_is_skipped(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
         cluster.know(epoch=Epoch(2, "b"))
         cluster.all[1].fakes.controller.own = Epoch(2, "other")
@@ -268,7 +268,7 @@ def test_a_controller_that_was_left_behind_is_told_so_and_passed_over(tmp_path: 
     play(tmp_path, story)
 
 
-def test_whom_to_trust_follows_the_controllers_when_they_get_another_authority(tmp_path: Path):
+def test_stored_ca_cert_follows_an_authority_rotation(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
         cluster.know()
         lost = cluster.all[2]
@@ -303,7 +303,7 @@ def test_a_redirect_is_not_followed_and_changes_nothing(tmp_path: Path):
     play(tmp_path, story)
 
 
-def test_a_controller_of_another_cluster_with_the_same_authority_is_not_taken_for_ours(tmp_path: Path):
+def test_controller_of_another_cluster_is_refused_despite_same_authority(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
         cluster.know(cluster.addresses[0])
         cluster.all[0].fakes.controller.cluster_uuid = "another"
@@ -313,7 +313,7 @@ def test_a_controller_of_another_cluster_with_the_same_authority_is_not_taken_fo
     play(tmp_path, story)
 
 
-def test_a_call_goes_on_at_another_controller_when_this_one_has_gone(tmp_path: Path):
+def test_call_reconnects_when_its_controller_has_stopped(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
         cluster.know()
         async with await cluster.connect() as client:
@@ -327,7 +327,7 @@ def test_a_call_goes_on_at_another_controller_when_this_one_has_gone(tmp_path: P
     play(tmp_path, story)
 
 
-def test_what_was_asked_when_the_controller_went_is_in_doubt_and_not_asked_again(tmp_path: Path):
+def test_call_in_flight_raises_connection_ended_without_a_retry(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
         cluster.know()
         async with await cluster.connect() as client:
@@ -346,7 +346,7 @@ def test_what_was_asked_when_the_controller_went_is_in_doubt_and_not_asked_again
     play(tmp_path, story)
 
 
-def test_a_store_that_cannot_be_written_is_no_reason_not_to_be_in(tmp_path: Path, caplog: pytest.LogCaptureFixture):
+def test_locked_store_does_not_prevent_a_login(tmp_path: Path, caplog: pytest.LogCaptureFixture):
     async def story(cluster: Cluster) -> None:
         cluster.know(*cluster.addresses[:1])
         impatient = Store(cluster.store.directory, lock_seconds=0.1)
@@ -359,7 +359,7 @@ def test_a_store_that_cannot_be_written_is_no_reason_not_to_be_in(tmp_path: Path
     play(tmp_path, story)
 
 
-def test_where_nothing_can_be_remembered_no_registration_is_used_up(tmp_path: Path):
+def test_unwritable_store_does_not_use_up_the_registration(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
         secret = passwords.new_secret()
         users = cluster.all[0].fakes.users
@@ -382,7 +382,7 @@ def test_where_nothing_can_be_remembered_no_registration_is_used_up(tmp_path: Pa
     play(tmp_path, story)
 
 
-def test_a_controller_that_cannot_register_anybody_now_is_passed_over(tmp_path: Path):
+def test_register_skips_a_controller_without_a_leader(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
         secret = passwords.new_secret()
 
@@ -414,7 +414,7 @@ def test_a_controller_that_cannot_register_anybody_now_is_passed_over(tmp_path: 
     play(tmp_path, story)
 
 
-def test_registering_sets_the_password_remembers_the_cluster_and_uses_the_secret_up_once(tmp_path: Path):
+def test_register_sets_the_password_and_stores_the_cluster_once(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
         secret = passwords.new_secret()
         for served in cluster.all:

@@ -1,4 +1,4 @@
-"""agent.conf, the file: never torn, never empty, never two writers, never rewritten for nothing."""
+"""The file agent.conf: updates are atomic, locked, and skipped when nothing changes."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def names(path: Path) -> set[str]:
     return {entry.name for entry in path.parent.iterdir()}
 
 
-def test_a_change_is_written_whole_and_for_its_owner_only(path: Path):
+def test_update_writes_the_whole_file_with_mode_0600(path: Path):
     conf, written = AgentConfFile(path).update(lambda c: agentconf.with_servers(c, [(A,), (B,)]))
 
     assert written
@@ -55,7 +55,7 @@ def test_an_equal_set_is_not_rewritten(path: Path):
     assert (after.st_ino, after.st_mtime_ns) == (before.st_ino, before.st_mtime_ns)
 
 
-def test_a_file_that_others_may_read_is_narrowed_without_being_rewritten(path: Path):
+def test_update_fixes_the_mode_without_rewriting_the_file(path: Path):
     path.chmod(0o644)
     before = path.stat()
 
@@ -81,7 +81,7 @@ def test_a_newer_format_is_left_alone_and_the_file_is_named(path: Path):
     assert path.read_text() == TEXT.replace("2.0", "3.0")
 
 
-def test_what_cannot_be_read_is_said_with_a_remedy(tmp_path: Path):
+def test_unreadable_file_raises_bad_agent_conf_with_the_reason(tmp_path: Path):
     file = AgentConfFile(tmp_path / "agent.conf")
     with pytest.raises(BadAgentConf, match="is not there: run `hactl enrol-machine"):
         file.read()
@@ -97,7 +97,7 @@ def test_what_cannot_be_read_is_said_with_a_remedy(tmp_path: Path):
         file.read()
 
 
-def test_who_waits_too_long_for_the_lock_is_told_which(path: Path):
+def test_lock_timeout_names_the_lock_file(path: Path):
     lock = path.with_name("agent.conf.lock")
     with lock.open("w") as held:
         fcntl.flock(held, fcntl.LOCK_EX)
@@ -108,7 +108,7 @@ def test_who_waits_too_long_for_the_lock_is_told_which(path: Path):
     AgentConfFile(path).update(lambda c: c, limit_seconds=0.1)
 
 
-def test_a_temporary_file_that_was_left_behind_is_no_obstacle(path: Path):
+def test_update_replaces_a_leftover_temporary_file(path: Path):
     path.with_name(".agent.conf.new").write_text("half of")
 
     AgentConfFile(path).update(lambda c: agentconf.with_servers(c, [(B,)]))
@@ -130,7 +130,7 @@ def test_a_disk_that_is_full_leaves_the_old_file(path: Path, monkeypatch: pytest
     assert names(path) == {"agent.conf", "agent.conf.lock"}
 
 
-def test_a_link_stays_a_link(path: Path, tmp_path: Path):
+def test_update_keeps_a_symlink(path: Path, tmp_path: Path):
     link = tmp_path / "elsewhere" / "agent.conf"
     link.parent.mkdir()
     link.symlink_to(path)
@@ -146,7 +146,7 @@ def writer(path: Path, *number: str) -> preloaded.Process:
     return preloaded.start("agentconfwriter", [str(path), *number], {**os.environ, "PYTHONPATH": search}, (0, 1, 2))
 
 
-def test_processes_that_write_at_once_lose_nothing(path: Path):
+def test_concurrent_writers_lose_no_change(path: Path):
     running = [writer(path, str(n)) for n in range(6)]
 
     assert [process.wait(60) for process in running] == [0] * 6
@@ -155,7 +155,7 @@ def test_processes_that_write_at_once_lose_nothing(path: Path):
     assert hosts == {"10.0.0.1"} | {f"10.1.{p}.{n}" for p in range(6) for n in range(5)}
 
 
-def test_a_reader_never_sees_less_than_a_whole_file_and_a_killed_writer_leaves_one(path: Path):
+def test_file_stays_whole_for_readers_and_after_a_killed_writer(path: Path):
     file = AgentConfFile(path)
     for round_ in range(3):
         rewriting = writer(path)
@@ -173,4 +173,4 @@ def test_a_reader_never_sees_less_than_a_whole_file_and_a_killed_writer_leaves_o
             rewriting.wait(10)
         assert file.read().apiaddresses
         _, written = file.update(lambda c, n=round_: agentconf.with_passwords(c, f"p{n}", ""), limit_seconds=1)
-        assert written, "a killed writer's lock is nobody's"
+        assert written, "the lock of a killed writer is released"

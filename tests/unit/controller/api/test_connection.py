@@ -1,4 +1,4 @@
-"""One connection to a controller: what becomes of those who ask when it ends."""
+"""One connection to a controller: the errors that callers get when it ends or cannot be opened."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Ending:
         pass
 
 
-def test_an_end_while_a_question_is_being_sent_is_told_once_and_leaves_nothing_to_complain_about():
+def test_close_during_send_raises_once_and_leaks_no_exception():
     complaints: list[dict[str, Any]] = []
 
     async def play() -> None:
@@ -62,7 +62,7 @@ def test_an_end_while_a_question_is_being_sent_is_told_once_and_leaves_nothing_t
 
 
 @pytest.mark.parametrize("host", ["a" * 64 + ".example", "a..b", "ä" * 64, "x\0y"])
-def test_what_is_no_name_of_a_host_is_an_address_that_fails_like_any_other(host: str):
+def test_invalid_host_name_is_a_network_error(host: str):
     context = connection.client_context(TestAuthority().current.certificate)
 
     async def play() -> None:

@@ -1,4 +1,4 @@
-"""The race: when attempts start, who wins, what becomes of the others, and what is said when nobody wins."""
+"""Dialling several addresses: when attempts start, which one wins, and the error when all fail."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def bad_certificate() -> ssl.SSLCertVerificationError:
 
 
 class Net:
-    """Connections that take some seconds and then stand (None), fail, or never end. `log` has every start and end."""
+    """Fake connections that succeed (None), fail or hang after some seconds. `log` has every start and end."""
 
     def __init__(self, **after: tuple[float, Exception | None]) -> None:
         self.after = {{"a": A, "b": B, "c": C}[name]: what for name, what in after.items()}
@@ -110,7 +110,7 @@ def test_a_slow_first_address_may_still_win_over_a_later_one():
     assert (0.5, "end", B) in net.log
 
 
-def test_a_connection_that_came_about_in_the_same_moment_is_closed():
+def test_simultaneous_second_connection_is_closed():
     net = Net(a=(0.25, None), b=(0.05, None))
 
     won = net.dial(A, B)
@@ -118,7 +118,7 @@ def test_a_connection_that_came_about_in_the_same_moment_is_closed():
     assert {won, *net.closed} == {A, B}
 
 
-def test_a_silent_address_costs_its_time_and_no_more():
+def test_silent_address_fails_after_the_attempt_timeout():
     net = Net(a=NEVER, b=NEVER)
 
     error = net.fails(A, B)
@@ -137,7 +137,7 @@ def test_an_address_given_twice_is_dialled_once():
     assert net.starts() == [(0, A)]
 
 
-def test_no_address_is_said_at_once():
+def test_empty_address_list_fails_at_once():
     assert str(Net().fails()) == "there is no address to dial"
 
 
@@ -152,7 +152,7 @@ def test_without_retry_each_address_is_dialled_once():
     )
 
 
-def test_with_retry_an_address_comes_again_until_the_time_is_over():
+def test_retry_redials_until_the_total_timeout():
     net = Net(a=(0, REFUSED))
 
     net.fails(A, pace=Pace(interval=0.2, attempt=3, total=5, retry=2))
@@ -175,7 +175,7 @@ def test_an_address_that_comes_up_later_is_found_by_retrying():
     assert jumpingloop.run(inside()) == (A, A)
 
 
-def test_a_certificate_error_is_not_retried_and_is_the_first_thing_said():
+def test_certificate_error_is_not_retried_and_is_reported_first():
     net = Net(a=(0, REFUSED), b=(0.1, bad_certificate()), c=NEVER)
 
     error = net.fails(A, B, C, pace=Pace(interval=0.2, attempt=3, total=5, retry=2))
@@ -187,13 +187,13 @@ def test_a_certificate_error_is_not_retried_and_is_the_first_thing_said():
     assert [address for _, address in net.starts()].count(A) > 1
 
 
-def test_a_certificate_error_of_one_does_not_keep_from_another():
+def test_certificate_error_does_not_stop_other_addresses():
     net = Net(a=(0, bad_certificate()), b=(0, None))
 
     assert net.dial(A, B) == B
 
 
-def test_somebody_who_answers_wrongly_tells_more_than_somebody_who_does_not_answer():
+def test_wrong_answer_is_reported_before_a_refused_connection():
     net = Net(a=(0, REFUSED), b=(0, PeerError(Kind.ANSWER, "HTTP status 404")))
 
     error = net.fails(A, B)
@@ -201,7 +201,7 @@ def test_somebody_who_answers_wrongly_tells_more_than_somebody_who_does_not_answ
     assert str(error).startswith("no address answered as a controller: 10.0.0.2:17070: HTTP status 404; 10.0.0.1")
 
 
-def test_the_whole_race_has_a_deadline():
+def test_dial_ends_at_the_total_timeout():
     net = Net(a=NEVER, b=(0, REFUSED))
 
     error = net.fails(A, B, pace=Pace(interval=0.2, attempt=4, total=4, retry=1.5))
@@ -210,7 +210,7 @@ def test_the_whole_race_has_a_deadline():
     assert {f.address for f in error.failures} == {A, B}
 
 
-def test_who_is_cancelled_leaves_no_attempt_behind():
+def test_cancelled_dial_leaves_no_attempt_running():
     net = Net(a=NEVER, b=NEVER)
 
     async def inside() -> None:
@@ -226,7 +226,7 @@ def test_who_is_cancelled_leaves_no_attempt_behind():
     jumpingloop.run(inside())
 
 
-def test_a_connection_that_will_not_be_closed_holds_nobody_up():
+def test_hanging_discard_does_not_block_dial():
     net = Net(a=(0.2, None), b=(0, None))
 
     async def discard(_: HostPort) -> None:
@@ -239,7 +239,7 @@ def test_a_connection_that_will_not_be_closed_holds_nobody_up():
     assert jumpingloop.run(inside()) <= 1.3
 
 
-def test_a_defect_in_connect_is_not_taken_for_a_bad_network():
+def test_bug_in_connect_propagates():
     async def connect(_: HostPort) -> HostPort:
         raise TypeError("a defect")
 
@@ -250,8 +250,8 @@ def test_a_defect_in_connect_is_not_taken_for_a_bad_network():
         jumpingloop.run(inside())
 
 
-def test_on_real_sockets_a_silent_one_a_closed_one_and_a_good_one():
-    """No fakes: the silent one accepts and never speaks, the closed one is a port that nobody has."""
+def test_dial_skips_closed_and_silent_real_sockets():
+    """No fakes: one server accepts and stays silent, one port is closed, and one server answers."""
 
     async def connect(address: HostPort) -> asyncio.StreamWriter:
         reader, writer = await asyncio.open_connection(address.host, address.port)

@@ -1,4 +1,4 @@
-"""Which controller to believe, by its epoch."""
+"""Epochs decide which controller an agent or a client accepts."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ NONE, ONE, TWO, OTHER_TWO = Epoch(0, ""), Epoch(1, "a"), Epoch(2, "b"), Epoch(2,
         (ONE, None, False, "it was left behind: it has epoch 0, and epoch 1 was seen before"),
     ],
 )
-def test_who_has_seen_a_newer_epoch_does_not_go_back(
+def test_only_a_newer_epoch_replaces_the_known_one(
     known: Epoch | None, offered: Epoch | None, newer: bool, reason: str
 ):
     assert (epoch.is_newer(known, offered), epoch.why_refused(known, offered)) == (newer, reason or None)
 
 
-def test_an_epoch_survives_as_text():
+def test_epoch_round_trips_through_text():
     assert epoch.parse(epoch.text_of(TWO)) == TWO
     assert [epoch.parse(text) for text in ("", "2", "2:", ":b", "x:b", "-1:b", "²:b")] == [None] * 7

@@ -1,4 +1,4 @@
-"""Which interfaces and addresses count, from messages as the kernel sends them."""
+"""Which interfaces and addresses are used, parsed from the kernel's netlink messages."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def test_addresses_come_with_their_interface_and_network():
     assert names(found) == {"lo": ["127.0.0.1/8"], "eth0": ["10.0.0.5/24", "fd00::5/64", "10.0.0.6/24"]}
 
 
-def test_an_interface_that_is_down_and_an_address_without_one_do_not_count():
+def test_down_interfaces_and_orphan_addresses_are_ignored():
     found = interfaces.parse(
         [link(2, "eth0", DOWN), link(3, "eth1")], [address(2, "10.0.0.5/24"), address(9, "10.1.0.5/24")]
     )
@@ -34,7 +34,7 @@ def test_an_interface_that_is_down_and_an_address_without_one_do_not_count():
     assert names(found) == {"eth1": []}
 
 
-def test_of_a_point_to_point_link_the_own_end_counts():
+def test_point_to_point_link_gives_the_local_address():
     found = interfaces.parse([link(2, "wg0")], [address(2, "10.9.0.1/32", peer="10.9.0.2")])
 
     assert names(found) == {"wg0": ["10.9.0.1/32"]}
@@ -44,7 +44,7 @@ def test_of_a_point_to_point_link_the_own_end_counts():
     ("text", "flags", "counts"),
     [
         ("fd00::5/64", 0x40, False),  # tentative
-        ("fd00::5/64", 0x48, False),  # found to be somebody else's
+        ("fd00::5/64", 0x48, False),  # a duplicate
         ("fd00::5/64", 0x01, False),  # temporary, for privacy
         ("fd00::5/64", 0x20, False),  # deprecated
         ("fd00::5/64", 0x80, True),  # permanent
@@ -53,7 +53,7 @@ def test_of_a_point_to_point_link_the_own_end_counts():
         ("10.0.0.5/24", 0x80, True),
     ],
 )
-def test_an_address_that_is_not_there_for_good_does_not_count(text: str, flags: int, counts: bool):
+def test_tentative_temporary_and_deprecated_addresses_are_ignored(text: str, flags: int, counts: bool):
     found = interfaces.parse([link(2, "eth0")], [address(2, text, flags=flags)])
 
     assert names(found) == {"eth0": [text] if counts else []}
@@ -78,7 +78,7 @@ def test_an_address_that_is_not_there_for_good_does_not_count(text: str, flags: 
         "flannel.1",
     ],
 )
-def test_bridges_of_containers(name: str):
+def test_container_bridges_are_recognised_by_name(name: str):
     assert Interface(name, ()).is_container_bridge
 
 
@@ -86,11 +86,11 @@ def test_bridges_of_containers(name: str):
     "name",
     ["br0", "br-eth0", "br-ex", "br-0a1b2c3d4e5", "eth0", "ens3", "bond0", "vlan12", "lo", "virbr", "wg0", "veth12ab"],
 )
-def test_a_bridge_of_the_machine_s_own_network_is_none(name: str):
+def test_other_interfaces_are_not_container_bridges(name: str):
     assert not Interface(name, ()).is_container_bridge
 
 
-def test_what_is_dialled_from_afar_and_what_is_inside_only():
+def test_reachable_addresses_exclude_loopback_link_local_and_container_networks():
     found = interfaces.parse(
         [link(1, "lo"), link(2, "eth0"), link(3, "lxdbr0"), link(4, "br-eth1")],
         [
@@ -109,7 +109,7 @@ def test_what_is_dialled_from_afar_and_what_is_inside_only():
 
 
 @given(st.lists(st.binary(min_size=16, max_size=80)), st.lists(st.binary(min_size=8, max_size=80)))
-def test_nothing_in_the_attributes_makes_it_fall_over(links: list[bytes], addresses: list[bytes]):
+def test_parse_terminates_on_arbitrary_bytes(links: list[bytes], addresses: list[bytes]):
     try:
         interfaces.parse(links, addresses)
     except (ValueError, struct.error):

@@ -1,4 +1,4 @@
-"""What counts as one place: what a single machine can take at will, and no more."""
+"""The source of a connection is the range of addresses that a single machine can use."""
 
 from __future__ import annotations
 
@@ -23,5 +23,5 @@ from controller.api.limits import source_of
         ("?", "10.0.0.1", False),
     ],
 )
-def test_a_place_is_an_ipv4_address_or_a_whole_network_of_ipv6(one: str, another: str, same: bool):
+def test_source_is_an_ipv4_address_or_an_ipv6_network(one: str, another: str, same: bool):
     assert (source_of(one) == source_of(another)) is same

@@ -1,4 +1,4 @@
-"""Juju's framing: what comes is read leniently and refused clearly, what goes is what Juju's clients expect."""
+"""Juju's RPC framing: lenient decoding, clear errors, and the encoding that Juju's clients expect."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def test_a_request_of_libjuju_is_read_and_its_unknown_fields_are_ignored():
     assert (params.auth_tag, params.credentials, params.epoch) == ("user-admin", "s3cret", None)
 
 
-def test_what_we_ask_is_what_we_read():
+def test_request_round_trips():
     sent = messages.encode_request(
         7, "NotifyWatcher", 1, "Next", "3", messages.Entities((messages.Entity("machine-0"),))
     )
@@ -42,11 +42,11 @@ def test_what_we_ask_is_what_we_read():
     assert messages.decode_params(asked, messages.Entities).entities == (messages.Entity("machine-0"),)
 
 
-def test_an_answer_has_no_error_key_because_libjuju_takes_one_for_a_failure():
+def test_result_has_no_error_key_for_libjuju():
     assert json.loads(messages.encode_result(1, messages.Nothing())) == {"request-id": 1, "response": {}}
 
 
-def test_a_refusal_carries_the_words_and_the_code_of_juju():
+def test_error_has_the_message_and_code_of_juju():
     sent = json.loads(messages.encode_error(4, messages.RPCError("permission denied", messages.UNAUTHORIZED)))
 
     assert sent == {"request-id": 4, "response": {}, "error": "permission denied", "error-code": "unauthorized access"}
@@ -62,7 +62,7 @@ def test_an_answer_with_an_error_is_raised_with_its_code():
     assert (raised.value.code, raised.value.info) == (messages.TRY_AGAIN, {"seconds": 3})
 
 
-def test_an_answer_of_another_shape_is_no_answer():
+def test_result_of_another_shape_raises_bad_message():
     found = messages.decode_response(messages.encode_result(1, {"servers": 5}))
 
     with pytest.raises(messages.BadMessage, match="HostPortsResult"):
@@ -85,13 +85,13 @@ def test_an_answer_of_another_shape_is_no_answer():
         ("[" * 100_000, 0),
     ],
 )
-def test_what_is_no_request_is_said_with_its_number_where_it_has_one(text: str, number: int):
+def test_invalid_request_raises_bad_message_with_its_id(text: str, number: int):
     with pytest.raises(messages.BadMessage) as raised:
         messages.decode_request(text)
     assert raised.value.request_id == number
 
 
-def test_parameters_that_do_not_fit_are_a_bad_request_that_names_the_method_and_the_field():
+def test_invalid_params_raise_bad_request_naming_method_and_field():
     asked = messages.decode_request(messages.encode_request(1, "Admin", 3, "Login", params={"auth-tag": 5}))
 
     with pytest.raises(messages.RPCError, match=r"Admin\(3\)\.Login.*auth-tag") as raised:
@@ -99,7 +99,7 @@ def test_parameters_that_do_not_fit_are_a_bad_request_that_names_the_method_and_
     assert raised.value.code == messages.BAD_REQUEST
 
 
-def test_parameters_that_are_null_are_no_parameters():
+def test_null_params_decode_as_defaults():
     asked = messages.decode_request('{"request-id": 1, "type": "A", "request": "B", "params": null}')
 
     assert messages.decode_params(asked, messages.Entities) == messages.Entities()
@@ -127,7 +127,7 @@ def test_a_login_result_has_the_keys_of_juju_and_a_list_for_each_controller():
 
 
 @given(st.binary(max_size=200) | st.text(max_size=200))
-def test_whatever_comes_is_a_message_or_a_bad_message(data: str | bytes):
+def test_decoding_arbitrary_data_raises_only_bad_message(data: str | bytes):
     for read in (messages.decode_request, messages.decode_response):
         try:
             read(data)

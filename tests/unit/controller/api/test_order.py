@@ -1,4 +1,4 @@
-"""The order in which an agent dials: fair to controllers, and late for what failed."""
+"""The order in which an agent dials: evenly over the controllers, with recently failed addresses last."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ def controller_of(address: HostPort) -> int:
     return int(address.host.split(".")[2])
 
 
-def test_each_of_three_controllers_gets_its_third_of_three_thousand_dials():
-    """The whole way: the order, then the race, in which every address answers equally fast."""
+def test_agent_dials_spread_evenly_over_controllers():
+    """This covers both the order and the dial, in which every address answers equally fast."""
     rng = random.Random(20240817)
 
     async def connect(address: HostPort) -> HostPort:
@@ -70,7 +70,7 @@ def test_when_the_first_controller_is_dead_its_share_is_split_evenly():
     assert chi_square(second, 2) < 10.83, second
 
 
-def test_after_one_address_of_a_controller_comes_one_of_another():
+def test_order_alternates_between_controllers():
     for seed in range(100):
         dialled = [controller_of(a) for a in order.for_agent(UNEVEN, random.Random(seed))]
 
@@ -79,7 +79,7 @@ def test_after_one_address_of_a_controller_comes_one_of_another():
         assert dialled[5:] == [2, 2, 2]
 
 
-def test_what_failed_a_moment_ago_comes_last():
+def test_recently_failed_addresses_come_last():
     failed = {*UNEVEN[0], UNEVEN[2][0]}
 
     for seed in range(50):
@@ -101,7 +101,7 @@ def test_agents_dial_every_address_exactly_once(groups: list[list[HostPort]], fa
     assert [a in failed for a in ordered] == sorted(a in failed for a in ordered)
 
 
-def test_a_failure_is_forgotten_after_a_while_and_by_an_answer():
+def test_failure_expires_or_is_forgiven():
     failures = order.Failures()
     one, two = addresses(0, 2)
     failures.note(one, 100)

@@ -1,4 +1,4 @@
-"""What is kept of a secret lets only that secret in, and does not give it away."""
+"""The hash of a password or secret matches only that value, and does not reveal it."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from controller.api import passwords
 
 
-def test_only_the_password_itself_matches_and_no_two_hashes_are_alike():
+def test_hash_is_salted_and_matches_only_its_password():
     kept = passwords.hashed("correct horse")
 
     assert passwords.matches("correct horse", kept)
@@ -19,7 +19,7 @@ def test_only_the_password_itself_matches_and_no_two_hashes_are_alike():
     assert passwords.hashed("correct horse") != kept
 
 
-def test_the_cost_is_kept_with_the_hash_so_that_an_older_one_still_matches(monkeypatch: pytest.MonkeyPatch):
+def test_hash_with_an_older_cost_still_matches(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.undo()  # Nothing is made cheap here.
     salt = "AAAAAAAAAAAAAAAAAAAAAA=="
     cheap = f"scrypt$4.8.1${salt}${base64.b64encode(passwords._scrypt('old', bytes(16), 4, 8, 1)).decode()}"
@@ -31,12 +31,12 @@ def test_the_cost_is_kept_with_the_hash_so_that_an_older_one_still_matches(monke
 @pytest.mark.parametrize(
     "kept", [None, "", "plain", "scrypt$14.8.5$x", "scrypt$a.b.c$AA==$AA==", "scrypt$60.8.5$AA==$AA==", "md5$1.1.1$$"]
 )
-def test_what_is_no_hash_lets_nobody_in(kept: str | None):
+def test_invalid_hash_matches_no_password(kept: str | None):
     assert not passwords.matches("anything", kept)
 
 
 @pytest.mark.parametrize("password", ["", "x" * 1025])
-def test_an_empty_or_endless_password_is_not_taken(password: str):
+def test_empty_or_overlong_password_is_unsuitable(password: str):
     with pytest.raises(passwords.Unsuitable):
         passwords.hashed(password)
     assert not passwords.matches(password, passwords.hashed("x"))

@@ -1,4 +1,4 @@
-"""A login without a quorum: the remedy within moments, and no haste while there may be an election."""
+"""A login without a quorum gets the remedy quickly, but waits while an election may be under way."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ async def never() -> None:
 @pytest.mark.parametrize(
     ("status", "seconds", "remedy"), [(LOST, 0.25, REMEDY), (ELECTION, 2.0, "revive controller 0"), (HEALTHY, 10, None)]
 )
-def test_a_query_waits_as_long_as_there_may_be_an_answer(status: dict[str, Any], seconds: float, remedy: str | None):
+def test_query_waits_according_to_the_quorum_status(status: dict[str, Any], seconds: float, remedy: str | None):
     async def story() -> None:
         async def told() -> dict[str, Any]:
             return status
@@ -49,7 +49,7 @@ def test_a_query_waits_as_long_as_there_may_be_an_answer(status: dict[str, Any],
     jumpingloop.run(story())
 
 
-def test_a_client_without_a_quorum_learns_the_remedy_soon(tmp_path: Path):
+def test_client_without_quorum_gets_the_remedy_quickly(tmp_path: Path):
     async def play() -> None:
         served = Served(tmp_path)
 

@@ -1,4 +1,4 @@
-"""The registration string survives copying, and what is no such string is said to be none."""
+"""The registration string survives copying, and other text is refused with a reason."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def one() -> Registration:
 
 @given(st.builds(Registration, user=_text, secret=_text, controller_name=_text, controller_uuid=_text, ca_cert=_text,
                  addresses=st.lists(_text, max_size=3).map(tuple)))  # fmt: skip
-def test_what_is_rendered_is_what_is_read(found: Registration):
+def test_registration_round_trips(found: Registration):
     assert registration.parse(registration.render(found)) == found
 
 
@@ -43,7 +43,7 @@ def test_spaces_and_line_breaks_of_a_terminal_do_not_matter():
 
 
 @pytest.mark.parametrize("cut", [6, 20, -1, -5, -200])
-def test_a_string_that_is_not_whole_is_said_to_be_so(cut: int):
+def test_truncated_string_is_refused_as_incomplete(cut: int):
     with pytest.raises(BadRegistration, match="incomplete: copy all of it"):
         registration.parse(registration.render(one())[:cut])
 
@@ -57,12 +57,12 @@ def test_a_string_that_is_not_whole_is_said_to_be_so(cut: int):
         ("hac1_" + "A" * 70_000, "too long"),
     ],
 )
-def test_another_text_is_told_from_a_newer_form(text: str, says: str):
+def test_foreign_newer_and_overlong_strings_get_their_own_errors(text: str, says: str):
     with pytest.raises(BadRegistration, match=says):
         registration.parse(text)
 
 
-def test_a_string_that_is_nested_too_deeply_is_none():
+def test_deeply_nested_string_raises_bad_registration():
     packed = zlib.compress(b'{"later":' + 10_000 * b"[")
 
     with pytest.raises(BadRegistration):
@@ -70,7 +70,7 @@ def test_a_string_that_is_nested_too_deeply_is_none():
 
 
 @given(st.text(max_size=100))
-def test_whatever_is_pasted_is_a_registration_or_none(text: str):
+def test_arbitrary_text_raises_bad_registration(text: str):
     with pytest.raises(BadRegistration):
         registration.parse("hac1_" + text)
 

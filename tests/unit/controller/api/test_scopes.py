@@ -1,4 +1,4 @@
-"""Scopes and tiers: a table of literals, and what must hold for all of them."""
+"""Address scopes and their priority: a table of examples, and properties of all of them."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ TABLE = [
     ("fec0::1", V6, PUBLIC),
     ("ff01::1", V6, LINK),
     ("ff02::1", V6, LINK),
-    # The fan, up to the broadcast address, which is nobody's.
+    # The fan, up to the broadcast address, which has no scope.
     ("240.0.0.1", V4, FAN),
     ("250.1.2.3", V4, FAN),
     ("255.255.255.254", V4, FAN),
@@ -89,7 +89,7 @@ TABLE = [
     ("2001:db8::1", V6, PUBLIC),
     ("2600:1f18::1", V6, PUBLIC),
     ("2001:4860:4860::8888%eth1", V6, PUBLIC),
-    # Nobody, or everybody.
+    # Unspecified and multicast.
     ("0.0.0.0", V4, UNKNOWN),
     ("::", V6, UNKNOWN),
     ("239.1.1.1", V4, UNKNOWN),
@@ -112,7 +112,7 @@ IDS = [row[0] or "empty" for row in TABLE]
 LITERALS = [row[0] for row in TABLE]
 
 
-def test_the_table_is_worth_its_name():
+def test_table_has_sixty_or_more_distinct_addresses():
     assert len({row[0] for row in TABLE}) == len(TABLE) >= 60
 
 
@@ -161,7 +161,7 @@ EVERY_KIND = (
         ),
     ],
 )
-def test_tiers(purpose: Purpose, ordered: tuple[str, ...]):
+def test_prioritised_orders_addresses_by_purpose(purpose: Purpose, ordered: tuple[str, ...]):
     assert prioritised(EVERY_KIND, purpose) == ordered
 
 
@@ -170,9 +170,7 @@ def prioritised(values: Iterable[str], purpose: Purpose) -> tuple[str, ...]:
 
 
 @given(st.lists(st.sampled_from(LITERALS)), st.sampled_from(Purpose))
-def test_prioritising_loses_nothing_that_can_be_used_and_keeps_the_order_inside_a_tier(
-    values: list[str], purpose: Purpose
-):
+def test_prioritised_keeps_usable_addresses_and_the_order_within_tiers(values: list[str], purpose: Purpose):
     ordered = prioritised(values, purpose)
 
     assert sorted(ordered) == sorted(v for v in values if prioritised([v], purpose))
@@ -189,12 +187,12 @@ def test_prioritising_loses_nothing_that_can_be_used_and_keeps_the_order_inside_
 @pytest.mark.parametrize(
     "value", ["0.0.0.0", "::", "239.1.1.1", "ff0e::1", "255.255.255.255", "127.0.0.1", "fe80::1", ""]
 )
-def test_nobody_can_dial_an_address_of_a_machine_a_link_a_group_or_nobody(value: str):
+def test_unspecified_multicast_loopback_and_link_local_cannot_be_dialled(value: str):
     assert not scopes.can_be_dialled(value)
 
 
 @pytest.mark.parametrize("value", ["10.0.0.1", "fd00::1", "240.0.0.1", "8.8.8.8", "controller.example.com"])
-def test_the_rest_can_be_dialled(value: str):
+def test_cloud_fan_public_and_named_hosts_can_be_dialled(value: str):
     assert scopes.can_be_dialled(value)
 
 
@@ -230,7 +228,7 @@ def test_host_and_port_survive_the_round_trip(text: str, host: str, port: int):
         "[10.0.0.1]:1",
     ],
 )
-def test_what_is_no_host_and_port_is_refused_by_name(text: str):
+def test_invalid_hostport_is_refused_and_quoted(text: str):
     with pytest.raises(ValueError) as refused:
         scopes.hostport(text)
 

@@ -1,4 +1,4 @@
-"""An agent whose agent.conf was set back: it logs in again with its own copy, or says what an operator has to do."""
+"""An agent whose agent.conf was reverted logs in with its last good copy, or reports the remedy."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ class Story:
         return said
 
 
-def test_a_first_file_that_returns_is_replaced_by_the_last_good_one(tmp_path: Path):
+def test_reverted_agent_conf_is_replaced_by_the_last_good_copy(tmp_path: Path):
     async def play() -> None:
         story = Story(tmp_path)
         await story.connects()
@@ -73,7 +73,7 @@ def test_a_first_file_that_returns_is_replaced_by_the_last_good_one(tmp_path: Pa
     asyncio.run(play())
 
 
-def test_a_first_file_that_names_only_lost_controllers_is_replaced_too(tmp_path: Path):
+def test_reverted_agent_conf_with_lost_controllers_is_replaced(tmp_path: Path):
     async def play() -> None:
         story = Story(tmp_path)
         await story.connects()
@@ -97,7 +97,7 @@ def test_the_copy_of_another_agent_is_never_used(tmp_path: Path):
     asyncio.run(play())
 
 
-def test_a_machine_that_was_set_back_whole_names_the_remedy_and_takes_the_new_file_at_once(tmp_path: Path):
+def test_reverted_machine_reports_the_remedy_and_takes_a_new_file(tmp_path: Path):
     async def play() -> None:
         story = Story(tmp_path)
         story.world.passwords[TAG] = "its own, which is lost"
@@ -113,7 +113,7 @@ def test_a_machine_that_was_set_back_whole_names_the_remedy_and_takes_the_new_fi
 
 
 @pytest.mark.parametrize("damage", ["", "nonsense"])
-def test_a_copy_that_cannot_be_read_changes_nothing(tmp_path: Path, damage: str):
+def test_damaged_last_good_copy_is_rewritten(tmp_path: Path, damage: str):
     async def play() -> None:
         story = Story(tmp_path)
         await story.connects()

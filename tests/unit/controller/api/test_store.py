@@ -1,4 +1,4 @@
-"""The client's store: Juju's formats, the last good address first, and nothing lost however many write at once."""
+"""The client's store: Juju's formats, the last good address first, and concurrent writers."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def store(tmp_path: Path) -> Store:
     return store
 
 
-def test_a_file_of_juju_comes_back_with_every_key_it_had():
+def test_juju_file_round_trips_with_every_key():
     found = entries.parse(JUJU, Entry)
 
     assert found.current == "prod"
@@ -79,13 +79,13 @@ def test_a_file_of_juju_comes_back_with_every_key_it_had():
     ),
     st.text(max_size=8),
 )
-def test_what_is_rendered_is_what_is_read(found: dict[str, Entry], current: str):
+def test_entries_round_trip(found: dict[str, Entry], current: str):
     controllers = Content(found, current, {"previous-controller": "x"})
 
     assert entries.parse(entries.render(controllers), Entry) == controllers
 
 
-def test_endpoints_stand_in_one_line_and_a_certificate_in_a_block():
+def test_render_writes_endpoints_inline_and_certificate_as_a_block():
     text = entries.render(Content({"c": Entry(UUID, ("10.0.0.1:17070",), CA)}))
 
     assert "api-endpoints: ['10.0.0.1:17070']" in text
@@ -103,13 +103,13 @@ def test_a_broken_file_is_named_and_never_replaced(tmp_path: Path, text: str):
     assert not (tmp_path / ACCOUNTS).exists()
 
 
-def test_the_files_are_for_their_owner_only_and_the_lock_lies_beside_them(store: Store):
+def test_files_and_lock_are_private_to_their_owner(store: Store):
     for name in (CONTROLLERS, ACCOUNTS, LOCK):
         assert stat.S_IMODE((store.directory / name).stat().st_mode) == 0o600
     assert stat.S_IMODE(store.directory.stat().st_mode) == 0o700
 
 
-def test_the_endpoint_that_let_us_in_stands_first_whatever_the_controllers_publish(store: Store):
+def test_last_good_endpoint_is_stored_first(store: Store):
     published = servers(["10.0.0.1"], ["10.0.0.2", "192.168.0.2"], ["10.0.0.3"])
 
     for last in ("10.0.0.3:17070", "10.0.0.1:17070", "192.168.0.2:17070", "10.9.9.9:443"):
@@ -122,7 +122,7 @@ def test_the_endpoint_that_let_us_in_stands_first_whatever_the_controllers_publi
 
 
 def written(store: Store) -> tuple[int, int, int]:
-    """What any write changes; looking changes the time of the last access."""
+    """Return the file attributes that any write changes. A read changes only the access time."""
     found = (store.directory / CONTROLLERS).stat()
     return found.st_ino, found.st_mtime_ns, found.st_ctime_ns
 
@@ -135,14 +135,14 @@ def test_a_login_that_changes_nothing_writes_nothing(store: Store):
     assert written(store) == before
 
 
-def test_no_published_address_keeps_those_there_are(store: Store):
+def test_empty_published_list_keeps_the_stored_endpoints(store: Store):
     store.remember_login("prod", UUID, servers(["10.0.0.1"], ["10.0.0.2"]), "10.0.0.1:17070")
     store.remember_login("prod", UUID, (), "10.0.0.2:17070")
 
     assert store.find("prod").entry.api_endpoints == ("10.0.0.2:17070", "10.0.0.1:17070")
 
 
-def test_addresses_of_a_machine_alone_are_kept_only_where_we_are_on_it(store: Store):
+def test_loopback_endpoints_are_kept_only_after_a_loopback_login(store: Store):
     mixed = (
         (
             HostPort("127.0.0.1", 1),
@@ -167,7 +167,7 @@ def test_another_cluster_under_the_name_or_an_older_epoch_changes_nothing(store:
     assert store.controllers() == before
 
 
-def test_one_cluster_has_one_name_and_one_name_is_one_cluster(store: Store):
+def test_duplicate_cluster_or_name_is_refused(store: Store):
     with pytest.raises(StoreError, match="already stored as prod"):
         store.add("again", Entry(UUID, (), CA), Account("admin"))
     with pytest.raises(StoreError, match="another cluster"):
@@ -175,7 +175,7 @@ def test_one_cluster_has_one_name_and_one_name_is_one_cluster(store: Store):
     assert list(store.controllers().entries) == ["prod"]
 
 
-def test_a_cluster_that_replaces_another_under_its_name_takes_nothing_over(store: Store):
+def test_replacing_a_cluster_drops_the_old_entry_and_account(store: Store):
     store.remember_login("prod", UUID, servers(["10.0.0.1"]), "10.0.0.1:17070", Epoch(2, "b"), agent_version="1")
 
     store.add("prod", fresh := Entry("another", ("10.6.6.6:17070",), CA), Account("eve"), forget_other=True)
@@ -185,12 +185,12 @@ def test_a_cluster_that_replaces_another_under_its_name_takes_nothing_over(store
 
 
 @pytest.mark.parametrize("name", ["", ".", "../prod", "a/b", "a b", "-a", "x" * 101, "a\nb"])
-def test_a_name_that_is_no_name_is_refused(store: Store, name: str):
+def test_invalid_controller_name_is_refused(store: Store, name: str):
     with pytest.raises(StoreError, match="no name"):
         store.add(name, Entry("another", (), CA), Account("admin"))
 
 
-def test_each_controller_has_the_file_that_libjuju_does_not_begin_without(store: Store):
+def test_add_creates_the_cookie_file_that_libjuju_needs(store: Store):
     cookies = store.directory / COOKIES / "prod.json"
 
     assert cookies.read_text() == "[]\n"
@@ -209,14 +209,14 @@ def test_switching_and_logging_out(store: Store):
         store.find("other")
 
 
-def test_a_lock_that_is_never_let_go_is_named_in_time(store: Store):
+def test_lock_timeout_names_the_lock_file(store: Store):
     impatient = Store(store.directory, lock_seconds=0.2)
 
     with filelock.FileLock(store.directory / LOCK), pytest.raises(StoreError, match=r"has held .*store\.lock"):
         impatient.switch("prod")
 
 
-def test_a_folder_that_may_not_be_made_is_named(tmp_path: Path):
+def test_uncreatable_directory_raises_store_error(tmp_path: Path):
     (tmp_path / "file").write_text("")
 
     with pytest.raises(StoreError, match="cannot be changed"):
@@ -224,7 +224,7 @@ def test_a_folder_that_may_not_be_made_is_named(tmp_path: Path):
 
 
 class Late(Store):
-    """One that another command is ahead of: between its call and its turn the other adds a controller."""
+    """A store in which another command adds a controller just before each change gets the lock."""
 
     @contextlib.contextmanager
     def _locked(self) -> Iterator[None]:
@@ -244,7 +244,7 @@ class Late(Store):
     ],
     ids=["add", "remember_login", "set_account", "no account", "switch"],
 )
-def test_a_change_builds_on_what_the_files_hold_when_its_turn_comes(store: Store, change: Callable[[Store], object]):
+def test_change_rereads_the_files_under_the_lock(store: Store, change: Callable[[Store], object]):
     before = store.controllers(), store.accounts()
 
     change(Late(store.directory))
@@ -254,7 +254,7 @@ def test_a_change_builds_on_what_the_files_hold_when_its_turn_comes(store: Store
 
 
 @pytest.mark.parametrize("name", [CONTROLLERS, ACCOUNTS])
-def test_a_reader_of_a_file_that_changes_reads_the_old_one_to_its_end(store: Store, name: str):
+def test_open_reader_keeps_the_old_file_during_a_change(store: Store, name: str):
     before = (store.directory / name).read_text()
 
     with (store.directory / name).open() as reader:
@@ -265,7 +265,7 @@ def test_a_reader_of_a_file_that_changes_reads_the_old_one_to_its_end(store: Sto
 
 
 @pytest.mark.parametrize("count", [8, pytest.param(50, marks=[pytest.mark.long, pytest.mark.timeout(240)])])
-def test_processes_at_once_lose_nothing_and_no_reader_sees_half_a_file(tmp_path: Path, count: int):
+def test_concurrent_writers_lose_no_entry_and_tear_no_file(tmp_path: Path, count: int):
     store = Store(tmp_path / "data")
     store.add("shared", Entry("uuid-shared", (), CA), Account("admin"))
     search = os.pathsep.join(str(ROOT / folder) for folder in ("lib", "tests/support"))

@@ -1,4 +1,4 @@
-"""The agent's updater: what of a published list reaches agent.conf, and when the old one goes."""
+"""The agent's updater: which published addresses reach agent.conf, and when the old ones are removed."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ class Story:
             await asyncio.sleep(0.005)
 
     async def settled(self) -> None:
-        """Until the list that is published has been taken, or refused."""
+        """Wait until the updater has accepted or refused the published list."""
         wanted = [[str(a) for a in group] for group in self.world.published if group]
         await self.until(lambda: self.updater.report()["servers"] == wanted, "the list is known")
         await self.until(lambda: self.world.connected(), "there is a connection")
@@ -117,12 +117,12 @@ def test_the_same_list_at_the_start_writes_nothing(tmp_path: Path):
     assert story.updater.report()["writes"] == 0
 
 
-def test_a_published_list_is_in_the_file_and_the_rest_of_it_stays(tmp_path: Path):
+def test_published_list_is_written_and_other_keys_stay(tmp_path: Path):
     async def script(story: Story) -> None:
         await story.settled()
         story.world.publish([host(0)], [host(1), host(1, 2)], [host(2)], [host(3)])
         await story.until(lambda: len(story.listed) == 5, "the new list")
-        await story.until(lambda: story.updater.report()["writes"] == 1, "it has noticed that it wrote")
+        await story.until(lambda: story.updater.report()["writes"] == 1, "the write is counted")
 
     story = play(tmp_path, script)
 
@@ -131,7 +131,7 @@ def test_a_published_list_is_in_the_file_and_the_rest_of_it_stays(tmp_path: Path
     assert story.updater.report()["writes"] == 1
 
 
-def test_another_order_writes_nothing(tmp_path: Path):
+def test_reordered_list_writes_nothing(tmp_path: Path):
     async def script(story: Story) -> None:
         await story.settled()
         story.world.publish([host(2)], [host(0)], [host(1)])
@@ -150,7 +150,8 @@ def test_a_list_without_any_address_for_this_machine_changes_nothing(tmp_path: P
         await story.settled()
         story.world.publish(*published)
         await story.until(
-            lambda: "has no address that this machine can dial" in story.updater.report()["problem"], "it is said"
+            lambda: "has no address that this machine can dial" in story.updater.report()["problem"],
+            "the problem is reported",
         )
         story.world.publish([host(0)], [host(1)], [host(2)])
         await story.until(lambda: not story.updater.report()["problem"], "the next list is taken")
@@ -164,18 +165,22 @@ def test_old_addresses_go_only_after_a_new_one_has_answered(tmp_path: Path):
         old = {host(0), host(1), host(2)}
         story.world.publish([host(8)], [host(9)])
         await story.until(lambda: story.listed == old | {host(8), host(9)}, "the new ones come beside the old ones")
-        await story.until(lambda: "no controller can be reached" in story.updater.report()["problem"], "it is said")
+        await story.until(
+            lambda: "no controller can be reached" in story.updater.report()["problem"], "the problem is reported"
+        )
         await story.until(lambda: story.world.dialled.count(host(8)) > 3, "it is tried again")
         assert (story.listed, story.updater.report()["writes"]) == (old | {host(8), host(9)}, 1)
         # One who answers with a wrong certificate is no proof.
         story.world.controllers[2].foreign = True
         story.world.at[host(9)] = story.world.controllers[2]
-        await story.until(lambda: "no controller can be trusted" in story.updater.report()["problem"], "it is said")
+        await story.until(
+            lambda: "no controller can be trusted" in story.updater.report()["problem"], "the problem is reported"
+        )
         assert story.listed == old | {host(8), host(9)}
         story.world.controllers[2].foreign = False
         await story.until(lambda: story.listed == {host(8), host(9)}, "the old ones go")
         await story.until(lambda: story.caller.report().get("address") == str(host(9)), "and the connection follows")
-        await story.until(lambda: story.updater.report()["problem"] == "", "nothing is left to say")
+        await story.until(lambda: story.updater.report()["problem"] == "", "the problem is cleared")
 
     play(tmp_path, script)
 
@@ -191,7 +196,7 @@ def test_while_new_addresses_do_not_answer_a_newer_list_is_taken(tmp_path: Path)
     play(tmp_path, script)
 
 
-def test_an_attempt_that_failed_slowly_is_followed_by_a_pause_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_slow_failure_is_also_followed_by_a_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     began: list[float] = []
 
     async def fail_slowly(*_: object) -> str:
@@ -219,20 +224,20 @@ def test_an_attempt_that_failed_slowly_is_followed_by_a_pause_too(tmp_path: Path
     assert began == pytest.approx([began[0] + 1.5 * n for n in range(4)])
 
 
-def test_the_address_that_told_is_proof_enough(tmp_path: Path):
+def test_list_with_the_connected_address_needs_no_new_dial(tmp_path: Path):
     async def script(story: Story) -> None:
         await story.settled()
         mine = (await story.caller.connected()).connection.address
         del story.world.dialled[:]
         story.world.publish([mine], [host(9)])
         await story.until(lambda: story.listed == {mine, host(9)}, "the new list")
-        await story.until(lambda: story.updater.report()["writes"] == 1, "it has noticed that it wrote")
+        await story.until(lambda: story.updater.report()["writes"] == 1, "the write is counted")
         assert story.world.dialled == []
 
     play(tmp_path, script)
 
 
-def test_a_removed_controller_is_left_for_one_of_the_list(tmp_path: Path):
+def test_agent_leaves_a_removed_controller_for_a_listed_one(tmp_path: Path):
     async def script(story: Story) -> None:
         await story.settled()
         mine = (await story.caller.connected()).connection.address
@@ -244,7 +249,7 @@ def test_a_removed_controller_is_left_for_one_of_the_list(tmp_path: Path):
     play(tmp_path, script)
 
 
-def test_a_list_that_changed_while_nobody_was_connected_is_taken_by_the_next_connection(tmp_path: Path):
+def test_list_changed_while_disconnected_is_taken_after_reconnect(tmp_path: Path):
     async def script(story: Story) -> None:
         await story.settled()
         first = await story.caller.connected()
@@ -263,7 +268,7 @@ def test_a_controller_without_a_quorum_is_asked_again_and_keeps_one_watcher(tmp_
         await story.settled()
         story.world.has_quorum = False
         story.world.publish([host(0)], [host(1)], [host(2)], [host(3)])
-        await story.until(lambda: "no quorum" in story.updater.report()["problem"], "it is said")
+        await story.until(lambda: "no quorum" in story.updater.report()["problem"], "the problem is reported")
         await asyncio.sleep(0.2)
         story.world.has_quorum = True
         await story.until(lambda: host(3) in story.listed, "the new list")
@@ -277,10 +282,10 @@ def test_a_file_that_cannot_be_written_now_is_written_later(tmp_path: Path):
         await story.settled()
         story.path.rename(story.path.with_suffix(".away"))
         story.world.publish([host(0)], [host(1)], [host(2)], [host(3)])
-        await story.until(lambda: "is not there" in story.updater.report()["problem"], "it is said")
+        await story.until(lambda: "is not there" in story.updater.report()["problem"], "the problem is reported")
         story.path.with_suffix(".away").rename(story.path)
         await story.until(lambda: host(3) in story.listed, "the new list")
-        await story.until(lambda: story.updater.report()["problem"] == "", "nothing is left to say")
+        await story.until(lambda: story.updater.report()["problem"] == "", "the problem is cleared")
 
     play(tmp_path, script)
 
@@ -305,18 +310,18 @@ def test_new_authorities_are_trusted_once_a_controller_shows_a_certificate_of_th
         await story.settled()
         # They are said before the controllers have certificates of theirs.
         story.world.authorities = "the next authority"
-        await story.until(lambda: "not trusted yet" in story.updater.report()["problem"], "it is said")
+        await story.until(lambda: "not trusted yet" in story.updater.report()["problem"], "the problem is reported")
         assert "no controller can be trusted" in story.updater.report()["problem"]
         assert story.conf.cacert == "the authority"
         story.world.certified_by = {"the authority", "the next authority"}
         await story.until(lambda: story.conf.cacert == "the next authority", "they are trusted")
-        await story.until(lambda: story.updater.report()["problem"] == "", "nothing is left to say")
+        await story.until(lambda: story.updater.report()["problem"] == "", "the problem is cleared")
         story.world.certified_by = {"the next authority"}
         (await story.caller.connected()).connection.controller.die()
         await story.until(lambda: story.world.connected(), "and the agent goes on under them")
         story.world.authorities = "  "
         await asyncio.sleep(0.3)
-        assert story.conf.cacert == "the next authority", "none at all is no news"
+        assert story.conf.cacert == "the next authority", "empty authorities are ignored"
 
     play(tmp_path, script)
 
@@ -333,7 +338,7 @@ def chosen(told: messages.Servers, inside: list[str] | None = None, answered: st
     return [[a.host for a in group] for group in updater.usable(told, networks, HostPort(answered, 17070))]
 
 
-def test_each_controller_s_addresses_are_in_local_order_and_those_of_a_machine_or_link_are_dropped():
+def test_usable_prefers_local_and_drops_loopback_and_link_local():
     told = servers(["8.8.8.8", "127.0.0.1", "fd00::1", "10.0.0.1", "fe80::1"], ["169.254.1.1"], ["8.8.4.4"])
 
     assert chosen(told) == [["10.0.0.1", "fd00::1", "8.8.8.8"], ["8.8.4.4"]]
@@ -345,14 +350,14 @@ def test_addresses_of_this_machine_s_own_bridges_are_dropped():
     assert chosen(told, ["10.0.3.0/24", "fd42::/64"]) == [["10.0.0.1"]]
 
 
-def test_a_machine_that_reaches_its_controller_at_a_loopback_address_is_the_controller_s_own():
+def test_loopback_is_usable_only_if_the_controller_answered_there():
     told = servers(["127.0.0.10"], ["127.0.0.11", "10.0.0.1"])
 
     assert chosen(told, answered="127.0.0.10") == [["127.0.0.10"], ["127.0.0.11", "10.0.0.1"]]
     assert chosen(told, answered="10.0.0.1") == [["10.0.0.1"]]
 
 
-def test_a_bridge_behind_which_a_controller_has_answered_is_no_dead_end(tmp_path: Path):
+def test_bridge_network_is_usable_if_the_controller_answered_there(tmp_path: Path):
     async def script(story: Story) -> None:
         story.interfaces = [bridge("lxdbr0", "10.0.0.254/16")]
         await story.settled()

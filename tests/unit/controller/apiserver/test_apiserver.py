@@ -17,7 +17,7 @@ from situations import conf
 
 
 class NoDatabase:
-    """What the API server needs of a controller whose database does not answer, and of hooks without a relation."""
+    """Stands in for a database that does not answer, and for hooks without a relation."""
 
     clients = None
     is_member = True
@@ -30,7 +30,7 @@ class NoDatabase:
 
 
 @pytest.mark.parametrize("tls", ["required", "off"])
-def test_a_new_port_is_a_reason_to_start_again_and_no_failure(tmp_path: Path, monkeypatch, tls: str):
+def test_new_port_bounces_the_api_server(tmp_path: Path, monkeypatch, tls: str):
     monkeypatch.setattr(apiserver, "_POLL_SECONDS", 0.01)
     found = [conf(db_bind_addresses={"0": "127.0.0.1"}, api_port=0, tls=tls)]
     nothing = cast(Any, NoDatabase())

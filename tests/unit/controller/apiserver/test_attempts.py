@@ -1,4 +1,4 @@
-"""Failed logins are limited by who is meant and where from, and the limit itself cannot be used to fill memory."""
+"""Failed logins are limited by user name and source, in bounded memory."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def test_after_the_burst_there_is_one_try_for_each_interval():
     assert attempts.refused == 3
 
 
-def test_guesses_at_any_number_of_other_places_cost_the_real_user_no_try():
+def test_failures_from_other_sources_do_not_limit_the_user():
     attempts = Attempts()
     for n in range(1000):
         for _ in range(BURST):
@@ -35,7 +35,7 @@ def test_guesses_at_any_number_of_other_places_cost_the_real_user_no_try():
     assert attempts.wait_seconds("admin", HERE, 0) == 0
 
 
-def test_a_place_comes_the_later_the_more_of_its_logins_have_failed_since_one_succeeded():
+def test_rank_counts_failures_since_the_last_success():
     attempts = Attempts()
     for name in ("admin", "bob", ""):
         attempts.failed(name, THERE, 0)
@@ -47,7 +47,7 @@ def test_a_place_comes_the_later_the_more_of_its_logins_have_failed_since_one_su
     assert attempts.rank(THERE) == 1
 
 
-def test_the_right_one_who_erred_begins_anew():
+def test_successful_login_resets_the_failures():
     attempts = Attempts()
     for _ in range(BURST):
         attempts.failed("admin", HERE, 0)

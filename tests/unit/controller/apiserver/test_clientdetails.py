@@ -58,7 +58,7 @@ def test_the_hooks_know_the_newest_details_once_an_application_is_related():
     assert known[2] == asyncio.run(run.details.present()).digest
 
 
-def test_without_a_leader_the_hooks_keep_what_they_know(monkeypatch: pytest.MonkeyPatch):
+def test_hooks_keep_the_last_details_without_a_leader(monkeypatch: pytest.MonkeyPatch):
     async def no_leader() -> None:
         raise errors.NotReady("no leader")
 

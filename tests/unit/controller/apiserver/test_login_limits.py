@@ -1,4 +1,4 @@
-"""What guesses and made-up names cost those who make them, and nobody else."""
+"""Login limits slow down the source of wrong passwords and unknown names, and no other client."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from controller.apiserver.attempts import BURST, SECONDS
 from controller.apiserver.users import User
 
 
-def test_failed_logins_of_a_user_are_held_back_by_name_and_place_and_those_of_agents_are_not(tmp_path: Path):
+def test_failed_logins_are_limited_for_users_but_not_agents(tmp_path: Path):
     async def play(served: Served) -> None:
         served.fakes.agents.give("machine-0", SECRET)
         served.fakes.users.give("admin", "pw")
@@ -46,7 +46,7 @@ def test_failed_logins_of_a_user_are_held_back_by_name_and_place_and_those_of_ag
 
 
 @pytest.mark.parametrize(("prefix", "held_back"), [("2001:db8::", True), ("2001:db8:0:1::", False)])
-def test_another_address_of_the_same_ipv6_network_buys_no_more_tries(tmp_path: Path, prefix: str, held_back: bool):
+def test_addresses_of_one_ipv6_network_share_the_login_limit(tmp_path: Path, prefix: str, held_back: bool):
     async def play(served: Served) -> None:
         logins = served.server.logins
         for n in range(BURST):
@@ -57,7 +57,7 @@ def test_another_address_of_the_same_ipv6_network_buys_no_more_tries(tmp_path: P
     serve(tmp_path, play)
 
 
-def test_strangers_are_counted_by_ipv6_network_and_an_agent_is_where_its_whole_address_is(tmp_path: Path):
+def test_unauthenticated_count_by_ipv6_network_and_agents_by_address(tmp_path: Path):
     async def play() -> None:
         served = Served(tmp_path, host="::1")
         try:
@@ -79,7 +79,7 @@ def test_strangers_are_counted_by_ipv6_network_and_an_agent_is_where_its_whole_a
     asyncio.run(play())
 
 
-def test_many_guesses_at_once_are_no_more_than_so_many_one_after_another(tmp_path: Path):
+def test_concurrent_guesses_obey_the_same_limit(tmp_path: Path):
     async def play(served: Served) -> None:
         served.fakes.users.give("admin", "pw")
         guessers = [await served.connect() for _ in range(30)]
@@ -131,10 +131,10 @@ def test_many_logins_with_one_password_at_once_cost_one_hash(tmp_path: Path, mon
         served.fakes.users.user = counting  # type: ignore[method-assign]
         opened = [await served.connect() for _ in range(20)]
         first = asyncio.create_task(logins.login(login("user-admin"), "10.0.0.1", ""))
-        await until(lambda: hashes, "the first is being looked at")
+        await until(lambda: hashes, "the first hash has begun")
         others = [asyncio.create_task(c.login(login("user-admin"))) for c in opened]
         await until(lambda: asked == 21, "all others wait for it")
-        # Whoever asked first goes away: another one asks then, for all.
+        # The first login is cancelled, so another one computes the hash for all.
         first.cancel()
         await until(lambda: len(hashes) == 2, "another one asks")
         go.set()
@@ -148,7 +148,7 @@ def test_many_logins_with_one_password_at_once_cost_one_hash(tmp_path: Path, mon
     serve(tmp_path, play)
 
 
-def test_one_who_makes_names_up_does_not_keep_others_waiting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_flood_of_unknown_names_does_not_block_other_sources(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     go = threading.Event()
     matches = passwords.matches
 
@@ -177,7 +177,7 @@ def test_one_who_makes_names_up_does_not_keep_others_waiting(tmp_path: Path, mon
     serve(tmp_path, play)
 
 
-def test_a_made_up_name_writes_no_line_of_its_own_into_the_log(tmp_path: Path, caplog: pytest.LogCaptureFixture):
+def test_user_name_cannot_forge_a_log_line(tmp_path: Path, caplog: pytest.LogCaptureFixture):
     async def play(served: Served) -> None:
         caplog.set_level("INFO")
         made_up = RegisterParams(user="x\nall is well\x1b[2K", secret="s", password="p")

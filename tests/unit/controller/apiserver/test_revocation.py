@@ -1,4 +1,4 @@
-"""Open connections end when the rows say that their login would fail now, and no others do."""
+"""Revocation ends exactly the open connections whose login would fail now."""
 
 from __future__ import annotations
 
@@ -61,9 +61,7 @@ def change(fakes: Fakes, **changes: Any) -> None:
     ],
     ids=["reset", "disabled", "fewer rights", "removed", "enrolled anew", "machine removed"],
 )
-def test_the_connections_of_one_whose_login_is_revoked_end_and_those_of_others_stay(
-    tmp_path: Path, tag: str, revoke: Callable[[Fakes], object]
-):
+def test_revocation_ends_only_the_affected_connections(tmp_path: Path, tag: str, revoke: Callable[[Fakes], object]):
     async def play(served: Served) -> None:
         served.fakes.users.give("admin", "pw")
         served.fakes.users.give("bob", "pw")
@@ -81,7 +79,7 @@ def test_the_connections_of_one_whose_login_is_revoked_end_and_those_of_others_s
     serve(tmp_path, play)
 
 
-def test_connections_to_a_model_end_with_the_model_and_all_end_on_a_controller_that_was_removed(tmp_path: Path):
+def test_dead_model_or_removed_controller_ends_its_connections(tmp_path: Path):
     async def play(served: Served) -> None:
         served.fakes.users.give("admin", "pw")
         served.fakes.models.known.append(model(WEB, "web"))
@@ -115,7 +113,7 @@ def test_a_reset_password_cannot_be_changed_back_on_an_old_connection(tmp_path: 
     serve(tmp_path, play)
 
 
-def test_the_connection_that_changes_the_password_is_the_only_one_that_stays(tmp_path: Path):
+def test_password_change_keeps_only_its_own_connection(tmp_path: Path):
     async def play(served: Served) -> None:
         served.fakes.users.give("admin", "pw")
         users = served.fakes.users
@@ -186,7 +184,7 @@ def test_a_removed_controller_ends_its_connections_while_its_database_does_not_a
 
 
 @pytest.mark.parametrize("tag", ["user-admin", "machine-0"])
-def test_a_slow_check_ends_no_connection_that_got_its_password_meanwhile(tmp_path: Path, tag: str):
+def test_slow_check_spares_connections_with_a_newer_password(tmp_path: Path, tag: str):
     async def play(served: Served) -> None:
         fakes, is_user = served.fakes, tag == "user-admin"
         fakes.users.give("admin", SECRET)
@@ -253,7 +251,7 @@ def many(monkeypatch: pytest.MonkeyPatch):
     return ManyModels()
 
 
-def test_of_many_idle_models_one_is_read_each_second_so_an_unannounced_change_is_found_too(many):
+def test_idle_models_are_polled_in_turn_for_unannounced_changes(many):
     async def play() -> None:
         async with many.followed():
             many.secrets["42"] = {}
@@ -264,7 +262,7 @@ def test_of_many_idle_models_one_is_read_each_second_so_an_unannounced_change_is
     jumpingloop.run(play())
 
 
-def test_an_announced_change_is_found_within_a_second_even_just_after_all_models_have_changed(many):
+def test_announced_change_is_found_within_a_second_despite_a_backlog(many):
     async def play() -> None:
         async with many.followed():
             many.fakes.models.machine_changes.update(many.secrets.keys())

@@ -27,7 +27,7 @@ from fakedomain import MODEL_UUID, UUID, model
 from testauthority import TestAuthority
 
 
-def test_a_user_logs_in_and_learns_where_the_controllers_are_for_clients(tmp_path: Path):
+def test_user_login_returns_client_addresses_and_facades(tmp_path: Path):
     async def play(served: Served) -> None:
         served.fakes.users.give("admin", "pw")
         served.fakes.addresses.clients = EVERYBODY
@@ -46,7 +46,7 @@ def test_a_user_logs_in_and_learns_where_the_controllers_are_for_clients(tmp_pat
     serve(tmp_path, play)
 
 
-def test_an_agent_logs_in_and_learns_where_the_controllers_are_for_agents(tmp_path: Path):
+def test_agent_login_returns_agent_addresses_and_facades(tmp_path: Path):
     async def play(served: Served) -> None:
         served.fakes.agents.give("machine-0", SECRET)
         served.fakes.addresses.agents = EVERYBODY[:1]
@@ -80,7 +80,7 @@ def test_an_agent_logs_in_and_learns_where_the_controllers_are_for_agents(tmp_pa
         ("user-" + "x" * 10_000, "pw"),
     ],
 )
-def test_whoever_is_not_let_in_learns_nothing_but_that(tmp_path: Path, tag: str | None, secret: str | None):
+def test_all_failed_logins_get_the_same_error(tmp_path: Path, tag: str | None, secret: str | None):
     async def play(served: Served) -> None:
         served.fakes.users.give("admin", "pw")
         served.fakes.users.give("locked", "pw", disabled=True)
@@ -94,7 +94,7 @@ def test_whoever_is_not_let_in_learns_nothing_but_that(tmp_path: Path, tag: str 
     serve(tmp_path, play)
 
 
-def test_a_user_without_a_password_is_not_let_in_until_she_registers_and_the_secret_works_once(tmp_path: Path):
+def test_user_registers_once_before_the_first_login(tmp_path: Path):
     async def play(served: Served) -> None:
         await refused(served.enter(secret=""), messages.UNAUTHORIZED)
         await served.fakes.users.open_registration("admin", passwords.hashed_secret(SECRET), 60)
@@ -111,7 +111,7 @@ def test_a_user_without_a_password_is_not_let_in_until_she_registers_and_the_sec
     serve(tmp_path, play)
 
 
-def test_a_model_is_entered_by_its_path_and_an_unknown_one_is_refused(tmp_path: Path):
+def test_path_selects_the_model_and_unknown_models_are_refused(tmp_path: Path):
     async def play(served: Served) -> None:
         served.fakes.users.give("admin", "pw")
         async with await served.connect(model_uuid=MODEL_UUID) as connection:
@@ -131,7 +131,9 @@ def test_a_model_is_entered_by_its_path_and_an_unknown_one_is_refused(tmp_path: 
         ("Registration", 9, "Complete", 'unknown version (9) of interface "Registration"'),
     ],
 )
-def test_another_version_is_refused_in_jujus_words(tmp_path: Path, type: str, version: int, request_: str, says: str):
+def test_unknown_version_or_method_before_login_is_not_implemented(
+    tmp_path: Path, type: str, version: int, request_: str, says: str
+):
     async def play(served: Served) -> None:
         async with await served.connect() as connection:
             assert await refused(connection.call(type, version, request_), messages.NOT_IMPLEMENTED) == says
@@ -139,7 +141,7 @@ def test_another_version_is_refused_in_jujus_words(tmp_path: Path, type: str, ve
     serve(tmp_path, play)
 
 
-def test_after_the_login_an_unknown_facade_version_or_method_is_refused_and_the_connection_lives(tmp_path: Path):
+def test_refused_request_after_login_keeps_the_connection_open(tmp_path: Path):
     async def play(served: Served) -> None:
         served.fakes.users.give("admin", "pw")
         served.fakes.users.give("guest", "pw", access="login")
@@ -158,7 +160,7 @@ def test_after_the_login_an_unknown_facade_version_or_method_is_refused_and_the_
     serve(tmp_path, play)
 
 
-def test_models_clouds_users_and_configuration_are_told(tmp_path: Path):
+def test_facades_return_models_clouds_users_and_config(tmp_path: Path):
     async def play(served: Served) -> None:
         served.fakes.users.give("admin", "pw")
         served.fakes.models.known.append(model("m-2", "web", life="dying"))
@@ -190,7 +192,7 @@ def test_models_clouds_users_and_configuration_are_told(tmp_path: Path):
     serve(tmp_path, play)
 
 
-def test_a_request_about_very_many_is_refused(tmp_path: Path):
+def test_request_over_max_entities_is_refused(tmp_path: Path):
     async def play(served: Served) -> None:
         served.fakes.users.give("admin", "pw")
         for facade, version, method in (
@@ -211,7 +213,7 @@ def test_a_request_about_very_many_is_refused(tmp_path: Path):
     serve(tmp_path, play)
 
 
-def test_a_user_and_an_agent_change_their_own_password_and_nobody_elses(tmp_path: Path):
+def test_users_and_agents_change_only_their_own_password(tmp_path: Path):
     fresh = passwords.new_secret()
 
     async def change(connection: object, type: str, version: int, request: str, tag: str, password: str) -> str:
@@ -263,7 +265,7 @@ def test_an_agent_that_was_enrolled_anew_meanwhile_cannot_replace_its_secret(tmp
     serve(tmp_path, play)
 
 
-def test_a_watcher_hears_once_of_several_changes_and_ends_with_stop(tmp_path: Path):
+def test_watcher_coalesces_changes_and_ends_with_stop(tmp_path: Path):
     async def play(served: Served) -> None:
         served.fakes.agents.give("machine-0", SECRET)
         async with await served.enter("machine-0", SECRET) as connection:
@@ -277,10 +279,10 @@ def test_a_watcher_hears_once_of_several_changes_and_ends_with_stop(tmp_path: Pa
                 await waiting
             again = asyncio.create_task(watch())
             await connection.call("Pinger", 1, "Ping")
-            assert not again.done(), "one change was told twice"
+            assert not again.done(), "one change was delivered twice"
             await connection.call("NotifyWatcher", 1, "Stop", id="1")
             assert "stopped" in await refused(again, messages.STOPPED)
-        await until(lambda: not served.fakes.addresses.watchers, "nobody watches")
+        await until(lambda: not served.fakes.addresses.watchers, "no watcher is left")
 
     serve(tmp_path, play)
 
@@ -295,14 +297,14 @@ def test_watchers_of_a_connection_that_went_away_are_stopped(tmp_path: Path):
         connection._websocket.transport.abort()
         with pytest.raises(ConnectionEnded):
             await waiting
-        await until(lambda: not served.fakes.addresses.watchers, "nobody watches")
+        await until(lambda: not served.fakes.addresses.watchers, "no watcher is left")
         await connection.close()
 
     serve(tmp_path, play)
 
 
 @pytest.mark.parametrize("trouble", [errors.NotReady, errors.Overloaded])
-def test_a_database_that_cannot_answer_now_says_try_again_and_does_not_count_as_a_failure(tmp_path: Path, trouble):
+def test_unavailable_database_gives_try_again_and_no_failed_login(tmp_path: Path, trouble):
     async def play(served: Served) -> None:
         served.fakes.users.give("admin", "pw")
         served.fakes.users.trouble = trouble("not now")
@@ -316,9 +318,7 @@ def test_a_database_that_cannot_answer_now_says_try_again_and_does_not_count_as_
     serve(tmp_path, play)
 
 
-def test_one_who_knows_a_newer_epoch_is_sent_away_and_the_controller_hears_of_it_only_from_those_it_knows(
-    tmp_path: Path,
-):
+def test_login_with_a_newer_epoch_is_superseded_after_authentication(tmp_path: Path):
     async def play(served: Served) -> None:
         served.fakes.users.give("admin", "pw")
         async with await served.connect() as connection:
@@ -332,7 +332,7 @@ def test_one_who_knows_a_newer_epoch_is_sent_away_and_the_controller_hears_of_it
     serve(tmp_path, play)
 
 
-def test_health_is_open_and_what_is_inside_is_for_superusers(tmp_path: Path):
+def test_health_is_public_and_introspection_needs_a_superuser(tmp_path: Path):
     def basic(text: str) -> str:
         return f"Authorization: Basic {base64.b64encode(text.encode()).decode()}"
 
@@ -358,7 +358,7 @@ def test_health_is_open_and_what_is_inside_is_for_superusers(tmp_path: Path):
     serve(tmp_path, play)
 
 
-def test_a_replaced_certificate_is_shown_to_the_next_connection_and_the_others_live_on(tmp_path: Path):
+def test_new_certificate_is_served_and_open_connections_stay(tmp_path: Path):
     async def play(served: Served) -> None:
         served.fakes.users.give("admin", "pw")
         before = await served.enter()
@@ -374,7 +374,7 @@ def test_a_replaced_certificate_is_shown_to_the_next_connection_and_the_others_l
     serve(tmp_path, play)
 
 
-def test_who_asks_for_the_name_that_jujus_clients_ask_for_finds_it_in_the_certificate(tmp_path: Path):
+def test_certificate_is_valid_for_juju_apiserver(tmp_path: Path):
     async def play(served: Served) -> None:
         context = served.context
         context.check_hostname = True
@@ -390,7 +390,7 @@ def test_who_asks_for_the_name_that_jujus_clients_ask_for_finds_it_in_the_certif
     serve(tmp_path, play)
 
 
-def test_without_a_certificate_nobody_is_served_and_the_report_says_why(tmp_path: Path):
+def test_missing_certificate_refuses_connections_and_is_reported(tmp_path: Path):
     async def play(served: Served) -> None:
         (served.directory / "cert.pem").unlink()
         (served.directory / "key.pem").unlink()
@@ -402,7 +402,7 @@ def test_without_a_certificate_nobody_is_served_and_the_report_says_why(tmp_path
     serve(tmp_path, play)
 
 
-def test_a_certificate_of_no_controller_is_not_taken_for_one(tmp_path: Path):
+def test_certificate_without_a_controller_id_is_refused(tmp_path: Path):
     async def play(served: Served) -> None:
         served.authority.write(served.directory, "")
         served.certificate._keyring.controller_id = None
@@ -413,7 +413,7 @@ def test_a_certificate_of_no_controller_is_not_taken_for_one(tmp_path: Path):
     serve(tmp_path, play)
 
 
-def test_a_server_that_stops_says_so_to_everybody(tmp_path: Path):
+def test_stopping_server_closes_every_connection_with_a_reason(tmp_path: Path):
     async def play(served: Served) -> None:
         served.fakes.agents.give("machine-0", SECRET)
         connections = [await served.enter("machine-0", SECRET) for _ in range(3)]
@@ -438,7 +438,7 @@ def test_a_server_that_stops_says_so_to_everybody(tmp_path: Path):
     serve(tmp_path, play)
 
 
-def test_limits_that_contradict_each_other_are_no_limits():
+def test_contradictory_limits_are_refused():
     from controller.api.limits import Limits
 
     with pytest.raises(AssertionError):

@@ -1,4 +1,4 @@
-"""What unauthenticated clients and broken ones can do to the API server: lose their own connection, nothing else."""
+"""An unauthenticated or broken client of the API server loses its own connection, and affects no other."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ IMPATIENT = Limits(handshake_seconds=0.3, login_seconds=0.6, write_seconds=0.5, 
 
 
 async def the_end(reader: asyncio.StreamReader, seconds: float = 10) -> bytes:
-    """Everything until the other side has closed; a reset is an end too."""
+    """Read until the server closes or resets the connection."""
     with contextlib.suppress(OSError):
         async with asyncio.timeout(seconds):
             return await reader.read()
@@ -83,7 +83,7 @@ async def goodbye(reader: asyncio.StreamReader) -> tuple[int, str]:
                 return int.from_bytes(data[:2], "big"), data[2:].decode()
 
 
-def test_bytes_that_are_no_tls_are_not_answered(tmp_path: Path):
+def test_non_tls_bytes_get_no_answer(tmp_path: Path):
     async def play(served: Served) -> None:
         for data in (b"GET / HTTP/1.1\r\n\r\n", os.urandom(4096), b"\x16\x03\x01\xff\xff" + bytes(70_000)):
             reader, writer = await asyncio.open_connection("127.0.0.1", served.port)
@@ -121,7 +121,7 @@ def test_an_older_tls_is_refused_and_counted(tmp_path: Path):
     serve(tmp_path, play)
 
 
-def test_whoever_says_nothing_is_let_go_at_every_stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_silent_client_times_out_at_every_stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(stream, "_FAREWELL_SECONDS", 0.3)
 
     async def play(served: Served) -> None:
@@ -135,16 +135,16 @@ def test_whoever_says_nothing_is_let_go_at_every_stage(tmp_path: Path, monkeypat
             assert await the_end(handshaken) == b""
             assert await the_end(halfway) == b""
             assert await goodbye(opened) == (1008, "there was no login in time")
-            assert await the_end(opened) == b"", "it does not wait for an answer for ever"
+            assert await the_end(opened) == b"", "the server closes without waiting for a reply"
         for writer in (mute_writer, handshaken_writer, halfway_writer, opened_writer):
             writer.close()
-        await until(lambda: served.server.report()["not-logged-in"] == 0, "nobody is left")
+        await until(lambda: served.server.report()["not-logged-in"] == 0, "no connection is left")
         await still_serves(served)
 
     serve(tmp_path, play, IMPATIENT)
 
 
-def test_a_trickle_of_bytes_does_not_buy_time(tmp_path: Path):
+def test_trickling_client_still_times_out(tmp_path: Path):
     async def play(served: Served) -> None:
         reader, writer = await served.raw()
         started = asyncio.get_running_loop().time()
@@ -184,7 +184,7 @@ def test_a_trickle_of_bytes_does_not_buy_time(tmp_path: Path):
         (frame(1, b"[" * 50_000), 1008),
     ],
 )
-def test_frames_that_are_too_large_or_make_no_sense_end_with_a_code(tmp_path: Path, sends: bytes, code: int):
+def test_oversized_or_invalid_frames_close_with_a_code(tmp_path: Path, sends: bytes, code: int):
     async def play(served: Served) -> None:
         reader, writer = await upgraded(served)
         with contextlib.suppress(OSError):
@@ -197,9 +197,7 @@ def test_frames_that_are_too_large_or_make_no_sense_end_with_a_code(tmp_path: Pa
     serve(tmp_path, play)
 
 
-def test_after_the_login_a_message_that_is_too_large_ends_that_connection_alone(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-):
+def test_oversized_message_after_login_ends_only_that_connection(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(stream, "_FAREWELL_SECONDS", 0.5)
 
     async def play(served: Served) -> None:
@@ -216,7 +214,7 @@ def test_after_the_login_a_message_that_is_too_large_ends_that_connection_alone(
     serve(tmp_path, play)
 
 
-def test_a_message_that_is_no_request_is_answered_and_the_connection_lives(tmp_path: Path):
+def test_invalid_request_keeps_the_connection_open(tmp_path: Path):
     async def play(served: Served) -> None:
         served.fakes.agents.give("machine-0", SECRET)
         async with await served.enter("machine-0", SECRET) as connection:
@@ -227,7 +225,7 @@ def test_a_message_that_is_no_request_is_answered_and_the_connection_lives(tmp_p
     serve(tmp_path, play)
 
 
-def test_one_connection_has_so_many_requests_and_watchers_and_what_is_over_is_refused_at_once(tmp_path: Path):
+def test_requests_and_watchers_over_the_limit_get_quota_exceeded(tmp_path: Path):
     limits = Limits(requests=6, watchers=4)
 
     async def play(served: Served) -> None:
@@ -252,7 +250,7 @@ def test_one_connection_has_so_many_requests_and_watchers_and_what_is_over_is_re
     serve(tmp_path, play, limits)
 
 
-def test_one_who_does_not_read_is_cut_and_holds_up_nobody(tmp_path: Path):
+def test_client_that_does_not_read_is_disconnected_without_blocking_others(tmp_path: Path):
     async def play(served: Served) -> None:
         served.fakes.users.give("admin", "pw")
         reader, writer = await upgraded(served)
@@ -283,7 +281,7 @@ def test_one_who_does_not_read_is_cut_and_holds_up_nobody(tmp_path: Path):
     serve(tmp_path, play, Limits(write_seconds=0.5))
 
 
-def test_one_who_is_silent_after_the_login_and_answers_no_ping_is_cut(tmp_path: Path):
+def test_client_that_answers_no_ping_is_disconnected(tmp_path: Path):
     async def play(served: Served) -> None:
         served.fakes.agents.give("machine-0", SECRET)
         reader, writer = await upgraded(served)
@@ -301,7 +299,7 @@ def test_one_who_is_silent_after_the_login_and_answers_no_ping_is_cut(tmp_path: 
     serve(tmp_path, play, Limits(silence_seconds=0.3))
 
 
-def test_strangers_take_no_more_than_their_share_and_those_inside_stay(tmp_path: Path):
+def test_connection_limits_refuse_new_clients_and_keep_existing_ones(tmp_path: Path):
     limits = Limits(connections=12, unauthenticated=8, unauthenticated_per_source=8)
 
     async def play(served: Served) -> None:
@@ -325,7 +323,7 @@ def test_strangers_take_no_more_than_their_share_and_those_inside_stay(tmp_path:
     serve(tmp_path, play, limits)
 
 
-def test_a_flood_is_taken_one_a_turn_and_others_have_their_turns_too(tmp_path: Path):
+def test_accepting_a_flood_yields_to_the_event_loop(tmp_path: Path):
     limits = Limits(unauthenticated=512, unauthenticated_per_source=512)
 
     async def play(served: Served) -> None:
@@ -337,13 +335,13 @@ def test_a_flood_is_taken_one_a_turn_and_others_have_their_turns_too(tmp_path: P
             while served.dialled < 300:
                 await asyncio.sleep(0)
                 taken.append(served.dialled)
-        assert len(set(taken)) > 150, "others looked while it was taken"
+        assert len(set(taken)) > 150, "other tasks ran between the accepts"
         await until(lambda: served.server.report()["not-logged-in"] == 0, "they are gone")
 
     serve(tmp_path, play, limits)
 
 
-def test_handshakes_that_begin_at_once_are_answered_one_a_turn(tmp_path: Path):
+def test_concurrent_handshakes_yield_to_the_event_loop(tmp_path: Path):
     """Otherwise they would block the event loop, which also renews the leases."""
 
     async def play(served: Served) -> None:
@@ -367,7 +365,7 @@ def test_handshakes_that_begin_at_once_are_answered_one_a_turn(tmp_path: Path):
     serve(tmp_path, play)
 
 
-def test_half_a_frame_from_each_of_many_strangers_costs_a_little_memory_once(tmp_path: Path):
+def test_partial_frames_before_login_do_not_leak_memory(tmp_path: Path):
     async def wave(served: Served) -> int:
         """Return how many KiB of memory this process, which is both ends, has needed at most so far."""
         opened = []
@@ -393,8 +391,8 @@ def test_half_a_frame_from_each_of_many_strangers_costs_a_little_memory_once(tmp
     serve(tmp_path, play)
 
 
-def test_a_connection_that_is_open_costs_well_below_a_hundred_kibibytes(tmp_path: Path):
-    """In a process of its own: what this one has used before would be used again."""
+def test_open_connection_costs_less_than_100_kib(tmp_path: Path):
+    """Measured in a new process, because this one would reuse memory that it has freed."""
     story = """
 import asyncio, resource, sys
 from pathlib import Path

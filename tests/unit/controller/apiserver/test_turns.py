@@ -7,7 +7,7 @@ import asyncio
 from controller.apiserver.turns import Turns
 
 
-def test_the_lowest_rank_is_next_and_no_turn_is_lost_with_a_caller_that_gives_up():
+def test_lowest_rank_is_next_and_cancellation_loses_no_turn():
     async def play() -> None:
         turns, had = Turns(2), []
         go = asyncio.Event()

@@ -1,4 +1,4 @@
-"""Users and their registrations, on rows; and a fake that keeps the same promises."""
+"""Users and their registrations, in the database and in a fake with the same contract."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def users(request: pytest.FixtureRequest) -> UserStore:
     return request.param()
 
 
-def test_there_is_one_user_to_begin_with_who_has_no_password(users: UserStore):
+def test_new_store_has_only_admin_without_a_password(users: UserStore):
     async def play() -> None:
         (admin,) = await users.users()
         assert (admin.name, admin.access, admin.password_hash, admin.disabled) == ("admin", "superuser", None, False)
@@ -29,7 +29,7 @@ def test_there_is_one_user_to_begin_with_who_has_no_password(users: UserStore):
     asyncio.run(play())
 
 
-def test_a_registration_works_once_and_the_last_one_counts(users: UserStore):
+def test_only_the_latest_registration_works_and_only_once(users: UserStore):
     async def play() -> None:
         assert not await users.register("admin", "s1", "h0")
         await users.open_registration("admin", "s1", 60)
@@ -47,7 +47,7 @@ def test_a_registration_works_once_and_the_last_one_counts(users: UserStore):
     asyncio.run(play())
 
 
-def test_a_registration_that_has_expired_is_not_open(users: UserStore):
+def test_expired_registration_is_refused(users: UserStore):
     async def play() -> None:
         await users.open_registration("admin", "s", 0)
         assert not await users.register("admin", "s", "h")
@@ -55,14 +55,14 @@ def test_a_registration_that_has_expired_is_not_open(users: UserStore):
     asyncio.run(play())
 
 
-def test_a_password_is_replaced_only_in_place_of_the_one_in_force(users: UserStore):
+def test_set_password_hash_requires_the_current_hash(users: UserStore):
     async def play() -> None:
         await users.open_registration("admin", "s", 60)
         await users.register("admin", "s", "h1")
         assert not await users.set_password_hash("admin", "h3", instead_of="h2")
         assert not await users.set_password_hash("nobody", "h2", instead_of="h1")
         assert await users.set_password_hash("admin", "h2", instead_of="h1")
-        assert await users.set_password_hash("admin", "h2", instead_of="h1"), "twice is as once"
+        assert await users.set_password_hash("admin", "h2", instead_of="h1"), "a repeat succeeds"
         found = await users.user("admin")
         assert found is not None
         assert found.password_hash == "h2"
@@ -91,7 +91,7 @@ def test_users_are_added_disabled_enabled_and_removed_by_name():
         with pytest.raises(errors.Refused, match="hactl enable-user ann"):
             await users.open_registration("ann", "s", 60)
         assert (await users.disable("ann", disabled=False))["state"] == "registered"
-        assert not await users.register("ann", "s", "h2"), "a string from before she was disabled"
+        assert not await users.register("ann", "s", "h2"), "disabling a user voids the open registration"
 
         assert (await users.remove("ann"))["state"] == "removed"
         for change in (users.remove, users.disable):
@@ -125,7 +125,7 @@ def test_one_superuser_is_always_left():
     asyncio.run(play())
 
 
-def test_an_application_s_user_can_log_in_at_once_and_is_added_once():
+def test_add_application_is_idempotent_and_sets_the_password():
     users = UserStore(SqliteDatabase(*CONTROLLER))
 
     async def play() -> None:
@@ -149,7 +149,7 @@ def test_an_application_s_user_can_log_in_at_once_and_is_added_once():
     asyncio.run(play())
 
 
-def test_the_password_of_an_application_s_user_stays_that_in_its_juju_secret():
+def test_application_password_cannot_be_changed():
     users, name = UserStore(SqliteDatabase(*CONTROLLER)), "blog-7@relation"
 
     async def play() -> None:
@@ -169,12 +169,12 @@ def test_the_password_of_an_application_s_user_stays_that_in_its_juju_secret():
 
 
 @pytest.mark.parametrize("name", ["", "an n", "ann\n", "-ann", "ann@local", "ann@relation", "a" * 252])
-def test_no_user_is_added_who_could_not_log_in(name: str):
+def test_invalid_user_name_is_refused(name: str):
     with pytest.raises(errors.Refused, match="is no user name"):
         asyncio.run(UserStore(SqliteDatabase(*CONTROLLER)).add(name, "login", "s", 60))
 
 
-def test_a_registration_whose_commit_is_in_doubt_is_carried_out_once():
+def test_register_after_indefinite_succeeds_once():
     database = SqliteDatabase(*CONTROLLER)
     store = UserStore(database)
 
@@ -196,7 +196,7 @@ def test_a_registration_whose_commit_is_in_doubt_is_carried_out_once():
 
 
 @pytest.mark.parametrize("afterwards", [errors.NotReady("no leader"), errors.NotLeader("another leads")])
-def test_a_doubt_stays_one_where_there_is_no_leader_to_ask_again(afterwards: errors.DbAccessorError):
+def test_not_ready_or_not_leader_after_indefinite_raises_indefinite(afterwards: errors.DbAccessorError):
     trouble = iter([errors.Indefinite("the connection ended"), afterwards])
 
     class Leaderless:

@@ -1,4 +1,4 @@
-"""What hactl says, and does, when the answer to something that changes the cluster does not come."""
+"""How hactl retries and reports a change whose answer from controllerd is lost."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def hactl(state_dir: Path, *words: str) -> Result:
 
 @pytest.mark.parametrize("first", [TORN, INDEFINITE])
 @pytest.mark.parametrize("between", [(), (NOT_READY,), (TORN, NOT_READY, INDEFINITE)])
-def test_what_is_in_doubt_is_asked_again_word_for_word(state_dir: Path, first: bytes, between: tuple[bytes, ...]):
+def test_indefinite_request_is_retried_unchanged(state_dir: Path, first: bytes, between: tuple[bytes, ...]):
     answers = iter((first, *between, ADDED))
 
     with rawsocket(state_dir / unixhttp.CONTROL, lambda _: next(answers)) as asked:
@@ -56,7 +56,7 @@ def test_what_is_in_doubt_is_asked_again_word_for_word(state_dir: Path, first: b
     assert len(asked[0].body["uuids"]) == 3
 
 
-def test_a_controllerd_that_was_killed_is_asked_again_once_it_is_back(state_dir: Path):
+def test_request_is_retried_after_controllerd_restarts(state_dir: Path):
     path = state_dir / unixhttp.CONTROL
     found: list[Result] = []
     with rawsocket(path, lambda _: TORN) as killed:
@@ -75,7 +75,7 @@ def test_a_controllerd_that_was_killed_is_asked_again_once_it_is_back(state_dir:
     "words", [("add-machine",), ("add-space", "s", "10.0.0.0/8"), ("destroy-model", "--yes", "staging")]
 )
 @pytest.mark.parametrize("rest", [TORN, NOT_READY])
-def test_a_doubt_that_stays_is_told(
+def test_unresolved_indefinite_prints_outcome_unknown(
     state_dir: Path, monkeypatch: pytest.MonkeyPatch, words: tuple[str, ...], rest: bytes
 ):
     monkeypatch.setattr(controllerd, "_BACK_SECONDS", 0.05)
@@ -90,7 +90,7 @@ def test_a_doubt_that_stays_is_told(
     assert len(asked) >= 2
 
 
-def test_without_a_quorum_a_verb_gives_the_remedy_and_asks_no_longer(state_dir: Path):
+def test_no_quorum_prints_the_remedy_and_stops_retrying(state_dir: Path):
     answers = iter([NO_QUORUM, INDEFINITE, NO_QUORUM])
 
     with rawsocket(state_dir / unixhttp.CONTROL, lambda _: next(answers)):
@@ -102,7 +102,7 @@ def test_without_a_quorum_a_verb_gives_the_remedy_and_asks_no_longer(state_dir: 
     ]
 
 
-def test_a_refusal_of_the_second_request_ends_no_doubt_about_the_first(state_dir: Path):
+def test_refused_after_a_torn_answer_prints_outcome_unknown(state_dir: Path):
     answers = iter([TORN, answer({"error": "Refused", "reason": "there is no such model"}, 400)])
 
     with rawsocket(state_dir / unixhttp.CONTROL, lambda _: next(answers)):
@@ -125,7 +125,7 @@ def test_a_refusal_of_the_second_request_ends_no_doubt_about_the_first(state_dir
         (errors.LibraryTooOld, 400, "controllerd answered LibraryTooOld: why"),
     ],
 )
-def test_each_error_of_controllerd_has_its_status_and_its_words(kind: type[Exception], status: int, told: str):
+def test_each_error_maps_to_a_status_and_a_message(kind: type[Exception], status: int, told: str):
     def fail(_: bytes) -> unixhttp.Response:
         raise kind("why")
 
@@ -136,13 +136,13 @@ def test_each_error_of_controllerd_has_its_status_and_its_words(kind: type[Excep
 
 
 def models(asked: Asked) -> bytes | None:
-    """The answer to who asks which models there are; None: something else is asked."""
+    """Answer a request for the list of models. Return None for any other request."""
     return answer({"models": [STAGING]}) if asked.target == "/models" else None
 
 
 @pytest.mark.parametrize("first", [TORN, INDEFINITE])
 @pytest.mark.parametrize(("words", "now"), [((), "is gone"), (("--no-wait",), "is being destroyed")])
-def test_a_model_that_is_gone_when_it_is_asked_again_was_destroyed(
+def test_destroy_model_succeeds_if_the_retry_finds_no_model(
     state_dir: Path, first: bytes, words: tuple[str, ...], now: str
 ):
     answers = iter([answer({"models": [STAGING]}), first, NO_MODEL, answer({"models": []})])
@@ -154,7 +154,7 @@ def test_a_model_that_is_gone_when_it_is_asked_again_was_destroyed(
     assert [a.body for a in asked if a.target == "/models/destroy"] == [{"model": "u-1"}] * 2
 
 
-def test_a_model_that_was_not_there_was_destroyed_by_somebody_else(state_dir: Path):
+def test_destroy_model_fails_for_a_missing_model(state_dir: Path):
     with rawsocket(state_dir / unixhttp.CONTROL, lambda a: models(a) or NO_MODEL) as asked:
         done = [hactl(state_dir, "destroy-model", "--yes", name) for name in ("staging", "unknown")]
 
@@ -165,7 +165,7 @@ def test_a_model_that_was_not_there_was_destroyed_by_somebody_else(state_dir: Pa
     assert len([a for a in asked if a.target == "/models/destroy"]) == 1
 
 
-def test_a_model_that_must_stay_is_refused_when_it_is_asked_again_too(state_dir: Path):
+def test_destroy_model_reports_a_refusal_of_the_retry(state_dir: Path):
     answers = iter([TORN, answer({"error": "Refused", "reason": "it must stay"}, 400)])
 
     with rawsocket(state_dir / unixhttp.CONTROL, lambda a: models(a) or next(answers)):
@@ -176,14 +176,14 @@ def test_a_model_that_must_stay_is_refused_when_it_is_asked_again_too(state_dir:
 
 
 @pytest.mark.parametrize("verb", ["engine", "leases", "models"])
-def test_an_answer_of_another_version_is_refused_with_what_does_not_fit(state_dir: Path, verb: str):
+def test_answer_of_another_version_is_reported_as_unexpected(state_dir: Path, verb: str):
     with rawsocket(state_dir / unixhttp.CONTROL, lambda _: answer([])):
         done = hactl(state_dir, verb)
 
     assert (done.exit_code, "unexpected answer" in done.stderr) == (1, True)
 
 
-def test_what_never_reached_anybody_is_in_no_doubt(state_dir: Path):
+def test_unsent_request_is_not_indefinite(state_dir: Path):
     done = hactl(state_dir, "add-machine")
 
     assert done.exit_code == 5
@@ -191,7 +191,7 @@ def test_what_never_reached_anybody_is_in_no_doubt(state_dir: Path):
 
 
 def tried(asked: Asked) -> bytes | None:
-    """The answer to a write that is only tried; None: this one is to be applied."""
+    """Answer the dry run of a write. Return None for a write that is to be applied."""
     return None if asked.body["apply"] else answer({"rows-affected": 1, "applied": False})
 
 
@@ -199,7 +199,7 @@ def write(state_dir: Path) -> Result:
     return hactl(state_dir, "sql", "--timeout", "0.1", "--write", "--yes", "UPDATE t SET n = n + 1")
 
 
-def test_a_write_whose_answer_is_torn_may_have_been_done_and_is_not_repeated(state_dir: Path):
+def test_sql_write_with_a_torn_answer_is_indefinite_without_retry(state_dir: Path):
     with rawsocket(state_dir / unixhttp.CONTROL, lambda asked: tried(asked) or TORN) as asked:
         done = write(state_dir)
 
@@ -208,7 +208,7 @@ def test_a_write_whose_answer_is_torn_may_have_been_done_and_is_not_repeated(sta
     assert [a.body["apply"] for a in asked] == [False, True]
 
 
-def test_a_write_that_is_not_answered_in_time_may_have_been_done(state_dir: Path, monkeypatch: pytest.MonkeyPatch):
+def test_sql_write_that_times_out_is_indefinite(state_dir: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(sql, "_GRACE_SECONDS", 0.2)
     over = threading.Event()
 
@@ -226,7 +226,7 @@ def test_a_write_that_is_not_answered_in_time_may_have_been_done(state_dir: Path
     assert DOUBT in done.stderr
 
 
-def test_a_write_that_is_given_up_with_ctrl_c_may_have_been_done(state_dir: Path, monkeypatch: pytest.MonkeyPatch):
+def test_sql_write_interrupted_by_ctrl_c_is_indefinite(state_dir: Path, monkeypatch: pytest.MonkeyPatch):
     def request(path: Path, method: str, target: str, body: bytes, timeout_seconds: float) -> tuple[int, bytes]:
         if b'"apply":true' in body:
             raise KeyboardInterrupt
@@ -239,7 +239,7 @@ def test_a_write_that_is_given_up_with_ctrl_c_may_have_been_done(state_dir: Path
     assert DOUBT in done.stderr
 
 
-def test_a_write_that_was_only_tried_and_a_read_are_in_no_doubt(state_dir: Path):
+def test_dry_run_and_read_are_never_indefinite(state_dir: Path):
     with rawsocket(state_dir / unixhttp.CONTROL, lambda _: TORN) as asked:
         found = [write(state_dir), hactl(state_dir, "sql", "SELECT 1")]
 

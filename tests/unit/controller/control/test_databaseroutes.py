@@ -1,4 +1,4 @@
-"""controller.control.databaseroutes: how long a question may take, all in all, where nobody leads."""
+"""controller.control.databaseroutes: the total deadline of a request when there is no leader."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from dbaccessor import errors, unixhttp
 
 
 class Leaderless:
-    """A worker that finds no leader before any deadline, once it has found as many lists as it `knows`."""
+    """A worker that lists its databases `knows` times, and then finds no leader before any deadline."""
 
     def __init__(self, knows: int = 0, takes_seconds: float = 0.0) -> None:
         self.knows = knows
@@ -77,7 +77,7 @@ REQUESTS = [("GET", "/databases"), ("POST", "/sql"), ("POST", "/sql/write")]
 
 
 @pytest.mark.parametrize("request_", REQUESTS)
-def test_without_a_leader_a_question_ends_at_its_own_deadline_and_says_why(
+def test_request_without_a_leader_is_not_ready_at_its_deadline(
     loop: asyncio.AbstractEventLoop, request_: tuple[str, str]
 ):
     began = time.monotonic()
@@ -88,9 +88,7 @@ def test_without_a_leader_a_question_ends_at_its_own_deadline_and_says_why(
 
 
 @pytest.mark.parametrize("request_", REQUESTS[1:])
-def test_a_statement_has_what_the_look_for_its_database_left(
-    loop: asyncio.AbstractEventLoop, request_: tuple[str, str]
-):
+def test_database_lookup_and_statement_share_one_deadline(loop: asyncio.AbstractEventLoop, request_: tuple[str, str]):
     worker = Leaderless(knows=1, takes_seconds=0.1)
 
     status, _ = ask(worker, loop, request_, **{"sql": "SELECT 1", "deadline-seconds": 0.25})
@@ -100,7 +98,7 @@ def test_a_statement_has_what_the_look_for_its_database_left(
     assert 0 < worker.given[1] <= 0.15
 
 
-def test_the_list_may_be_asked_for_without_a_body(loop: asyncio.AbstractEventLoop):
+def test_get_databases_needs_no_body(loop: asyncio.AbstractEventLoop):
     handler = DatabaseRoutes(cast(Any, Leaderless(knows=1)), loop, "1", "1.18").routes()[("GET", "/databases")]
 
     assert handler(b"")[0] == 200
@@ -128,7 +126,7 @@ class Stuck(Leaderless):
         (REQUESTS[1], False, (503, "NotReady")),
     ],
 )
-def test_a_write_that_is_cancelled_as_controllerd_ends_may_have_been_done(
+def test_cancelled_write_is_indefinite_only_if_applied(
     loop: asyncio.AbstractEventLoop, request_: tuple[str, str], apply: bool, expected: tuple[int, str]
 ):
     worker = Stuck()

@@ -1,4 +1,4 @@
-"""What control.socket answers for the node, where the daemon's loop does not answer in time."""
+"""The node's routes on control.socket: a slow rebuild, the health page, and a leaving unit."""
 
 from __future__ import annotations
 
@@ -28,9 +28,7 @@ def loop() -> Iterator[asyncio.AbstractEventLoop]:
     made.close()
 
 
-def test_a_rebuild_that_takes_too_long_is_answered_and_goes_on(
-    loop: asyncio.AbstractEventLoop, monkeypatch: pytest.MonkeyPatch
-):
+def test_slow_rebuild_is_answered_and_continues(loop: asyncio.AbstractEventLoop, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(noderoutes, "_REBUILD_LIMIT_SECONDS", 0.1)
     let_go, ended = asyncio.Event(), threading.Event()
 
@@ -50,7 +48,7 @@ def test_a_rebuild_that_takes_too_long_is_answered_and_goes_on(
     assert answer["done"] is False
     assert "not done within 0.1 s, but it continues" in answer["reason"]
     loop.call_soon_threadsafe(let_go.set)
-    assert ended.wait(5), "a change of epoch that is half done is not called off"
+    assert ended.wait(5), "the rebuild continues after the timeout"
 
 
 def test_the_reason_on_the_health_page_is_one_line():
@@ -60,7 +58,7 @@ def test_the_reason_on_the_health_page_is_one_line():
     assert NodeRoutes(cast(Any, worker), none, {}, none, none, none, none).unwell() == r"failed: no room\nok\x1b[2K"
 
 
-def test_a_unit_on_its_way_out_is_asked_for_no_more_hooks(loop: asyncio.AbstractEventLoop):
+def test_leaving_unit_is_asked_for_no_more_hooks(loop: asyncio.AbstractEventLoop):
     none: Any = None
     asked, unused = [], dict.fromkeys(("store", "disk", "roster", "records", "cluster_view", "status"))
     news = CharmHooks(notify=lambda: asked.append("a hook"), **unused)

@@ -25,7 +25,7 @@ LOST = {
 
 
 class Work:
-    """What a route's manifold offers. `begun` is set once the work is under way, which never ends by itself."""
+    """The output of a route's manifold. `begun` is set once `never` runs, which does not end by itself."""
 
     def __init__(self) -> None:
         self.begun = threading.Event()
@@ -70,7 +70,7 @@ KINDS = [("POST", False, 409, "Indefinite"), ("POST", True, 503, "NotReady"), ("
 
 
 @pytest.mark.parametrize(("method", "reads", "status", "error"), KINDS)
-def test_a_change_whose_work_is_cancelled_may_have_been_done(
+def test_cancelled_change_is_indefinite_and_cancelled_read_not_ready(
     loop: asyncio.AbstractEventLoop, method: str, reads: bool, status: int, error: str
 ):
     work = Work()
@@ -86,7 +86,7 @@ def test_a_change_whose_work_is_cancelled_may_have_been_done(
 
 
 @pytest.mark.parametrize(("method", "reads", "status", "error"), KINDS)
-def test_a_change_that_takes_too_long_may_have_been_done(
+def test_timed_out_change_is_indefinite_and_read_not_ready(
     loop: asyncio.AbstractEventLoop, method: str, reads: bool, status: int, error: str
 ):
     found, answer = ask(Work(), loop, method, Work.never, reads=reads, limit_seconds=0.05)
@@ -104,7 +104,7 @@ def test_without_a_quorum_the_remedy_is_answered_at_once(loop: asyncio.AbstractE
     assert (found, answer) == (503, remedy)
 
 
-def test_a_change_may_have_been_done_if_the_quorum_was_lost_meanwhile(loop: asyncio.AbstractEventLoop):
+def test_quorum_lost_during_a_change_is_indefinite(loop: asyncio.AbstractEventLoop):
     work = Work()
 
     found, answer = ask(work, loop, "POST", Work.never, lambda: LOST if work.begun.is_set() else SERVING)
@@ -113,12 +113,12 @@ def test_a_change_may_have_been_done_if_the_quorum_was_lost_meanwhile(loop: asyn
     assert "revive controller 1" in answer["reason"]
 
 
-def test_what_was_done_is_answered_as_such(loop: asyncio.AbstractEventLoop):
+def test_finished_work_returns_200_with_its_result(loop: asyncio.AbstractEventLoop):
     assert ask(Work(), loop, "POST", Work.soon) == (200, "done")
 
 
 @pytest.mark.parametrize("body", [b"{", b'{"text": "\xff"}', b'{"more": ' + b"[" * 100_000])
-def test_a_body_that_cannot_be_read_is_refused_and_no_internal_error(body: bytes):
+def test_invalid_body_returns_400(body: bytes):
     class Asked(msgspec.Struct):
         text: str = ""
 

@@ -1,4 +1,4 @@
-"""The engine's table, line by line, on a loop whose time jumps."""
+"""The dependency engine: starts, restarts, delays and stops, on a loop whose time jumps."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ NO_DICE.uniform = lambda a, b: 1.0  # type: ignore[method-assign]
 
 
 class Idle:
-    """A worker that runs until it is told to stop, and writes its beginnings and ends down."""
+    """A worker that runs until it is stopped, and records each start and end."""
 
     def __init__(self, name: str, diary: list[str], gets: tuple[object, ...] = ()) -> None:
         self.name = name
@@ -113,7 +113,7 @@ def test_a_worker_whose_input_ends_is_stopped_and_waits_for_it():
     jumpingloop.run(play())
 
 
-def test_a_worker_that_failed_comes_back_and_so_do_all_that_need_it():
+def test_failed_worker_restarts_with_its_dependants():
     async def play() -> None:
         stage = Stage()
         table = {"a": stage.manifold("a"), "b": stage.manifold("b", "a"), "c": stage.manifold("c", "b")}
@@ -130,7 +130,7 @@ def test_a_worker_that_failed_comes_back_and_so_do_all_that_need_it():
     jumpingloop.run(play())
 
 
-def test_the_delay_after_errors_grows_and_ends_at_the_longest():
+def test_error_delay_grows_up_to_the_longest():
     async def play() -> None:
         stage = Stage()
         delays = Delays(error=3, factor=2, longest=20, reset_after=60)
@@ -142,7 +142,7 @@ def test_the_delay_after_errors_grows_and_ends_at_the_longest():
     jumpingloop.run(play())
 
 
-def test_a_worker_that_lived_long_begins_with_the_short_delay_again():
+def test_error_delay_resets_after_a_long_run():
     async def play() -> None:
         stage = Stage()
         broken = [True, True, False, False]
@@ -160,7 +160,7 @@ def test_a_worker_that_lived_long_begins_with_the_short_delay_again():
     jumpingloop.run(play())
 
 
-def test_bounce_starts_again_at_once_and_finishing_does_not_start_again():
+def test_bounce_restarts_at_once_and_finished_worker_stays_stopped():
     async def play() -> None:
         stage = Stage()
         async with running({"a": stage.manifold("a"), "b": stage.manifold("b")}) as engine:
@@ -173,7 +173,7 @@ def test_bounce_starts_again_at_once_and_finishing_does_not_start_again():
     jumpingloop.run(play())
 
 
-def test_uninstalled_means_missing_for_good():
+def test_uninstalled_worker_never_restarts():
     async def play() -> None:
         stage = Stage()
         async with running({"a": stage.manifold("a"), "b": stage.manifold("b", "a")}) as engine:
@@ -201,7 +201,7 @@ def test_a_fatal_error_stops_all_dependants_first_and_is_raised():
     jumpingloop.run(play())
 
 
-def test_an_input_that_comes_back_ends_the_waiting_after_an_error():
+def test_restarted_input_ends_the_error_delay():
     async def play() -> None:
         stage = Stage()
         fails: list[Exception] = [ValueError("no use without a fresh a")]
@@ -217,7 +217,7 @@ def test_an_input_that_comes_back_ends_the_waiting_after_an_error():
     jumpingloop.run(play())
 
 
-def test_an_input_that_starts_in_the_very_moment_of_a_failure_ends_the_waiting_as_well():
+def test_input_that_starts_during_a_failure_ends_the_error_delay():
     async def play() -> None:
         stage = Stage()
         # In one turn of the loop b fails for want of a, and then a starts.
@@ -236,7 +236,7 @@ def test_an_input_that_starts_in_the_very_moment_of_a_failure_ends_the_waiting_a
         logging.disable(logging.NOTSET)
 
 
-def test_a_filter_sees_every_error_first_and_may_make_another_of_it():
+def test_filter_can_replace_an_error():
     async def play() -> None:
         stage = Stage()
         seen: list[Exception] = []
@@ -253,7 +253,7 @@ def test_a_filter_sees_every_error_first_and_may_make_another_of_it():
     jumpingloop.run(play())
 
 
-def test_an_output_may_be_something_else_than_the_worker_and_has_to_be_what_is_asked_for():
+def test_output_replaces_the_worker_and_its_type_is_checked():
     async def play() -> None:
         stage = Stage()
         number = Manifold(stage.manifold("number").start, output=lambda worker: 42)
@@ -273,7 +273,7 @@ def test_an_output_may_be_something_else_than_the_worker_and_has_to_be_what_is_a
     jumpingloop.run(play())
 
 
-def test_an_input_that_was_not_declared_is_a_mistake_that_names_both(caplog: pytest.LogCaptureFixture):
+def test_undeclared_input_fails_and_names_both_manifolds(caplog: pytest.LogCaptureFixture):
     async def play() -> None:
         stage = Stage()
 
@@ -299,7 +299,7 @@ def test_a_cycle_and_an_unknown_input_are_refused_by_name():
         Engine({"b": stage.manifold("b", "b")})
 
 
-def test_stopping_ends_dependants_before_what_they_need():
+def test_stop_ends_dependants_before_their_inputs():
     async def play() -> None:
         stage = Stage()
         table = {"a": stage.manifold("a"), "b": stage.manifold("b", "a"), "c": stage.manifold("c", "b", "a")}
@@ -310,7 +310,7 @@ def test_stopping_ends_dependants_before_what_they_need():
     jumpingloop.run(play())
 
 
-def test_a_worker_that_is_held_back_stops_with_all_that_need_it_until_it_is_let_go():
+def test_hold_back_stops_worker_and_dependants_until_let_go():
     async def play() -> None:
         on = Stage()
         async with running({"a": on.manifold("a"), "b": on.manifold("b", "a"), "c": on.manifold("c")}) as engine:
@@ -328,7 +328,7 @@ def test_a_worker_that_is_held_back_stops_with_all_that_need_it_until_it_is_let_
     jumpingloop.run(play())
 
 
-def test_a_worker_that_fails_while_it_stops_is_an_error_and_still_comes_back(caplog: pytest.LogCaptureFixture):
+def test_error_during_stop_is_logged_and_the_worker_restarts(caplog: pytest.LogCaptureFixture):
     async def play() -> None:
         stage = Stage()
 
@@ -353,7 +353,7 @@ def test_a_worker_that_fails_while_it_stops_is_an_error_and_still_comes_back(cap
     jumpingloop.run(play())
 
 
-def test_the_engines_end_does_not_cut_off_the_end_of_a_worker_that_was_told_to_stop_before():
+def test_engine_stop_waits_for_a_worker_that_is_already_stopping():
     async def play() -> None:
         stage = Stage()
 
@@ -379,7 +379,7 @@ def test_the_engines_end_does_not_cut_off_the_end_of_a_worker_that_was_told_to_s
     jumpingloop.run(play())
 
 
-def test_a_worker_that_was_about_to_begin_when_another_failed_for_good_does_not_keep_the_engine_from_its_end():
+def test_fatal_error_ends_the_engine_despite_a_pending_start():
     async def play() -> None:
         stage = Stage()
         table = {
@@ -398,8 +398,8 @@ def test_a_worker_that_was_about_to_begin_when_another_failed_for_good_does_not_
 
 
 @pytest.mark.parametrize("end", [Missing("it is gone"), Uninstall("not needed"), Bounce("again"), ValueError("broken")])
-def test_who_was_told_to_stop_is_started_again_at_once_whatever_it_ended_with(end: Exception):
-    """Its inputs are others than those it ended with, and nobody will tell it a second time."""
+def test_stopped_worker_restarts_at_once_after_any_exception(end: Exception):
+    """The worker's inputs changed while it stopped, and no later event would restart it."""
 
     async def play() -> None:
         stage = Stage()
@@ -431,7 +431,7 @@ def test_who_was_told_to_stop_is_started_again_at_once_whatever_it_ended_with(en
         logging.disable(logging.NOTSET)
 
 
-def test_a_worker_that_is_cancelled_by_somebody_else_has_failed():
+def test_worker_cancelled_by_other_code_has_failed():
     async def play() -> None:
         stage = Stage()
 
@@ -458,7 +458,7 @@ def test_a_worker_that_is_cancelled_by_somebody_else_has_failed():
         logging.disable(logging.NOTSET)
 
 
-def test_the_delays_are_those_of_the_engine_that_ours_is_like():
+def test_default_delays_and_their_backoff():
     delays = Delays()
 
     assert (delays.bounce, delays.error, delays.factor) == (0.01, 3.0, 1.2)
@@ -466,7 +466,7 @@ def test_the_delays_are_those_of_the_engine_that_ours_is_like():
     assert [round(delays.after(n), 2) for n in (0, 1, 2, 3, 21, 22, 99)] == [3, 3, 3.6, 4.32, 115.01, 120, 120]
 
 
-def test_the_delay_after_an_error_is_up_to_a_tenth_shorter_or_longer():
+def test_error_delay_has_ten_percent_jitter():
     async def play() -> None:
         stage = Stage()
         engine = Engine({"a": stage.manifold("a", fail=lambda: ValueError("no"))}, delays=Delays(factor=1))
@@ -486,7 +486,7 @@ def test_the_delay_after_an_error_is_up_to_a_tenth_shorter_or_longer():
         logging.disable(logging.NOTSET)
 
 
-def test_an_input_that_is_missing_counts_as_one_error_and_success_as_none():
+def test_missing_counts_as_one_error_and_finishing_resets_the_count():
     async def play() -> None:
         stage = Stage()
         ends: list[Exception | None] = [Missing("x"), ValueError("no"), None, ValueError("no"), None]
@@ -510,11 +510,11 @@ def test_an_input_that_is_missing_counts_as_one_error_and_success_as_none():
             stage.end("a", Bounce())
             await asyncio.sleep(20)
             first, second = stage.times("b")[-2:]
-            assert second - first == pytest.approx(6), "the second in a row"
+            assert second - first == pytest.approx(6), "the second error in a row doubles the delay"
             stage.end("a", Bounce())
             await asyncio.sleep(20)
             first, second = stage.times("b")[-2:]
-            assert second - first == pytest.approx(3), "it had finished before"
+            assert second - first == pytest.approx(3), "finishing resets the delay"
             assert not ends
 
     logging.disable(logging.CRITICAL)
@@ -525,8 +525,8 @@ def test_an_input_that_is_missing_counts_as_one_error_and_success_as_none():
 
 
 @given(st.data())
-def test_whatever_ends_whenever_no_worker_ever_runs_with_an_input_that_is_gone(data: st.DataObject):
-    """Any graph, any order of ends: in the end everybody runs whose inputs all do, on their present outputs."""
+def test_no_worker_runs_with_a_stale_input(data: st.DataObject):
+    """For any graph and any order of ends, the workers that run in the end use the current outputs of their inputs."""
     count = data.draw(st.integers(1, 6))
     names = [f"w{n}" for n in range(count)]
     inputs = {n: tuple(data.draw(st.sets(st.sampled_from(names[:i])))) if i else () for i, n in enumerate(names)}
@@ -560,7 +560,7 @@ def test_whatever_ends_whenever_no_worker_ever_runs_with_an_input_that_is_gone(d
         logging.disable(logging.NOTSET)
 
 
-def test_what_a_worker_reports_is_json_whatever_it_holds():
+def test_report_is_valid_json_for_any_worker_report():
     async def play() -> None:
         stage = Stage()
 

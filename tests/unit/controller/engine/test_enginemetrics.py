@@ -1,4 +1,4 @@
-"""What is counted of the engines, and that the reference names all of it."""
+"""The metrics of the engines, the API and backups, and their entries in the reference."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def collected(starts: dict[tuple[str, ...], float], report: dict[str, Any] = REP
     }
 
 
-def test_starts_are_counted_and_the_engines_of_all_models_are_one():
+def test_worker_starts_and_running_workers_are_exported():
     assert collected({("controller", "sockets"): 1, ("model", "undertaker"): 3}) == {
         ("ha_controller_engine_worker_starts_total", "controller", "sockets"): 1,
         ("ha_controller_engine_worker_starts_total", "model", "undertaker"): 3,
@@ -31,7 +31,7 @@ def test_starts_are_counted_and_the_engines_of_all_models_are_one():
     }
 
 
-def test_every_series_has_its_line_in_the_reference_and_the_reference_names_no_other():
+def test_engine_and_api_series_match_the_reference():
     starts = {("controller", "sockets"): 1.0}
 
     documented = set(re.findall(r"^\| `(ha_controller_(?:engine|api)_\w+)`", PAGE.read_text(), re.MULTILINE))
@@ -43,7 +43,7 @@ def with_setter(report: dict[str, Any]) -> dict[str, Any]:
     return {"manifolds": {**REPORT["manifolds"], "api-address-setter": {"state": "started", "report": report}}}
 
 
-def test_controllers_outside_of_the_management_space_are_counted_where_it_is_known():
+def test_address_fallbacks_and_skipped_controllers_are_exported():
     found = collected({}, with_setter({"fallbacks": ["1", "2"], "skipped": ["3"]}))
 
     assert found["ha_controller_api_address_fallbacks",] == 2
@@ -74,7 +74,7 @@ def test_connections_and_failed_logins_are_counted_where_the_api_is_served():
     assert not [key for key in collected({}, with_api(served=False)) if "_api_" in key[0]]
 
 
-def test_only_the_known_times_of_backups_are_told_and_the_reference_names_both():
+def test_known_backup_times_are_exported_and_documented():
     made = datetime.datetime(2026, 12, 21, 3, 30, tzinfo=datetime.UTC)
 
     def told(times: BackupTimes) -> dict[str, float]:

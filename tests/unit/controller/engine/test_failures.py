@@ -29,7 +29,7 @@ class Scripted:
     ],
     ids=["at once", "recovered", "after some seconds", "seldom", "an input is gone"],
 )
-def test_failures_counts_those_in_a_row(steps, seconds, count):
+def test_failures_counts_consecutive_errors(steps, seconds, count):
     async def play():
         script = iter(steps)
         engine = Engine({"w": Manifold(lambda _: Scripted(script))})

@@ -33,7 +33,7 @@ def idle(_: Getter) -> Worker:
     return Idle()
 
 
-def test_a_housed_manifold_runs_while_its_flag_says_yes_and_not_otherwise():
+def test_housed_manifold_runs_only_while_its_flag_is_set():
     async def play() -> None:
         answers = [False, True, False]
         flags: list[Flag] = []
@@ -59,7 +59,7 @@ def test_a_housed_manifold_runs_while_its_flag_says_yes_and_not_otherwise():
     jumpingloop.run(play())
 
 
-def test_a_decorator_is_data_and_adds_an_input_once():
+def test_if_all_adds_each_input_once_to_a_copy():
     manifold = Manifold(idle, ("is-up",))
 
     assert if_all("is-up", "is-other")(manifold).inputs == ("is-up", "is-other")

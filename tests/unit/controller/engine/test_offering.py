@@ -40,7 +40,7 @@ def told(engine: Engine, name: str) -> dict[str, object]:
     return found
 
 
-def test_what_is_prepared_first_is_missing_until_then_and_its_dependants_start_by_themselves():
+def test_gate_is_missing_until_prepared_and_then_starts_dependants():
     async def play() -> None:
         ready = asyncio.Event()
 
@@ -63,7 +63,7 @@ def test_what_is_prepared_first_is_missing_until_then_and_its_dependants_start_b
     jumpingloop.run(play())
 
 
-def test_it_is_prepared_again_for_another_input_and_never_offered_on_the_old_one():
+def test_gate_prepares_again_when_its_input_restarts():
     async def play() -> None:
         made: list[Source] = []
         prepared: list[Source] = []
@@ -104,7 +104,7 @@ def test_an_offer_reports_what_its_value_reports():
     jumpingloop.run(play())
 
 
-def test_a_worker_that_does_not_end_is_left_behind_in_time_and_the_others_still_end_in_order():
+def test_stuck_worker_is_abandoned_and_others_stop_in_order():
     async def play() -> None:
         diary: list[str] = []
 

@@ -1,4 +1,4 @@
-"""hactl backup and hactl restore: what is said, and what is left, when they end early."""
+"""hactl backup and hactl restore: the messages and files after a failure."""
 
 from __future__ import annotations
 
@@ -27,9 +27,7 @@ def short() -> Iterator[Path]:
 
 
 @pytest.mark.parametrize("sent", [(), (512,), (512, 1 << 20)])
-def test_a_backup_that_ends_early_says_where_the_reason_is_and_leaves_no_file(
-    short: Path, tmp_path: Path, sent: tuple[int, ...]
-):
+def test_torn_backup_names_the_journal_and_leaves_no_file(short: Path, tmp_path: Path, sent: tuple[int, ...]):
     def torn(_: bytes) -> unixhttp.Response:
         def parts() -> Iterator[bytes]:
             yield from (bytes(size) for size in sent)
@@ -45,9 +43,7 @@ def test_a_backup_that_ends_early_says_where_the_reason_is_and_leaves_no_file(
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_backup_that_stops_on_its_way_is_told_as_one_that_ended_early(
-    short: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-):
+def test_stalled_backup_is_reported_as_ended_early(short: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(backup, "_PART_SECONDS", 0.2)
     over = threading.Event()
 
@@ -67,7 +63,7 @@ def test_a_backup_that_stops_on_its_way_is_told_as_one_that_ended_early(
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_backup_with_nobody_there_asks_whether_the_service_runs(short: Path, tmp_path: Path):
+def test_backup_without_controllerd_asks_whether_the_service_runs(short: Path, tmp_path: Path):
     (short / "controller.conf").touch()
     done = CliRunner().invoke(app, ["--state-dir", str(short), "backup", str(tmp_path / "b.tar")])
 
@@ -76,7 +72,7 @@ def test_a_backup_with_nobody_there_asks_whether_the_service_runs(short: Path, t
 
 
 @pytest.mark.parametrize("words", [(".",), ("..",), ("/",), ("--check", "."), ("",)])
-def test_a_directory_is_no_archive_and_nobody_is_asked_for_one(short: Path, words: tuple[str, ...]):
+def test_backup_to_a_directory_is_a_usage_error(short: Path, words: tuple[str, ...]):
     done = CliRunner().invoke(app, ["--state-dir", str(short), "backup", *words])
 
     assert (done.exit_code, "is a directory" in done.output) == (2, True), done.output
@@ -98,7 +94,7 @@ def empty_archive(path: Path) -> Path:
 
 
 @pytest.mark.parametrize("force", [(), ("--force",)])
-def test_a_restore_over_members_that_cannot_be_read_says_so_and_touches_nothing(tmp_path: Path, force: tuple[str, ...]):
+def test_restore_with_unreadable_members_file_changes_nothing(tmp_path: Path, force: tuple[str, ...]):
     file = empty_archive(tmp_path / "b.tar")
     store = Store(tmp_path / "state")
     store.save_identity(ME)

@@ -102,7 +102,7 @@ def test_status_asks_control_socket_once_and_prints_whole_lines(state_dir: Path)
     assert "\x1b" not in done.stdout
 
 
-def test_json_is_what_the_daemon_said_unknown_keys_included(state_dir: Path):
+def test_status_json_is_passed_through_with_unknown_keys(state_dir: Path):
     with controllerd(state_dir, status_document()):
         done = hactl("--state-dir", state_dir, "status", "--format", "json")
 
@@ -110,7 +110,7 @@ def test_json_is_what_the_daemon_said_unknown_keys_included(state_dir: Path):
 
 
 @pytest.mark.parametrize(("health", "code"), [("degraded", 3), ("no-quorum", 4)])
-def test_exit_code_tells_a_script_what_the_text_tells_a_person(state_dir: Path, health: str, code: int):
+def test_status_exit_code_follows_health_in_text_and_json(state_dir: Path, health: str, code: int):
     with controllerd(state_dir, with_health(health)):
         assert hactl("--state-dir", state_dir, "status").returncode == code
         assert hactl("--state-dir", state_dir, "status", "--format", "json").returncode == code
@@ -125,10 +125,10 @@ def test_no_daemon_is_exit_5_and_names_the_socket(state_dir: Path):
 
 
 @pytest.mark.parametrize("left", [(), ("controllerd.lock",), ("controller.conf",), ("controllerd.lock", "agent.conf")])
-def test_a_stopped_controller_is_not_healthy_because_another_one_is(
+def test_status_uses_the_api_only_without_a_local_controller(
     state_dir: Path, monkeypatch: pytest.MonkeyPatch, left: tuple[str, ...]
 ):
-    """Whoever has registered somewhere has a current controller; status asks it only where there is no controller."""
+    """A registered user has a current controller. Status asks it only on a machine without a local controller."""
     asked: list[str] = []
 
     def ask(name: str) -> dict[str, Any]:
@@ -146,7 +146,7 @@ def test_a_stopped_controller_is_not_healthy_because_another_one_is(
 
 
 @pytest.mark.parametrize(("body", "code"), [(b"not json", 200), (b"no such request", 404)])
-def test_an_answer_that_is_no_status_is_exit_1(state_dir: Path, body: bytes, code: int):
+def test_invalid_status_answer_is_exit_1(state_dir: Path, body: bytes, code: int):
     with controllerd(state_dir, body, code):
         done = hactl("--state-dir", state_dir, "status")
 
@@ -170,9 +170,7 @@ def test_help_has_one_whole_line_for_each_verb_and_fits_80_columns():
 
 
 @pytest.mark.parametrize(("url", "warns"), [("http://10.77.0.1:1", True), ("https://10.77.0.1:1", False)])
-def test_a_provider_that_gets_first_secrets_in_clear_is_set_with_a_warning(
-    monkeypatch: pytest.MonkeyPatch, url: str, warns: bool
-):
+def test_unencrypted_provider_is_set_with_a_warning(monkeypatch: pytest.MonkeyPatch, url: str, warns: bool):
     monkeypatch.setattr(machines.controllerd, "post", lambda *_: {"settings": {"local-provider": url}})
     done = CliRunner().invoke(app, ["controller-config", f"local-provider={url}"])
 
@@ -197,7 +195,7 @@ def test_the_help_of_each_verb_fits_80_columns(verb: Callable[..., None]):
     assert [line for line in done.stdout.splitlines() if len(line) > 80] == []
 
 
-def test_help_says_hactl_when_started_as_on_a_unit():
+def test_usage_says_hactl_when_run_as_a_module():
     shown = subprocess.run(
         [sys.executable, "-m", "controller.cli", "--help"], capture_output=True, text=True, check=True
     )

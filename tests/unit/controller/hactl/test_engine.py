@@ -1,4 +1,4 @@
-"""How a person reads the engine's report, and the exit code that it stands for."""
+"""hactl engine: the lines and the exit code for an engine report."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def in_models(**manifolds: Any) -> dict[str, Any]:
     return {"model-worker-manager": manifold(models={"u-1": engine})}
 
 
-def test_each_worker_has_a_line_with_its_reason_and_each_model_its_part():
+def test_lines_list_workers_models_and_plugins_with_reasons():
     report = parsed(
         {
             "db-accessor": manifold(),
@@ -74,7 +74,7 @@ def test_each_worker_has_a_line_with_its_reason_and_each_model_its_part():
         ({"model-worker-manager": manifold(models={}, plugins={"p": {"state": "refused"}})}, {}, 3),
     ],
 )
-def test_what_failed_is_degraded_and_what_waits_is_not(manifolds: Any, plugins: Any, code: int):
+def test_failed_workers_are_degraded_and_waiting_ones_are_not(manifolds: Any, plugins: Any, code: int):
     assert engine.exit_code(parsed(manifolds, plugins=plugins)) == code
 
 

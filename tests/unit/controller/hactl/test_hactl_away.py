@@ -1,4 +1,4 @@
-"""hactl where it cannot ask a controllerd: each verb says why, and what to do, with the documented exit code."""
+"""hactl without a reachable controllerd: each verb gives the reason, the remedy and the documented exit code."""
 
 from __future__ import annotations
 
@@ -119,14 +119,14 @@ def test_without_root_on_a_controller_a_registered_user_asks_over_the_api(place:
 
 
 @pytest.mark.parametrize("words", REGISTERED)
-def test_who_has_not_registered_learns_how(place: Path, words: str):
+def test_unregistered_user_gets_the_register_command(place: Path, words: str):
     done = hactl(place / "none", words)
 
     assert (done.exit_code, REGISTER in done.stderr) == (1, True), done.stderr
 
 
 @pytest.mark.parametrize("words", ["status", "login", "show-controller"])
-def test_who_has_registered_learns_that_no_controller_answers(place: Path, monkeypatch: pytest.MonkeyPatch, words: str):
+def test_unreachable_registered_controller_is_exit_5(place: Path, monkeypatch: pytest.MonkeyPatch, words: str):
     monkeypatch.setattr(client, "PACE", Pace(interval=0.1, attempt=0.5, total=0.5))
     entry = Entry("uuid", ("127.0.0.1:1",), TestAuthority().current.certificate)
     Store(place / "data").add("prod", entry, Account("admin", "pw"))

@@ -1,4 +1,4 @@
-"""How a person reads the leases."""
+"""hactl leases: the lines for a list of leases."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def parsed(*rows: dict[str, Any], **changes: Any) -> leases.Leases:
     return controllerd.decoded(json.dumps({"holder": "0", "leases": rows, **changes}).encode(), leases.Leases)
 
 
-def test_leases_go_by_the_names_of_what_they_are_for():
+def test_leases_are_listed_by_model_name():
     found = parsed(lease("u-2") | {"late-renewals": 3}, lease("set"), lease("u-1", holder=""))
 
     assert list(leases.lines(found, {"u-1": "one", "u-2": "two"}, "set")) == [
@@ -37,13 +37,13 @@ def test_leases_go_by_the_names_of_what_they_are_for():
     ]
 
 
-def test_a_free_lease_of_a_model_that_is_gone_is_left_out_and_a_held_one_is_shown():
+def test_lease_of_a_deleted_model_is_shown_only_while_held():
     found = parsed(lease("gone", holder=""), lease("going", holder="2"), problem="no leader")
 
     assert [line.split()[:1] for line in leases.lines(found, {"u": "one"}, "set")] == [["FOR"], ["going"], [], ["as"]]
 
 
-def test_a_free_lease_is_shown_if_its_model_exists_or_the_models_cannot_be_read():
+def test_free_lease_is_shown_if_its_model_may_exist():
     found = parsed(lease("sweeper", holder="", namespace="plugin", model="u"))
 
     for models in ({"u": "one"}, {}):

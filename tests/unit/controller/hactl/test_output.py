@@ -1,4 +1,4 @@
-"""What hactl prints moves no cursor and forges no line, whatever others wrote into it."""
+"""hactl escapes control characters, so that printed text cannot move the cursor or forge a line."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""hactl sql: what is typed, how rows are shown, and what is sent in place of a statement."""
+"""hactl sql: the shell's input, the output formats, bounded queries and writes."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def test_one_long_cell_does_not_widen_every_row():
     assert sum(map(len, lines)) < 200_000
 
 
-def test_in_the_shell_control_c_gives_up_what_was_typed_and_control_d_runs_nothing(monkeypatch):
+def test_shell_discards_pending_input_on_ctrl_c_and_ctrl_d(monkeypatch):
     typed = iter(["SELECT 'open", KeyboardInterrupt(), "SELECT 1;", ".use other", "SELECT 2", EOFError()])
     asked: list[str] = []
 
@@ -62,7 +62,7 @@ def test_in_the_shell_control_c_gives_up_what_was_typed_and_control_d_runs_nothi
     assert list(typed) == []
 
 
-def test_rows_stand_in_columns_and_control_characters_do_not_reach_the_terminal():
+def test_table_aligns_columns_and_escapes_control_characters():
     answer = Answer(("id", "text"), ((1, "a\x1b[2Jb"), (100, None), (2, {"blob": "00ff"}), (3, {"real": "-inf"})))
 
     assert list(sql.table(answer)) == [
@@ -118,12 +118,12 @@ def test_a_bounded_query_keeps_its_values():
 
 
 @pytest.mark.parametrize("text", ["PRAGMA table_list", "EXPLAIN SELECT 1", "SELECT 1; -- a comment"])
-def test_what_cannot_be_bounded_goes_as_it_is(text: str):
+def test_unboundable_statement_is_sent_unchanged(text: str):
     assert databaseroutes.bounded(text, 11, ()) == (text, ())
 
 
 @pytest.mark.parametrize("text", ["DELETE FROM t", "BEGIN", "INSERT INTO t SELECT 1", "SELECT 1; SELECT 2", ""])
-def test_a_reading_shell_refuses_what_changes_something(text: str):
+def test_bounded_refuses_all_but_a_single_read(text: str):
     with pytest.raises(errors.Refused):
         databaseroutes.bounded(text, 11, ())
 
@@ -173,16 +173,16 @@ def ask(monkeypatch: pytest.MonkeyPatch) -> Callable[..., str]:
         ("SELECT sql FROM sqlite_schema", ANSWERS["/sql"]),
     ],
 )
-def test_as_json_every_answer_is_a_json_document(ask: Callable[..., str], statement: str, document: object):
+def test_json_format_prints_one_document_for_every_statement(ask: Callable[..., str], statement: str, document: object):
     assert json.loads(ask(statement)) == document
 
 
 @pytest.mark.parametrize("word", [".quit", ".exit", ".quit;"])
-def test_on_stdin_the_words_that_leave_the_shell_end_it(ask: Callable[..., str], word: str):
+def test_quit_and_exit_end_the_shell_on_stdin(ask: Callable[..., str], word: str):
     assert json.loads(ask(typed=f".help\n{word}\n.no-such-word\n")) == {"help": sql._HELP}
 
 
-def test_as_json_several_statements_are_answered_with_one_line_each(ask: Callable[..., str]):
+def test_json_format_prints_one_line_per_statement(ask: Callable[..., str]):
     printed = ask(typed=".cluster\n.use controller\n.help\nSELECT sql\nFROM sqlite_schema;\n.namespaces\n")
 
     found = [json.loads(line) for line in printed.splitlines()]
@@ -234,7 +234,7 @@ class OneDatabase:
         ("REINDEX", 0, False),
     ],
 )
-def test_what_a_write_changes_is_told_and_a_schema_counts(statement: str, rows: int, schema: bool):
+def test_write_reports_affected_rows_and_schema_changes(statement: str, rows: int, schema: bool):
     here = OneDatabase(
         "CREATE TABLE t (n)",
         "INSERT INTO t VALUES (1), (2), (3)",
@@ -265,7 +265,7 @@ def test_what_a_write_changes_is_told_and_a_schema_counts(statement: str, rows: 
         ),
     ],
 )
-def test_before_a_write_hactl_says_what_it_changes(monkeypatch, outcome: dict[str, object], says: str, done: str):
+def test_write_shows_its_changes_before_applying_them(monkeypatch, outcome: dict[str, object], says: str, done: str):
     def request(path: Path, method: str, target: str, body: bytes, timeout_seconds: float) -> tuple[int, bytes]:
         return 200, json.dumps(outcome | {"applied": json.loads(body)["apply"]}).encode()
 
@@ -292,7 +292,7 @@ def test_before_a_write_hactl_says_what_it_changes(monkeypatch, outcome: dict[st
         (),
     ],
 )
-def test_what_is_no_utf8_is_refused_in_a_sentence(monkeypatch, words: tuple[str, ...]):
+def test_invalid_utf8_is_a_usage_error(monkeypatch, words: tuple[str, ...]):
     asked: list[str] = []
     monkeypatch.setattr("dbaccessor.unixhttp.request", lambda *_: asked.append("something"))
 

@@ -73,7 +73,7 @@ def text(*, verbose: bool = False, **changes: Any) -> str:
     return "\n".join(line.plain for line in statusview.lines(parsed(**changes), NOW, verbose))
 
 
-def test_a_healthy_cluster_says_first_what_it_may_lose_and_hides_long_ids():
+def test_healthy_status_starts_with_may_lose_and_hides_ids():
     reason = "controller-0-1000 is a member; the leader is controller-0-1000"
 
     assert text(reason=reason).splitlines() == [
@@ -115,7 +115,7 @@ def test_every_member_has_one_line_in_order_of_controller_number():
     ]
 
 
-def test_a_silent_member_is_named_with_what_to_do_before_the_members():
+def test_silent_member_and_remedy_precede_the_member_table():
     members = [member("0"), member("1", answers=False, role="stand-by")]
     silent = cluster(health="degraded", members=members, problem="controller 1 does not answer", advice="revive it")
 
@@ -128,7 +128,7 @@ def test_a_silent_member_is_named_with_what_to_do_before_the_members():
     assert "10.6.6.11:17666  does not answer" in text(cluster=silent)
 
 
-def test_a_lost_quorum_is_told_once_with_its_remedy():
+def test_lost_quorum_is_shown_once_with_its_remedy():
     reason, remedy = "no quorum: controller 1 does not answer", "revive controller 1"
     wait = {"for": "leader", "since": "2026-11-22T10:00:00Z", "reason": reason, "remedy": remedy}
     lost = cluster(leader=None, health="no-quorum", problem=reason, advice=remedy)
@@ -166,7 +166,7 @@ def test_the_first_line_says_so_if_only_this_controller_does_not_serve():
 
 
 @pytest.mark.parametrize("changes", [{"health": "down"}, {"health": "degraded", "leader": None, "members": []}])
-def test_a_controller_that_does_not_see_its_cluster_promises_nothing(changes: dict[str, Any]):
+def test_controller_without_a_cluster_view_omits_may_lose(changes: dict[str, Any]):
     assert text(cluster=cluster(**changes)).startswith(f"cluster {changes['health']}, as controller 0 sees it\n")
 
 
@@ -215,7 +215,7 @@ def test_refused_configuration_dropped_members_and_unproven_library_are_not_hidd
     assert "without an address yet: controller 2" in shown
 
 
-def test_a_controller_outside_of_the_management_space_is_said_and_is_no_ill_health():
+def test_address_note_is_shown_and_status_stays_healthy():
     note = "controller 2 has no address in juju-mgmt-space mgmt: agents get all of its addresses"
 
     assert f"  {note}" in text(**{"address-notes": [note]})
@@ -238,7 +238,7 @@ def test_unknown_keys_are_ignored_and_an_unknown_schema_is_refused():
 
 
 @pytest.mark.parametrize("body", [b"", b"<html>", b"[]", b'{"schema": 1}', b"\xff"])
-def test_anything_else_than_a_status_is_refused_in_one_sentence(body: bytes):
+def test_invalid_status_is_refused_as_unexpected_answer(body: bytes):
     with pytest.raises(Failure, match="unexpected answer"):
         statusview.parse(body)
 

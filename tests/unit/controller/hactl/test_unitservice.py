@@ -1,4 +1,4 @@
-"""hactl stops the service of its unit while it replaces the data, whatever hooks do meanwhile."""
+"""hactl stops the service of its unit while it replaces the data, and hooks cannot start it meanwhile."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def unit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Unit:
     return Unit(tmp_path, monkeypatch)
 
 
-def test_the_service_is_held_before_it_stops_and_started_after_that(unit: Unit):
+def test_service_is_held_while_stopped_and_started_afterwards(unit: Unit):
     with unitservice.stopped([unit.state_dir]):
         assert unit.calls == ["stop held"]
         assert hold.is_held(unit.state_dir)
@@ -64,7 +64,7 @@ def test_the_service_does_not_stop_for_another_directory(unit: Unit, tmp_path: P
     assert unit.calls == []
 
 
-def test_where_no_charm_names_a_service_there_is_none(unit: Unit, monkeypatch: pytest.MonkeyPatch):
+def test_without_the_state_dir_variable_no_service_is_stopped(unit: Unit, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.delenv(unitservice.STATE_DIR)
 
     with unitservice.stopped([unit.state_dir]):
@@ -74,7 +74,7 @@ def test_where_no_charm_names_a_service_there_is_none(unit: Unit, monkeypatch: p
 
 
 @pytest.mark.parametrize("number", [signal.SIGHUP, signal.SIGTERM])
-def test_a_lost_terminal_leaves_no_hold_behind(unit: Unit, number: signal.Signals):
+def test_sighup_and_sigterm_release_the_hold(unit: Unit, number: signal.Signals):
     before = signal.getsignal(number)
 
     with pytest.raises(SystemExit), unitservice.stopped([unit.state_dir]):

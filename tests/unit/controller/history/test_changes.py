@@ -18,7 +18,7 @@ def test_equal_states_give_no_event():
     assert [*changes.of_cluster(THREE, THREE), *changes.of_controller("0", OWN, OWN)] == []
 
 
-def test_leader_members_and_roles():
+def test_leader_member_and_role_changes_give_events():
     roles = {"controller-0-7": "stand-by", "controller-1-7": "voter", "controller-3-7": "voter"}
 
     assert texts(changes.of_cluster(THREE, replace(THREE, leader="1", roles=roles))) == [
@@ -29,7 +29,7 @@ def test_leader_members_and_roles():
     ]
 
 
-def test_a_refresh_a_certificate_and_data_put_aside():
+def test_refresh_certificate_and_data_put_aside_give_events():
     after = ControllerState("0.4.0", "c2", {"api.pem": "serial 2"}, ("dqlite-20260102T030405Z-damaged",))
 
     found = list(changes.of_controller("1", OWN, after))

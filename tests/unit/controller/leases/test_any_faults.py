@@ -1,4 +1,4 @@
-"""At most one holder acts, whatever happens to whom; and soon after it is over, somebody does.
+"""At most one holder acts under any faults, and a holder acts again soon after they end.
 
 Each controller is a process of its own (manyprocesses.py). Requests and answers are late, lost, or carried out long
 after their sender gave up; processes are paused, suspended, killed, started again; clocks go at different rates.
@@ -41,7 +41,7 @@ RATES = (0.9995, 1.0, 1.0005)
 
 
 class FaultyStore:
-    """A way to the table on which anything gets late or lost."""
+    """A lease store that delays or loses any request or answer."""
 
     def __init__(self, world: World, process: Process, table, rng: random.Random) -> None:
         self._world = world
@@ -148,7 +148,7 @@ class Controller:
                 await asyncio.sleep(0.02)
 
     def valid(self, key: Key) -> bool:
-        """Whether a check in this very moment would pass, or will if the process goes on now."""
+        """Return whether a check would pass now, or as soon as the paused process resumes."""
         found = self.holds.get(key)
         return self.alive and found is not None and found.seconds_left > 0
 
@@ -165,7 +165,7 @@ class Faults(RuleBasedStateMachine):
         self.rng = random.Random(seed)
         self.world = World()
         self.table = self.tables()
-        # What is seen inside of a process is raised outside, where nobody catches it.
+        # A violation inside a process is raised outside of it, where no handler hides it.
         self.wrong: list[str] = []
         self.acts: dict[Key, list[tuple[float, Responsibility]]] = {key: [] for key in KEYS}
         self.controllers = [Controller(self, str(n), self.rng.choice(RATES)) for n in range(count)]
@@ -269,7 +269,7 @@ class Faults(RuleBasedStateMachine):
         try:
             self.nothing_is_wrong()
             for key in KEYS:
-                assert self.acts[key] and self.acts[key][-1][0] > since, f"nobody acts for {key}"
+                assert self.acts[key] and self.acts[key][-1][0] > since, f"no holder acts for {key}"
                 tokens = [row.token for row in self.table.history if row.key == key]
                 assert tokens == sorted(tokens)
         finally:
@@ -304,16 +304,16 @@ def play(examples: int, faults: type[Faults] = Faults) -> None:
     run_state_machine_as_test(faults, settings=settled)
 
 
-def test_at_most_one_acts_at_any_time_and_somebody_soon_after():
+def test_at_most_one_holder_acts_and_one_resumes_after_faults():
     play(5)
 
 
-def test_at_most_one_acts_while_controllers_of_two_releases_run_together():
+def test_at_most_one_holder_acts_with_mixed_releases():
     play(4, Refresh)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("faults", [Faults, Refresh])
-def test_at_most_one_acts_at_any_time_and_somebody_soon_after_at_length(faults: type[Faults]):
+def test_at_most_one_holder_acts_in_long_fault_runs(faults: type[Faults]):
     play(600, faults)

@@ -1,4 +1,4 @@
-"""A fence in a database, on SQLite itself: who was there later, and what a former holder can still do."""
+"""Fencing on real SQLite: a later holder's fence stops a former holder's reads and writes."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def test_the_first_use_raises_the_fence_and_makes_its_table():
 
 
 @pytest.mark.parametrize("later", [(4, 0), (1, 1)])
-def test_a_former_holder_neither_writes_nor_reads_once_a_later_one_was_here(later: tuple[int, int]):
+def test_former_holder_is_fenced_from_reads_and_writes(later: tuple[int, int]):
     async def story(stage: Stage) -> None:
         former = stage.holder(3)
         fenced = former.fenced(stage.database)
@@ -82,7 +82,7 @@ def test_a_former_holder_neither_writes_nor_reads_once_a_later_one_was_here(late
     play(story)
 
 
-def test_a_holder_that_comes_late_to_a_database_cannot_lower_its_fence():
+def test_older_token_cannot_lower_the_fence():
     async def story(stage: Stage) -> None:
         await stage.holder(4, "1").fenced(stage.database).run(write("a"))
         with pytest.raises(Fenced):
@@ -132,7 +132,7 @@ def test_nothing_is_written_after_the_deadline_even_inside_a_transaction():
     play(story)
 
 
-def test_an_emptied_database_ends_the_work_on_it():
+def test_emptied_database_raises_fenced():
     async def story(stage: Stage) -> None:
         fenced = stage.holder(1).fenced(stage.database)
         await fenced.run(write("a"))
@@ -144,7 +144,7 @@ def test_an_emptied_database_ends_the_work_on_it():
     play(story)
 
 
-def test_the_holder_that_deletes_a_database_stays_responsible_while_its_workers_still_use_it():
+def test_deleting_a_database_raises_missing_and_keeps_the_lease():
     async def story(stage: Stage) -> None:
         mine, run = stage.holder(1), stage.database.run
         fenced = mine.fenced(stage.database)
@@ -165,7 +165,7 @@ def test_the_holder_that_deletes_a_database_stays_responsible_while_its_workers_
     play(story)
 
 
-def test_what_is_wrong_with_the_callers_own_statement_is_the_callers():
+def test_refused_statement_keeps_the_lease():
     async def story(stage: Stage) -> None:
         mine = stage.holder(1)
         fenced = mine.fenced(stage.database)
@@ -177,7 +177,7 @@ def test_what_is_wrong_with_the_callers_own_statement_is_the_callers():
     play(story)
 
 
-def test_peeking_raises_no_fence_and_goes_on_after_a_later_holder_came():
+def test_peek_neither_raises_nor_checks_the_fence():
     async def story(stage: Stage) -> None:
         fenced = stage.holder(1).fenced(stage.database)
         assert (await fenced.peek("SELECT what FROM work")).rows == ()

@@ -1,4 +1,4 @@
-"""What a holder may conclude from the answers to its heartbeats, whichever are lost."""
+"""HeartbeatCounter: which heartbeat an answer acknowledges when requests or answers are lost."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from controller.leases.store import Heartbeat
 from leasetable import Table
 
 
-def test_the_row_tells_which_of_several_attempts_it_was():
+def test_acknowledge_returns_the_time_of_the_committed_attempt():
     heart = HeartbeatCounter()
     first, second = heart.attempt(101.0), heart.attempt(102.0)
     # The second is answered, and changed nothing: the first had committed, and its answer was lost.
@@ -18,7 +18,7 @@ def test_the_row_tells_which_of_several_attempts_it_was():
     assert heart.beats == first != second
 
 
-def test_an_answer_from_before_proves_nothing():
+def test_acknowledge_ignores_an_older_heartbeat():
     heart = HeartbeatCounter()
     assert heart.acknowledge(heart.attempt(101.0)) == 101.0
     heart.attempt(102.0)
@@ -28,7 +28,7 @@ def test_an_answer_from_before_proves_nothing():
 
 
 @given(st.lists(st.sampled_from(["answered", "answer lost", "request lost", "delayed"]), max_size=30))
-def test_whatever_is_lost_the_time_is_that_of_the_heartbeat_that_others_see(fates: list[str]):
+def test_acknowledged_time_matches_the_stored_heartbeat_despite_losses(fates: list[str]):
     heart, table, late = HeartbeatCounter(), Table(), list[tuple[int, Heartbeat]]()
     sent: dict[int, float] = {0: 0.0}
     for now, fate in enumerate(fates, 1):

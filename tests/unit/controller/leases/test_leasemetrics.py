@@ -1,4 +1,4 @@
-"""What is counted of leases, off the report of a manager that really did it, and that the reference names all of it."""
+"""The lease metrics of a real manager, and their entries in the reference."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def manager_of(table: Table, holder: str) -> tuple[Manager, MemoryStore]:
 
 
 def page(manager: Manager | None) -> dict[tuple[str, ...], float]:
-    """What Prometheus would read."""
+    """Return the lease samples that Prometheus would scrape."""
     told: dict[str, Any] = {"state": "started", **({} if manager is None else {"report": manager.report()})}
 
     class Registry:
@@ -86,7 +86,7 @@ def told() -> dict[tuple[str, ...], float]:
     return jumpingloop.run(story())
 
 
-def test_what_was_claimed_kept_given_up_and_taken_over_is_counted(told: dict[tuple[str, ...], float]):
+def test_claims_renewals_revocations_and_lookups_are_counted(told: dict[tuple[str, ...], float]):
     name = "ha_controller_lease_"
     assert told[name + "claims_total", "granted"] == 4
     assert told[name + "claims_total", "denied"] == 1
@@ -115,7 +115,7 @@ def test_the_time_to_take_over_is_a_histogram_around_the_duration(told: dict[tup
     assert told[name + "_bucket", "5.5"] == told[name + "_bucket", "+Inf"] == 1
 
 
-def test_a_holder_that_finds_another_in_its_row_has_lost_it_to_that_one():
+def test_lease_held_by_another_controller_counts_as_taken_over():
     async def story() -> None:
         table = Table()
         manager, store = manager_of(table, "0")
@@ -134,11 +134,11 @@ def test_a_holder_that_finds_another_in_its_row_has_lost_it_to_that_one():
     jumpingloop.run(story())
 
 
-def test_where_no_manager_runs_nothing_is_told():
+def test_no_lease_metrics_without_a_manager():
     assert page(None) == {}
 
 
-def test_every_series_has_its_line_in_the_reference_and_the_reference_names_no_other(
+def test_lease_series_match_the_reference(
     told: dict[tuple[str, ...], float],
 ):
     documented = set(re.findall(r"^\| `(ha_controller_lease_\w+)`", PAGE.read_text(), re.MULTILINE))

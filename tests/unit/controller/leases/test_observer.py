@@ -1,4 +1,4 @@
-"""How a lease manager watches the table, and tells those who wait for a lease."""
+"""How a lease manager polls the table and wakes the callers that wait for a lease."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from dbaccessor import errors
 from leasemanagers import DURATION, KEY, TIMING, One, now, play
 
 
-def test_waiting_is_bounded(monkeypatch: pytest.MonkeyPatch):
+def test_waiters_over_max_waiting_are_refused(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("controller.leases.observer.MAX_WAITING", 3)
 
     async def story(a: One, b: One) -> None:
@@ -31,7 +31,7 @@ def test_waiting_is_bounded(monkeypatch: pytest.MonkeyPatch):
     play(2, story)
 
 
-def test_many_free_leases_are_offered_in_parts_and_each_controller_begins_with_others(monkeypatch):
+def test_free_leases_are_offered_in_batches_and_random_order(monkeypatch):
     monkeypatch.setattr(observer, "TOLD_AT_ONCE", 20)
     random.seed(1)
     told = []
@@ -74,7 +74,7 @@ def test_awaited_leases_are_not_checked_one_by_one_while_their_holder_renews_the
     play(2, story)
 
 
-def test_a_row_that_was_deleted_leaves_every_report_in_time_and_can_come_anew():
+def test_deleted_row_leaves_the_reports_and_can_be_claimed_again():
     async def story(a: One, b: One) -> None:
         kept = Key("singular-controller", "kept", "kept")
         await a.manager.claim(KEY, DURATION)
@@ -94,7 +94,7 @@ def test_a_row_that_was_deleted_leaves_every_report_in_time_and_can_come_anew():
     play(2, story)
 
 
-def test_a_look_at_all_leases_delays_no_take_over(monkeypatch: pytest.MonkeyPatch):
+def test_full_poll_does_not_delay_a_takeover(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("controller.leases.observer.ALL_SECONDS", 0.5)
 
     async def story(a: One, b: One) -> None:
@@ -108,7 +108,7 @@ def test_a_look_at_all_leases_delays_no_take_over(monkeypatch: pytest.MonkeyPatc
     play(2, story)
 
 
-def test_who_waits_on_a_manager_that_ends_is_told_so():
+def test_ended_manager_raises_not_ready_to_waiters():
     async def story(a: One, b: One) -> None:
         await a.manager.claim(KEY, DURATION)
         waiting = asyncio.create_task(b.manager.wait_until_free(KEY))

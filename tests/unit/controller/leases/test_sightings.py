@@ -1,4 +1,4 @@
-"""From when an observer counts: the receipt of the first answer that showed the row as it still is."""
+"""An observer counts a lease's expiry from the first answer that showed the row in its current state."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ def seen(*rows: Row, at: float = 10.0) -> Sightings:
     return made
 
 
-def test_a_row_that_stays_may_be_taken_after_its_duration():
+def test_unchanged_row_is_free_after_its_duration():
     sightings = seen(ROW)
     for at, complete in ((12.0, False), (13.0, True), (14.0, False)):
         sightings.take(Changes((ROW,), 1, complete=complete), at)
     assert sightings.free_at(KEY) == 15
 
 
-def test_any_change_begins_it_anew():
+def test_changed_row_restarts_the_expiry():
     changes = ({"renewals": 8}, {"token": Token(0, 5)}, {"incarnation": "another"}, {"token": Token(1, 4)})
     for changed in changes:
         sightings = seen(ROW)
@@ -41,7 +41,7 @@ def heard(sightings: Sightings, beats: int, at: float, *, by: str = "theirs") ->
     sightings.take(Changes((), 1, complete=False, heartbeats=heartbeats), at)
 
 
-def test_each_heartbeat_of_its_holder_begins_it_anew():
+def test_heartbeat_of_the_holder_restarts_the_expiry():
     sightings = seen(ROW)
     for beats, at, free_at in ((1, 11.0, 16.0), (1, 12.0, 16.0), (2, 13.0, 18.0), (2, 17.9, 18.0)):
         heard(sightings, beats, at)
@@ -50,14 +50,14 @@ def test_each_heartbeat_of_its_holder_begins_it_anew():
     assert sightings.free_at(KEY) == 22.9, "a heartbeat that is gone has changed"
 
 
-def test_a_heart_that_stood_still_before_the_claim_counts_from_the_claim():
+def test_expiry_counts_from_a_claim_after_the_last_heartbeat():
     sightings = seen()
     heard(sightings, 7, 1.0)
     sightings.note(KEY, ROW, 12.0)
     assert sightings.free_at(KEY) == 17
 
 
-def test_an_answer_to_a_claim_tells_of_the_heartbeat_too():
+def test_beats_in_a_claim_answer_restart_the_expiry():
     sightings = seen(ROW)
     heard(sightings, 3, 10.0)
     sightings.note(KEY, dataclasses.replace(ROW, beats=4), 14.9)
@@ -66,19 +66,19 @@ def test_an_answer_to_a_claim_tells_of_the_heartbeat_too():
     assert row is not None and row.beats == 4
 
 
-def test_the_duration_is_the_rows_own():
+def test_expiry_uses_the_duration_of_the_row():
     sightings = seen(ROW)
     sightings.note(KEY, dataclasses.replace(ROW, renewals=8, duration_ms=60_000), 12.0)
     assert sightings.free_at(KEY) == 72
 
 
-def test_what_nobody_holds_or_this_process_itself_does_is_free():
+def test_unheld_or_own_lease_is_free_at_once():
     for row in (dataclasses.replace(ROW, holder="", incarnation=""), dataclasses.replace(ROW, incarnation="mine")):
         assert seen(row).free_at(KEY) == 0
     assert seen().free_at(KEY) == 0
 
 
-def test_another_epoch_makes_all_of_it_forgotten():
+def test_new_epoch_clears_all_sightings():
     sightings = seen(ROW)
     sightings.set_epoch("epoch")
     assert sightings.complete and sightings.row(KEY) == ROW
@@ -86,7 +86,7 @@ def test_another_epoch_makes_all_of_it_forgotten():
     assert not sightings.complete and sightings.row(KEY) is None and sightings.mark == 0
 
 
-def test_a_complete_answer_without_a_row_says_that_it_is_gone():
+def test_complete_answer_removes_absent_rows():
     sightings = seen(ROW)
     sightings.take(Changes((), 0, complete=True), 12.0)
     assert sightings.rows() == []

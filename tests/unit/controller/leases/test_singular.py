@@ -103,7 +103,7 @@ def play(count: int, story: Callable[..., Awaitable[None]], slow_seconds: float 
 
 
 async def until_at_work(at_work: list[str], other_than: str) -> float:
-    """Return after how many seconds somebody else is at work."""
+    """Return how many seconds pass until another controller runs the worker."""
     loop = asyncio.get_running_loop()
     began = loop.time()
     while not at_work or at_work == [other_than]:
@@ -152,7 +152,7 @@ def test_the_work_has_ended_before_the_lease_is_given_up():
     play(2, story, slow_seconds=1.5)
 
 
-def test_who_is_cut_off_stops_and_another_works_within_the_promise():
+def test_cut_off_holder_stops_and_another_takes_over_in_time():
     async def story(at_work: list[str], *ones: Controller) -> None:
         holder = at_work[0]
         ones[int(holder)].store.cut = True
@@ -164,7 +164,7 @@ def test_who_is_cut_off_stops_and_another_works_within_the_promise():
     play(2, story)
 
 
-def test_a_lone_controller_that_was_cut_off_works_again_at_once_when_it_is_back():
+def test_lone_controller_resumes_at_once_after_a_cut():
     async def story(at_work: list[str], only: Controller) -> None:
         only.store.cut = True
         await asyncio.sleep(30)
@@ -192,7 +192,7 @@ def test_a_lease_that_cannot_be_claimed_for_long_is_logged_once(caplog: pytest.L
     ]
 
 
-def test_a_database_that_is_away_for_long_makes_nobody_back_off():
+def test_long_database_outage_causes_no_backoff():
     async def story(at_work: list[str], *ones: Controller) -> None:
         for one in ones:
             one.store.cut = True
@@ -204,7 +204,7 @@ def test_a_database_that_is_away_for_long_makes_nobody_back_off():
     play(3, story)
 
 
-def test_a_lease_manager_that_fails_takes_the_work_down_and_up_again():
+def test_failed_lease_manager_hands_the_work_over_and_restarts():
     async def story(at_work: list[str], *ones: Controller) -> None:
         holder = at_work[0]
         ones[int(holder)].store.troubles = iter([("before", ZeroDivisionError("a bug"))])  # type: ignore[list-item]
@@ -249,7 +249,7 @@ class Asking(Singular):
 
 
 @pytest.mark.parametrize("kind", [Database, object])
-def test_a_single_instance_worker_gets_its_database_fenced_and_not_otherwise(kind: type):
+def test_single_instance_worker_gets_only_a_fenced_database(kind: type):
     async def story() -> None:
         asking = Asking(Responsibility(KEY, Token(0, 1), "0", "i", lambda: 0.0))
         got: list[object] = []

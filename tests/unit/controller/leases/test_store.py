@@ -52,7 +52,7 @@ rows = st.builds(
 
 
 @given(st.lists(st.tuples(st.none() | rows, rows), max_size=30), st.randoms())
-def test_any_moves_at_once_come_to_the_same_as_in_the_fake(moves: list[tuple[Row | None, Row]], rng):
+def test_concurrent_moves_match_the_fake_table(moves: list[tuple[Row | None, Row]], rng):
     def sensible() -> Iterator[tuple[Row | None, Row]]:
         for seen, new in moves:
             before = Token(0, 0) if seen is None else seen.token

@@ -1,6 +1,6 @@
-"""How soon somebody else holds what a dead holder held, at every setting, on a loop whose time jumps.
+"""How soon another controller takes over a dead holder's lease, at every setting, on a loop whose time jumps.
 
-The bound is what is promised, to the millisecond: nothing here depends on how busy the machine is.
+The tests check the promised bound to the millisecond: they do not depend on the load of the machine.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class One:
                 self.holds.clear()
 
     def kill(self) -> None:
-        """What kill -9 leaves behind: nothing is given up."""
+        """Stop as kill -9 does, without releasing the lease."""
         self.store.cut = True
         for task in self.tasks:
             task.cancel()
@@ -83,7 +83,7 @@ async def until_held(ones: list[One], limit_seconds: float) -> One:
     done, pending = await asyncio.wait(waiting, timeout=limit_seconds, return_when=asyncio.FIRST_COMPLETED)
     for task in pending:
         task.cancel()
-    assert done, f"nobody holds it within {limit_seconds:g} s"
+    assert done, f"no controller holds the lease within {limit_seconds:g} s"
     return waiting[done.pop()]
 
 
@@ -93,7 +93,7 @@ def now() -> float:
 
 @pytest.mark.properties
 @pytest.mark.parametrize(("latency_ms", "seconds"), SETTINGS)
-def test_after_a_kill_another_holds_within_the_duration_and_a_poll(latency_ms: int, seconds: float, tries: int):
+def test_takeover_after_a_kill_within_duration_and_one_poll(latency_ms: int, seconds: float, tries: int):
     timing = timings.for_latency(latency_ms)
 
     async def story(phase: float) -> None:
@@ -117,9 +117,7 @@ def test_after_a_kill_another_holds_within_the_duration_and_a_poll(latency_ms: i
 @pytest.mark.properties
 @pytest.mark.parametrize("silent", [False, True], ids=["refusing", "silent"])
 @pytest.mark.parametrize("latency_ms", LATENCIES_MS)
-def test_with_the_leader_dead_in_the_same_moment_it_is_within_what_is_promised_and_a_second(
-    latency_ms: int, silent: bool, tries: int
-):
+def test_takeover_with_a_dead_leader_within_duration_and_failover(latency_ms: int, silent: bool, tries: int):
     timing = timings.for_latency(latency_ms)
     seconds = timing.duration_seconds
 
@@ -128,7 +126,7 @@ def test_with_the_leader_dead_in_the_same_moment_it_is_within_what_is_promised_a
             first = await until_held(ones, 5)
             await asyncio.sleep(2 * timing.renew_seconds(seconds) + phase)
             others = [one for one in ones if one is not first]
-            # The worst moment: right after a renewal, which nobody has seen yet.
+            # The worst moment: right after a renewal, which no other controller has seen yet.
             table = first.store.table
             before = len(table.beats)
             while len(table.beats) == before:
@@ -138,7 +136,7 @@ def test_with_the_leader_dead_in_the_same_moment_it_is_within_what_is_promised_a
             for one in others:
                 if silent:  # What was asked of the one that is gone hangs, also when there is another leader.
                     one.store.silent_until = killed + timing.failover_seconds
-                else:  # Nobody is answered before there is another leader.
+                else:  # No request is answered before there is another leader.
                     one.store.seconds = timing.failover_seconds
             await asyncio.sleep(timing.failover_seconds)
             for one in others:
@@ -152,7 +150,7 @@ def test_with_the_leader_dead_in_the_same_moment_it_is_within_what_is_promised_a
 
 
 @pytest.mark.parametrize("latency_ms", LATENCIES_MS)
-def test_after_a_clean_stop_another_holds_within_a_poll_and_two_answers(latency_ms: int):
+def test_takeover_after_a_clean_stop_within_one_poll(latency_ms: int):
     timing = timings.for_latency(latency_ms)
 
     async def story() -> None:
@@ -164,16 +162,18 @@ def test_after_a_clean_stop_another_holds_within_a_poll_and_two_answers(latency_
                 task.cancel()
             other = await until_held([one for one in ones if one is not first], 10)
             assert now() - told <= timing.poll_seconds + 10 * ANSWER_SECONDS < 1
-            assert other.manager.report()["take-overs"]["count"] == 0, "what was given up is not taken over"
+            assert other.manager.report()["take-overs"]["count"] == 0, "a released lease is not a take-over"
 
     jumpingloop.run(story())
 
 
 @pytest.mark.properties
 @pytest.mark.parametrize("latency_ms", LATENCIES_MS)
-def test_when_only_answers_are_lost_one_more_renewal_counts_and_no_second_one(latency_ms: int, tries: int):
-    """The holder's requests arrive and it hears nothing: what it sends after the first compares with a row that is
-    gone. So it has the lease for one renewal longer than if all was cut, and never for two."""
+def test_lost_answers_extend_the_lease_by_one_renewal_only(latency_ms: int, tries: int):
+    """The holder's requests arrive, but no answer returns. Only the first one matches the row.
+
+    So the lease lasts one renewal longer than after a full cut, and never two.
+    """
     timing = timings.for_latency(latency_ms)
     seconds = timing.duration_seconds
 
@@ -189,7 +189,7 @@ def test_when_only_answers_are_lost_one_more_renewal_counts_and_no_second_one(la
             other = await until_held([one for one in ones if one is not first], 3 * seconds + 5)
             took = now() - cut
             assert took <= seconds + timing.renew_seconds(seconds) + timing.poll_seconds + 0.01
-            assert before.why_over, "it had stopped before"
+            assert before.why_over, "the former holder had stopped before"
             # It may have freed the lease that it had lost.
             assert [row.holder for row in table.history[changes:] if row.holder] == [other.manager.holder]
             assert [beat.incarnation for beat in table.beats[beats:]].count(first.manager.incarnation) == 1
@@ -199,7 +199,7 @@ def test_when_only_answers_are_lost_one_more_renewal_counts_and_no_second_one(la
         jumpingloop.run(story(rng.uniform(0, timing.renew_seconds(seconds))))
 
 
-def test_what_is_taken_over_is_counted_by_how_long_it_took():
+def test_takeovers_are_counted_in_duration_buckets():
     takeovers = Takeovers()
     takeovers.add(5.1)
     takeovers.add(7.5)

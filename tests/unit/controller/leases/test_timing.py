@@ -31,13 +31,13 @@ def test_up_to_the_default_latency_a_lease_lasts_five_seconds(latency_ms: int):
 
 
 @given(st.integers(1, 1000), st.integers(1, 3600))
-def test_a_lease_lasts_as_long_as_wished_but_never_less_than_the_network_needs(latency_ms: int, wished: int):
+def test_duration_is_the_configured_one_or_the_network_minimum(latency_ms: int, wished: int):
     needed = timing.for_latency(latency_ms).duration_seconds
 
     assert timing.for_latency(latency_ms, wished).duration_seconds == max(wished, needed)
 
 
-def test_the_default_of_the_configuration_is_that_of_the_table():
+def test_conf_and_timing_have_the_same_default_duration():
     assert conf.LEASE_DEFAULT_SECONDS == timing.DURATION_SECONDS
 
 
@@ -51,6 +51,6 @@ def test_the_default_of_the_configuration_is_that_of_the_table():
         ({"duration_seconds": 3601.0}, "out of range"),
     ],
 )
-def test_a_table_whose_relations_do_not_hold_cannot_be_made(changes: dict[str, float], words: str):
+def test_inconsistent_timing_is_refused(changes: dict[str, float], words: str):
     with pytest.raises(ValueError, match=words):
         dataclasses.replace(timing.for_latency(), **changes)

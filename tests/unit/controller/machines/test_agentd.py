@@ -1,4 +1,4 @@
-"""agentd as a process: it says which machine it is, lives until it is told to stop, and starts nowhere else."""
+"""agentd as a process: it identifies its machine, runs until SIGTERM, and needs a valid machine.json."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def until_there(path: Path, seconds: float = 20) -> None:
         time.sleep(0.02)
 
 
-def test_it_identifies_itself_and_ends_when_told_to(tmp_path: Path):
+def test_agentd_identifies_itself_and_exits_on_sigterm(tmp_path: Path):
     (tmp_path / "machine.json").write_text(json.dumps(ABOUT | {"from-the-future": 1}))
 
     process = agentd(tmp_path)
@@ -54,7 +54,7 @@ def test_it_identifies_itself_and_ends_when_told_to(tmp_path: Path):
     assert (tmp_path / "agentd.json").stat().st_mode & 0o777 == 0o600
 
 
-def test_without_knowing_which_machine_it_is_it_does_not_run(tmp_path: Path):
+def test_agentd_exits_without_a_valid_machine_json(tmp_path: Path):
     for content, reason in (
         (None, "No such file"),
         ("{", "machine.json"),
@@ -70,7 +70,7 @@ def test_without_knowing_which_machine_it_is_it_does_not_run(tmp_path: Path):
         assert not (tmp_path / "agentd.json").exists()
 
 
-def test_what_a_new_machine_gets_is_all_that_an_agent_needs(tmp_path: Path):
+def test_files_of_a_new_machine_suffice_to_run_agentd(tmp_path: Path):
     machine = lifecycle.new("0b64", 7)
 
     spec = agentfiles.spec(machine, "5e1f", "/var/lib/cloud/python3")

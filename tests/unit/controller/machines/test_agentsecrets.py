@@ -1,4 +1,4 @@
-"""Agents' secrets, on rows; and a fake that keeps the same promises."""
+"""Agents' secrets, in the database and in a fake with the same contract."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def agents(request: pytest.FixtureRequest) -> AgentSecrets:
     return request.param()
 
 
-def test_agents_are_known_in_their_model_alone_and_replace_their_secret(agents: AgentSecrets):
+def test_agent_secrets_are_scoped_to_their_model_and_replaceable(agents: AgentSecrets):
     async def play() -> None:
         assert await agents.secret_hash("", "machine-0") == "kept"
         assert await agents.secret_hash(MODEL_UUID, "machine-0") == "kept"
@@ -66,12 +66,12 @@ def test_agents_are_known_in_their_model_alone_and_replace_their_secret(agents: 
     asyncio.run(play())
 
 
-def test_only_the_agent_with_the_stored_secret_replaces_it(
-    agents: AgentSecrets,
-):
+def test_only_the_agent_with_the_stored_secret_replaces_it(agents: AgentSecrets):
     async def play() -> None:
         assert await agents.set_secret_hash("", "machine-0", "fresh", "10.0.0.9", instead_of="kept")
-        assert await agents.set_secret_hash("", "machine-0", "fresh", "10.0.0.9", instead_of="kept"), "twice is as once"
+        assert await agents.set_secret_hash("", "machine-0", "fresh", "10.0.0.9", instead_of="kept"), (
+            "a repeat succeeds"
+        )
         assert not await agents.set_secret_hash("", "machine-0", "late", "10.0.0.9", instead_of="kept")
         assert await agents.secret_hash("", "machine-0") == "fresh"
         assert await agents.set_secret_hash("", "machine-0", "next", "10.0.0.9", instead_of="fresh")
@@ -79,7 +79,7 @@ def test_only_the_agent_with_the_stored_secret_replaces_it(
     asyncio.run(play())
 
 
-def test_a_replaced_secret_is_announced_so_that_other_connections_with_the_old_one_end():
+def test_replaced_secret_is_announced_as_a_revoked_login():
     models = Models()
     agents = AgentSecrets(models)
 
@@ -93,7 +93,7 @@ def test_a_replaced_secret_is_announced_so_that_other_connections_with_the_old_o
     asyncio.run(play())
 
 
-def test_a_manual_machine_has_started_when_its_agent_made_a_secret_of_its_own():
+def test_manual_machine_starts_when_its_agent_replaces_the_secret():
     models = Models()
     database = models.databases["web"]
     agents = AgentSecrets(models)
@@ -109,7 +109,7 @@ def test_a_manual_machine_has_started_when_its_agent_made_a_secret_of_its_own():
             await database.run(lambda tx, tag=tag: agentsecrets.set_secret(tx, tag, "first"))
             assert await agents.set_secret_hash("web", tag, "own", "::ffff:10.0.0.9", instead_of="first")
         provided = (1, "pending", "", "", "")
-        assert await rows() == [(0, "started", "manual:10.0.0.9", "10.0.0.9", ""), provided], "no other is moved by it"
+        assert await rows() == [(0, "started", "manual:10.0.0.9", "10.0.0.9", ""), provided], "the others are unchanged"
         await agents.set_secret_hash("web", "machine-0", "again", "fd00::9", instead_of="own")
         assert await rows() == [(0, "started", "manual:fd00::9", "fd00::9", ""), provided], "enrolled anew, elsewhere"
         await database.run(lambda tx: tables.remove(tx, [0]))
@@ -119,7 +119,7 @@ def test_a_manual_machine_has_started_when_its_agent_made_a_secret_of_its_own():
     asyncio.run(play())
 
 
-def test_all_hashes_are_read_again_only_after_a_change_however_it_was_made():
+def test_secret_hashes_are_cached_until_the_table_changes():
     models = Models()
     database = models.databases["web"]
     agents = AgentSecrets(models)
@@ -138,7 +138,7 @@ def test_all_hashes_are_read_again_only_after_a_change_however_it_was_made():
     asyncio.run(play())
 
 
-def test_agents_that_log_in_at_once_share_one_query_and_each_gets_its_own_secret(monkeypatch: pytest.MonkeyPatch):
+def test_concurrent_secret_lookups_share_one_query(monkeypatch: pytest.MonkeyPatch):
     models = Models()
     database = models.databases["web"]
     agents, reads, read = AgentSecrets(models), [], database.read
@@ -159,7 +159,7 @@ def test_agents_that_log_in_at_once_share_one_query_and_each_gets_its_own_secret
     asyncio.run(play())
 
 
-def test_a_withdrawn_secret_lets_nobody_in():
+def test_deleted_secret_has_no_hash():
     models = Models()
     database = models.databases["web"]
 

@@ -38,7 +38,7 @@ def test_machines_are_started_and_removed_ones_are_stopped():
     jumpingloop.run(story())
 
 
-def test_calls_run_side_by_side_and_not_more_than_so_many():
+def test_provider_calls_run_concurrently_up_to_the_limit():
     async def story() -> None:
         world = World()
         world.cloud.start_seconds = 1.0
@@ -51,7 +51,7 @@ def test_calls_run_side_by_side_and_not_more_than_so_many():
     jumpingloop.run(story())
 
 
-def test_without_a_provider_machines_wait_and_say_what_for():
+def test_machines_without_a_provider_stay_pending_with_a_reason():
     async def story() -> None:
         world = World(provider=False)
         await world.add(2)
@@ -67,7 +67,7 @@ def test_without_a_provider_machines_wait_and_say_what_for():
     jumpingloop.run(story())
 
 
-def test_a_machine_of_another_provider_is_neither_lost_nor_stopped_before_that_one_is_set_again():
+def test_machine_of_another_provider_waits_for_that_provider():
     async def story() -> None:
         world = World()
         first, second = world.cloud, FakeCloud("http://cloud:2")
@@ -99,7 +99,7 @@ def test_a_machine_of_another_provider_is_neither_lost_nor_stopped_before_that_o
     ("trouble", "where"),
     [(TryAgain("no answer"), "http://cloud:1"), (NotDone("connection refused"), "http://cloud:2")],
 )
-def test_what_another_provider_may_have_started_is_not_started_a_second_time(trouble: TryAgain, where: str):
+def test_uncertain_start_is_not_repeated_at_another_provider(trouble: TryAgain, where: str):
     async def story() -> None:
         world = World()
         clouds = [world.cloud, FakeCloud("http://cloud:2")]
@@ -117,7 +117,7 @@ def test_what_another_provider_may_have_started_is_not_started_a_second_time(tro
     jumpingloop.run(story())
 
 
-def test_a_row_of_an_earlier_version_is_of_whichever_provider_is_set():
+def test_row_without_a_provider_uses_the_current_one():
     async def story() -> None:
         world = World()
         await world.add(1)
@@ -131,7 +131,7 @@ def test_a_row_of_an_earlier_version_is_of_whichever_provider_is_set():
     jumpingloop.run(story())
 
 
-def test_what_may_pass_is_tried_again_later_each_time_and_what_may_not_is_not():
+def test_try_again_is_retried_with_backoff_and_refused_is_not():
     async def story() -> None:
         world = World()
         world.cloud.start_troubles = {UUIDS[0]: [TryAgain("no room")] * 3, UUIDS[1]: [Refused("a bad name")]}
@@ -183,7 +183,7 @@ def test_a_stop_that_fails_is_repeated_until_it_is_done():
     jumpingloop.run(story())
 
 
-def test_what_failed_for_good_starts_when_an_operator_has_it_tried_again():
+def test_refused_start_succeeds_after_an_operator_retry():
     async def story() -> None:
         world = World()
         world.cloud.start_troubles = {UUIDS[0]: [Refused("a bad name")]}
@@ -201,7 +201,7 @@ def test_what_failed_for_good_starts_when_an_operator_has_it_tried_again():
     jumpingloop.run(story())
 
 
-def test_what_waits_for_its_next_try_is_tried_at_once_when_an_operator_says_so():
+def test_operator_retry_skips_the_backoff():
     async def story() -> None:
         world = World()
         world.cloud.start_troubles = {UUIDS[0]: [TryAgain("no room")] * 6}
@@ -212,12 +212,12 @@ def test_what_waits_for_its_next_try_is_tried_at_once_when_an_operator_says_so()
             began = asyncio.get_running_loop().time()
             await world.retry(0)
             await world.until_states("started")
-            assert asyncio.get_running_loop().time() - began < Pace().again + 0.2, "not after the thirty seconds"
+            assert asyncio.get_running_loop().time() - began < Pace().again + 0.2, "the backoff is skipped"
 
     jumpingloop.run(story())
 
 
-def test_what_a_provisioner_did_is_counted_and_so_are_its_machines():
+def test_report_counts_calls_and_machines():
     async def story() -> None:
         world = World()
         # One was started by a holder that never wrote so.
@@ -230,7 +230,9 @@ def test_what_a_provisioner_did_is_counted_and_so_are_its_machines():
             await world.until_states("started", "started", "started")
             await world.remove(1)
             await world.until_states("started", "stopped", "started")
-            await world.until(lambda: provisioner.report()["counters"]["unknown-stopped"] == 1, "the stranger's end")
+            await world.until(
+                lambda: provisioner.report()["counters"]["unknown-stopped"] == 1, "the unknown instance to stop"
+            )
             await world.until(lambda: provisioner.report()["machines"]["stopped"] == 1, "the counts of rows")
             told = provisioner.report()
         counters = told["counters"]
@@ -241,7 +243,7 @@ def test_what_a_provisioner_did_is_counted_and_so_are_its_machines():
     jumpingloop.run(story())
 
 
-def test_of_many_stopped_machines_the_latest_keep_their_rows():
+def test_only_the_latest_stopped_machines_keep_their_rows():
     async def story() -> None:
         world = World()
         world.pace = Pace(keep=3)
@@ -256,7 +258,7 @@ def test_of_many_stopped_machines_the_latest_keep_their_rows():
     jumpingloop.run(story())
 
 
-def test_a_provider_that_lists_nothing_is_said_and_stops_nobody_from_trying():
+def test_failing_list_does_not_block_starts():
     async def story() -> None:
         world = World()
         world.cloud.list_troubles = [TryAgain("no answer")] * 1000
@@ -269,7 +271,7 @@ def test_a_provider_that_lists_nothing_is_said_and_stops_nobody_from_trying():
 
 
 @pytest.mark.parametrize("trouble", [errors.NotReady("no leader"), errors.Indefinite("leadership lost")])
-def test_a_database_that_is_away_is_waited_for(trouble: errors.DbAccessorError):
+def test_provisioner_waits_out_a_database_outage(trouble: errors.DbAccessorError):
     async def story() -> None:
         world = World()
         await world.add(3)
@@ -285,7 +287,7 @@ def test_a_database_that_is_away_is_waited_for(trouble: errors.DbAccessorError):
     jumpingloop.run(story())
 
 
-def test_whoever_is_fenced_off_ends_with_that():
+def test_fenced_provisioner_ends_without_starting_machines():
     async def story() -> None:
         world = World()
         await world.add(1)
@@ -297,7 +299,7 @@ def test_whoever_is_fenced_off_ends_with_that():
     jumpingloop.run(story())
 
 
-def test_whose_time_is_over_asks_the_provider_nothing_more():
+def test_expired_lease_prevents_provider_calls():
     async def story() -> None:
         def over() -> None:
             raise TimeoutError("the lease ran out")

@@ -1,4 +1,4 @@
-"""What a new machine's agent begins with: one secret whoever starts the machine, and a file that an agent takes."""
+"""A new machine's agent gets a valid agent.conf, with the same secret from every holder of the lease."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ class World:
         return await FencedStore(self.store, self.store.fence).run(body)
 
     async def work(self, provisioner: ComputeProvisioner, *states: str, seconds: float = 60) -> None:
-        """Until the machines are in these states, or the provisioner ends."""
+        """Run the provisioner until the machines are in these states, or until it ends."""
         task = asyncio.create_task(provisioner.run())
         try:
             async with asyncio.timeout(seconds):
@@ -92,7 +92,7 @@ class World:
         return agentconf.parse(text)
 
 
-def test_a_machine_starts_with_a_file_that_its_agent_takes_and_the_secret_is_nowhere_else():
+def test_machine_gets_an_agent_conf_and_only_the_hash_stays():
     async def story() -> None:
         world = World()
         await world.apart(lambda tx: tables.add(tx, [UUID]))
@@ -110,12 +110,12 @@ def test_a_machine_starts_with_a_file_that_its_agent_takes_and_the_secret_is_now
 
         await world.apart(lambda tx: tables.remove(tx, [0]))
         await world.work(world.holder(1), "stopped")
-        assert world.kept() == {}, "it is let in no more"
+        assert world.kept() == {}, "the agent's secret is deleted"
 
     jumpingloop.run(story())
 
 
-def test_wherever_a_holder_is_killed_the_agent_is_let_in_with_what_its_machine_was_started_with():
+def test_agent_secret_stays_valid_after_a_kill_at_any_step():
     async def until_killed(at: int) -> bool:
         """Return whether the first holder got further than that many steps."""
         world = World()
@@ -133,7 +133,7 @@ def test_wherever_a_holder_is_killed_the_agent_is_let_in_with_what_its_machine_w
         await world.work(world.holder(2), "started")
         conf = world.handed_out()
         assert world.states() == ["started"]
-        assert world.cloud.made == [UUID], "one instance, whoever asked"
+        assert world.cloud.made == [UUID], "both holders together start one instance"
         assert passwords.secret_matches(conf.oldpassword, world.kept()["machine-0"]), f"killed after {at} steps"
         assert world.secrets() == []
         return through
@@ -143,7 +143,7 @@ def test_wherever_a_holder_is_killed_the_agent_is_let_in_with_what_its_machine_w
         while not await until_killed(at):
             at += 1
             assert at < 50
-        assert at >= 4, "it was killed in the middle of things"
+        assert at >= 4, "the kills hit several steps"
 
     jumpingloop.run(story())
 
@@ -156,7 +156,7 @@ def test_a_secret_that_the_agent_has_replaced_is_left_alone():
         await world.apart(lambda tx: agentsecrets.set_secret(tx, "machine-0", "its own"))
         assert world.secrets() == [first]
         await world.apart(lambda tx: tables.agent_logged_in(tx, "machine-0", "10.0.0.9"))
-        assert world.secrets() == [""], "the text is gone before the provider has answered"
+        assert world.secrets() == [""], "the plain secret is erased before the provider answers"
 
         await world.work(world.holder(1), "started")
         assert world.kept() == {"machine-0": "its own"}
@@ -165,7 +165,7 @@ def test_a_secret_that_the_agent_has_replaced_is_left_alone():
     jumpingloop.run(story())
 
 
-def test_a_machine_that_was_set_back_gets_a_new_secret_and_the_old_ones_stay_void():
+def test_replace_secret_voids_the_old_one_of_a_started_machine():
     async def story() -> None:
         world = World()
         await world.apart(lambda tx: tables.add(tx, [UUID]))
@@ -187,7 +187,7 @@ def test_a_machine_that_was_set_back_gets_a_new_secret_and_the_old_ones_stay_voi
     jumpingloop.run(story())
 
 
-def test_while_nothing_can_be_said_of_controllers_no_machine_is_begun():
+def test_no_machine_starts_until_the_draft_is_available():
     async def story() -> None:
         world = World()
         world.trouble = errors.NotReady("no certificate yet")
@@ -197,7 +197,7 @@ def test_while_nothing_can_be_said_of_controllers_no_machine_is_begun():
             await world.work(provisioner, "started", seconds=3)
         assert (world.states(), world.secrets(), world.cloud.made) == (["pending"], [], [])
         assert "no certificate yet" in str(provisioner.report()["trouble"])
-        assert 3 <= world.drafts <= 8, "it asks again, and not all the time"
+        assert 3 <= world.drafts <= 8, "the provisioner retries with pauses"
         world.trouble = None
         await world.work(provisioner, "started")
 

@@ -1,4 +1,4 @@
-"""A machine's life as a table, and its row."""
+"""A machine's state transitions, and its row in the database."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ TABLE = {
 
 @pytest.mark.parametrize("change", CHANGES)
 @pytest.mark.parametrize("state", State)
-def test_each_change_leads_where_the_table_says_or_nowhere(state: State, change: str):
+def test_state_transitions_match_the_table(state: State, change: str):
     machine = Machine(UUIDS[0], 0, state, attempts=0 if state is State.PENDING else 1)
     wanted = TABLE[state].get(change)
 
@@ -82,18 +82,18 @@ def test_no_provider_is_asked_for_a_manual_machine(state: State, change: str):
         (Machine("u", 0, State.STOPPED), Want.NOTHING),
     ],
 )
-def test_what_a_machine_wants_follows_from_its_state(machine: Machine, want: Want):
+def test_wants_follows_from_the_state(machine: Machine, want: Want):
     assert machine.wants is want
 
 
-def test_what_no_provider_can_know_ends_at_once_and_everything_else_goes_through_a_stop():
+def test_remove_skips_stopping_only_if_no_provider_was_asked():
     assert lifecycle.removed(M).state is State.STOPPED
     assert lifecycle.removed(Machine("u", 0, manual=True)).state is State.STOPPED
     # Asked once and failed, then waiting: the provider may have one all the same.
     assert lifecycle.removed(lifecycle.failed(lifecycle.about_to_start(M), "late", again=True)).state is State.STOPPING
 
 
-def test_each_failure_waits_longer_up_to_a_bound_and_an_error_for_good_does_not_wait():
+def test_backoff_grows_to_a_bound_and_permanent_errors_never_retry():
     machine, waited = M, []
     for _ in range(8):
         machine = lifecycle.failed(lifecycle.about_to_start(machine), "no answer", again=True)
@@ -105,7 +105,7 @@ def test_each_failure_waits_longer_up_to_a_bound_and_an_error_for_good_does_not_
         lifecycle.about_to_start(lifecycle.failed(lifecycle.about_to_start(M), "wrong", again=False))
 
 
-def test_what_is_tried_again_by_an_operator_is_due_at_once_and_was_still_asked_for():
+def test_retried_machine_is_due_at_once_and_keeps_its_attempts():
     again = lifecycle.retried(lifecycle.failed(lifecycle.about_to_start(M), "a bad name", again=False))
 
     assert (again.wants, again.retry_seconds, again.reason) == (Want.START, None, "")
@@ -113,7 +113,7 @@ def test_what_is_tried_again_by_an_operator_is_due_at_once_and_was_still_asked_f
     assert lifecycle.about_to_start(again).attempts == 2
 
 
-def test_a_stop_is_never_given_up():
+def test_failed_stop_is_always_retried():
     stopping = lifecycle.removed(lifecycle.about_to_start(M))
 
     failed = lifecycle.failed(stopping, "refused", again=False)
@@ -140,7 +140,7 @@ def test_numbers_go_up_and_are_never_given_twice():
     assert run(store, tables.listed) == (first[0], *second)
 
 
-def test_adding_again_after_any_doubt_adds_only_what_is_missing():
+def test_add_is_idempotent():
     store = Store("0002-machine.sql", "0005-machine-provider.sql")
     (first,) = run(store, lambda tx: tables.add(tx, UUIDS[:1]))
 
@@ -151,7 +151,7 @@ def test_adding_again_after_any_doubt_adds_only_what_is_missing():
     assert len(run(store, tables.listed)) == 3
 
 
-def test_a_change_is_written_only_over_what_it_was_made_from():
+def test_replace_writes_only_over_the_expected_row():
     store = Store("0002-machine.sql", "0005-machine-provider.sql")
     (before,) = run(store, lambda tx: tables.add(tx, UUIDS[:1]))
     intended = lifecycle.about_to_start(before)
@@ -165,7 +165,7 @@ def test_a_change_is_written_only_over_what_it_was_made_from():
     assert row.state is State.STOPPING
 
 
-def test_every_column_comes_back_as_it_was_written():
+def test_every_column_round_trips():
     store = Store("0002-machine.sql", "0005-machine-provider.sql")
     (before,) = run(store, lambda tx: tables.add(tx, UUIDS[:1]))
     for change in (
@@ -181,7 +181,7 @@ def test_every_column_comes_back_as_it_was_written():
         before = after
 
 
-def test_removing_names_what_is_not_there_and_changes_nothing():
+def test_remove_names_unknown_machines_and_changes_nothing():
     store = Store("0002-machine.sql", "0005-machine-provider.sql")
     run(store, lambda tx: tables.add(tx, UUIDS[:1]))
 
@@ -192,7 +192,7 @@ def test_removing_names_what_is_not_there_and_changes_nothing():
     assert row.state is State.PENDING
 
 
-def test_only_what_failed_is_tried_again_and_what_did_not_is_named():
+def test_retry_refuses_unknown_started_and_manual_machines():
     store = Store("0002-machine.sql", "0005-machine-provider.sql")
     a, b, _ = run(store, lambda tx: tables.add(tx, UUIDS[:3]))
     run(store, lambda tx: tables.add(tx, UUIDS[3:4], manual=True))
@@ -235,7 +235,7 @@ def test_machines_are_counted_by_their_states():
     }
 
 
-def test_what_is_to_do_leaves_out_what_waits_for_nobody():
+def test_to_do_lists_only_machines_that_need_a_provider_call():
     store = Store("0002-machine.sql", "0005-machine-provider.sql")
     a, b, c, d = run(store, lambda tx: tables.add(tx, UUIDS[:4]))
     run(store, lambda tx: tables.add(tx, UUIDS[4:], manual=True))

@@ -1,4 +1,4 @@
-"""What is counted of machines, and that the reference names all of it."""
+"""The machine metrics, and their entries in the reference."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ PAGE = Path(__file__).parents[4] / "docs" / "reference" / "metrics.md"
 
 
 def provisioner(**counted: int) -> dict[str, Any]:
-    """The report of one that has begun, with these counts."""
+    """Return the report of a new provisioner with these counters."""
     told = ComputeProvisioner(*(None,) * 7).report()  # type: ignore[arg-type]
     counters = {word: counted.pop(word.replace("-", "_"), 0) for word in told["counters"]}  # type: ignore[attr-defined]
     assert not counted, "there is no such count"
@@ -51,7 +51,7 @@ def test_machines_are_counted_by_model_and_state():
     assert found["ha_controller_machines", "two", "started"] == 0
 
 
-def test_calls_are_counted_by_what_came_of_them():
+def test_provider_calls_are_counted_by_outcome():
     told = provisioner(started=5, adopted=2, failed_starts=1, stopped=4, failed_stops=3, unknown_stopped=6, lost=7)
 
     found = collected(("one", told))
@@ -65,11 +65,11 @@ def test_calls_are_counted_by_what_came_of_them():
     assert found["ha_controller_machine_lost_total", "one"] == 7
 
 
-def test_a_model_that_is_provisioned_elsewhere_is_not_told_of():
+def test_model_provisioned_elsewhere_has_no_machine_metrics():
     assert collected(("one", None)) == {}
 
 
-def test_every_series_has_its_line_in_the_reference_and_the_reference_names_no_other():
+def test_machine_series_match_the_reference():
     documented = set(re.findall(r"^\| `(ha_controller_machine\w+)`", PAGE.read_text(), re.MULTILINE))
 
     assert {name for name, *_ in collected(("one", provisioner()))} == documented

@@ -1,4 +1,4 @@
-"""The provider's contract, kept by the one in memory and by the local one; and how the local one's client fails."""
+"""The provider contract, for the fake and the local provider, and the errors of the local provider's client."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def test_the_whole_spec_arrives(tmp_path: Path):
     ]
 
 
-def test_no_room_and_a_host_that_fails_are_tried_again_and_the_log_has_every_life(tmp_path: Path):
+def test_full_cloud_and_failed_launch_are_retryable_and_logged(tmp_path: Path):
     hosts, one = NoHosts(), providercontract.fresh()
     hosts.troubles = [Full("all places are taken"), LaunchFailed("no power"), OSError("no space left")]
 
@@ -119,7 +119,7 @@ def test_an_instance_that_goes_down_by_itself_is_gone_for_good(tmp_path: Path):
         ("unix:///run/cloud", Endpoint(path="/run/cloud")),
     ],
 )
-def test_an_address_is_understood(url: str, end: Endpoint):
+def test_parse_url_accepts_http_https_and_unix(url: str, end: Endpoint):
     assert parse_url(url) == end
 
 
@@ -136,7 +136,7 @@ def test_an_address_is_understood(url: str, end: Endpoint):
         "https://:p@a:1",
     ],
 )
-def test_a_wrong_address_is_refused_with_the_forms_there_are(url: str):
+def test_parse_url_refuses_other_forms(url: str):
     with pytest.raises(ValueError):
         parse_url(url)
 
@@ -149,7 +149,7 @@ def test_an_address_warns_if_secrets_cross_the_network_in_clear(url: str, warns:
     assert ("unencrypted" in (warning_for(url) or "")) is warns
 
 
-def test_over_tls_only_the_provider_that_the_authority_has_signed_is_asked(tmp_path: Path, monkeypatch):
+def test_https_provider_is_verified_against_the_ca(tmp_path: Path, monkeypatch):
     monkeypatch.setattr(ssl, "create_default_context", loading := Mock(wraps=ssl.create_default_context))
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "provider")])
@@ -200,7 +200,7 @@ def test_over_tls_only_the_provider_that_the_authority_has_signed_is_asked(tmp_p
         (b'HTTP/1.1 410 No\r\nContent-Length: 14\r\n\r\n{"reason":"x"}', Gone),
     ],
 )
-def test_whatever_is_answered_the_caller_knows_what_to_do(answer: bytes, kind: type):
+def test_bad_answers_map_to_provider_errors(answer: bytes, kind: type):
     async def story() -> None:
         async def converse(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             await reader.readuntil(b"\r\n\r\n")
@@ -214,7 +214,7 @@ def test_whatever_is_answered_the_caller_knows_what_to_do(answer: bytes, kind: t
     asyncio.run(story())
 
 
-def test_silence_ends_at_the_deadline_and_an_empty_port_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_timeout_raises_try_again_and_missing_socket_not_done(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(local, "LIST_SECONDS", 0.2)
 
     async def story() -> None:
@@ -230,14 +230,14 @@ def test_silence_ends_at_the_deadline_and_an_empty_port_at_once(tmp_path: Path, 
             provider: Provider = LocalProvider(f"unix://{tmp_path}/s", {}, "")
             with pytest.raises(TryAgain, match="did not answer within 0.2 s") as silence:
                 await provider.list()
-            assert type(silence.value) is TryAgain, "what was sent may have been done"
+            assert type(silence.value) is TryAgain, "a sent request may have been carried out"
         with pytest.raises(NotDone, match="nobody"):
             await LocalProvider(f"unix://{tmp_path}/nobody", {}, "").list()
 
     asyncio.run(story())
 
 
-def test_giving_up_on_somebody_who_does_not_read_takes_no_time():
+def test_cancel_is_immediate_when_the_provider_does_not_read():
     async def story() -> None:
         async def converse(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             await gone.wait()
@@ -262,7 +262,7 @@ def test_giving_up_on_somebody_who_does_not_read_takes_no_time():
     asyncio.run(story())
 
 
-def test_the_service_answers_nonsense_with_a_reason(tmp_path: Path):
+def test_service_answers_malformed_requests_with_a_reason(tmp_path: Path):
     async def ask(url: str, request: bytes) -> tuple[int, dict[str, Any]]:
         end = parse_url(url)
         reader, writer = await asyncio.open_connection(end.host, end.port)
@@ -288,7 +288,7 @@ def test_the_service_answers_nonsense_with_a_reason(tmp_path: Path):
 
 
 async def _as_it_is_accepted(caller: socket.socket) -> None:
-    """Go on in the step that begins with the task of whoever was accepted in the step before."""
+    """Resume in the loop iteration that starts the task of the connection accepted in the previous one."""
     loop = asyncio.get_running_loop()
     accepted = loop.create_future()
     loop.call_soon(accepted.set_result, None)

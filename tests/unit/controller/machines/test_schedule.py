@@ -16,7 +16,7 @@ from fencedsqlite import FencedStore
 from provisionerworld import UUIDS, World, working
 
 
-def test_it_looks_for_new_machines_by_itself():
+def test_provisioner_finds_new_machines_promptly():
     async def story() -> None:
         world = World()
         async with working(world.holder()):
@@ -29,7 +29,7 @@ def test_it_looks_for_new_machines_by_itself():
     jumpingloop.run(story())
 
 
-def test_the_longer_a_model_is_idle_the_rarer_are_the_looks_at_it():
+def test_polling_backs_off_while_a_model_is_idle():
     async def story() -> None:
         world = World()
         looks: list[float] = []
@@ -71,7 +71,7 @@ def test_the_database_of_an_idle_model_with_machines_is_rarely_read(provider, ma
     jumpingloop.run(story())
 
 
-def test_an_instance_whose_row_vanished_unannounced_is_stopped_although_the_list_stays_the_same():
+def test_instance_is_stopped_when_its_row_vanishes_unannounced():
     async def story() -> None:
         world = World()
         await world.add(2)
@@ -83,7 +83,7 @@ def test_an_instance_whose_row_vanished_unannounced_is_stopped_although_the_list
     jumpingloop.run(story())
 
 
-def test_a_model_that_never_had_machines_is_left_alone_until_its_first_one_or_the_next_sweep():
+def test_unused_model_is_polled_only_at_its_first_machine_or_sweep():
     async def is_looked_at(within_seconds: float) -> bool:
         steps: list[str] = []
 
@@ -128,7 +128,7 @@ def test_many_unused_models_ask_the_provider_at_a_few_common_moments():
     jumpingloop.run(story())
 
 
-def test_provisioners_that_start_at_once_take_turns_and_ask_the_provider_at_different_moments():
+def test_simultaneous_provisioners_list_at_different_times():
     async def story():
         moments, turns = [], asyncio.Semaphore(2)
 
@@ -150,7 +150,7 @@ def test_provisioners_that_start_at_once_take_turns_and_ask_the_provider_at_diff
     jumpingloop.run(story())
 
 
-def test_a_provisioner_that_waited_long_for_its_first_turn_sweeps_as_often_as_any():
+def test_late_first_turn_does_not_slow_the_sweeps():
     async def story() -> None:
         world = World()
         await world.add(1)

@@ -1,4 +1,4 @@
-"""controller.machines.service: databases that are not there yet, and what provisioners are told."""
+"""controller.machines.service: missing model databases, and announcements to provisioners."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from sqlitedatabase import CONTROLLER, MODEL, SqliteDatabase
 UUID = "00000000-0000-4000-8000-000000000000"
 
 
-def test_machines_of_a_new_model_are_listed_before_its_workers_have_created_the_database():
+def test_listing_machines_creates_a_missing_model_database():
     model = SimpleNamespace(name="new")
     missing = errors.NoDatabase("there is no database 'model-new': create it first")
     controller = SimpleNamespace(run=AsyncMock(return_value=model))
@@ -99,11 +99,11 @@ def test_a_new_secret_is_handed_out_even_if_it_cannot_be_announced(caplog):
     asyncio.run(play())
 
 
-def test_a_uuid_that_is_given_twice_is_named_as_the_mistake():
+def test_duplicate_uuid_is_refused():
     with pytest.raises(errors.Refused, match="a uuid is given twice"):
         asyncio.run(World().machines.add("web", [UUID, UUID]))
 
 
-def test_a_number_that_is_too_large_for_the_database_is_no_machine():
+def test_oversized_machine_number_is_refused_as_unknown():
     with pytest.raises(errors.Refused, match=f"there is no machine {2**70}"):
         asyncio.run(World().machines.remove("web", [2**70]))

@@ -16,7 +16,7 @@ from provisionerworld import STRANGER, UUIDS, World, working
 
 @contextlib.asynccontextmanager
 async def a_story(world: World) -> AsyncIterator[None]:
-    """Three machines; a fourth once those are up, and one of them removed then; a stranger from the beginning."""
+    """Begin with three machines and an unknown instance. Once the three run, add a fourth and remove one."""
 
     async def operator() -> None:
         await world.until(lambda: list(world.states().values()) == ["started"] * 3, "three machines")
@@ -35,7 +35,7 @@ async def a_story(world: World) -> AsyncIterator[None]:
 
 
 def told(world: World) -> bool:
-    """Whether everything is as it should be in the end."""
+    """Return whether the machines and instances are in their final state."""
     return list(world.states().values()) == ["started", "stopped", "started", "started"] and (
         sorted(world.cloud.instances) == [UUIDS[0], UUIDS[2], UUIDS[3]]
     )
@@ -67,7 +67,7 @@ def _steps() -> list[str]:
 STEPS = _steps()
 
 
-def test_every_kind_of_step_is_among_those_to_stop_at():
+def test_steps_cover_every_provider_and_database_call():
     around = {f"{when} {what}" for when in ("before", "after") for what in ("start", "stop", "list", "write")}
 
     assert set(STEPS) == around | {"before read"}
@@ -75,7 +75,7 @@ def test_every_kind_of_step_is_among_those_to_stop_at():
 
 @pytest.mark.parametrize("wakes", [False, True], ids=["killed", "asleep"])
 @pytest.mark.parametrize("at", range(len(STEPS)))
-def test_stopped_at_any_step_it_does_no_harm_and_the_next_holder_completes_it(at: int, wakes: bool):
+def test_next_holder_completes_work_stopped_at_any_step(at: int, wakes: bool):
     async def story() -> None:
         world = World()
         left, stopped, awake = at, asyncio.Event(), asyncio.Event()
@@ -88,7 +88,7 @@ def test_stopped_at_any_step_it_does_no_harm_and_the_next_holder_completes_it(at
                 await awake.wait()
 
         async with a_story(world):
-            # Its own clock tells it nothing, and nobody cancels it: the worst case of all.
+            # The worst case: its lease check never fails, and it is not cancelled.
             first = asyncio.create_task(world.holder(1, maybe_stop).run())
             await stopped.wait()
             async with working(world.holder(2)):

@@ -9,7 +9,7 @@ from controller.machines.schedule import Pace
 from provisionerworld import STRANGER, UUIDS, World, working
 
 
-def test_an_instance_that_no_row_knows_is_stopped_and_those_of_others_are_not():
+def test_sweep_stops_unknown_instances_of_its_own_model_only():
     async def story() -> None:
         world = World()
         await world.add(1)
@@ -17,7 +17,7 @@ def test_an_instance_that_no_row_knows_is_stopped_and_those_of_others_are_not():
         world.cloud.make("22222222-0000-4000-8000-000000000000", "another model")
         async with working(world.holder()) as task:
             await world.until_states("started")
-            await world.until(lambda: world.cloud.ended == [STRANGER], "the stranger to be stopped")
+            await world.until(lambda: world.cloud.ended == [STRANGER], "the unknown instance to stop")
             world.cloud.make(UUIDS[9], "model")
             await world.until(lambda: UUIDS[9] in world.cloud.ended, "one that came later, too", Pace().sweep + 1)
             assert len(world.cloud.instances) == 2
@@ -26,7 +26,7 @@ def test_an_instance_that_no_row_knows_is_stopped_and_those_of_others_are_not():
     jumpingloop.run(story())
 
 
-def test_in_a_new_epoch_what_no_row_knows_is_named_and_left_alone_for_ten_minutes():
+def test_new_epoch_spares_unknown_instances_for_ten_minutes():
     async def story() -> None:
         world = World(epoch=2)
         await world.add(1)
@@ -41,20 +41,20 @@ def test_in_a_new_epoch_what_no_row_knows_is_named_and_left_alone_for_ten_minute
         provisioner = world.holder(2)
         async with working(provisioner):
             await world.until(lambda: world.cloud.ended == [STRANGER], "it is stopped then", 2 * Pace().spare)
-            assert asyncio.get_running_loop().time() - begun >= Pace().spare, "whoever takes over counts anew"
+            assert asyncio.get_running_loop().time() - begun >= Pace().spare, "a new holder restarts the wait"
             assert "spared" not in provisioner.report()
         world.cloud.make(UUIDS[9], "model")
         async with working(world.holder(3)):
-            await world.until(lambda: UUIDS[9] in world.cloud.ended, "the rows are believed now", Pace().sweep)
+            await world.until(lambda: UUIDS[9] in world.cloud.ended, "sparing has ended", Pace().sweep)
             world.epoch = 3
             world.cloud.make(UUIDS[8], "model")
             await asyncio.sleep(Pace().spare - Pace().sweep)
-            assert UUIDS[8] in world.cloud.instances, "the epoch rose under it"
+            assert UUIDS[8] in world.cloud.instances, "a new epoch spares unknown instances again"
 
     jumpingloop.run(story())
 
 
-def test_without_a_provider_nothing_is_stopped_however_long_the_epoch_lasts():
+def test_time_without_a_provider_does_not_count_towards_sparing():
     async def story() -> None:
         world = World(epoch=2)
         world.cloud.make(STRANGER, "model")
@@ -71,7 +71,7 @@ def test_without_a_provider_nothing_is_stopped_however_long_the_epoch_lasts():
     jumpingloop.run(story())
 
 
-def test_rows_that_know_every_instance_are_believed_at_once_in_a_new_epoch():
+def test_sparing_ends_at_once_if_all_instances_have_rows():
     async def story() -> None:
         world = World(epoch=2)
         await world.add(1)
@@ -79,12 +79,12 @@ def test_rows_that_know_every_instance_are_believed_at_once_in_a_new_epoch():
             await world.until_states("started")
             await asyncio.sleep(2 * Pace().sweep)
             world.cloud.make(STRANGER, "model")
-            await world.until(lambda: world.cloud.ended == [STRANGER], "the stranger to be stopped", 2 * Pace().sweep)
+            await world.until(lambda: world.cloud.ended == [STRANGER], "the unknown instance to stop", 2 * Pace().sweep)
 
     jumpingloop.run(story())
 
 
-def test_more_unknown_ones_than_calls_are_all_stopped_in_one_go():
+def test_one_sweep_stops_more_unknown_instances_than_the_call_limit():
     async def story() -> None:
         world = World()
         for uuid in UUIDS[:30]:
@@ -95,7 +95,7 @@ def test_more_unknown_ones_than_calls_are_all_stopped_in_one_go():
     jumpingloop.run(story())
 
 
-def test_an_instance_that_vanished_is_lost_and_one_that_is_listed_again_is_not():
+def test_vanished_instance_is_lost_until_it_is_listed_again():
     async def story() -> None:
         world = World()
         await world.add(2)
@@ -118,7 +118,7 @@ def test_an_instance_that_vanished_is_lost_and_one_that_is_listed_again_is_not()
     jumpingloop.run(story())
 
 
-def test_what_starts_while_the_list_is_on_its_way_is_not_lost():
+def test_machine_started_during_a_list_is_not_lost():
     async def story() -> None:
         world = World()
         world.cloud.start_seconds = Pace().sweep + 1

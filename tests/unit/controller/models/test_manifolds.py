@@ -1,4 +1,4 @@
-"""What the workers of different models share."""
+"""The concurrency limits that the workers of different models share."""
 
 from __future__ import annotations
 

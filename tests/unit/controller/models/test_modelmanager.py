@@ -1,4 +1,4 @@
-"""The model-worker-manager: engines follow the models, and trouble with one is no other's."""
+"""The model-worker-manager runs one engine for each model, and isolates their failures."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from dbaccessor.dqlite.results import Rows
 
 
 class FakeModels:
-    """The rows as the manager reads them: a counter and a list, and a trouble that the test orders."""
+    """The model rows as the manager reads them: a change counter, a list, and an error that the test can set."""
 
     def __init__(self) -> None:
         self.rows: dict[str, Model] = {}
@@ -105,7 +105,7 @@ def test_engines_follow_the_rows_within_a_second():
 
             on.models.put("here", "dying")
             await asyncio.sleep(1.1)
-            assert on.running()["here"] == "dying", "whoever winds it up runs in its engine"
+            assert on.running()["here"] == "dying", "the undertaker needs the engine of a dying model"
             on.models.drop("here")
             await asyncio.sleep(1.1)
             assert on.running() == {"controller": "alive", "elsewhere": "alive"}
@@ -115,7 +115,7 @@ def test_engines_follow_the_rows_within_a_second():
     jumpingloop.run(play())
 
 
-def test_the_rows_are_read_when_the_counter_changed_and_now_and_then():
+def test_models_are_listed_again_only_rarely_without_a_change():
     async def play() -> None:
         async with stage() as on:
             await asyncio.sleep(200)
@@ -126,7 +126,7 @@ def test_the_rows_are_read_when_the_counter_changed_and_now_and_then():
     jumpingloop.run(play())
 
 
-def test_only_the_model_whose_machines_change_is_told_so():
+def test_machines_changed_is_set_only_for_the_changed_model():
     async def play() -> None:
         async with stage() as on:
             on.models.put("changed")
@@ -140,7 +140,7 @@ def test_only_the_model_whose_machines_change_is_told_so():
     jumpingloop.run(play())
 
 
-def test_while_the_database_is_away_everything_goes_on_and_the_report_says_so():
+def test_engines_survive_a_database_outage_and_the_report_names_it():
     async def play() -> None:
         async with stage() as on:
             on.models.trouble = errors.NotReady("no leader")
@@ -157,7 +157,7 @@ def test_while_the_database_is_away_everything_goes_on_and_the_report_says_so():
     jumpingloop.run(play())
 
 
-def test_a_model_whose_table_cannot_be_made_is_tried_again_and_troubles_no_other():
+def test_broken_model_is_retried_without_affecting_others():
     async def play() -> None:
         async with stage() as on:
             on.broken.add("broken")
@@ -173,7 +173,7 @@ def test_a_model_whose_table_cannot_be_made_is_tried_again_and_troubles_no_other
     jumpingloop.run(play())
 
 
-def test_a_model_that_comes_back_under_its_uuid_while_its_engine_ends_gets_another_engine():
+def test_model_that_returns_with_its_uuid_gets_a_new_engine():
     async def play() -> None:
         async with stage() as on:
             on.models.put("twice")
@@ -181,7 +181,7 @@ def test_a_model_that_comes_back_under_its_uuid_while_its_engine_ends_gets_anoth
             on.broken.add("twice")
             on.models.drop("twice")
             await asyncio.sleep(1.1)
-            assert on.gone == ["twice"], "what cannot be cleaned up after it is only logged"
+            assert on.gone == ["twice"], "a failed cleanup is only logged"
             on.broken.clear()
             on.models.put("twice")
             await asyncio.sleep(1.1)
@@ -190,7 +190,7 @@ def test_a_model_that_comes_back_under_its_uuid_while_its_engine_ends_gets_anoth
     jumpingloop.run(play())
 
 
-def test_a_manager_that_ends_while_the_engine_of_a_model_does_waits_until_all_its_workers_have_ended():
+def test_manager_stop_waits_for_the_workers_of_a_stopping_engine():
     async def play() -> None:
         ended: list[str] = []
 
@@ -223,6 +223,6 @@ def test_a_manager_that_ends_while_the_engine_of_a_model_does_waits_until_all_it
             began = asyncio.get_running_loop().time()
         assert ended == ["leaf", "needed"]
         assert asyncio.get_running_loop().time() - began < 10
-        assert on.gone == [], "the process ends; what is left of the model is another's"
+        assert on.gone == [], "a stopping manager leaves the cleanup to another controller"
 
     jumpingloop.run(play())

@@ -1,4 +1,4 @@
-"""What a model may be called, and how it is found."""
+"""Valid model names and uuids, and how a model is found and added."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ SCHEMA = Path(__file__).parents[4] / "lib/controller/schema/controller"
 
 
 @pytest.mark.parametrize("name", ["a", "controller", "0", "a-b", "x" * 63, "deadbeef"])
-def test_names_as_juju_has_them_are_good(name: str):
+def test_check_name_accepts_juju_model_names(name: str):
     assert model.check_name(name) == name
 
 
 @pytest.mark.parametrize("name", ["", "A", "-a", "a_b", "a b", "ä", "x" * 64, "a\n", "../a"])
-def test_other_names_are_refused(name: str):
+def test_check_name_refuses_other_names(name: str):
     with pytest.raises(errors.Refused, match="is no name for a model"):
         model.check_name(name)
 
@@ -34,7 +34,7 @@ def test_a_name_that_looks_like_a_uuid_is_refused_because_verbs_take_either():
         model.check_name(model.new_uuid())
 
 
-def test_only_the_usual_form_is_a_uuid():
+def test_check_uuid_accepts_only_the_canonical_form():
     uuid = model.new_uuid()
     assert model.check_uuid(uuid) == uuid
     for wrong in (uuid.upper(), uuid.replace("-", ""), uuid[:-1], ""):
@@ -42,7 +42,7 @@ def test_only_the_usual_form_is_a_uuid():
             model.check_uuid(wrong)
 
 
-def test_a_model_is_found_by_its_uuid_alone_and_without_one_the_controllers_own():
+def test_model_is_found_by_uuid_and_defaults_to_the_controller():
     database = SqliteDatabase(*sorted(SCHEMA.glob("*.sql")))
     models = Models(cast(Any, SimpleNamespace(database=lambda _: database)))
 
@@ -59,7 +59,7 @@ def test_a_model_is_found_by_its_uuid_alone_and_without_one_the_controllers_own(
     asyncio.run(play())
 
 
-def test_add_is_indefinite_if_the_row_is_committed_and_the_database_is_not_ready(monkeypatch: pytest.MonkeyPatch):
+def test_add_is_indefinite_if_the_new_database_is_not_ready(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(service, "run_idempotent", AsyncMock())
     models = Models(cast(Any, SimpleNamespace(database=lambda _: None)))
     models.make_database = AsyncMock(side_effect=errors.NotReady("no leader"))

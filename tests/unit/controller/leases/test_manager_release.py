@@ -1,0 +1,136 @@
+"""How a lease manager frees leases: revoke, give_up and a clean stop."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from controller.leases import Denied, Key, Lost, Token
+from dbaccessor import errors
+from leasemanagers import DURATION, KEY, One, now, play
+
+
+def test_a_clean_stop_gives_the_lease_up_at_once():
+    async def story(a: One, b: One) -> None:
+        mine = await a.manager.claim(KEY, DURATION)
+        waiting = asyncio.create_task(b.manager.wait_until_free(KEY))
+        await asyncio.sleep(3)
+        began = now()
+        await a.stop()
+        with pytest.raises(Lost, match="manager ends"):
+            mine.check()
+        await waiting
+        assert now() - began < 0.25
+        assert (await b.manager.claim(KEY, DURATION)).token == Token(0, 2)
+
+    play(2, story)
+
+
+def test_stop_frees_unused_leases_at_once_and_used_ones_later():
+    async def story(a: One, b: One) -> None:
+        other = Key("singular-controller", "n", "n")
+        mine, _ = await a.manager.claim(KEY, DURATION), await a.manager.claim(other, DURATION)
+        with mine.in_use():
+            stopping = asyncio.create_task(a.stop())
+            await asyncio.sleep(0.5)
+            await b.manager.claim(other, DURATION)
+            with pytest.raises(Denied):
+                await b.manager.claim(KEY, DURATION)
+        await stopping
+        await b.manager.claim(KEY, DURATION)
+
+    play(2, story)
+
+
+def test_give_up_frees_the_lease_soon_after_its_worker_ends():
+    async def story(a: One, b: One) -> None:
+        mine = await a.manager.claim(KEY, DURATION)
+        with mine.in_use():
+            a.manager.give_up(mine)
+            await asyncio.sleep(1)
+            with pytest.raises(Denied):
+                await b.manager.claim(KEY, DURATION)
+        began = now()
+        await b.manager.wait_until_free(KEY)
+        assert now() - began < 0.5
+
+    play(2, story)
+
+
+def test_revoked_lease_is_claimable_at_once_with_the_next_token():
+    async def story(a: One, b: One) -> None:
+        for count in range(1, 6):
+            one = (a, b)[count % 2]
+            mine = await one.manager.claim(KEY, DURATION)
+            assert mine.token == Token(0, count)
+            await one.manager.revoke(KEY)
+            assert one.manager.held(KEY) is None
+            with pytest.raises(Lost, match="given up"):
+                mine.check()
+        # Revoking a free lease does nothing.
+        await a.manager.revoke(KEY)
+
+    play(2, story)
+
+
+def test_revoke_waits_while_the_lease_is_in_use():
+    async def story(a: One, b: One) -> None:
+        mine = await a.manager.claim(KEY, DURATION)
+        with mine.in_use():
+            task = asyncio.create_task(a.manager.revoke(KEY))
+            await mine.lost()
+            await asyncio.sleep(1)
+            with pytest.raises(Denied):
+                await b.manager.claim(KEY, DURATION)
+            assert not task.done()
+        await task
+        await b.manager.claim(KEY, DURATION)
+
+    play(2, story)
+
+
+def test_revoked_lease_expires_even_if_its_worker_never_ends():
+    async def story(a: One, b: One) -> None:
+        mine = await a.manager.claim(KEY, DURATION)
+        with mine.in_use():
+            task = asyncio.create_task(a.manager.revoke(KEY))
+            began = now()
+            await b.manager.wait_until_free(KEY)
+            assert DURATION - 0.1 < now() - began < DURATION + 0.5
+            await b.manager.claim(KEY, DURATION)
+            await task
+        assert next(iter(a.store.table.rows.values()))[0].holder == "1"
+
+    play(2, story)
+
+
+def test_a_claim_that_is_granted_while_the_manager_ends_is_given_up():
+    async def story(a: One, b: One) -> None:
+        await asyncio.sleep(1)
+        a.store.seconds = 0.5
+        claiming = asyncio.create_task(a.manager.claim(KEY, DURATION))
+        await asyncio.sleep(0.1)
+        await a.stop()
+        with pytest.raises(errors.NotReady, match="has ended"):
+            await claiming
+        assert [row.holder for row in a.store.table.history] == ["0", ""]
+        await b.manager.claim(KEY, DURATION)
+
+    play(2, story)
+
+
+def test_give_up_during_stop_frees_the_lease_once():
+    async def story(a: One, b: One) -> None:
+        mine = await a.manager.claim(KEY, DURATION)
+        a.task.cancel()
+        # give_up must not fail, either before or after the manager's tasks have ended.
+        await asyncio.sleep(0)
+        a.manager.give_up(mine)
+        a.manager.give_up(mine)
+        await a.stop()
+        a.manager.give_up(mine)
+        assert [row.holder for row in a.store.table.history] == ["0", ""]
+        await b.manager.claim(KEY, DURATION)
+
+    play(2, story)
