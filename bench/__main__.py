@@ -1,4 +1,4 @@
-"""scripts/bench: measure, print a table, write JSON. docs/reference/benchmark-measures.md says what is measured."""
+"""scripts/bench: measure, print a table, write JSON. docs/contribute/benchmark.md says what is measured."""
 
 from __future__ import annotations
 

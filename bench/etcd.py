@@ -3,6 +3,9 @@
 `etcdctl check perf` is etcd's own measurement, with its own Go client. It does not offer the same numbers of clients,
 so etcd gets more clients than our database (500 and 1000). That only improves etcd's throughput. Each load also has an
 upper limit for the puts per second (`LOADS`).
+
+etcd comes from the distribution's package, and runs later in the same run. If it fails under a load ("etcdserver:
+request timed out"), that load is skipped, and the output says so.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a run has to show, as docs/reference/benchmark.md says under "What must hold". Pure."""
+"""What a run has to show, as docs/contribute/benchmark.md says under "Promises". Pure."""
 
 from __future__ import annotations
 

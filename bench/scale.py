@@ -1,4 +1,17 @@
-"""Measures three controllers with many idle models and many agents: what they use, and what takes longer with them."""
+"""Measures three controllers with many idle models and many agents: what they use, and what takes longer with them.
+
+The controllers run under TLS. Each model has five leases. The agents run in four further processes (`bench.agents`).
+
+| measure | method |
+|---|---|
+| idle | processor time of all three, five samples of 20 s, from half a minute after the last change; three with agents |
+| add a model | the time for each of the first ten and the last fifty models |
+| leases lost, time left at a renewal | of the two surviving controllers, while the leader is killed five times |
+| start, stop | five restarts of the followers in turn: the time to stop, to serve, and to run all models' workers |
+| node and databases | the part of a start in which Dqlite loads its log and all databases |
+| connected again | from a kill of the leader until its third of the agents has moved, three times |
+| changed addresses | until all agents know a new API port, and until all have written it to their files, five times |
+"""
 
 from __future__ import annotations
 

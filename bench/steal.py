@@ -5,6 +5,9 @@ processor. If it was another program, the kernel has counted a context switch. I
 ran another machine on the core (steal). A read that needs this processor has to wait for the same time.
 
 `python -m bench.steal PROCESSOR SECONDS` runs one loop.
+
+The loops run for two seconds before the members start, and again after they exit. They report the gaps over 0.2 ms per
+second, the share of time in gaps over 0.05 ms, and the share that other programs had.
 """
 
 from __future__ import annotations

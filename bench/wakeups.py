@@ -3,6 +3,10 @@
 An undisturbed read is a chain of six short wake-ups of threads. An idle processor sleeps between two of them. If it is
 virtual, its host must also schedule it again. This usually takes tens of microseconds, but sometimes hundreds for a
 while. The 99th percentile of such a chain shows it first.
+
+A physical processor wakes within a few microseconds, or within 0.1 ms from its deepest sleep. On some virtual machines,
+the wait grows by 0.15 ms for 20 to 50 ms at a time. The measure is the round trip of one byte to another process, with
+and without sleep. /dev/cpu_dma_latency keeps the processors awake.
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""Measures all drivers in turn, round after round, because the machine's speed changes over time."""
+"""Measures all drivers in turn, round after round, because the machine's speed changes over time.
+
+One caller in this process uses TCP on loopback, without TLS. Our drivers reach three members through the leader's
+proxy, and every read is linearizable. Bare libdqlite gets the wire code of DB-API, and its reads ask no voter.
+PostgreSQL has two standbys and `synchronous_standby_names = 'ANY 1 (*)'`, and its reads ask no standby. It is the
+installed one, or else the distribution's, unpacked. SQLAlchemy runs text statements with the isolation level
+AUTOCOMMIT.
+"""
 
 from __future__ import annotations
 
