@@ -1,4 +1,4 @@
-"""authority.py: what it signs is accepted, also while one authority replaces another, and errors say what helps."""
+"""`authority`: its certificates are accepted, also during a rotation, and its errors name a remedy."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_members_and_clients_recognise_each_other(own: Path, tmp_path: Path):
     assert shake_hands(client, one) == (Peer("1"), Peer(""))
 
 
-def test_everything_is_for_its_owner_alone(own: Path):
+def test_files_and_folders_are_for_their_owner_only(own: Path):
     authority.sign(own, "0", own.parent / "0")
 
     folder = own.parent / "0" / certfiles.DIRECTORY
@@ -64,7 +64,7 @@ def test_renewing_keeps_the_key_and_lasts_a_year_from_then(own: Path, monkeypatc
     assert {name for name in after if after[name] != before[name]} == {certfiles.CERTIFICATE}
 
 
-def test_old_and_new_certificates_go_together_until_the_old_authority_is_retired(own: Path):
+def test_old_and_new_certificates_work_together_until_retire(own: Path):
     zero, one, lost = (keyring(own, i) for i in ("0", "1", "2"))
     stale = lost.current()
 
@@ -85,14 +85,14 @@ def test_old_and_new_certificates_go_together_until_the_old_authority_is_retired
     assert shake_hands(stale, one.current()) == (Peer("1"), Peer("2", retired=True))
 
 
-def test_another_authority_s_certificate_is_refused(own: Path, tmp_path: Path):
+def test_certificate_of_another_authority_is_refused(own: Path, tmp_path: Path):
     authority.found(tmp_path / "other" / "ca")
 
     with pytest.raises(ssl.SSLCertVerificationError):
         shake_hands(keyring(own, "0").current(), keyring(tmp_path / "other" / "ca", "1").current())
 
 
-def test_a_clock_that_is_behind_signs_nothing(own: Path, monkeypatch: pytest.MonkeyPatch):
+def test_sign_is_refused_if_the_clock_is_behind(own: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(authority, "_now", lambda: datetime.datetime.now(datetime.UTC) - YEAR)
 
     with pytest.raises(NotDone, match="before the authority was made"):
@@ -103,7 +103,7 @@ def test_a_clock_that_is_behind_signs_nothing(own: Path, monkeypatch: pytest.Mon
 @pytest.mark.parametrize(
     "key", [b"not a key", b"\xff\xfe", signing.new_key().encode()[:80]], ids=["words", "bytes", "torn"]
 )
-def test_a_key_that_is_none_is_kept_and_not_quoted(own: Path, key: bytes):
+def test_invalid_key_is_kept_and_not_quoted(own: Path, key: bytes):
     (folder := own.parent / "0" / certfiles.DIRECTORY).mkdir(parents=True)
     (folder / certfiles.KEY).write_bytes(key)
 
@@ -139,7 +139,7 @@ def test_the_command_says_what_it_did_and_what_to_do_next(tmp_path: Path, capsys
         (["sign", "ca", "0", "a-file"], "a-file: File exists"),
     ],
 )
-def test_what_is_not_done_ends_with_one_and_the_reason(
+def test_failed_command_exits_with_one_and_the_reason(
     own: Path,
     arguments: list[str],
     sentence: str,
@@ -158,7 +158,7 @@ def test_what_is_not_done_ends_with_one_and_the_reason(
     assert (own / authority.FILE_NAME).read_text() == text
 
 
-def test_it_runs_as_a_module_and_ends_with_two_for_a_wrong_usage(tmp_path: Path):
+def test_runs_as_a_module_and_exits_with_two_for_bad_usage(tmp_path: Path):
     def run(*arguments: str) -> subprocess.CompletedProcess[str]:
         return preloaded.Run("dbaccessor.authority", arguments, preloaded.environment()).end(30)
 

@@ -78,7 +78,7 @@ def test_tls_is_required_unless_the_file_says_otherwise():
 
 
 @pytest.mark.parametrize("off", ["off", '"off"', "false"])
-def test_tls_may_be_off_where_no_address_is_another_machine_s(off):
+def test_tls_may_be_off_if_all_addresses_are_loopback(off):
     addresses = ("127.3.2.1", "::1", "::ffff:127.0.0.9")
     for address in addresses:
         assert parse(GOOD.replace("10.6.6.6", address).replace("10.6.6.7", "127.0.0.1") + f"tls: {off}\n").tls == "off"
@@ -97,7 +97,7 @@ def test_garbage_is_refused(text):
 
 
 def test_every_torn_beginning_of_a_file_is_refused_or_complete():
-    """A reader that looks while somebody writes in place sees a prefix; none may pass for another configuration."""
+    """A reader sees a prefix while the file is written in place. No prefix may pass for another configuration."""
     whole = parse(GOOD)
     for length in range(len(GOOD)):
         try:
@@ -108,7 +108,7 @@ def test_every_torn_beginning_of_a_file_is_refused_or_complete():
         assert conf.covered() == whole.covered() or successor_problem(whole, conf) is not None
 
 
-def test_a_successor_must_not_go_back_nor_change_under_one_number():
+def test_successor_must_not_lower_or_reuse_a_generation():
     old = parse(GOOD)
 
     assert successor_problem(old, old) is None
@@ -125,7 +125,7 @@ class TestReader:
     def path(self, tmp_path: Path) -> Path:
         return tmp_path / "controller.conf"
 
-    def test_no_file_is_no_problem_until_there_was_one(self, path):
+    def test_missing_file_is_a_problem_only_after_a_good_one(self, path):
         reader = ConfReader(path)
 
         assert not reader.read()
@@ -137,7 +137,7 @@ class TestReader:
         assert "is gone" in (reader.problem or "")
 
     @pytest.mark.parametrize("bad", [GOOD[:100], "", "\x00\xff", GOOD.replace("generation: 4", "generation: 3")])
-    def test_a_bad_file_leaves_the_last_good_one_in_force_and_is_reported(self, path, bad):
+    def test_bad_file_keeps_the_last_good_configuration_and_is_reported(self, path, bad):
         reader = ConfReader(path)
         path.write_text(GOOD)
         reader.read()

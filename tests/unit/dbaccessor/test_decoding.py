@@ -1,4 +1,4 @@
-"""Decoding. What goes wrong in several threads ends the process, so each of those runs in one of its own."""
+"""JSON decoding. A fault in concurrent threads ends the process, so that test runs in a process of its own."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ assert seen == ["d"] * 600, seen
 """
 
 
-def test_threads_that_meet_at_the_first_of_a_type_all_get_theirs():
+def test_concurrent_first_decodes_of_a_type_all_succeed():
     done = subprocess.run(
         [sys.executable, "-X", "faulthandler", "-c", _PROGRAM], env={"PYTHONPATH": str(LIB)}, capture_output=True
     )
@@ -57,6 +57,6 @@ def test_threads_that_meet_at_the_first_of_a_type_all_get_theirs():
 
 
 @pytest.mark.parametrize("text", [b"{", b'"\xff"', b"[" * 100_000], ids=["torn", "no UTF-8", "nested too deeply"])
-def test_whatever_cannot_be_read_is_the_same_error(text: bytes):
+def test_any_unreadable_json_raises_decode_error(text: bytes):
     with pytest.raises(msgspec.DecodeError):
         decoding.from_json(text, Any)

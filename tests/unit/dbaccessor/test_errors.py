@@ -75,7 +75,7 @@ DOUBTFUL = {
 
 @pytest.mark.parametrize(("code", "kind"), NOTHING_DONE.items(), ids=str)
 @pytest.mark.parametrize("changes", [True, False])
-def test_codes_that_say_that_nothing_was_done(code: int, kind: type[errors.DbAccessorError], changes: bool):
+def test_definite_failure_codes_map_to_their_error_class(code: int, kind: type[errors.DbAccessorError], changes: bool):
     error = errors.from_failure(code, "text", changes=changes)
 
     assert type(error) is kind
@@ -84,7 +84,7 @@ def test_codes_that_say_that_nothing_was_done(code: int, kind: type[errors.DbAcc
 
 
 @pytest.mark.parametrize("code", DOUBTFUL)
-def test_every_other_code_leaves_a_write_in_doubt_and_spoils_the_connection(code: int):
+def test_doubtful_codes_make_writes_indefinite_and_spoil_the_connection(code: int):
     assert type(errors.from_failure(code, "text", changes=True)) is errors.Indefinite
     assert type(errors.from_failure(code, "text", changes=False)) is errors.NotReady
     assert errors.spoils_connection(code)
@@ -95,7 +95,7 @@ def test_every_primary_code_of_sqlite_is_in_one_of_the_tables():
     assert NOTHING_DONE.keys() & DOUBTFUL.keys() == set()
 
 
-def test_no_code_at_all_says_done_and_only_those_that_leave_doubt_end_the_connection():
+def test_every_code_is_an_error_and_only_doubt_spoils_the_connection():
     for code in range(12_000):
         kind = type(errors.from_failure(code, "text", changes=True))
         assert kind in (errors.NotLeader, errors.NotReady, errors.Refused, errors.ConstraintFailed, errors.Indefinite)
@@ -105,11 +105,11 @@ def test_no_code_at_all_says_done_and_only_those_that_leave_doubt_end_the_connec
 @pytest.mark.parametrize(
     ("code", "spoils"), [(1, False), (5, False), (517, False), (19, False), (10250, False), (12, True), (9, True)]
 )
-def test_only_what_leaves_the_connection_in_doubt_spoils_it(code: int, spoils: bool):
+def test_spoils_connection_for_common_codes(code: int, spoils: bool):
     assert errors.spoils_connection(code) is spoils
 
 
-def test_the_library_s_own_words_are_kept():
+def test_from_library_keeps_the_message_and_picks_the_class():
     error = errors.from_library("start of x", 1, "raft_start(): io: load closed segment")
 
     assert type(error) is errors.Refused
@@ -126,8 +126,8 @@ def test_all_errors_have_one_base():
 
 
 @pytest.mark.parametrize("text", ["nonempty statement tail", "barrier error"])
-def test_a_query_that_a_loss_of_leadership_overtook_is_no_mistake_of_the_caller(text: str):
-    """libdqlite says so under SQLite's code for one. A write of that kind is Refused as before: it is none of these."""
+def test_query_overtaken_by_lost_leadership_is_not_ready(text: str):
+    """libdqlite reports these under SQLite's code for a caller's mistake. For a write they stay `Refused`."""
     assert type(errors.from_failure(1, text, changes=False)) is errors.NotReady
     assert type(errors.from_failure(1, text, changes=True)) is errors.Refused
     assert type(errors.from_failure(1, f"near {text!r}: syntax error", changes=False)) is errors.Refused

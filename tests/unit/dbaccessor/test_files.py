@@ -12,7 +12,7 @@ from dbaccessor import files
 
 
 class Disk:
-    """Watches what is done to the disk, and can fail at one step."""
+    """Records the operations on the disk, and can fail at one step."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, fail_at: str = "") -> None:
         self.steps: list[str] = []
@@ -60,9 +60,7 @@ def test_a_file_is_replaced_by_sync_then_rename_then_sync_of_the_folder(path: Pa
 
 
 @pytest.mark.parametrize("step", ["fsync file", "rename"])
-def test_a_write_that_fails_leaves_the_old_file_whole_and_nothing_beside_it(
-    path: Path, monkeypatch: pytest.MonkeyPatch, step: str
-):
+def test_failed_write_keeps_the_old_file_and_no_temporary_file(path: Path, monkeypatch: pytest.MonkeyPatch, step: str):
     Disk(monkeypatch, fail_at=step)
 
     with pytest.raises(OSError, match="No space"):
@@ -72,7 +70,7 @@ def test_a_write_that_fails_leaves_the_old_file_whole_and_nothing_beside_it(
     assert list(path.parent.iterdir()) == [path]
 
 
-def test_the_same_content_is_not_written_again_and_another_mode_is_a_change(path: Path):
+def test_replace_skips_equal_content_unless_the_mode_differs(path: Path):
     assert files.replace(path, b"same")
     before = path.stat()
 
@@ -82,7 +80,7 @@ def test_the_same_content_is_not_written_again_and_another_mode_is_a_change(path
     assert stat.S_IMODE(path.stat().st_mode) == 0o644
 
 
-def test_only_the_owner_may_read_a_file_whatever_the_umask(path: Path):
+def test_only_the_owner_may_read_regardless_of_the_umask(path: Path):
     previous = os.umask(0)
     try:
         with files.replacing(path) as file:
@@ -101,7 +99,7 @@ files.replace(pathlib.Path(sys.argv[1]), b"new")
 """
 
 
-def test_a_writer_that_is_killed_in_the_middle_leaves_the_old_file_whole(path: Path):
+def test_killed_writer_leaves_the_old_file_whole(path: Path):
     # It ends, without any cleaning up, at the last moment before the new file takes the name.
     ended = subprocess.run(
         [sys.executable, "-c", KILLED_WRITER, str(path)], env={"PYTHONPATH": os.pathsep.join(sys.path)}, check=False

@@ -1,4 +1,4 @@
-"""ownconf: the generation looks after itself, a cluster is founded on an explicit word only, a slip drops nobody."""
+"""`ownconf` manages the generation, founds a cluster only with `found=True`, and drops no member by mistake."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def write(state_dir: Path, addresses: dict[str, str] = TWO, **more) -> Controlle
     return ownconf.write(state_dir, "0", addresses, cluster="c", **more)
 
 
-def test_what_was_written_is_read_and_the_file_is_its_owners_alone(tmp_path: Path):
+def test_written_configuration_is_read_back_and_private(tmp_path: Path):
     written = write(tmp_path / "state", tls="off", dqlite_port=17777, network_latency_ms=25)
 
     path = tmp_path / "state" / conf.FILE_NAME
@@ -30,7 +30,7 @@ def test_what_was_written_is_read_and_the_file_is_its_owners_alone(tmp_path: Pat
     assert path.parent.stat().st_mode & 0o777 == 0o700
 
 
-def test_whatever_a_configuration_holds_comes_back_from_its_text():
+def test_render_and_parse_round_trip():
     space = ManagementSpace("mgmt", ("10.0.0.0/8",))
     view = ControllerConf(
         controller_id="0", generation=3, departed=("07", "no"), tls="off", management_space=space, extra={"x": [1, "1"]}
@@ -39,7 +39,7 @@ def test_whatever_a_configuration_holds_comes_back_from_its_text():
     assert conf.parse(ownconf.render(view)) == view
 
 
-def test_the_generation_rises_with_what_it_covers_and_with_nothing_else(tmp_path: Path):
+def test_generation_rises_only_when_a_covered_field_changes(tmp_path: Path):
     generations = [
         write(tmp_path, addresses, **more).generation
         for addresses, more in (
@@ -57,7 +57,7 @@ def test_the_generation_rises_with_what_it_covers_and_with_nothing_else(tmp_path
     assert generations == [1, 1, 1, 2, 2, 3, 3, 4]
 
 
-def test_every_file_it_writes_is_accepted_by_its_reader_after_any_restart(tmp_path: Path):
+def test_written_file_is_accepted_by_conf_reader_after_a_restart(tmp_path: Path):
     for addresses in (TWO, THREE, THREE):
         floor = Store(tmp_path).members().generation
         write(tmp_path, addresses)
@@ -69,25 +69,25 @@ def test_every_file_it_writes_is_accepted_by_its_reader_after_any_restart(tmp_pa
 
 
 @pytest.mark.parametrize("seen", [Members(generation=7), Members(generation=2, recorded=7)])
-def test_the_generation_is_above_all_that_the_directory_has_seen(tmp_path: Path, seen: Members):
+def test_generation_exceeds_all_stored_generations(tmp_path: Path, seen: Members):
     Store(tmp_path).save_members(seen)
 
     assert write(tmp_path).generation == 8
 
 
-def test_a_file_older_than_what_was_seen_is_numbered_anew(tmp_path: Path):
+def test_file_below_the_stored_generation_gets_a_new_one(tmp_path: Path):
     write(tmp_path)
     Store(tmp_path).save_members(Members(generation=7))
 
     assert write(tmp_path).generation == 8
 
 
-def test_nobody_founds_without_the_word_for_it(tmp_path: Path):
+def test_no_bootstrap_without_found(tmp_path: Path):
     assert write(tmp_path / "empty").bootstrapped
     assert write(tmp_path / "empty", THREE).bootstrapped
 
 
-def test_the_founder_founds_until_there_is_a_cluster(tmp_path: Path):
+def test_found_requests_a_bootstrap_until_a_cluster_exists(tmp_path: Path):
     first = write(tmp_path, found=True)
     again = write(tmp_path, found=True)
     Store(tmp_path).save_identity(
@@ -102,7 +102,7 @@ def test_the_founder_founds_until_there_is_a_cluster(tmp_path: Path):
     assert write(tmp_path) == founded
 
 
-def test_who_gave_up_data_of_this_cluster_does_not_found_it(tmp_path: Path):
+def test_found_is_ignored_after_holding_data_of_this_cluster(tmp_path: Path):
     Store(tmp_path).save_members(Members(held=("c",)))
 
     assert write(tmp_path, found=True).bootstrapped
@@ -116,7 +116,7 @@ def refused(state_dir: Path, sentence: str, *arguments, **more) -> None:
     assert path.read_bytes() == before
 
 
-def test_what_cannot_be_meant_is_refused_and_replaces_nothing(tmp_path: Path):
+def test_inconsistent_arguments_raise_bad_conf_and_keep_the_file(tmp_path: Path):
     write(tmp_path, THREE)
 
     refused(tmp_path, "has controller 2 as a member: add its address, or name it as departed", "0", TWO)
@@ -129,13 +129,15 @@ def test_what_cannot_be_meant_is_refused_and_replaces_nothing(tmp_path: Path):
 @pytest.mark.parametrize(
     ("controller_id", "cluster", "sentence"), [("2", "c", "not among the members"), ("0", "", "has no name")]
 )
-def test_what_a_node_would_wait_for_in_vain_is_refused(tmp_path: Path, controller_id: str, cluster: str, sentence: str):
+def test_unlisted_controller_or_unnamed_cluster_raises_bad_conf(
+    tmp_path: Path, controller_id: str, cluster: str, sentence: str
+):
     with pytest.raises(BadConf, match=sentence):
         ownconf.write(tmp_path, controller_id, TWO, cluster=cluster)
     assert not (tmp_path / conf.FILE_NAME).exists()
 
 
-def test_who_has_departed_needs_no_address(tmp_path: Path):
+def test_departed_controller_needs_no_address(tmp_path: Path):
     assert write(tmp_path, {"1": "127.0.0.2"}, departed=["0"]).own_address is None
 
 

@@ -1,4 +1,4 @@
-"""Text of others is one line without control characters, and never longer than stated."""
+"""`plain` turns untrusted text into one line without control characters, within a maximum length."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def test_a_long_text_is_shortened_to_the_stated_length():
     assert len(plain("x" * 10 * MAX_CHARACTERS, None)) == 10 * MAX_CHARACTERS
 
 
-def test_every_text_of_a_document_is_plain_and_the_rest_is_the_same():
+def test_plain_document_escapes_texts_and_keeps_other_values():
     document = {"a": [HOSTILE, 1, None, {"b": (HOSTILE, True)}], "c": 1.5}
 
     assert plain_document(document) == {"a": [plain(HOSTILE), 1, None, {"b": [plain(HOSTILE), True]}], "c": 1.5}

@@ -14,7 +14,7 @@ print(sys.getswitchinterval() <= 0.001, len(gc.get_objects()) < gc.get_freeze_co
 """
 
 
-def test_other_threads_wait_a_millisecond_and_collections_leave_out_what_is_imported():
+def test_prepare_shortens_the_switch_interval_and_freezes_imports():
     done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, timeout=60)
     assert done.stdout == "True True\n", done.stderr
 

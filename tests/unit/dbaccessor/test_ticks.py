@@ -20,7 +20,7 @@ def test_the_following_tick_is_a_multiple_and_neither_at_once_nor_far_away(now: 
 
 
 @given(st.floats(0, 1e8))
-def test_what_is_done_more_rarely_is_done_when_something_else_is(now: float):
+def test_ticks_of_a_long_period_coincide_with_a_short_one(now: float):
     assert ticks.following(ticks.following(now, 2.0) - 0.2, 0.25) == ticks.following(now, 2.0)
 
 

@@ -19,15 +19,15 @@ def test_only_the_durations_of_raft_depend_on_a_latency_up_to_the_default(latenc
 
 
 @given(st.integers(1, 10_000))
-def test_a_question_can_be_answered_on_the_network_that_the_setting_describes(latency_ms: int):
-    """Connecting, TLS and the question itself take two latencies each."""
+def test_timeouts_allow_a_request_at_the_configured_latency(latency_ms: int):
+    """Connecting, TLS and the request itself take two latencies each."""
     table = timing.for_latency(latency_ms)
     assert min(table.ask_seconds, table.connect_seconds) > 6 * latency_ms / 1000
     assert table.reach_seconds > 2 * latency_ms / 1000
 
 
 @given(st.integers(1, 10_000))
-def test_the_hold_is_longer_than_an_election_and_than_two_rounds_of_questions(latency_ms: int):
+def test_hold_outlasts_an_election_and_two_polling_rounds(latency_ms: int):
     table = timing.for_latency(latency_ms)
     assert table.heartbeat_seconds < table.election_seconds < table.hold_seconds
     assert table.hold_seconds >= 2 * (table.watch_seconds + table.ask_seconds)

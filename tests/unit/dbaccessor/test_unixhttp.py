@@ -1,4 +1,4 @@
-"""dbaccessor.unixhttp: what whoever asks over a unix socket is told when it does not go as it should."""
+"""`unixhttp`: HTTP over a unix socket, and the error that a caller gets for each failure."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def test_a_socket_is_for_its_owner_only(path: Path):
 
 @contextlib.contextmanager
 def listening(path: Path) -> Iterator[socket.socket]:
-    """A socket that listens and accepts nobody by itself."""
+    """A socket that listens, but does not accept by itself."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listener:
         listener.bind(str(path))
         listener.listen(1)
@@ -43,7 +43,7 @@ def listening(path: Path) -> Iterator[socket.socket]:
 
 @contextlib.contextmanager
 def crowd(path: Path) -> Iterator[None]:
-    """Callers who have come before, as many as may wait."""
+    """Fill the listen backlog with earlier callers."""
     with contextlib.ExitStack() as stack:
         while True:
             caller = stack.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM))
@@ -55,7 +55,7 @@ def crowd(path: Path) -> Iterator[None]:
         yield
 
 
-def test_nobody_listens(path: Path):
+def test_missing_socket_raises_no_socket(path: Path):
     with pytest.raises(unixhttp.NoSocket) as told:
         unixhttp.request(path, "GET", "/status")
 
@@ -64,15 +64,15 @@ def test_nobody_listens(path: Path):
 
 
 @pytest.mark.parametrize("said", [b"", b"HTTP/1.1 2", b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf"])
-def test_an_answer_that_is_torn_is_not_nobody(path: Path, said: bytes):
+def test_torn_response_raises_connection_lost(path: Path, said: bytes):
     with rawsocket(path, lambda _: said), pytest.raises(unixhttp.ConnectionLost) as told:
         unixhttp.request(path, "POST", "/machines/add", b"{}")
 
     assert told.value.sent
 
 
-def test_what_is_too_large_to_be_read_is_refused_and_in_no_doubt(path: Path):
-    body = b"x" * (unixhttp._MAX_BODY + (1 << 20))  # More than the kernel takes while nobody reads.
+def test_too_large_request_gets_413_without_being_read(path: Path):
+    body = b"x" * (unixhttp._MAX_BODY + (1 << 20))  # More than the kernel buffers without a reader.
 
     with unixhttp.serving(path, {("POST", "/sql/write"): lambda _: pytest.fail("it was read")}):
         answered = unixhttp.request(path, "POST", "/sql/write", body)
@@ -81,7 +81,7 @@ def test_what_is_too_large_to_be_read_is_refused_and_in_no_doubt(path: Path):
     assert answered == downloaded == (413, b"the request is too large: 4194304 bytes at most\n")
 
 
-def test_who_goes_away_while_the_request_is_sent_leaves_a_doubt(path: Path):
+def test_server_closing_during_the_request_raises_connection_lost(path: Path):
     def accept(listener: socket.socket) -> None:
         caller, _ = listener.accept()
         with caller:
@@ -97,7 +97,7 @@ def test_who_goes_away_while_the_request_is_sent_leaves_a_doubt(path: Path):
     assert told.value.sent
 
 
-def test_where_nobody_is_accepted_the_deadline_ends_the_wait(path: Path):
+def test_full_backlog_raises_socket_timeout_with_nothing_sent(path: Path):
     with listening(path), crowd(path):
         began = time.monotonic()
         with pytest.raises(unixhttp.SocketTimeout) as told:
@@ -107,14 +107,14 @@ def test_where_nobody_is_accepted_the_deadline_ends_the_wait(path: Path):
     assert not told.value.sent
 
 
-def test_what_was_sent_and_not_answered_in_time_is_told_from_what_was_not_sent(path: Path):
+def test_unanswered_request_raises_socket_timeout_marked_as_sent(path: Path):
     with listening(path), pytest.raises(unixhttp.SocketTimeout) as told:
         unixhttp.request(path, "GET", "/status", timeout_seconds=0.1)
 
     assert told.value.sent
 
 
-def test_whoever_finds_the_queue_full_waits_for_a_turn(path: Path):
+def test_request_waits_for_room_in_a_full_backlog(path: Path):
     def accept(listener: socket.socket) -> None:
         time.sleep(0.1)
         with contextlib.suppress(OSError):
@@ -137,7 +137,7 @@ def test_whoever_finds_the_queue_full_waits_for_a_turn(path: Path):
 
 
 class Exhausted:
-    """A listening socket that can accept nobody for the first `times`."""
+    """A listening socket whose first `times` accepts fail."""
 
     def __init__(self, listener: socket.socket, times: int) -> None:
         self._listener = listener
@@ -155,7 +155,7 @@ class Exhausted:
         return getattr(self._listener, name)
 
 
-def test_a_server_without_a_free_descriptor_pauses_between_its_tries_and_then_answers(path: Path):
+def test_server_without_a_free_descriptor_pauses_then_answers(path: Path):
     routes = {("GET", "/status"): lambda _: (200, "text/plain", b"ok")}
     with unixhttp._Server(str(path), routes) as server:
         listener = Exhausted(server.socket, 5)
@@ -174,7 +174,7 @@ def test_a_server_without_a_free_descriptor_pauses_between_its_tries_and_then_an
     assert min(pauses) >= unixhttp._FULL_SECONDS
 
 
-def test_a_server_that_is_busy_lets_a_crowd_wait(path: Path):
+def test_busy_server_has_a_backlog_for_100_callers(path: Path):
     server = unixhttp._Server(str(path), {})
     with server, contextlib.ExitStack() as stack:
         for _ in range(100):

@@ -1,4 +1,4 @@
-"""The archive as bytes: every one of them counts."""
+"""Writing and unpacking backup archives, including torn and corrupt ones."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def whole(databases: dict[str, bytes], **changes: object) -> bytes:
 CONTENT = whole({"controller": b"x" * 700, "t": b""})
 
 
-def test_what_was_written_is_read_back(tmp_path: Path):
+def test_written_archive_unpacks_to_the_same_manifest_and_files(tmp_path: Path):
     (tmp_path / "a.tar").write_bytes(CONTENT)
 
     manifest, files = archive.unpack(tmp_path / "a.tar", tmp_path)
@@ -51,7 +51,7 @@ def test_a_torn_archive_is_refused_wherever_it_ends(tmp_path: Path, length: int)
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.integers(0, len(CONTENT) - 1024 - 1), st.integers(0, 7))
-def test_a_flipped_bit_is_refused_or_changes_nothing_that_is_used(tmp_path: Path, offset: int, bit: int):
+def test_flipped_bit_is_refused_or_leaves_the_content_intact(tmp_path: Path, offset: int, bit: int):
     garbled = bytearray(CONTENT)
     garbled[offset] ^= 1 << bit
     (tmp_path / "a.tar").write_bytes(garbled)
@@ -65,7 +65,7 @@ def test_a_flipped_bit_is_refused_or_changes_nothing_that_is_used(tmp_path: Path
 
 
 @pytest.mark.parametrize("name", ["../../etc/passwd", "/etc/passwd", "databases/../x.sqlite", "databases/.x.sqlite"])
-def test_names_that_lead_elsewhere_are_refused(tmp_path: Path, name: str):
+def test_member_names_outside_the_archive_folder_are_refused(tmp_path: Path, name: str):
     (tmp_path / "a.tar").write_bytes(archive._header(name, 3) + b"abc" + archive.padding(3) + whole({}))
 
     with pytest.raises(BadArchive, match="which no backup has"):
@@ -73,7 +73,7 @@ def test_names_that_lead_elsewhere_are_refused(tmp_path: Path, name: str):
 
 
 @pytest.mark.parametrize("text", [b'{"schema":"\xff"}', 9999 * b"["], ids=["no text", "too deep"])
-def test_a_manifest_that_was_made_up_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: bytes):
+def test_unreadable_manifest_raises_bad_archive(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: bytes):
     monkeypatch.setattr(archive.msgspec.json, "format", lambda *_, indent: text)
     (tmp_path / "a.tar").write_bytes(whole({}))
     monkeypatch.undo()
@@ -104,7 +104,7 @@ def test_a_database_that_sqlite_finds_damaged_is_named(tmp_path: Path):
 
 
 @pytest.mark.parametrize("name", ["a#b", "a?b", "a%20b", "a b", "ä", "a?mode=rwc"])
-def test_a_database_is_opened_whatever_its_folder_is_called_and_no_other_file_is_made(tmp_path: Path, name: str):
+def test_open_database_accepts_special_characters_in_the_path(tmp_path: Path, name: str):
     folder = tmp_path / name
     folder.mkdir()
     with closing(sqlite3.connect(folder / "t")) as database:

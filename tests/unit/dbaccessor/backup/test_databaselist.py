@@ -1,4 +1,4 @@
-"""The list of databases in an archive's unpacked files: which rows it gets before it is replayed."""
+"""`databaselist.complete`: the rows that an unpacked archive's list of databases gets before a restore."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ LIST = "CREATE TABLE namespace_list (namespace TEXT NOT NULL PRIMARY KEY, incarn
 
 
 @pytest.mark.parametrize("empty", [False, True])
-def test_a_list_that_is_not_in_the_archive_is_made_with_the_schema_that_a_start_expects(tmp_path: Path, empty: bool):
+def test_complete_creates_a_missing_list_with_the_controller_schema(tmp_path: Path, empty: bool):
     needs = "CREATE TABLE schema_needs (number INTEGER NOT NULL PRIMARY KEY, version INTEGER NOT NULL)"
     files = {"acts": made_for(tmp_path, "acts", "i1", needs, "INSERT INTO schema_needs VALUES (2, 7), (1, 3)")}
     controller = tmp_path / "controller.sqlite"
@@ -58,7 +58,7 @@ def test_a_list_that_is_not_in_the_archive_is_made_with_the_schema_that_a_start_
     assert {path.name for path in tmp_path.iterdir()} == {"controller.sqlite", "acts.sqlite"}
 
 
-def test_a_list_of_another_moment_gets_the_rows_of_the_content(tmp_path: Path):
+def test_complete_updates_a_stale_list_from_the_archived_databases(tmp_path: Path):
     rows = "INSERT INTO namespace_list VALUES ('same', 'i1', 4), ('again', 'old', 5), ('absent', 'i9', 0)"
     files = {
         "controller": file(tmp_path, "controller", LIST, rows),
@@ -89,14 +89,14 @@ def test_a_list_of_another_moment_gets_the_rows_of_the_content(tmp_path: Path):
     ]
 
 
-def test_where_nothing_needs_a_row_nothing_is_made(tmp_path: Path):
+def test_complete_creates_no_list_if_no_row_is_needed(tmp_path: Path):
     files = {"plain": file(tmp_path, "plain", "CREATE TABLE t (n)")}
 
     assert databaselist.complete(files, tmp_path / "controller.sqlite") == (files, ())
     assert not (tmp_path / "controller.sqlite").exists()
 
 
-def test_a_list_that_cannot_take_a_row_is_refused(tmp_path: Path):
+def test_complete_raises_refused_if_a_row_cannot_be_inserted(tmp_path: Path):
     rows = "INSERT INTO namespace_list VALUES ('one', 'i1', 0)"
     files = {"controller": file(tmp_path, "controller", LIST, rows), "two": made_for(tmp_path, "two", "i1")}
 

@@ -33,7 +33,7 @@ def source(request, tmp_path):
     return tmp_path / "source"
 
 
-def test_it_is_imported_checked_and_restored_whole(source, tmp_path):
+def test_database_with_custom_function_is_imported_checked_and_restored(source, tmp_path):
     backup = sqlitefiles.to_backup(source, "main", MANIFEST, tmp_path)
 
     archive.check(backup)
@@ -44,7 +44,7 @@ def test_it_is_imported_checked_and_restored_whole(source, tmp_path):
         assert database.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
 
 
-def test_damage_is_still_found(source):
+def test_check_database_finds_damage_despite_a_custom_function(source):
     with source.open("r+b") as file:
         file.seek(4096 + 3)
         file.write(b"\xff\xff")

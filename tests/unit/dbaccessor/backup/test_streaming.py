@@ -1,4 +1,4 @@
-"""The archive as a stream: whoever reads it hears of its end, whatever ended it."""
+"""Streaming an archive: the reader gets every error that ends the stream early."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ async def read(connector: object, dialer: object) -> None:
 
 
 @pytest.mark.parametrize("error", [errors.Refused("no"), ValueError("what is this"), KeyError()])
-def test_whatever_ends_the_stream_early_is_heard_by_its_reader(error: Exception):
+def test_stream_raises_any_early_error_to_its_reader(error: Exception):
     async def to_leader(**_: object) -> None:
         raise error
 
@@ -40,7 +40,7 @@ def test_whatever_ends_the_stream_early_is_heard_by_its_reader(error: Exception)
     assert heard.value is error
 
 
-def test_a_leader_that_sends_no_copy_is_named():
+def test_leader_that_refuses_the_copy_raises_not_ready():
     async def open_stream(name: str, purpose: str) -> None:
         raise DialError(f"{name} refuses")
 

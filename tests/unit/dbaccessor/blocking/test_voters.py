@@ -40,13 +40,13 @@ def test_a_voter_confirms_only_while_it_has_seen_no_later_term(pool):
     assert [confirmed_by(pool, newest) for newest in (6, 7, 8)] == [{"b"}, {"b"}, set()]
 
 
-def test_a_late_answer_never_counts_for_the_next_read(pool):
+def test_late_answer_does_not_confirm_the_next_read(pool):
     assert confirmed_by(pool, None) == set()
     assert confirmed_by(pool, 7) == set()
 
 
 @pytest.mark.parametrize("change", [{"term": 0}, {"leader": "c"}, {"identity": "epoch 0"}])
-def test_what_is_known_of_another_leader_or_epoch_confirms_nothing(pool, change):
+def test_term_known_for_another_leader_or_epoch_confirms_nothing(pool, change):
     assert confirmed_by(pool, 0, KNOWN._replace(**change)) == set()
 
 

@@ -1,4 +1,4 @@
-"""Many databases of one process leave room on the leader, and do not dial all at once."""
+"""`ConnectionBudget` limits the idle connections and concurrent dials of a process with many databases."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_a_connection_in_use_is_never_closed(monkeypatch):
     asyncio.run(play())
 
 
-def test_few_databases_dial_at_once_and_one_outside_of_the_crowd_does_not_wait_for_them():
+def test_budget_limits_concurrent_dials_of_its_own_databases_only():
     class Slow(FakeNode):
         dials = 0
 

@@ -1,4 +1,4 @@
-"""Who may vouch for a leader, when, and for how many at once."""
+"""Confirmation of reads and writes: which voters confirm a leader, and when."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ INSERT = "INSERT INTO t VALUES(1)"
 
 
 @pytest.mark.parametrize(("voters", "needed"), [(1, 0), (2, 1), (3, 1), (4, 2), (5, 2)])
-def test_half_of_the_voters_must_name_the_leader_besides_itself(voters: int, needed: int):
+def test_read_needs_confirmation_by_half_of_the_other_voters(voters: int, needed: int):
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         for silent in rest[needed:]:
             silent.script = naming(0, "")
@@ -31,7 +31,7 @@ def test_half_of_the_voters_must_name_the_leader_besides_itself(voters: int, nee
     hold(play, voters)
 
 
-def test_a_stand_by_and_a_spare_vouch_for_nobody():
+def test_standby_and_spare_do_not_confirm_a_read():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         rest[0].script = naming(0, "")
         with unconfirmed():
@@ -40,7 +40,7 @@ def test_a_stand_by_and_a_spare_vouch_for_nobody():
     hold(play, 2, ((8, "controller-8-8", STANDBY), (9, "controller-9-9", SPARE)))
 
 
-def test_whoever_does_not_know_the_voters_asks_them_after_the_read_and_the_leader_after_them():
+def test_first_read_asks_voters_afterwards_then_the_leader_again():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         order = noting(node, rest)
         await database.read("SELECT n FROM t")
@@ -49,8 +49,8 @@ def test_whoever_does_not_know_the_voters_asks_them_after_the_read_and_the_leade
     hold(play, 2)
 
 
-def test_a_leader_that_stepped_down_meanwhile_is_not_believed():
-    """It answers a statement once more as long as nothing looks whether its database is open still."""
+def test_read_is_retried_if_the_leader_stepped_down_meanwhile():
+    """A deposed leader still answers one statement, unless a request checks that its database is open."""
 
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         for said in (failure(12), failure(10250, "not leader")):
@@ -66,7 +66,7 @@ def test_a_leader_that_stepped_down_meanwhile_is_not_believed():
     hold(play)
 
 
-def test_a_frozen_voter_costs_nothing_while_another_answers():
+def test_frozen_voter_does_not_delay_reads_while_another_answers():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         rest[0].script = lambda asked: SILENCE
         started = asyncio.get_running_loop().time()
@@ -78,7 +78,7 @@ def test_a_frozen_voter_costs_nothing_while_another_answers():
 
 
 @pytest.mark.parametrize("answer", [leader(0, ""), leader(1, "controller-1-1"), END, SILENCE])
-def test_the_others_are_asked_when_the_first_does_not_help(answer: object):
+def test_other_voters_are_asked_if_the_first_does_not_confirm(answer: object):
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         rest[0].script = lambda asked: answer
         assert (await database.read("SELECT n FROM t", deadline_seconds=1)).rows == ((1,),)
@@ -103,7 +103,7 @@ def test_a_connection_to_a_voter_that_broke_is_replaced_at_once():
     hold(play, 2)
 
 
-def test_a_voter_that_cannot_be_reached_is_not_dialled_by_every_read():
+def test_unreachable_voter_is_not_dialled_by_every_read():
     dialled = 0
 
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
@@ -124,7 +124,7 @@ def test_a_voter_that_cannot_be_reached_is_not_dialled_by_every_read():
     hold(play)
 
 
-def test_reads_at_the_same_time_share_questions_but_only_ones_sent_after_their_answers():
+def test_concurrent_reads_share_confirmation_requests():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         async with asyncio.TaskGroup() as group:
             for _ in range(100):
@@ -135,8 +135,8 @@ def test_reads_at_the_same_time_share_questions_but_only_ones_sent_after_their_a
     hold(play, 2)
 
 
-def test_a_question_that_was_under_way_does_not_count_for_a_later_read():
-    """The voter is asked, then names another leader: an answer to the first question must not serve the second."""
+def test_confirmation_in_flight_does_not_count_for_a_later_read():
+    """The voter is asked, then names another leader. Its first answer must not confirm the second read."""
 
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         confirmer = Confirmer(node)
@@ -146,7 +146,7 @@ def test_a_question_that_was_under_way_does_not_count_for_a_later_read():
         early = asyncio.create_task(confirmer.confirm(first, told, deadline=deadline))
         while not asked_of(rest):
             await asyncio.sleep(0)
-        # The first question has arrived and is answered; whoever comes now needs another.
+        # The first request has arrived and is answered; a later read needs another.
         rest[0].script = naming(0, "")
         late = asyncio.create_task(confirmer.confirm(second, told, deadline=deadline))
         await early
@@ -170,7 +170,7 @@ def test_a_connection_of_another_epoch_is_never_confirmed():
     hold(play)
 
 
-def test_an_epoch_that_changes_drops_the_connections_to_the_voters_and_the_idle_ones():
+def test_epoch_change_closes_voter_and_idle_connections():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await database.read("SELECT n FROM t")
         before = [*node.connections, *rest[0].connections]
@@ -181,7 +181,7 @@ def test_an_epoch_that_changes_drops_the_connections_to_the_voters_and_the_idle_
     hold(play, 2)
 
 
-def test_the_cheaper_mode_asks_no_voter():
+def test_leader_consistency_asks_no_voter():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await database.read("SELECT n FROM t", consistency="leader")
         assert asked_of(rest) == 0
@@ -219,7 +219,7 @@ def test_a_write_is_confirmed_before_its_commit(sql: str, answer: bytes):
 
 
 @pytest.mark.parametrize("read_only", [True, False])
-def test_a_transaction_that_read_ends_as_not_ready_when_nobody_confirms_it(read_only: bool):
+def test_unconfirmed_transaction_that_read_raises_not_ready(read_only: bool):
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         deposed(rest)
         with unconfirmed():
@@ -247,7 +247,7 @@ def test_a_read_only_transaction_reads_in_one_snapshot_and_refuses_to_write():
     hold(play)
 
 
-def test_a_read_only_transaction_whose_end_is_not_answered_is_just_run_again():
+def test_read_only_transaction_is_retried_after_an_unanswered_commit():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         told = node.script
         left = [END]
@@ -258,8 +258,8 @@ def test_a_read_only_transaction_whose_end_is_not_answered_is_just_run_again():
     hold(play)
 
 
-def test_a_verdict_that_rests_on_an_unconfirmed_read_does_not_leave_the_block():
-    """KeyError here means "there is no such row", said by a leader that was deposed."""
+def test_exception_after_an_unconfirmed_read_becomes_not_ready():
+    """The KeyError means "no such row", and a deposed leader's data may be outdated."""
 
     async def poll(transaction: Transaction) -> None:
         await transaction.query("SELECT n FROM t")
@@ -275,7 +275,7 @@ def test_a_verdict_that_rests_on_an_unconfirmed_read_does_not_leave_the_block():
     hold(play)
 
 
-def test_a_constraint_that_a_deposed_leader_saw_violated_is_no_verdict_either():
+def test_constraint_failure_on_a_deposed_leader_raises_not_ready():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         told = node.script
         node.script = lambda asked: failure(19, "UNIQUE failed") if asked.text == INSERT else told(asked)
@@ -286,7 +286,7 @@ def test_a_constraint_that_a_deposed_leader_saw_violated_is_no_verdict_either():
     hold(play)
 
 
-def test_a_read_that_a_deposed_leader_refuses_is_no_verdict_either():
+def test_read_refused_by_a_deposed_leader_raises_not_ready():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         told = node.script
         node.script = lambda asked: failure(1, "no such table") if asked.text == "SELECT n FROM t" else told(asked)
@@ -299,7 +299,7 @@ def test_a_read_that_a_deposed_leader_refuses_is_no_verdict_either():
     hold(play)
 
 
-def test_an_empty_block_asks_nobody():
+def test_empty_transaction_asks_no_voter():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         deposed(rest)
         async with database.transaction():
@@ -309,7 +309,7 @@ def test_an_empty_block_asks_nobody():
     hold(play)
 
 
-def test_rows_of_several_parts_and_the_members_behind_them_come_in_one_round_trip():
+def test_confirmed_read_joins_rows_of_several_parts():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         told = node.script
         many = rows(1, 2, done=False) + rows(3)
@@ -319,7 +319,7 @@ def test_rows_of_several_parts_and_the_members_behind_them_come_in_one_round_tri
     hold(play)
 
 
-def test_a_link_that_is_not_used_closes_itself_before_its_node_has_to_end_it(monkeypatch):
+def test_idle_follower_link_closes_itself_and_reconnects(monkeypatch):
     monkeypatch.setattr(voterpoll, "_IDLE_SECONDS", 0.05)
 
     async def play() -> None:

@@ -1,4 +1,4 @@
-"""A read whose voters are asked beside it: one round trip, and each condition of its proof."""
+"""Reads that are confirmed "beside": the voters are asked in parallel, in one round trip."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ AFTER = ["voter", "still?"]
 
 @pytest.fixture(autouse=True)
 def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """However slow this machine is, no other voter is asked because the first takes its time."""
+    """Keep a slow first voter from causing a request to another voter, even on a slow machine."""
     monkeypatch.setattr(voterpoll, "_PATIENCE_SECONDS", 1.0)
 
 
 def hold(play: Play, voters: int = 3) -> None:
-    """Play on voters that tell their terms: a leader that has led in term 1, and nothing later."""
+    """Run `play` with voters that report their terms: the leader has led in term 1, and there is no later term."""
 
     async def play_with_terms(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         telling(rest, TermReport(1, 7, 1))
@@ -44,7 +44,7 @@ def hold(play: Play, voters: int = 3) -> None:
 
 
 def answering(node: FakeNode, rest: list[FakeNode], **answers: object) -> None:
-    """Let the leader answer the query and the members as told, each once."""
+    """Make the leader give these answers to the query and to the request for members, each once."""
     told = cluster_of(node, rest)
     of = {(9, SQL): "query", (16, ""): "members"}
     left = dict(answers)
@@ -52,7 +52,7 @@ def answering(node: FakeNode, rest: list[FakeNode], **answers: object) -> None:
 
 
 def naming_these(node: FakeNode, voters: list[FakeNode], others: list[FakeNode] = []) -> bytes:  # noqa: B006
-    """What a leader tells that has these other voters, and these spares."""
+    """Return the leader's list of members with these other voters and these spares."""
     return members(
         (7, node.name, VOTER),
         *((int(n.name[-1]), n.name, VOTER) for n in voters),
@@ -66,7 +66,7 @@ def telling(nodes: list[FakeNode], word: object) -> None:
 
 
 def denying(nodes: list[FakeNode]) -> None:
-    """Let these follow another, also for who asks after the read."""
+    """Make these nodes follow another leader, also when they are asked after the read."""
     for node in nodes:
         node.script = naming(1, "controller-1-1")
 
@@ -77,18 +77,18 @@ def naming_nine(node: FakeNode, rest: list[FakeNode]) -> tuple[Member, ...]:
 
 
 def once(order: list[str]) -> list[str]:
-    """What was asked, each once: after a read, all other voters are asked, and the first answers may do."""
+    """Return the requests without repeats: after a read all other voters are asked, and the first answers may do."""
     return list(dict.fromkeys(word for word in order if word != "terms"))
 
 
 async def met(database: Database) -> None:
-    """Let the database know its leader, the voters, and a term in which it led: as it does in its first reads."""
+    """Let the database learn its leader, the voters and a term of that leader, as its first reads do."""
     for _ in range(2):
         await database.read(SQL)
         await asyncio.sleep(0.01)
 
 
-def test_whoever_knows_the_voters_and_a_term_of_the_leader_reads_in_one_round_trip():
+def test_read_takes_one_round_trip_once_voters_and_term_are_known():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
         order = noting(node, rest)
@@ -99,7 +99,7 @@ def test_whoever_knows_the_voters_and_a_term_of_the_leader_reads_in_one_round_tr
     hold(play)
 
 
-def test_the_first_reads_ask_after_them_until_the_voters_have_told_a_term():
+def test_reads_are_confirmed_afterwards_until_voters_report_a_term():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         order = noting(node, rest)
         await database.read(SQL)
@@ -113,7 +113,7 @@ def test_the_first_reads_ask_after_them_until_the_voters_have_told_a_term():
     hold(play)
 
 
-def test_of_two_voters_one_could_lead_alone_and_is_always_asked_after_the_read():
+def test_two_voter_cluster_always_confirms_after_the_read():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
         order = noting(node, rest)
@@ -123,7 +123,7 @@ def test_of_two_voters_one_could_lead_alone_and_is_always_asked_after_the_read()
     hold(play, 2)
 
 
-def test_the_only_voter_is_asked_everything_at_once():
+def test_single_voter_read_takes_one_round_trip():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         order = noting(node, rest)
         await database.read(SQL)
@@ -132,7 +132,7 @@ def test_the_only_voter_is_asked_everything_at_once():
     hold(play, 1)
 
 
-def test_what_a_voter_said_for_an_earlier_read_never_counts():
+def test_term_report_for_an_earlier_read_never_counts():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
         telling(rest, TermReport(2, 1, 2))
@@ -143,7 +143,7 @@ def test_what_a_voter_said_for_an_earlier_read_never_counts():
     hold(play)
 
 
-def test_a_voter_that_has_heard_of_a_later_term_does_not_vouch_and_the_others_are_asked():
+def test_voter_with_a_later_term_does_not_confirm():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
         rest[0].word = lambda: TermReport(2)
@@ -154,8 +154,8 @@ def test_a_voter_that_has_heard_of_a_later_term_does_not_vouch_and_the_others_ar
     hold(play)
 
 
-def test_a_term_that_the_voters_tell_of_counts_from_the_next_read_on():
-    """The leader may have read in an earlier term, and have been elected again between the read and the word."""
+def test_newly_reported_term_counts_from_the_next_read_on():
+    """The leader may have read in an earlier term, and have been elected again before the voter's report."""
 
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
@@ -171,7 +171,7 @@ def test_a_term_that_the_voters_tell_of_counts_from_the_next_read_on():
 
 
 @pytest.mark.parametrize("word", [TermReport(3, 1, 3), TermReport(3, 7, 2), TermReport(3)])
-def test_a_term_in_which_somebody_else_led_or_nobody_is_none_in_which_the_leader_is_known_to_have_led(word: TermReport):
+def test_term_of_another_leader_or_none_confirms_nothing(word: TermReport):
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
         telling(rest, word)
@@ -184,7 +184,7 @@ def test_a_term_in_which_somebody_else_led_or_nobody_is_none_in_which_the_leader
     hold(play)
 
 
-def test_what_is_known_of_one_leaders_terms_is_not_believed_of_the_next():
+def test_known_term_is_forgotten_when_the_leader_changes():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
         for connection in node.connections:
@@ -206,7 +206,7 @@ def test_what_is_known_of_one_leaders_terms_is_not_believed_of_the_next():
 
 
 @pytest.mark.parametrize("nothing", [SILENCE, END, None])
-def test_voters_that_tell_no_terms_cost_the_shorter_way_and_nothing_else(nothing: object):
+def test_read_succeeds_if_voters_report_no_terms(nothing: object):
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
         telling(rest, nothing)
@@ -216,8 +216,8 @@ def test_voters_that_tell_no_terms_cost_the_shorter_way_and_nothing_else(nothing
     hold(play)
 
 
-def test_voters_that_came_after_the_question_need_more_that_vouch():
-    """Of three voters one other is enough, of five it takes two: the word of one is no majority of those."""
+def test_voters_added_during_a_read_raise_the_needed_confirmations():
+    """With three voters, one other voter must confirm. With five, two must."""
 
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         three, five = naming_these(node, rest[:2], rest[2:]), naming_these(node, rest)
@@ -234,7 +234,7 @@ def test_voters_that_came_after_the_question_need_more_that_vouch():
     hold(play, 5)
 
 
-def test_the_word_of_one_that_is_no_voter_any_more_does_not_count():
+def test_report_of_a_former_voter_does_not_count():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         before, after = naming_these(node, rest[:2], rest[2:]), naming_these(node, rest[2:], rest[:2])
         told = node.script
@@ -265,8 +265,8 @@ def test_a_leader_that_leaves_the_voters_needs_a_majority_without_itself(count: 
 
 
 @pytest.mark.parametrize("stepped_down", [failure(12, "no database opened"), failure(10250, "not leader")])
-def test_the_members_that_one_tells_who_stepped_down_before_it_was_to_read_are_not_believed(stepped_down: bytes):
-    """They may be those of a newer leader's log, of which the voters that vouched are a majority."""
+def test_members_from_a_deposed_leader_are_ignored_and_read_is_retried(stepped_down: bytes):
+    """The members may come from a newer leader's log, in which the confirming voters are a majority."""
 
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
@@ -280,8 +280,8 @@ def test_the_members_that_one_tells_who_stepped_down_before_it_was_to_read_are_n
 
 
 @pytest.mark.parametrize("first", [failure(1, "unrecognized cluster format"), rows(5)])
-def test_a_node_that_tells_no_members_is_not_read_from(first: bytes):
-    """What it says then would be taken for the answer to something else: this connection is not used again."""
+def test_connection_is_closed_if_the_node_returns_no_members(first: bytes):
+    """The node's next response would be taken for the answer to another request."""
 
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
@@ -293,7 +293,7 @@ def test_a_node_that_tells_no_members_is_not_read_from(first: bytes):
     hold(play)
 
 
-def test_a_read_whose_rows_never_come_ends_at_its_deadline_though_the_members_were_told():
+def test_read_without_rows_raises_not_ready_at_its_deadline():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
         answering(node, rest, query=SILENCE)
@@ -306,7 +306,7 @@ def test_a_read_whose_rows_never_come_ends_at_its_deadline_though_the_members_we
     hold(play)
 
 
-def test_of_two_voters_that_are_left_when_the_answer_comes_one_could_lead_alone():
+def test_read_is_unconfirmed_beside_if_only_two_voters_remain():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
         two = naming_these(node, rest[:1], rest[1:])
@@ -319,7 +319,7 @@ def test_of_two_voters_that_are_left_when_the_answer_comes_one_could_lead_alone(
     hold(play)
 
 
-def test_a_late_word_of_the_last_leader_s_term_is_not_believed_of_the_next():
+def test_late_term_report_about_the_previous_leader_is_ignored():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         confirmer = await knowing(node)
         old = await node.connect()
@@ -353,7 +353,7 @@ def test_a_late_word_of_the_last_leader_s_term_is_not_believed_of_the_next():
     hold(play)
 
 
-def test_a_term_that_is_heard_of_once_the_read_is_sent_is_not_taken_for_known():
+def test_term_reported_after_sending_does_not_confirm_that_read():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         confirmer = await knowing(node)
         round_ = await asked(confirmer, await node.connect())
@@ -367,7 +367,7 @@ def test_a_term_that_is_heard_of_once_the_read_is_sent_is_not_taken_for_known():
     hold(play)
 
 
-def test_voters_that_do_not_tell_a_term_in_time_are_not_waited_for_by_every_read():
+def test_silent_voter_is_not_asked_for_terms_by_every_read():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await database.read(SQL)
         telling(rest, SILENCE)
@@ -378,7 +378,7 @@ def test_voters_that_do_not_tell_a_term_in_time_are_not_waited_for_by_every_read
     hold(play)
 
 
-def test_the_own_node_is_asked_first_and_no_other_then():
+def test_only_the_own_node_is_asked_if_it_confirms():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         node.own_name = rest[1].name
         await met(database)
@@ -390,7 +390,7 @@ def test_the_own_node_is_asked_first_and_no_other_then():
     hold(play)
 
 
-def test_the_link_to_one_that_is_no_voter_any_more_is_not_kept():
+def test_link_to_a_former_voter_is_closed():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
         links = {name: voter._link for name, voter in database._confirmer._informants.items()}
@@ -407,7 +407,7 @@ def test_the_link_to_one_that_is_no_voter_any_more_is_not_kept():
     hold(play, 4)
 
 
-def test_one_that_tells_no_terms_is_not_dialled_by_every_read(monkeypatch: pytest.MonkeyPatch):
+def test_voter_without_terms_is_not_dialled_by_every_read(monkeypatch: pytest.MonkeyPatch):
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         telling(rest, None)
         dialled: list[str] = []
@@ -426,7 +426,7 @@ def test_one_that_tells_no_terms_is_not_dialled_by_every_read(monkeypatch: pytes
     hold(play)
 
 
-def test_a_refusal_is_an_answer_that_the_voters_vouch_for():
+def test_refused_read_is_confirmed_beside_too():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
         answering(node, rest, query=failure(1, "no such table"))
@@ -460,7 +460,7 @@ def test_rows_of_several_parts_are_read_in_the_same_round_trip():
 
 
 def test_a_read_is_sent_before_its_voters_are_asked(monkeypatch: pytest.MonkeyPatch):
-    """They are quicker than the node, which would wait for the question to them as well."""
+    """The voters answer faster than the leader, so the read must not wait behind the requests to them."""
 
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
@@ -504,7 +504,7 @@ def test_a_voter_that_was_late_is_asked_last_for_a_while(monkeypatch: pytest.Mon
 
 
 async def knowing(node: FakeNode) -> Confirmer:
-    """Another confirmer that knows the voters and a term, for what happens between its question and the read."""
+    """Return a new confirmer that knows the voters and a term, to test events between its request and the read."""
     confirmer = Confirmer(node)
     connection = await node.connect()
     while not confirmer._led:
@@ -515,7 +515,7 @@ async def knowing(node: FakeNode) -> Confirmer:
 
 
 async def asked(confirmer: Confirmer, connection: Connection) -> Round:
-    """Whom a read that is sent now over this connection asks."""
+    """Start the round of confirmation for a read that is sent now over this connection."""
     round_ = confirmer.ask_beside(connection)
     assert round_ is not None
     round_.begin()
@@ -526,7 +526,7 @@ def soon() -> float:
     return asyncio.get_running_loop().time() + 5
 
 
-def test_an_epoch_that_changes_between_the_question_and_the_answer_leaves_nothing_confirmed():
+def test_epoch_change_during_a_round_leaves_the_read_unconfirmed():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         confirmer = await knowing(node)
         connection = await node.connect()
@@ -545,12 +545,12 @@ def test_an_epoch_that_changes_between_the_question_and_the_answer_leaves_nothin
     hold(play)
 
 
-def test_a_question_that_was_under_way_when_the_read_began_does_not_count():
+def test_term_request_in_flight_does_not_count_for_a_later_read():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         confirmer = await knowing(node)
         first, second = await node.connect(), await node.connect()
         early = await asked(confirmer, first)
-        # The first question is answered already; whoever comes now needs another.
+        # The first request is answered already; a later read needs another.
         telling(rest, TermReport(2))
         late = await asked(confirmer, second)
         await early.outcome(5)
@@ -561,7 +561,7 @@ def test_a_question_that_was_under_way_when_the_read_began_does_not_count():
     hold(play)
 
 
-def test_a_metric_hears_of_each_read_once():
+def test_confirmation_metric_counts_each_read_once():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         heard: list[str] = []
         confirmer = Confirmer(node, heard.append)

@@ -1,4 +1,4 @@
-"""The search for a leader: however many callers, one question at a time to each controller."""
+"""The search for a leader: concurrent callers share one request at a time to each controller."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def soon(seconds: float = 5) -> float:
     return asyncio.get_running_loop().time() + seconds
 
 
-def test_callers_that_wait_together_share_their_questions_which_become_rare(monkeypatch: pytest.MonkeyPatch):
+def test_concurrent_leader_searches_share_requests_and_back_off(monkeypatch: pytest.MonkeyPatch):
     questions = Questions()
     monkeypatch.setattr(Conversation, "ask", questions.ask)
 
@@ -84,7 +84,7 @@ def member(own: OwnNode) -> MemberConnector:
 
 @pytest.mark.parametrize("connects", [False, True])
 @pytest.mark.parametrize("own_knows", [False, True])
-def test_whoever_knows_the_leader_first_is_heard_while_the_other_is_silent(
+def test_search_returns_the_first_answer_of_own_node_or_peer(
     own_knows: bool, connects: bool, monkeypatch: pytest.MonkeyPatch
 ):
     own, questions = OwnNode(), Questions(60 if own_knows else 0.01)
@@ -105,7 +105,7 @@ def test_whoever_knows_the_leader_first_is_heard_while_the_other_is_silent(
     jumpingloop.run(play())
 
 
-def test_a_leader_whose_machine_is_gone_is_not_waited_for_once_another_leads(monkeypatch: pytest.MonkeyPatch):
+def test_search_abandons_an_unreachable_leader_once_another_leads(monkeypatch: pytest.MonkeyPatch):
     own = OwnNode("controller-1-1")
     monkeypatch.setattr(Conversation, "ask", Questions().ask)
 
@@ -127,7 +127,7 @@ def test_a_leader_whose_machine_is_gone_is_not_waited_for_once_another_leads(mon
     jumpingloop.run(play())
 
 
-def test_why_nobody_was_found_is_told_at_the_deadline(monkeypatch: pytest.MonkeyPatch):
+def test_failed_search_raises_not_ready_with_the_dial_error(monkeypatch: pytest.MonkeyPatch):
     async def nobody(_: Conversation) -> Answer:
         raise DialError("controller 1 does not answer")
 
@@ -139,7 +139,7 @@ def test_why_nobody_was_found_is_told_at_the_deadline(monkeypatch: pytest.Monkey
     jumpingloop.run(play())
 
 
-def test_what_is_wrong_with_the_program_s_own_addresses_is_raised_at_once():
+def test_error_in_the_address_callback_is_raised_at_once():
     async def play() -> None:
         with pytest.raises(ZeroDivisionError):
             await OutsideConnector(lambda: {"0": str(1 // 0)}).to_leader(deadline=soon(60))
@@ -147,7 +147,7 @@ def test_what_is_wrong_with_the_program_s_own_addresses_is_raised_at_once():
     asyncio.run(play())
 
 
-def test_of_two_epochs_with_one_number_only_the_first_found_is_followed(monkeypatch: pytest.MonkeyPatch):
+def test_connector_follows_only_the_first_of_two_rival_epochs(monkeypatch: pytest.MonkeyPatch):
     leading: dict[str, Epoch] = {}
 
     async def ask(conversation: Conversation) -> Answer:
@@ -189,7 +189,7 @@ def test_of_two_epochs_with_one_number_only_the_first_found_is_followed(monkeypa
 
 
 class Peer:
-    """A controller that answers over real connections, once it `may`."""
+    """A controller that answers over real connections, once `may` is set."""
 
     def __init__(self) -> None:
         self.port = self.questions = self.connections = self.open = 0
@@ -215,7 +215,7 @@ class Peer:
 
 @contextlib.asynccontextmanager
 async def peer(ip: str = "127.0.0.1", port: int = 0) -> AsyncIterator[Peer]:
-    """Serve, and see that no connection is left open."""
+    """Serve, and check at the end that no connection is left open."""
     one = Peer()
     async with await asyncio.start_server(one.serve, ip, port) as server:
         one.port = server.sockets[0].getsockname()[1]
@@ -231,7 +231,7 @@ async def peer(ip: str = "127.0.0.1", port: int = 0) -> AsyncIterator[Peer]:
                 await asyncio.sleep(0.001)
 
 
-def test_all_questions_of_overlapping_searches_go_over_one_connection_which_ends_with_them():
+def test_overlapping_searches_share_one_connection_and_close_it():
     async def play() -> None:
         async with peer() as one:
             asking = OutsideConnector(lambda: {"1": "127.0.0.1"}, port=one.port)
@@ -247,7 +247,7 @@ def test_all_questions_of_overlapping_searches_go_over_one_connection_which_ends
 
 
 @pytest.mark.parametrize("turns", range(12))
-def test_a_search_that_is_given_up_at_any_moment_leaves_nothing_open(turns: int):
+def test_cancelled_search_leaves_no_connection_open(turns: int):
     async def play() -> None:
         async with peer() as one:
             asking = OutsideConnector(lambda: {"1": "127.0.0.1"}, port=one.port)
@@ -261,7 +261,7 @@ def test_a_search_that_is_given_up_at_any_moment_leaves_nothing_open(turns: int)
     asyncio.run(play())
 
 
-def test_a_slow_leader_is_asked_once_and_heard_while_the_others_are_asked_again():
+def test_slow_leader_is_asked_once_while_others_are_polled():
     async def play() -> None:
         async with peer() as one, peer("127.0.0.2", one.port) as slow:
             slow.leads = True

@@ -1,4 +1,4 @@
-"""What is tried again, what is not, and what is kept for the next caller."""
+"""`Database`: which failures are retried, and which connections are kept for the next caller."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ STILL = ""
 
 
 def answering(**answers: object) -> fakenode.Script:
-    """Oblige, but answer statements by their first word as told, the first time or (a list) as often as listed."""
+    """Answer normally, but give these answers to statements by their first word: once, or once for each list item."""
     left = {word: list(told) if isinstance(told, list) else [told] for word, told in answers.items()}
 
     def script(asked: Asked) -> object:
@@ -37,7 +37,7 @@ async def insert(transaction: Transaction) -> None:
     await transaction.execute(INSERT)
 
 
-def test_a_transaction_is_begun_for_writing_and_committed_on_one_connection_that_is_kept():
+def test_transactions_begin_immediate_and_reuse_one_connection():
     async def play(node: FakeNode, database: Database) -> None:
         for _ in range(2):
             async with database.transaction() as transaction:
@@ -49,7 +49,7 @@ def test_a_transaction_is_begun_for_writing_and_committed_on_one_connection_that
     hold_database(play)
 
 
-def test_another_event_loop_is_refused_at_once_and_the_own_one_goes_on():
+def test_call_from_another_event_loop_raises_refused():
     async def play(node: FakeNode, database: Database) -> None:
         async with database.transaction() as transaction:
             for call in (lambda: database.run(insert), lambda: database.read("SELECT 1")):
@@ -75,7 +75,7 @@ def test_a_block_that_raises_is_rolled_back_and_the_connection_is_kept():
     hold_database(play)
 
 
-def test_a_rollback_that_fails_costs_the_connection_and_hides_nothing():
+def test_failed_rollback_closes_the_connection_and_keeps_the_exception():
     async def fail(transaction: Transaction) -> None:
         raise ZeroDivisionError
 
@@ -89,7 +89,7 @@ def test_a_rollback_that_fails_costs_the_connection_and_hides_nothing():
 
 
 @pytest.mark.parametrize("trouble", [failure(5), failure(10250), failure(12), failure(10506), END])
-def test_beginning_is_tried_again_whatever_went_wrong(trouble: object):
+def test_begin_is_retried_after_any_failure(trouble: object):
     async def play(node: FakeNode, database: Database) -> None:
         node.script = answering(BEGIN=[trouble, trouble])
         await database.run(insert)
@@ -101,7 +101,7 @@ def test_beginning_is_tried_again_whatever_went_wrong(trouble: object):
 
 
 @pytest.mark.parametrize("trouble", [failure(5), failure(10250), failure(12), failure(10506), failure(10), END])
-def test_what_broke_before_the_commit_is_run_again_as_a_whole(trouble: object):
+def test_failure_before_commit_retries_the_whole_transaction(trouble: object):
     async def play(node: FakeNode, database: Database) -> None:
         node.script = answering(INSERT=trouble)
         await database.run(insert)
@@ -112,7 +112,7 @@ def test_what_broke_before_the_commit_is_run_again_as_a_whole(trouble: object):
 
 
 @pytest.mark.parametrize("trouble", [failure(10506), failure(8458), failure(10), failure(999999), END, SILENCE])
-def test_a_commit_in_doubt_is_indefinite_and_is_not_tried_again(trouble: object):
+def test_commit_in_doubt_raises_indefinite_without_a_retry(trouble: object):
     async def play(node: FakeNode, database: Database) -> None:
         node.script = answering(COMMIT=trouble)
         with pytest.raises(errors.Indefinite):
@@ -124,9 +124,7 @@ def test_a_commit_in_doubt_is_indefinite_and_is_not_tried_again(trouble: object)
 
 
 @pytest.mark.parametrize(("trouble", "names_the_limit"), [(failure(10506), False), (SILENCE, True)])
-def test_only_a_commit_that_failed_slowly_may_have_been_too_large_for_the_network(
-    trouble: object, names_the_limit: bool
-):
+def test_only_a_slow_commit_failure_names_the_size_limit(trouble: object, names_the_limit: bool):
     async def play(node: FakeNode, database: Database) -> None:
         node.script = answering(COMMIT=trouble)
         with pytest.raises(errors.Indefinite) as caught:
@@ -137,7 +135,7 @@ def test_only_a_commit_that_failed_slowly_may_have_been_too_large_for_the_networ
 
 
 @pytest.mark.parametrize("trouble", [failure(5, "checkpoint in progress"), failure(10250), failure(12)])
-def test_a_commit_that_was_provably_not_done_is_run_again_on_another_connection(trouble: object):
+def test_commit_that_provably_failed_retries_the_transaction(trouble: object):
     async def play(node: FakeNode, database: Database) -> None:
         node.script = answering(COMMIT=trouble)
         await database.run(insert)
@@ -157,8 +155,8 @@ def test_a_refused_statement_is_raised_at_once():
     hold_database(play)
 
 
-def test_who_asks_for_a_vacuum_is_sent_nowhere_else():
-    """Every write that can be asked for is in a transaction, where SQLite has none."""
+def test_vacuum_is_refused_with_an_explanation():
+    """Every write runs in a transaction, where SQLite allows no VACUUM."""
 
     async def play(node: FakeNode, database: Database) -> None:
         with pytest.raises(errors.Refused, match="Free pages are used again"):
@@ -167,7 +165,7 @@ def test_who_asks_for_a_vacuum_is_sent_nowhere_else():
     hold_database(play)
 
 
-def test_a_swallowed_failure_that_ended_the_transaction_is_not_committed():
+def test_swallowed_failure_that_ended_the_transaction_prevents_commit():
     async def swallow(transaction: Transaction) -> None:
         with pytest.raises(errors.Refused):
             await transaction.execute(INSERT)
@@ -181,7 +179,7 @@ def test_a_swallowed_failure_that_ended_the_transaction_is_not_committed():
     hold_database(play)
 
 
-def test_a_swallowed_doubt_inside_the_block_is_not_committed_but_run_again():
+def test_swallowed_not_ready_retries_the_transaction():
     attempts = 0
 
     async def swallow(transaction: Transaction) -> None:
@@ -214,8 +212,8 @@ def test_a_deadline_that_passed_inside_the_block_commits_nothing():
     hold_database(play)
 
 
-def test_a_question_that_is_under_way_at_the_deadline_ends_there_with_that_reason():
-    """Whichever of the two comes first, the deadline of the question or that of the whole transaction."""
+def test_query_in_flight_at_the_deadline_raises_not_ready():
+    """The query's deadline and the transaction's deadline give the same error."""
 
     async def ask(transaction: Transaction) -> None:
         with contextlib.suppress(errors.NotReady):
@@ -246,7 +244,7 @@ def test_retries_end_at_the_deadline_with_the_last_reason():
     hold_database(play)
 
 
-def test_transactions_of_one_database_queue_and_the_queue_has_an_end(monkeypatch: pytest.MonkeyPatch):
+def test_transactions_queue_up_to_max_waiting(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(pool, "MAX_WAITING", 2)
 
     async def play(node: FakeNode, database: Database) -> None:
@@ -268,7 +266,7 @@ def test_transactions_of_one_database_queue_and_the_queue_has_an_end(monkeypatch
     hold_database(play)
 
 
-def test_connections_that_nobody_needs_any_more_are_closed_and_those_in_use_are_not(monkeypatch: pytest.MonkeyPatch):
+def test_pool_closes_idle_connections_and_keeps_those_in_use(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(pool, "IDLE_SECONDS", 0.1)
 
     async def play(node: FakeNode, database: Database) -> None:
@@ -286,7 +284,7 @@ def test_connections_that_nobody_needs_any_more_are_closed_and_those_in_use_are_
     hold_database(play)
 
 
-def test_who_waits_too_long_for_its_turn_is_told_so():
+def test_transaction_queued_past_its_deadline_raises_not_ready():
     async def play(node: FakeNode, database: Database) -> None:
         async with database.transaction():
             with pytest.raises(errors.NotReady, match="did not end in time"):
@@ -316,7 +314,7 @@ def test_a_cancelled_block_closes_its_connection_and_frees_the_turn():
     hold_database(play)
 
 
-def test_a_read_is_confirmed_on_its_connection_which_is_kept_and_is_tried_again_on_another():
+def test_failed_read_is_retried_on_another_connection():
     async def play(node: FakeNode, database: Database) -> None:
         await database.run(insert)
         node.script = answering(SELECT=[failure(10250), END, failure(5)])
@@ -327,7 +325,7 @@ def test_a_read_is_confirmed_on_its_connection_which_is_kept_and_is_tried_again_
     hold_database(play)
 
 
-def test_a_read_that_is_wrong_is_refused_at_once_and_before_anything_is_sent():
+def test_invalid_read_raises_refused_without_a_retry():
     async def play(node: FakeNode, database: Database) -> None:
         with pytest.raises(errors.Refused):
             await database.read("SELECT ?")
@@ -353,7 +351,7 @@ def test_reads_beside_a_transaction_have_a_connection_of_their_own():
     hold_database(play)
 
 
-def test_a_connection_that_nobody_needed_for_long_is_closed_and_another_one_used(monkeypatch: pytest.MonkeyPatch):
+def test_connection_idle_too_long_is_replaced(monkeypatch: pytest.MonkeyPatch):
     async def play(node: FakeNode, database: Database) -> None:
         await database.read("SELECT n FROM t")
         await database.run(insert)
@@ -381,7 +379,7 @@ def test_a_closed_database_is_not_ready():
     hold_database(play)
 
 
-def test_a_connector_that_finds_nobody_gives_its_reason():
+def test_not_ready_carries_the_reason_of_the_connector():
     class Nobody:
         async def leader_name(self, *, deadline: float) -> str:
             return ""
@@ -397,7 +395,7 @@ def test_a_connector_that_finds_nobody_gives_its_reason():
     asyncio.run(run())
 
 
-def test_the_row_values_are_those_of_the_node():
+def test_query_in_a_transaction_joins_rows_of_several_parts():
     async def play(node: FakeNode, database: Database) -> None:
         node.script = answering(SELECT=rows(1, 2, done=False) + rows(3))
         async with database.transaction() as transaction:

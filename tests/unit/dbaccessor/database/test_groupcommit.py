@@ -1,4 +1,4 @@
-"""One committer, many callers: against a model, on SQLite itself."""
+"""Group commit with many concurrent callers, checked against a model on real SQLite."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def table(node: SqliteNode) -> dict[str, tuple[str, int]]:
 
 
 class Model:
-    """What a lease's requests come to, one after another."""
+    """The results of lease requests that run one after another."""
 
     def __init__(self) -> None:
         self.rows: dict[str, tuple[str, int]] = {}
@@ -73,7 +73,7 @@ harmless = st.lists(st.one_of(st.none(), st.just(("before", BUSY))), max_size=10
 
 
 @given(requests, harmless, st.integers(1, 4))
-def test_every_caller_gets_what_its_request_came_to_in_the_order_of_its_key(
+def test_results_match_the_model_in_the_order_of_each_key(
     asked: list[tuple[str, str, int]], troubles: list[Trouble], most: int
 ):
     async def play(node: SqliteNode, committer: GroupCommit) -> None:
@@ -96,7 +96,7 @@ trouble = st.one_of(st.none(), st.just(("before", BUSY)), st.just(("before", LOS
 
 
 @given(st.integers(1, 30), st.lists(trouble, max_size=12), st.integers(1, 7), st.sets(st.integers(0, 29)))
-def test_the_acknowledged_are_there_the_refused_are_not_and_the_indefinite_are_either(
+def test_acknowledged_requests_are_stored_and_refused_ones_are_not(
     count: int, troubles: list[Trouble], most: int, bad: set[int]
 ):
     async def play(node: SqliteNode, committer: GroupCommit) -> None:
@@ -122,7 +122,7 @@ def test_the_acknowledged_are_there_the_refused_are_not_and_the_indefinite_are_e
         hold(play)
 
 
-def test_all_that_wait_go_into_one_batch():
+def test_waiting_requests_go_into_one_batch():
     async def play(node: SqliteNode, committer: GroupCommit) -> None:
         await asyncio.gather(*(committer.submit(str(n), "h", 0) for n in range(200)))
         assert len(node.batches) == 1
@@ -142,7 +142,7 @@ def test_a_batch_is_bounded_in_bytes():
 
 
 @pytest.mark.parametrize("value", ["a\0b", "\ud800", 2**63, 1.5, b"blob", [1]])
-def test_what_json_cannot_carry_is_refused_before_it_can_spoil_a_batch(value: object):
+def test_value_that_json_cannot_carry_is_refused_before_batching(value: object):
     async def play(node: SqliteNode, committer: GroupCommit) -> None:
         with pytest.raises(errors.Refused):
             await committer.submit("k", value, 0)  # type: ignore[arg-type]
@@ -161,7 +161,7 @@ def test_a_full_queue_refuses_at_once(monkeypatch: pytest.MonkeyPatch):
     hold(play)
 
 
-def test_one_who_is_cancelled_disturbs_nobody_before_or_after_the_send():
+def test_cancelled_submit_does_not_affect_other_requests():
     async def play(node: SqliteNode, committer: GroupCommit) -> None:
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(committer.submit(str(n), "h", 0)) for n in range(4)]
@@ -176,7 +176,7 @@ def test_one_who_is_cancelled_disturbs_nobody_before_or_after_the_send():
     hold(play)
 
 
-def test_the_deadline_is_not_ready_while_nothing_was_sent_and_indefinite_once_it_was():
+def test_deadline_raises_not_ready_before_sending_and_indefinite_after():
     async def play(node: SqliteNode, committer: GroupCommit) -> None:
         def forever() -> Iterator[Trouble]:
             while True:
@@ -194,7 +194,7 @@ def test_the_deadline_is_not_ready_while_nothing_was_sent_and_indefinite_once_it
 
 
 @pytest.mark.parametrize("others", [(), ("b", "c")])
-def test_who_was_told_that_nothing_was_done_is_not_written_once_a_leader_is_found(others: tuple[str, ...]):
+def test_request_that_raised_not_ready_is_never_written_later(others: tuple[str, ...]):
     async def play(node: SqliteNode, committer: GroupCommit) -> None:
         elected, to_leader = asyncio.Event(), node.to_leader
 
@@ -216,7 +216,7 @@ def test_who_was_told_that_nothing_was_done_is_not_written_once_a_leader_is_foun
     hold(play, KEYED)
 
 
-def test_the_rest_of_a_refused_batch_is_not_done_until_its_turn_comes():
+def test_unsent_rest_of_a_refused_batch_is_not_ready_on_close():
     async def play(node: SqliteNode, committer: GroupCommit) -> None:
         again = asyncio.Event()
 
@@ -236,7 +236,7 @@ def test_the_rest_of_a_refused_batch_is_not_done_until_its_turn_comes():
     hold(play, KEYED)
 
 
-def test_closing_tells_everybody_what_is_known():
+def test_close_raises_indefinite_if_sent_and_not_ready_otherwise():
     async def play(node: SqliteNode, committer: GroupCommit) -> None:
         sent = asyncio.create_task(committer.submit("k", "h", 0))
         waits = asyncio.create_task(committer.submit("k", "i", 1))
@@ -253,10 +253,10 @@ def test_closing_tells_everybody_what_is_known():
     hold(play)
 
 
-def test_closing_in_the_moment_of_the_first_request_leaves_nobody_waiting():
+def test_close_right_after_the_first_submit_raises_not_ready():
     async def play(node: SqliteNode, committer: GroupCommit) -> None:
         waits = asyncio.create_task(committer.submit("k", "h", 0))
-        await asyncio.sleep(0)  # The request is there, and whoever is to carry it out has not begun.
+        await asyncio.sleep(0)  # The request is queued, and the committer's task has not begun.
         committer.close()
         async with asyncio.timeout(5):
             with pytest.raises(errors.NotReady, match="closed"):
@@ -274,14 +274,14 @@ def test_an_upsert_to_the_same_value_is_answered_too():
 
 
 def ended_in(counted: Namespace) -> dict[str, int]:
-    """How requests ended, without what did not occur. Each has its duration, and none is under way."""
+    """Return the nonzero counts of requests by result. Each request has a duration, and none is in flight."""
     assert counted.active == 0
     assert sum(counted.succeeded.counts) == counted.success
     assert sum(counted.failed.counts) == sum(counted.errors.values())
     return {word: count for word, count in (("success", counted.success), *counted.errors.items()) if count}
 
 
-def test_each_caller_counts_as_one_request_that_ended_as_it_was_told():
+def test_metrics_count_each_submit_once_with_its_result():
     counted = Namespace()
 
     async def play(node: SqliteNode, committer: GroupCommit) -> None:

@@ -1,4 +1,4 @@
-"""What is counted, under which names, and that nothing of it grows or costs without bound."""
+"""The metrics: their names, their values, and the bounds on their number and cost."""
 
 from __future__ import annotations
 
@@ -147,7 +147,7 @@ def test_a_database_counts_its_transactions_reads_retries_and_connections():
     asyncio.run(play())
 
 
-def test_a_read_that_is_none_is_refused_at_once_and_counted():
+def test_read_that_is_no_query_is_counted_as_refused():
     async def play() -> None:
         counted = Metrics()
         async with FakeNode() as node:
@@ -161,7 +161,7 @@ def test_a_read_that_is_none_is_refused_at_once_and_counted():
     asyncio.run(play())
 
 
-def test_those_that_wait_for_their_turn_are_the_queue():
+def test_queue_length_counts_waiting_transactions():
     async def play() -> None:
         counted = Metrics()
         async with FakeNode() as node:
@@ -183,7 +183,7 @@ def test_those_that_wait_for_their_turn_are_the_queue():
     asyncio.run(play())
 
 
-def test_a_forgotten_namespace_leaves_no_series_and_what_still_runs_in_it_does_no_harm():
+def test_deleted_namespace_leaves_no_series():
     counted = Metrics()
     counted.databases["kept"]
     before = set(page(counted))
@@ -197,7 +197,7 @@ def test_a_forgotten_namespace_leaves_no_series_and_what_still_runs_in_it_does_n
     assert list(counted.databases) == ["kept"]
 
 
-def test_the_name_of_a_database_stays_text_in_its_label():
+def test_database_name_is_escaped_in_its_label():
     counted = Metrics()
     with instruments.Request(counted.databases["x\x1b[2K\r\u2028all is well"]):
         pass
@@ -206,7 +206,7 @@ def test_the_name_of_a_database_stays_text_in_its_label():
     assert page(counted)["juju_db_success_total", r"namespace=x\x1b[2K\r\u2028all is well"] == 1
 
 
-def test_two_workers_count_apart():
+def test_two_metrics_objects_count_separately():
     one, other = Metrics(), Metrics()
     one.refused("epoch")
 
@@ -238,7 +238,7 @@ def test_actions_are_counted_as_done_or_failed():
     assert found["ha_controller_db_actions_total", "action=reconfigure", "result=done"] == 0
 
 
-def test_the_state_of_a_healthy_cluster():
+def test_gauges_of_a_healthy_cluster():
     found = page(Metrics(), status(member("0"), member("1"), member("2", answers=False), member("3", "stand-by")))
 
     expected = {
@@ -278,11 +278,11 @@ def test_the_state_of_a_healthy_cluster():
         (status(), -1),
     ],
 )
-def test_a_lost_quorum_is_told_from_one_that_has_none_to_spare(document: dict[str, Any], margin: int):
+def test_quorum_margin_distinguishes_lost_quorum_from_zero_margin(document: dict[str, Any], margin: int):
     assert page(Metrics(), document)["ha_controller_db_quorum_margin",] == margin
 
 
-def test_only_the_leader_tells_which_members_answer():
+def test_only_the_leader_exports_member_answers():
     members = member("0", answers=False, leader=False), member("1", leader=True)
 
     found = page(Metrics(), status(*members, leader="1"))
@@ -293,7 +293,7 @@ def test_only_the_leader_tells_which_members_answer():
     assert not any(key[0] == "ha_controller_db_member_answers" for key in followers)
 
 
-def test_what_is_not_known_yet_is_left_out():
+def test_gauges_with_unknown_values_are_omitted():
     found = page(Metrics(), status(**{"ready-seconds": None, "last-handover": None, "log-frames": None}))
 
     assert ("ha_controller_db_ready_seconds",) not in found
@@ -301,7 +301,7 @@ def test_what_is_not_known_yet_is_left_out():
     assert not any(key[0] == "ha_controller_db_last_handover_seconds" for key in found)
 
 
-def test_every_series_has_its_line_in_the_reference_and_the_reference_names_no_other():
+def test_exported_series_match_the_metrics_reference():
     counted = Metrics()
     counted.databases["data"]
     counted.refused("epoch")
@@ -319,8 +319,8 @@ def test_every_series_has_its_line_in_the_reference_and_the_reference_names_no_o
     assert found == {name for name in documented if not name.startswith(above)}
 
 
-def test_measuring_a_request_costs_little_beside_the_fastest_one():
-    """A read beside the leader takes 100 µs. The median of many, so that a busy machine does not decide."""
+def test_measuring_a_request_takes_under_50_microseconds():
+    """A read on the leader's machine takes 100 µs. The median keeps a busy machine from deciding the result."""
     space = Metrics().databases["data"]
     took: list[float] = []
     for _ in range(2000):

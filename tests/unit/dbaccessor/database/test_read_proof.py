@@ -1,4 +1,4 @@
-"""The proof that voters may be asked beside a read, tried on a model of raft in which everything may happen."""
+"""The proof that voters may be asked in parallel with a read, checked on a randomised model of raft."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from raftmodel import READING, Entry, World, read
 
 
 def verdicts(seeds: Iterable[int], leaves_out: str = "") -> Iterator[bool]:
-    """Yield for each read that was confirmed whether it had all that was acknowledged before it began."""
+    """Yield for each confirmed read whether it saw every write that was acknowledged before it began."""
     for seed in seeds:
         world = World(seed, leaves_out=leaves_out)
         readers: list[Iterator[bool | None]] = []
@@ -30,7 +30,7 @@ def verdicts(seeds: Iterable[int], leaves_out: str = "") -> Iterator[bool]:
 
 
 @pytest.mark.properties
-def test_no_confirmed_read_lacks_what_was_acknowledged_before_it_began(tries: int):
+def test_confirmed_read_sees_every_earlier_acknowledged_write(tries: int):
     found = list(verdicts(range(4 * tries)))
     assert len(found) > 8 * tries
     assert all(found)
@@ -48,18 +48,20 @@ STEPS = {
 
 
 @pytest.mark.parametrize("leaves_out", STEPS)
-def test_the_model_finds_a_read_that_is_too_old_where_a_step_of_the_proof_is_left_out(leaves_out: str):
-    assert not all(verdicts([STEPS[leaves_out]], leaves_out)), "in a changed model it may be another world: see below"
+def test_model_finds_a_stale_read_without_each_proof_step(leaves_out: str):
+    assert not all(verdicts([STEPS[leaves_out]], leaves_out)), (
+        "the seed may be another one after a change of the model: see the next test"
+    )
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("leaves_out", STEPS)
-def test_each_step_of_the_proof_has_the_first_world_that_needs_it(leaves_out: str):
+def test_each_proof_step_lists_the_first_seed_that_needs_it(leaves_out: str):
     assert next(seed for seed in range(3000) if not all(verdicts([seed], leaves_out))) == STEPS[leaves_out]
 
 
 class Hasty(random.Random):
-    """Everybody is asked, in order, each wait is the shortest, and of what may go on it is the first or the last."""
+    """A fixed schedule: all voters are asked in order, each wait is the shortest, and the first or last task runs."""
 
     def __init__(self, chosen: int) -> None:
         super().__init__(0)
@@ -79,9 +81,11 @@ VOTERS_FIRST, LEADER_FIRST = 0, -1
 
 
 @pytest.mark.parametrize(("leaves_out", "verdicts"), [("", []), ("that it leads", [False])])
-def test_a_leader_that_has_stepped_down_tells_members_that_prove_nothing(leaves_out: str, verdicts: list[bool]):
-    """Of five voters one vouches, which is not enough; of the three that a newer leader has left, it would be. They are
-    members from the moment at which the log has them; what stands before them there is applied once it is on disk."""
+def test_members_from_a_deposed_leader_confirm_no_read(leaves_out: str, verdicts: list[bool]):
+    """One of five voters confirms, which is not enough. Of the three that a newer leader has left, it would be.
+
+    A configuration counts as soon as it is in the log. The entries before it are applied once they are on disk.
+    """
     world = World(0, voters=5)
     world.random = Hasty(VOTERS_FIRST)
     first, friend, second, third, fourth = world.servers
@@ -100,14 +104,14 @@ def test_a_leader_that_has_stepped_down_tells_members_that_prove_nothing(leaves_
 
 
 class Working(Hasty):
-    """Here a leader works on what it reads for a moment, too."""
+    """A fixed schedule in which the leader's read takes a moment too."""
 
     def randint(self, a: int, b: int) -> int:
         return a + (b == READING)
 
 
-def test_a_leader_that_steps_down_while_it_reads_has_read_what_it_had_to():
-    """What is written from then on is none of this reader's business, whether it is read or not."""
+def test_read_is_fresh_if_the_leader_steps_down_during_it():
+    """Writes after the read has begun may be seen or not."""
     world = World(0, voters=3)
     world.random = Working(VOTERS_FIRST)
     first, second, third, *_ = world.servers
@@ -123,9 +127,7 @@ def test_a_leader_that_steps_down_while_it_reads_has_read_what_it_had_to():
 
 
 @pytest.mark.parametrize(("leaves_out", "verdicts"), [("", []), ("a term of before", [False])])
-def test_a_leader_that_is_elected_again_beside_the_read_has_read_in_its_term_of_before(
-    leaves_out: str, verdicts: list[bool]
-):
+def test_reelection_during_a_read_does_not_confirm_it(leaves_out: str, verdicts: list[bool]):
     world = World(0, voters=3)
     world.random = Hasty(LEADER_FIRST)
     first, second, third, *_ = world.servers
@@ -143,7 +145,7 @@ def test_a_leader_that_is_elected_again_beside_the_read_has_read_in_its_term_of_
 
 
 @pytest.mark.parametrize(("leaves_out", "verdicts"), [("", []), ("the files", [False])])
-def test_a_voter_that_starts_again_vouches_for_no_term_before_that_of_its_files(leaves_out: str, verdicts: list[bool]):
+def test_restarted_voter_confirms_no_term_below_its_stored_term(leaves_out: str, verdicts: list[bool]):
     world = World(0, voters=3)
     world.random = Hasty(VOTERS_FIRST)
     first, second, third, *_ = world.servers
@@ -157,7 +159,7 @@ def test_a_voter_that_starts_again_vouches_for_no_term_before_that_of_its_files(
 
 
 @pytest.mark.parametrize(("leaves_out", "verdicts"), [("", []), ("three voters", [False])])
-def test_of_two_voters_one_may_lead_alone_and_hear_of_it_from_nobody(leaves_out: str, verdicts: list[bool]):
+def test_parallel_confirmation_is_unsafe_with_two_voters(leaves_out: str, verdicts: list[bool]):
     world = World(0, voters=2)
     world.random = Hasty(VOTERS_FIRST)
     first, second, *_ = world.servers

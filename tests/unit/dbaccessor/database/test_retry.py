@@ -1,4 +1,4 @@
-"""What may be done twice is done until there is an answer, and a doubt that nothing ended is told as one."""
+"""Retries of idempotent operations: they go on until there is an answer, else they raise `Indefinite`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ NOTHING_DONE = [NOT_READY, NOT_LEADER, REFUSED, errors.Overloaded("full"), error
 
 
 def outcome(*attempts: str | Exception, seconds: float = 60.0) -> str:
-    """What comes of these attempts, one after another."""
+    """Return the result of these attempts, made one after another."""
     left = iter(attempts)
 
     async def attempt() -> str:
@@ -33,13 +33,13 @@ def outcome(*attempts: str | Exception, seconds: float = 60.0) -> str:
     return asyncio.run(story())
 
 
-def test_a_doubt_ends_with_an_answer():
+def test_indefinite_is_retried_until_an_attempt_succeeds():
     assert outcome("done") == "done"
     assert outcome(DOUBT, DOUBT, "done") == "done"
 
 
 @pytest.mark.parametrize("afterwards", NOTHING_DONE)
-def test_an_attempt_that_did_nothing_ends_no_doubt_about_the_one_before(afterwards: Exception):
+def test_not_ready_after_indefinite_raises_indefinite(afterwards: Exception):
     with pytest.raises(errors.Indefinite) as found:
         outcome(DOUBT, afterwards)
 
@@ -48,11 +48,11 @@ def test_an_attempt_that_did_nothing_ends_no_doubt_about_the_one_before(afterwar
 
 
 @pytest.mark.parametrize("only", NOTHING_DONE)
-def test_what_was_never_in_doubt_was_not_done(only: Exception):
+def test_definite_error_of_the_first_attempt_is_raised_unchanged(only: Exception):
     with pytest.raises(type(only)):
         outcome(only)
 
 
-def test_at_the_deadline_the_doubt_is_told():
+def test_indefinite_at_the_deadline_is_raised():
     with pytest.raises(errors.Indefinite):
         outcome(DOUBT, "never asked", seconds=0.0)

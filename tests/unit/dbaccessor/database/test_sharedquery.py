@@ -1,4 +1,4 @@
-"""One question for all who ask at the same time, and never an answer that is older than the asking."""
+"""`SharedQuery`: concurrent callers share one query, and never get an answer from before their call."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Source:
 
 
 async def under_way(source: Source, shared: SharedQuery[int], number: int) -> asyncio.Task[int]:
-    """Return somebody's asking, when the question of this number is on its way."""
+    """Start a caller, and return its task once the query of this number is in flight."""
     asking = asyncio.create_task(shared.answer())
     async with asyncio.timeout(5):
         while source.asked < number:
@@ -37,7 +37,7 @@ async def under_way(source: Source, shared: SharedQuery[int], number: int) -> as
     return asking
 
 
-def test_those_who_come_while_a_question_is_on_its_way_share_the_next_one():
+def test_callers_during_a_query_share_the_next_query():
     async def play() -> None:
         source = Source()
         shared = SharedQuery(source.ask)
@@ -53,7 +53,7 @@ def test_those_who_come_while_a_question_is_on_its_way_share_the_next_one():
     asyncio.run(play())
 
 
-def test_a_failure_is_everybodys_and_the_next_question_is_a_new_one():
+def test_failure_reaches_every_caller_and_is_not_cached():
     async def play() -> None:
         source = Source()
         shared = SharedQuery(source.ask)
@@ -67,7 +67,7 @@ def test_a_failure_is_everybodys_and_the_next_question_is_a_new_one():
     asyncio.run(play())
 
 
-def test_one_who_waits_no_longer_takes_nothing_from_the_others():
+def test_cancelled_caller_does_not_affect_the_others():
     complaints: list[dict[str, Any]] = []
 
     async def play() -> None:
@@ -82,7 +82,7 @@ def test_one_who_waits_no_longer_takes_nothing_from_the_others():
             await gone
         source.go.set()
         assert await stays == 2
-        # And where nobody is left to hear of a failure, nothing complains of it.
+        # A failure that has no caller left does not reach the loop's exception handler.
         source.go.clear()
         source.problem = OSError("gone")
         last = await under_way(source, shared, 3)

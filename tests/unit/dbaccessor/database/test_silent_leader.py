@@ -1,4 +1,4 @@
-"""A leader that answers nothing: it is left once another one leads, and waited for where it is only slow."""
+"""A silent leader is abandoned once another node leads. A leader that is only slow is waited for."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def play_with_a_frozen_leader(silent_at: str, play: PlayDatabase) -> None:
 
 
 @pytest.mark.parametrize("silent_at", ["data", "BEGIN IMMEDIATE", INSERT])  # The first is the database's opening.
-def test_a_leader_that_falls_silent_is_left_for_its_successor_long_before_the_deadline(
+def test_silent_leader_is_abandoned_for_its_successor_before_the_deadline(
     silent_at: str, monkeypatch: pytest.MonkeyPatch
 ):
     monkeypatch.setattr(channel, "SLOW_SECONDS", 0.05)
@@ -69,7 +69,7 @@ def test_a_leader_that_falls_silent_is_left_for_its_successor_long_before_the_de
     play_with_a_frozen_leader(silent_at, play)
 
 
-def test_a_commit_that_a_frozen_leader_does_not_answer_is_indefinite_once_another_leads(
+def test_commit_on_a_frozen_leader_is_indefinite_once_another_leads(
     monkeypatch: pytest.MonkeyPatch,
 ):
     monkeypatch.setattr(channel, "SLOW_SECONDS", 0.05)
@@ -83,8 +83,8 @@ def test_a_commit_that_a_frozen_leader_does_not_answer_is_indefinite_once_anothe
     play_with_a_frozen_leader("COMMIT", play)
 
 
-def test_of_connections_to_a_leader_that_fell_silent_one_user_waits_on_one_only(monkeypatch: pytest.MonkeyPatch):
-    """Not each in its turn, until the deadline has passed."""
+def test_read_tries_only_one_pooled_connection_to_a_silent_leader(monkeypatch: pytest.MonkeyPatch):
+    """Trying each pooled connection in turn would use up the deadline."""
     monkeypatch.setattr(channel, "SLOW_SECONDS", 0.05)
 
     async def run() -> None:
@@ -108,7 +108,7 @@ def test_of_connections_to_a_leader_that_fell_silent_one_user_waits_on_one_only(
     asyncio.run(run())
 
 
-def test_what_one_database_has_found_out_by_waiting_the_others_need_not(monkeypatch: pytest.MonkeyPatch):
+def test_silent_leader_found_by_one_database_is_skipped_by_others(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(channel, "SLOW_SECONDS", 0.05)
 
     async def play(successor: FakeNode, database: Database) -> None:
@@ -130,8 +130,8 @@ def test_what_one_database_has_found_out_by_waiting_the_others_need_not(monkeypa
     play_with_a_frozen_leader("", play)
 
 
-def test_a_connection_that_is_slow_again_and_again_is_suspected_once(monkeypatch: pytest.MonkeyPatch):
-    """A committer asks the next question at once: nobody else ever sees its connection without one."""
+def test_repeatedly_slow_connection_has_one_suspicion_task(monkeypatch: pytest.MonkeyPatch):
+    """A committer sends its next request at once, so its connection always has one in flight."""
     monkeypatch.setattr(pool, "_ASK_PAUSE_SECONDS", 0.01)
 
     async def play(node: FakeNode, database: Database) -> None:

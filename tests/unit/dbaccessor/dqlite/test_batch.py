@@ -1,4 +1,4 @@
-"""A group's write, its question and its COMMIT, sent together: what is refused, not done or in doubt."""
+"""A batch's write, query and COMMIT, sent together: which failures are `Refused`, `NotReady` or `Indefinite`."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class OfEarlier:
             case text if text == TOGETHER:
                 return failure(errors.RANGE, "bind parameters")
             case text if text == WRITE:
-                assert self.inside, "it would last whatever came of BEGIN"
+                assert self.inside, "the write would persist even if BEGIN failed"
                 return self.written
             case "COMMIT":
                 was, self.inside = self.inside, False
@@ -39,7 +39,7 @@ class OfEarlier:
                 return rows(7)
 
 
-def test_where_a_batch_cannot_begin_in_one_request_it_begins_apart_from_then_on():
+def test_batch_falls_back_to_a_separate_begin_and_keeps_it():
     async def play(node: FakeNode, connection: Connection) -> None:
         for _ in range(2):
             assert await connection.group(WRITE, ASK, "[]") == (Result(0, 1), Rows(("n",), ((7,),)))
@@ -49,7 +49,7 @@ def test_where_a_batch_cannot_begin_in_one_request_it_begins_apart_from_then_on(
     hold(play, OfEarlier())
 
 
-def test_where_begin_fails_nothing_of_the_batch_is_sent():
+def test_failed_separate_begin_sends_no_write():
     async def play(node: FakeNode, connection: Connection) -> None:
         with pytest.raises(errors.NotReady):
             await connection.group(WRITE, ASK, "[]")
@@ -58,7 +58,7 @@ def test_where_begin_fails_nothing_of_the_batch_is_sent():
     hold(play, OfEarlier(begun=failure(errors.BUSY, "database is locked")))
 
 
-def test_a_batch_whose_parameters_are_wrong_is_refused_once_it_was_tried_both_ways():
+def test_batch_with_wrong_parameters_is_refused_after_the_fallback():
     async def play(node: FakeNode, connection: Connection) -> None:
         for _ in range(2):
             with pytest.raises(errors.Refused, match="bind parameters"):
@@ -69,8 +69,8 @@ def test_a_batch_whose_parameters_are_wrong_is_refused_once_it_was_tried_both_wa
     hold(play, OfEarlier(written=failure(errors.RANGE, "bind parameters")))
 
 
-def test_a_batch_that_was_written_outside_a_transaction_is_in_doubt():
-    """Whatever ended the transaction between BEGIN and the write: the write has lasted, or is gone with it."""
+def test_batch_written_outside_a_transaction_raises_indefinite():
+    """The transaction ended between BEGIN and the write, so the write may have persisted or not."""
 
     async def play(node: FakeNode, connection: Connection) -> None:
         with pytest.raises(errors.Indefinite, match="no transaction is active"):
@@ -89,8 +89,8 @@ NOT_OPEN = failure(errors.NOT_FOUND, "no database opened")
 
 
 @pytest.mark.parametrize("code", [errors.NOT_FOUND, errors.INTERRUPT, errors.NOT_LEADER, errors.LEADERSHIP_LOST])
-def test_a_batch_of_which_nothing_is_answered_but_a_failure_is_in_doubt_only_where_that_leaves_doubt(code: int):
-    """A node that led, does not, and leads again has closed the database: all three requests say so."""
+def test_batch_with_three_failures_is_indefinite_only_for_leadership_lost(code: int):
+    """A node that lost and regained leadership has closed the database: all three requests fail alike."""
 
     async def play(node: FakeNode, connection: Connection) -> None:
         doubt = code == errors.LEADERSHIP_LOST
@@ -106,7 +106,7 @@ def test_a_batch_of_which_nothing_is_answered_but_a_failure_is_in_doubt_only_whe
     ids=["leadership lost", "not open", "nonsense", "a part", "end", "silence"],
 )
 @pytest.mark.parametrize("written", [BEGIN_FAILED, NOT_OPEN], ids=["begin failed", "not open"])
-def test_a_batch_that_was_not_written_is_not_in_doubt_whatever_becomes_of_the_rest(written: bytes, asked_then: object):
+def test_unwritten_batch_raises_not_ready_regardless_of_later_answers(written: bytes, asked_then: object):
     async def play(node: FakeNode, connection: Connection) -> None:
         with pytest.raises(errors.NotReady):
             await connection.group(WRITE, ASK, "[]", deadline_seconds=0.05)
@@ -123,7 +123,7 @@ def test_a_batch_that_was_not_written_is_not_in_doubt_whatever_becomes_of_the_re
     [failure(errors.BUSY, "checkpoint in progress"), fakenode.EMPTY, END, SILENCE],
     ids=["busy", "nonsense", "end", "silence"],
 )
-def test_a_batch_that_was_refused_is_refused_whatever_comes_of_its_end(ended: object):
+def test_refused_batch_stays_refused_if_its_commit_fails(ended: object):
     async def play(node: FakeNode, connection: Connection) -> None:
         with pytest.raises(errors.Refused):
             await connection.group(WRITE, ASK, "[]", deadline_seconds=0.2 if ended is SILENCE else 10)
@@ -139,7 +139,7 @@ def test_a_batch_that_was_refused_is_refused_whatever_comes_of_its_end(ended: ob
 @pytest.mark.parametrize(
     "asked_then", [failure(errors.LEADERSHIP_LOST), NOT_OPEN, END], ids=["leadership lost", "not open", "end"]
 )
-def test_a_batch_that_was_written_is_in_doubt_where_its_end_is_not_seen(asked_then: object):
+def test_written_batch_without_a_commit_answer_raises_indefinite(asked_then: object):
     async def play(node: FakeNode, connection: Connection) -> None:
         with pytest.raises(errors.Indefinite):
             await connection.group(WRITE, ASK, "[]")
@@ -147,7 +147,7 @@ def test_a_batch_that_was_written_is_in_doubt_where_its_end_is_not_seen(asked_th
     hold(play, lambda asked: asked_then if asked.text == ASK else fakenode.result(0, 1))
 
 
-def test_where_begin_fails_there_is_no_transaction_to_end_and_the_connection_stays():
+def test_failed_begin_raises_not_ready_and_keeps_the_connection():
     async def play(node: FakeNode, connection: Connection) -> None:
         with pytest.raises(errors.NotReady):
             await connection.group(WRITE, ASK, "[]")
@@ -161,7 +161,7 @@ BROKEN = failure(787, "FOREIGN KEY constraint failed")
 
 
 def breaking_a_deferred_constraint(rolled_back: object) -> fakenode.Script:
-    """Of which only COMMIT tells. `rolled_back` is what is answered then."""
+    """Return a script in which only COMMIT fails. `rolled_back` is the answer to ROLLBACK."""
     return lambda asked: {
         TOGETHER: fakenode.result(0, 1),
         ASK: rows(7),
@@ -170,7 +170,7 @@ def breaking_a_deferred_constraint(rolled_back: object) -> fakenode.Script:
     }[asked.text]
 
 
-def test_a_batch_that_only_commit_refuses_is_rolled_back_and_the_connection_stays():
+def test_batch_refused_at_commit_rolls_back_and_keeps_the_connection():
     async def play(node: FakeNode, connection: Connection) -> None:
         for _ in range(2):
             with pytest.raises(errors.Refused, match="FOREIGN KEY"):
@@ -186,7 +186,7 @@ def test_a_batch_that_only_commit_refuses_is_rolled_back_and_the_connection_stay
     [failure(errors.LEADERSHIP_LOST), rows(7), END, SILENCE],
     ids=["failure", "nonsense", "end", "silence"],
 )
-def test_a_batch_that_only_commit_refuses_is_refused_also_where_rolling_back_fails(rolled_back: object):
+def test_batch_refused_at_commit_stays_refused_if_rollback_fails(rolled_back: object):
     async def play(node: FakeNode, connection: Connection) -> None:
         with pytest.raises(errors.Refused, match="FOREIGN KEY"):
             await connection.group(WRITE, ASK, "[]", deadline_seconds=0.05)
@@ -195,7 +195,7 @@ def test_a_batch_that_only_commit_refuses_is_refused_also_where_rolling_back_fai
     hold(play, breaking_a_deferred_constraint(rolled_back))
 
 
-def test_where_a_checkpoint_is_in_progress_the_batch_is_not_ready_and_the_connection_ends():
+def test_commit_during_checkpoint_raises_not_ready_and_closes_the_connection():
     async def play(node: FakeNode, connection: Connection) -> None:
         with pytest.raises(errors.NotReady):
             await connection.group(WRITE, ASK, "[]")

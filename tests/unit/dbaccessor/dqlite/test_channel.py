@@ -1,4 +1,4 @@
-"""What has come and nobody has read: it is bounded, and its end is known before the next question is sent."""
+"""`Inbox` bounds the unread bytes of a connection, and notices its end before the next request is sent."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ async def _streams() -> tuple[asyncio.StreamReader, asyncio.StreamWriter, socket
 
 
 async def _until_stuck(far: socket.socket) -> int:
-    """Send until the other side has taken nothing for a while; return how much it, and the kernel, took."""
+    """Send until the other side stops reading. Return how many bytes it and the kernel took."""
     sent, idle = 0, 0
     while idle < 50:
         try:
@@ -32,7 +32,7 @@ async def _until_stuck(far: socket.socket) -> int:
     return sent
 
 
-def test_what_nobody_waits_for_is_bounded_and_wanting_more_lets_it_come():
+def test_inbox_bounds_unread_bytes_and_resumes_on_demand():
     async def play() -> None:
         reader, writer, far = await _streams()
         with far:
@@ -49,7 +49,7 @@ def test_what_nobody_waits_for_is_bounded_and_wanting_more_lets_it_come():
 
 
 @pytest.mark.parametrize("early", [True, False])
-def test_an_end_is_known_whether_it_came_before_or_after_the_takeover(early: bool):
+def test_inbox_notices_eof_before_or_after_its_creation(early: bool):
     async def play() -> None:
         reader, writer, far = await _streams()
         if early:
@@ -67,8 +67,8 @@ def test_an_end_is_known_whether_it_came_before_or_after_the_takeover(early: boo
     asyncio.run(play())
 
 
-def test_nothing_is_sent_on_a_connection_that_ended_while_nobody_asked():
-    """So a change provably did not happen, instead of perhaps."""
+def test_write_on_a_connection_closed_while_idle_raises_not_ready():
+    """The write then provably did not happen: the error is not `Indefinite`."""
 
     async def play() -> None:
         async with FakeNode() as node:

@@ -1,4 +1,4 @@
-"""One conversation: deadlines, ends and nonsense, and what each leaves behind."""
+"""`Connection`: the error for each timeout, closed stream and malformed response, and whether it stays usable."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ CHANGES: dict[str, Callable[[Connection], Awaitable[object]]] = {
 }
 
 
-def test_answers_become_values():
+def test_responses_are_decoded_into_results():
     async def play(node: FakeNode, connection: Connection) -> None:
         node.script = always(message(1, words(7) + text("controller-0-7")))
         assert await connection.leader() == (7, "controller-0-7")
@@ -62,7 +62,7 @@ def test_answers_become_values():
     [*((ask, errors.NotReady) for ask in READS.values()), *((ask, errors.Indefinite) for ask in CHANGES.values())],
     ids=[*READS, *CHANGES],
 )
-def test_an_answer_that_does_not_come_is_in_doubt_only_for_a_change_and_ends_the_conversation(
+def test_missing_response_raises_indefinite_for_writes_else_not_ready(
     ask: Callable[[Connection], Awaitable[object]], kind: type[errors.DbAccessorError], trouble: object
 ):
     async def play(node: FakeNode, connection: Connection) -> None:
@@ -77,7 +77,7 @@ def test_an_answer_that_does_not_come_is_in_doubt_only_for_a_change_and_ends_the
     hold(play, always(trouble))
 
 
-def test_the_answer_to_another_question_ends_the_conversation():
+def test_response_of_the_wrong_type_closes_the_connection():
     async def play(node: FakeNode, connection: Connection) -> None:
         with pytest.raises(errors.Indefinite, match="Empty came instead of Result"):
             await connection.execute("DELETE FROM t")
@@ -89,7 +89,7 @@ def test_the_answer_to_another_question_ends_the_conversation():
 @pytest.mark.parametrize(
     ("code", "usable"), [(1, True), (5, True), (10250, True), (12, False), (10506, False), (10, False)]
 )
-def test_failures_that_leave_doubt_end_the_conversation(code: int, usable: bool):
+def test_failure_codes_that_leave_doubt_close_the_connection(code: int, usable: bool):
     async def play(node: FakeNode, connection: Connection) -> None:
         with pytest.raises(errors.DbAccessorError) as caught:
             await connection.execute("DELETE FROM t")
@@ -99,7 +99,7 @@ def test_failures_that_leave_doubt_end_the_conversation(code: int, usable: bool)
     hold(play, always(failure(code)))
 
 
-def test_a_connection_on_which_rows_were_yielded_is_never_used_again():
+def test_execute_that_yields_rows_closes_the_connection():
     async def play(node: FakeNode, connection: Connection) -> None:
         with pytest.raises(errors.Refused):
             await connection.execute("DELETE FROM t")
@@ -108,7 +108,7 @@ def test_a_connection_on_which_rows_were_yielded_is_never_used_again():
     hold(play, always(failure(1, "rows yielded when none expected for EXEC request")))
 
 
-def test_no_row_counts_before_the_done_marker():
+def test_failure_before_the_done_marker_discards_the_rows():
     async def play(node: FakeNode, connection: Connection) -> None:
         node.script = always(rows(1, done=False) + rows(2, done=False) + failure(10506, "leadership lost"))
         with pytest.raises(errors.NotReady, match="leadership lost"):
@@ -117,7 +117,7 @@ def test_no_row_counts_before_the_done_marker():
     hold(play)
 
 
-def test_one_request_waits_for_the_other():
+def test_concurrent_requests_are_sent_one_after_another():
     async def play(node: FakeNode, connection: Connection) -> None:
         first = asyncio.create_task(connection.query("SELECT 1"))
         second = asyncio.create_task(connection.query("SELECT 2"))
@@ -127,7 +127,7 @@ def test_one_request_waits_for_the_other():
     hold(play)
 
 
-def test_who_waits_for_the_connection_too_long_leaves_it_as_it_is():
+def test_timeout_on_a_busy_connection_leaves_it_usable():
     async def play(node: FakeNode, connection: Connection) -> None:
         release = asyncio.Event()
         node.script = lambda asked: SILENCE if asked.text == "SELECT 1" else rows(2)
@@ -147,7 +147,7 @@ def test_who_waits_for_the_connection_too_long_leaves_it_as_it_is():
 
 
 @pytest.mark.parametrize("sql", ["SELECT 1", "DELETE FROM t"])
-def test_a_cancelled_caller_ends_the_conversation(sql: str):
+def test_cancelled_request_closes_the_connection(sql: str):
     async def play(node: FakeNode, connection: Connection) -> None:
         ask = connection.query if sql.startswith("SELECT") else connection.execute
         task = asyncio.create_task(ask(sql))
@@ -163,8 +163,8 @@ def test_a_cancelled_caller_ends_the_conversation(sql: str):
     hold(play, always(SILENCE))
 
 
-def test_leaving_a_query_reads_its_answer_to_the_end_and_leaving_anything_else_does_not():
-    """See farewell: a node must be able to finish an answer of several parts."""
+def test_abandoned_query_is_drained_to_its_end():
+    """See `draining`: a node must be able to finish a response of several parts."""
 
     async def play(node: FakeNode, connection: Connection) -> None:
         parts = 0
@@ -186,7 +186,7 @@ def test_leaving_a_query_reads_its_answer_to_the_end_and_leaving_anything_else_d
     hold(play)
 
 
-def test_without_a_free_descriptor_a_query_is_left_without_an_error(monkeypatch: pytest.MonkeyPatch):
+def test_abandoned_query_closes_cleanly_without_a_free_descriptor(monkeypatch: pytest.MonkeyPatch):
     def full(fd: int) -> int:
         raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
 
@@ -202,7 +202,7 @@ def test_without_a_free_descriptor_a_query_is_left_without_an_error(monkeypatch:
     hold(play, always(rows(*range(1000), done=False) * 200))
 
 
-def test_what_is_refused_is_not_sent():
+def test_refused_request_is_not_sent():
     async def play(node: FakeNode, connection: Connection) -> None:
         for ask, sql in (
             (connection.execute, "INSERT INTO t VALUES(1) RETURNING a"),
@@ -223,7 +223,7 @@ def test_what_is_refused_is_not_sent():
     hold(play)
 
 
-def test_a_result_without_end_is_cut_off(monkeypatch: pytest.MonkeyPatch):
+def test_result_above_max_result_bytes_is_refused(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("dbaccessor.dqlite.results.MAX_RESULT_BYTES", 1000)
 
     async def play(node: FakeNode, connection: Connection) -> None:
@@ -234,7 +234,7 @@ def test_a_result_without_end_is_cut_off(monkeypatch: pytest.MonkeyPatch):
     hold(play, always(rows(*range(100), done=False) + rows(1)))
 
 
-def test_one_row_that_is_too_long_for_a_message_is_refused_and_not_asked_for_again():
+def test_row_larger_than_a_message_is_refused():
     async def play(node: FakeNode, connection: Connection) -> None:
         with pytest.raises(errors.Refused, match="larger than"):
             await connection.query("SELECT n FROM t")
@@ -243,7 +243,7 @@ def test_one_row_that_is_too_long_for_a_message_is_refused_and_not_asked_for_aga
     hold(play, always(struct.pack("<IBBH", wire.MAX_BODY_BYTES // 8 + 1, 7, 0, 0)))
 
 
-def test_an_empty_part_that_is_not_the_last_is_the_defect_of_long_names():
+def test_empty_unfinished_part_is_refused_as_long_column_names():
     async def play(node: FakeNode, connection: Connection) -> None:
         with pytest.raises(errors.Refused, match="names of the columns"):
             await connection.query("SELECT n FROM t")
@@ -252,7 +252,7 @@ def test_an_empty_part_that_is_not_the_last_is_the_defect_of_long_names():
     hold(play, always(rows(done=False)))
 
 
-def test_a_statement_without_columns_is_no_error_where_a_node_calls_it_one():
+def test_query_without_columns_returns_empty_rows_despite_the_failure():
     async def play(node: FakeNode, connection: Connection) -> None:
         assert await connection.query("PRAGMA defer_foreign_keys = ON") == Rows((), ())
         assert connection.usable

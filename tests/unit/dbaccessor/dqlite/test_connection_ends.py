@@ -1,4 +1,4 @@
-"""A conversation may end anywhere: at every byte of every answer, and after any sequence of questions."""
+"""A connection may end at any byte of any response, and after any sequence of requests."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from fakenode import DATABASE, EMPTY, END, FakeNode, failure, message, result, r
 
 @dataclass(frozen=True)
 class Question:
-    """How something is asked, what answers it in full, and whether it may have changed anything."""
+    """How to send a request, its complete response, and whether it may change anything."""
 
     ask: Callable[[Connection], Awaitable[object]]
     answer: bytes
@@ -40,7 +40,7 @@ QUESTIONS = {
 
 
 async def assert_over(connection: Connection, node: FakeNode) -> None:
-    """The connection is closed for good, and nothing more is sent on it."""
+    """Check that the connection is closed for good, and that nothing more is sent on it."""
     assert not connection.usable
     asked = len(node.asked)
     for question in QUESTIONS.values():
@@ -50,7 +50,7 @@ async def assert_over(connection: Connection, node: FakeNode) -> None:
 
 
 @pytest.mark.parametrize("name", QUESTIONS)
-def test_an_answer_that_ends_at_any_byte_is_not_ready_or_indefinite_and_the_connection_is_over(name: str):
+def test_response_cut_at_any_byte_raises_not_ready_or_indefinite(name: str):
     question = QUESTIONS[name]
     kind = errors.Indefinite if question.changes else errors.NotReady
 
@@ -70,8 +70,8 @@ def test_an_answer_that_ends_at_any_byte_is_not_ready_or_indefinite_and_the_conn
 
 @pytest.mark.parametrize("front", [b"", words(1) + text("n") + words(1, 5)], ids=["alone", "behind rows"])
 @pytest.mark.parametrize("name", QUESTIONS)
-def test_a_failure_that_ends_at_any_byte_is_no_failure_yet(name: str, front: bytes):
-    """Told in full it is Refused; one byte less, and a change may have been made."""
+def test_failure_cut_at_any_byte_is_not_refused(name: str, front: bytes):
+    """The complete failure is `Refused`. With one byte less, a write may have happened."""
     question = QUESTIONS[name]
     kind = errors.Indefinite if question.changes else errors.NotReady
     answer = message(0, front + words(1) + text("syntax error"))
@@ -104,7 +104,7 @@ deeds = st.one_of(
 
 
 @given(st.lists(st.tuples(st.sampled_from(sorted(QUESTIONS)), deeds), min_size=1, max_size=8))
-def test_any_conversation_goes_on_exactly_as_long_as_its_answers_leave_no_doubt(story: list[tuple[str, object]]):
+def test_connection_stays_usable_until_a_response_leaves_doubt(story: list[tuple[str, object]]):
     async def play() -> None:
         async with FakeNode() as node:
             connection = await node.connect()

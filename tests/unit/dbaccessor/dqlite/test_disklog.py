@@ -1,4 +1,4 @@
-"""Logs as they are found on a disk: whole, torn, with a hole, with a flipped bit."""
+"""Reading raft logs from disk: whole, torn, with a hole, with a flipped bit."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from dbaccessor.dqlite.raft import disklog, fileformat, membership, newlog
 from raftlogs import FORMAT, batch, change, closed, flip, members, opened, snapshot
 
 
-def test_segments_follow_one_another_and_the_last_entry_tells_its_term(tmp_path: Path):
+def test_read_returns_the_last_term_and_index_across_segments(tmp_path: Path):
     closed(tmp_path, 1, 1, 1, 2)
     closed(tmp_path, 4, 2)
     opened(tmp_path, 5, 3, 4)
@@ -26,7 +26,7 @@ def test_segments_follow_one_another_and_the_last_entry_tells_its_term(tmp_path:
     assert disklog.read(tmp_path) == disklog.Log(4, 6, 1)
 
 
-def test_a_snapshot_is_where_the_log_begins(tmp_path: Path):
+def test_log_begins_after_its_snapshot(tmp_path: Path):
     snapshot(tmp_path, 2, 7)
     opened(tmp_path, 1, 3)
 
@@ -40,7 +40,7 @@ def test_a_batch_torn_by_a_kill_is_the_end_and_no_damage(tmp_path: Path):
 
 
 @pytest.mark.parametrize("last", [True, False])
-def test_an_entry_of_any_size_is_read_and_so_is_what_follows_it(tmp_path: Path, last: bool):
+def test_entry_of_any_size_and_later_entries_are_read(tmp_path: Path, last: bool):
     """The library puts an entry into one segment, however large it is."""
     large = 65 << 20
     head = struct.pack("<QQB3xI", 1, 2, 1, large)  # Its data is zeros, of which the checksum is 0.
@@ -66,7 +66,7 @@ def test_a_flipped_bit_anywhere_in_a_large_entry_is_damage(tmp_path: Path):
         flip(path, offset % path.stat().st_size)
 
 
-def test_what_stands_behind_the_end_is_damage_however_far_behind(tmp_path: Path):
+def test_bytes_far_behind_the_end_of_a_segment_are_damage(tmp_path: Path):
     path = closed(tmp_path, 1, 1)
     with path.open("ab") as file:
         file.write(bytes(3 << 20) + b"x\0" + bytes(2 << 20) + b"yz" + bytes(99))
@@ -100,7 +100,7 @@ def test_a_log_that_begins_in_the_middle_without_a_snapshot_is_damaged(tmp_path:
     assert disklog.read(tmp_path).damage == "entries 1 to 4 are missing"
 
 
-def test_a_bad_description_of_a_snapshot_is_damage_even_when_an_older_one_is_good(tmp_path: Path):
+def test_damaged_snapshot_meta_is_damage_despite_an_older_snapshot(tmp_path: Path):
     snapshot(tmp_path, 1, 4)
     snapshot(tmp_path, 1, 8)
     flip(tmp_path / "snapshot-1-8-77.meta", 30)
@@ -116,7 +116,7 @@ def test_entries_behind_a_torn_open_segment_are_damage(tmp_path: Path):
 
 
 @given(st.integers(0, 3), st.integers(8, 200))
-def test_what_is_left_after_a_cut_is_whole_and_as_long_as_was_told(tmp_path_factory, which: int, offset: int):
+def test_cut_leaves_an_undamaged_log_of_the_reported_length(tmp_path_factory, which: int, offset: int):
     directory = tmp_path_factory.mktemp("log")
     paths = [closed(directory, 1, 1, 1), closed(directory, 3, 1, 2), closed(directory, 5, 2), opened(directory, 9, 3)]
     flip(paths[which], offset % paths[which].stat().st_size)
@@ -128,12 +128,12 @@ def test_what_is_left_after_a_cut_is_whole_and_as_long_as_was_told(tmp_path_fact
     assert (left.term, left.index) == (told.term, told.index)
 
 
-def test_nothing_is_an_empty_log(tmp_path: Path):
+def test_missing_or_empty_directory_is_an_empty_log(tmp_path: Path):
     assert disklog.read(tmp_path / "nowhere") == disklog.read(tmp_path) == disklog.Log()
 
 
 @pytest.mark.parametrize("name", ["0000000000000001-0000000000000001", "open-1", "snapshot-1-8-77.meta"])
-def test_a_file_of_an_unknown_format_is_no_damage_that_could_be_cut_away(tmp_path: Path, name: str):
+def test_unknown_format_raises_and_is_never_cut(tmp_path: Path, name: str):
     opened(tmp_path, 1, 1)
     snapshot(tmp_path, 1, 8)
     (tmp_path / name).write_bytes(struct.pack("<Q", 2) + batch(1))
@@ -147,7 +147,7 @@ def test_a_file_of_an_unknown_format_is_no_damage_that_could_be_cut_away(tmp_pat
 # Who the members are.
 
 
-def test_the_newest_change_of_the_members_in_the_log_counts_even_if_more_entries_follow(tmp_path: Path):
+def test_membership_comes_from_the_newest_configuration_entry(tmp_path: Path):
     snapshot(tmp_path, 1, 2, members("a"))
     closed(tmp_path, 3, 1, 1).write_bytes(FORMAT + change("a", "b"))
     opened(tmp_path, 1, 1, tail=change("a", "b", "c") + batch(1) + bytes(64))
@@ -155,39 +155,39 @@ def test_the_newest_change_of_the_members_in_the_log_counts_even_if_more_entries
     assert membership.names(tmp_path) == ("a", "b", "c")
 
 
-def test_a_change_of_the_members_that_was_torn_by_the_power_cut_does_not_count(tmp_path: Path):
+def test_membership_ignores_a_torn_configuration_entry(tmp_path: Path):
     opened(tmp_path, 1, 1, tail=change("a", "b") + change("a", "b", "c")[:-8] + bytes(64))
 
     assert membership.names(tmp_path) == ("a", "b")
 
 
-def test_a_log_without_a_change_of_the_members_has_those_of_the_snapshot(tmp_path: Path):
+def test_membership_falls_back_to_the_snapshot(tmp_path: Path):
     snapshot(tmp_path, 1, 2, members("a", "b"))
     opened(tmp_path, 1, 1, 1)
 
     assert membership.names(tmp_path) == ("a", "b")
 
 
-def test_segments_from_before_a_snapshot_that_a_leader_sent_tell_no_members(tmp_path: Path):
+def test_membership_ignores_segments_before_a_received_snapshot(tmp_path: Path):
     closed(tmp_path, 1, 1, 1).write_bytes(FORMAT + change("a", "b"))
     snapshot(tmp_path, 2, 50, members("a", "b", "c"))
 
     assert membership.names(tmp_path) == ("a", "b", "c")
 
 
-def test_an_empty_directory_or_an_unknown_encoding_tells_no_members(tmp_path: Path):
+def test_membership_is_empty_without_a_log_or_with_unknown_encoding(tmp_path: Path):
     assert membership.names(tmp_path / "none") == ()
     snapshot(tmp_path, 2, 50, b"\2" + members("a")[1:])
     assert membership.names(tmp_path) == ()
 
 
-def test_a_log_in_an_unknown_format_tells_no_members_though_an_older_snapshot_has_some(tmp_path: Path):
+def test_membership_is_empty_if_a_segment_has_an_unknown_format(tmp_path: Path):
     snapshot(tmp_path, 1, 2, members("a", "b"))
     (tmp_path / "open-1").write_bytes(struct.pack("<Q", 2) + change("a", "b", "c"))
     assert membership.names(tmp_path) == ()
 
 
-def test_a_new_log_is_whole_and_names_one_member_whether_it_begins_empty_or_with_databases(tmp_path: Path):
+def test_newlog_writes_a_valid_log_with_one_member(tmp_path: Path):
     (empty := tmp_path / "empty").mkdir()
     (filled := tmp_path / "filled").mkdir()
     with closing(sqlite3.connect(tmp_path / "t")) as database:
@@ -202,7 +202,7 @@ def test_a_new_log_is_whole_and_names_one_member_whether_it_begins_empty_or_with
     assert membership.names(empty) == membership.names(filled) == ("a",)
 
 
-def test_a_database_on_which_the_library_would_abort_begins_no_log(tmp_path: Path):
+def test_newlog_refuses_a_database_that_would_abort_libdqlite(tmp_path: Path):
     with closing(sqlite3.connect(tmp_path / "t")) as database:
         database.execute("CREATE TABLE t (n)")
 

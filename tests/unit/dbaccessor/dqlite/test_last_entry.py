@@ -1,4 +1,4 @@
-"""Where the log ends and in which term the node was, read in a moment from files that may change meanwhile."""
+"""The last entry and the stored term of a node, read quickly from files that may change meanwhile."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def last_index(directory: Path) -> int:
     return entry.index
 
 
-def test_closed_segments_and_snapshots_tell_their_last_index_by_name(tmp_path: Path):
+def test_last_index_comes_from_names_of_closed_segments_and_snapshots(tmp_path: Path):
     (tmp_path / "0000000000000001-0000000000000040").touch()
     assert last_index(tmp_path) == 40
     (tmp_path / "0000000000000041-0000000000000050").touch()
@@ -90,7 +90,7 @@ def test_an_entry_of_any_size_counts_with_its_term(tmp_path: Path):
     assert disklog.last_entry_on_disk(tmp_path) == LastEntry(term=4, index=2)
 
 
-def test_a_large_entry_that_the_file_does_not_hold_to_its_end_does_not_count(tmp_path: Path):
+def test_truncated_large_entry_does_not_count(tmp_path: Path):
     head = struct.pack("<QQB3xI", 1, 4, 1, 65 << 20)
     path = tmp_path / "open-1"
     path.write_bytes(FORMAT + batch(8) + struct.pack("<II", checksum(head), 0) + head)
@@ -103,7 +103,7 @@ batches = st.lists(st.lists(st.integers(min_value=0, max_value=40), min_size=1, 
 
 
 @given(batches, st.data())
-def test_an_open_segment_cut_anywhere_has_the_batches_that_are_whole(
+def test_truncated_open_segment_counts_its_whole_batches(
     tmp_path_factory: pytest.TempPathFactory, sizes: list[list[int]], data: st.DataObject
 ):
     parts = [batch(*some) for some in sizes]
@@ -146,9 +146,7 @@ def test_any_content_of_an_open_segment_is_counted_or_ignored(tmp_path_factory: 
 
 
 @pytest.mark.parametrize("renamed", ["before it is opened", "after it was read"])
-def test_a_segment_that_is_renamed_while_it_is_read_is_not_counted_twice_nor_lost(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, renamed: str
-):
+def test_segment_renamed_during_the_read_is_counted_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, renamed: str):
     (tmp_path / "0000000000000001-0000000000000040").touch()
     (tmp_path / "open-1").write_bytes(FORMAT + batch(8, 8))
     entries_of = disklog._entries_of
@@ -171,7 +169,7 @@ def test_a_segment_that_is_renamed_while_it_is_read_is_not_counted_twice_nor_los
     assert last_index(tmp_path) == 43
 
 
-def test_the_last_term_is_that_of_the_last_entry_wherever_it_stands(tmp_path: Path):
+def test_last_term_comes_from_the_last_segment_or_snapshot(tmp_path: Path):
     closed = tmp_path / "0000000000000001-0000000000000002"
     closed.write_bytes(FORMAT + batch(8, 8))
     (tmp_path / "open-1").write_bytes(FORMAT)
@@ -185,7 +183,7 @@ def test_the_last_term_is_that_of_the_last_entry_wherever_it_stands(tmp_path: Pa
     assert disklog.last_entry_on_disk(tmp_path) == LastEntry(term=5, index=7)
 
 
-def test_a_longer_log_of_an_older_term_is_the_older_one():
+def test_last_entries_are_ordered_by_term_before_index():
     assert LastEntry(term=3, index=900) < LastEntry(term=4, index=8)
 
 
@@ -193,7 +191,7 @@ UNKNOWN = struct.pack("<Q", 2)
 
 
 @pytest.mark.parametrize("name", ["0000000000000001-0000000000000002", "open-1", "snapshot-3-2-99.meta"])
-def test_an_end_in_a_file_of_an_unknown_format_is_not_known(tmp_path: Path, name: str):
+def test_last_entry_is_none_for_an_unknown_format(tmp_path: Path, name: str):
     (tmp_path / "snapshot-3-2-99").touch()
     (tmp_path / "snapshot-3-2-99.meta").touch()
     (tmp_path / name).write_bytes(UNKNOWN + batch(8, 8))
@@ -208,37 +206,37 @@ def metadata(term: int, version: int = 1, kind: int = 1) -> bytes:
     return struct.pack("<4Q", kind, version, term, 8)
 
 
-def test_a_directory_in_which_no_node_ever_ran_has_no_term_yet(tmp_path: Path):
+def test_stored_term_of_an_unused_directory_is_zero(tmp_path: Path):
     assert disklog.stored_term(tmp_path) == 0
     assert disklog.stored_term(tmp_path / "missing") == 0
 
 
-def test_the_newest_term_counts_whichever_file_has_it(tmp_path: Path):
+def test_stored_term_is_the_newest_of_both_metadata_files(tmp_path: Path):
     (tmp_path / "metadata1").write_bytes(metadata(7, version=3))
     assert disklog.stored_term(tmp_path) == 7
     (tmp_path / "metadata2").write_bytes(metadata(6, version=2))
     assert disklog.stored_term(tmp_path) == 7
 
 
-def test_a_file_that_was_torn_while_it_was_written_counts_as_none(tmp_path: Path):
+def test_stored_term_ignores_a_torn_metadata_file(tmp_path: Path):
     (tmp_path / "metadata1").write_bytes(metadata(7)[:20])
     (tmp_path / "metadata2").write_bytes(metadata(6, version=2))
     assert disklog.stored_term(tmp_path) == 6
 
 
 @pytest.mark.parametrize("name", ["metadata1", "open-1"])
-def test_where_no_entry_was_ever_written_there_was_no_term_either(tmp_path: Path, name: str):
+def test_stored_term_is_zero_if_all_files_are_empty(tmp_path: Path, name: str):
     (tmp_path / name).write_bytes(b"")
     assert disklog.stored_term(tmp_path) == 0
 
 
-def test_of_entries_without_a_word_about_the_term_none_is_told(tmp_path: Path):
+def test_stored_term_is_none_for_entries_without_metadata(tmp_path: Path):
     (tmp_path / "open-1").write_bytes(struct.pack("<Q", 1) + batch(8))
     assert disklog.stored_term(tmp_path) is None
 
 
 @pytest.mark.parametrize("content", [metadata(7, kind=2), metadata(7, kind=2)[:24], metadata(7) + bytes(8)])
-def test_a_format_that_is_not_known_tells_no_term_even_if_the_other_file_does(tmp_path: Path, content: bytes):
+def test_stored_term_is_none_if_one_file_has_an_unknown_format(tmp_path: Path, content: bytes):
     (tmp_path / "metadata1").write_bytes(content)
     (tmp_path / "metadata2").write_bytes(metadata(6, version=2))
     assert disklog.stored_term(tmp_path) is None

@@ -1,4 +1,4 @@
-"""What the own node says, also while it is being stopped."""
+"""`LocalNode.probe`: the own node's leader and members, also while the node is being stopped."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Faked(LocalNode):
         return await self._node.connect(deadline_seconds)
 
 
-def test_a_question_during_which_the_node_is_stopped_has_no_answer():
+def test_probe_returns_none_if_closed_during_the_first_request():
     async def run() -> None:
         async with FakeNode() as node:
             local = Faked(node)
@@ -41,7 +41,7 @@ def test_a_question_during_which_the_node_is_stopped_has_no_answer():
     asyncio.run(run())
 
 
-def test_a_stop_between_the_two_answers_is_no_error():
+def test_probe_returns_none_if_closed_during_the_second_request():
     async def run() -> None:
         async with FakeNode() as node:
             local = Faked(node)
@@ -57,7 +57,7 @@ def test_a_stop_between_the_two_answers_is_no_error():
     asyncio.run(run())
 
 
-def test_both_questions_go_over_one_connection_again_and_again():
+def test_probes_reuse_one_connection():
     async def run() -> None:
         async with FakeNode() as node:
             local = Faked(node)
@@ -71,9 +71,7 @@ def test_both_questions_go_over_one_connection_again_and_again():
 
 
 @pytest.mark.parametrize("second", [failure(1), leader(), SILENCE, END])
-def test_a_node_that_answers_only_one_question_gives_no_answer_and_is_asked_anew_on_another_connection(
-    second: object, monkeypatch
-):
+def test_half_answered_probe_returns_none_and_reconnects(second: object, monkeypatch):
     monkeypatch.setattr(localnode, "_ANSWER_SECONDS", 0.1)
 
     async def run() -> None:
@@ -89,7 +87,7 @@ def test_a_node_that_answers_only_one_question_gives_no_answer_and_is_asked_anew
     asyncio.run(run())
 
 
-def test_a_node_that_knows_no_leader_tells_its_members():
+def test_probe_of_a_leaderless_node_returns_its_members():
     async def run() -> None:
         async with FakeNode() as node:
             node.script = lambda asked: leader(0, "") if asked.type == LEADER else obliging(asked)
@@ -126,7 +124,7 @@ def test_a_slow_node_is_asked_once_however_many_callers_give_up():
     asyncio.run(run())
 
 
-def test_one_question_serves_everybody_who_asks_meanwhile():
+def test_concurrent_probes_share_one_request():
     async def run() -> None:
         async with FakeNode() as node:
             local = Faked(node)
@@ -137,7 +135,7 @@ def test_one_question_serves_everybody_who_asks_meanwhile():
     asyncio.run(run())
 
 
-def test_whoever_asks_later_gets_an_answer_of_then():
+def test_later_probe_gets_a_fresh_answer():
     async def run() -> None:
         async with FakeNode() as node:
             local = Faked(node)

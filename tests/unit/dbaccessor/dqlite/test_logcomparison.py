@@ -58,7 +58,7 @@ def contradiction(own: Path, leader: Path | None) -> str:
         "no entries",
     ],
 )
-def test_a_node_may_follow_a_leader_whose_log_goes_on_where_its_own_was_committed(tmp_path: Path, own, leader):
+def test_log_whose_committed_entries_the_leader_has_is_no_contradiction(tmp_path: Path, own, leader):
     assert contradiction(write(tmp_path / "own", **own), write(tmp_path / "leader", **leader)) is None
 
 
@@ -81,20 +81,20 @@ def test_a_node_may_follow_a_leader_whose_log_goes_on_where_its_own_was_committe
         "more entries than can wait for a majority",
     ],
 )
-def test_a_node_does_not_follow_a_leader_that_lacks_what_was_committed_here(tmp_path: Path, own, leader):
+def test_committed_entries_that_the_leader_lacks_are_a_contradiction(tmp_path: Path, own, leader):
     found = contradiction(write(tmp_path / "own", **own), write(tmp_path / "leader", **leader))
 
     assert "contradicts the leader's log" in found
 
 
-def test_a_node_that_would_lead_alone_does_not_start_beside_another_leader(tmp_path: Path):
+def test_log_of_a_sole_voter_contradicts_another_leader(tmp_path: Path):
     own = write(tmp_path / "own", "1a")
     (own / "open-1").write_bytes(raftlogs.FORMAT + raftlogs.change(NAME, "controller-2-7") + bytes(64))
 
     assert "names no other voter" in contradiction(own, write(tmp_path / "leader", "1a 1b 1c 1d"))
 
 
-def test_a_leader_of_an_older_version_tells_nothing(tmp_path: Path):
+def test_leader_of_an_older_version_gives_no_contradiction(tmp_path: Path):
     assert contradiction(write(tmp_path / "own", "1a 2b"), None) is None
 
 
@@ -108,7 +108,7 @@ def test_entries_are_found_in_closed_and_open_segments(tmp_path: Path):
 
 
 @pytest.mark.parametrize(("own", "kept"), [("1a 1b 1c 1d 1e", False), ("1a 1b 1c 1d 1e 1f", True)])
-def test_after_a_stop_of_all_nodes_a_shorter_end_counts_as_committed(tmp_path: Path, monkeypatch, own: str, kept: bool):
+def test_shorter_tail_counts_as_committed_after_a_full_restart(tmp_path: Path, monkeypatch, own: str, kept: bool):
     monkeypatch.setattr(logcomparison, "TERMS_OF_A_START", 5)
 
     reason = contradiction(write(tmp_path / "own", own), write(tmp_path / "leader", "1a 6b"))

@@ -13,7 +13,7 @@ from dbaccessor.dqlite import native, node
 from dbaccessor.dqlite.workarounds import nodehandle
 
 
-def test_new_ids_are_positive_and_never_found_a_cluster(monkeypatch: pytest.MonkeyPatch):
+def test_new_id_is_positive_and_never_the_bootstrap_id(monkeypatch: pytest.MonkeyPatch):
     drawn = iter([0, 0x2DC171858C3155BE - 1, 2**63 - 2, 5])
     monkeypatch.setattr("dbaccessor.dqlite.node.secrets.randbelow", lambda _: next(drawn))
 
@@ -26,7 +26,7 @@ def test_new_ids_differ():
 
 @pytest.fixture
 def asked(monkeypatch: pytest.MonkeyPatch) -> list[int]:
-    """The ids under which a library that fails was asked for a node."""
+    """The ids for which a failing library was asked to create a node."""
     ffi, ids = cffi.FFI(), list[int]()
     ffi.cdef("typedef struct dqlite_node dqlite_node;")
     words = ffi.new("char[]", b"raft_init(): io: no more requests")
@@ -43,8 +43,8 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return ids
 
 
-def test_a_library_that_cannot_make_a_node_says_nothing_of_the_data_and_is_not_asked_again(tmp_path: Path, asked):
-    """It leaves this process's memory in disorder then."""
+def test_failed_node_creation_raises_not_ready_and_is_never_repeated(tmp_path: Path, asked):
+    """The failure leaves this process's memory corrupt."""
     with pytest.raises(errors.NotReady, match="no more requests"):
         node.last_entry(tmp_path, 100, "controller-0-100")
     with pytest.raises(RuntimeError, match="new process.*no more requests"):
@@ -53,7 +53,7 @@ def test_a_library_that_cannot_make_a_node_says_nothing_of_the_data_and_is_not_a
     assert asked == [100]
 
 
-def test_a_directory_that_takes_no_file_is_not_ready_and_the_library_is_not_asked(tmp_path: Path, asked, monkeypatch):
+def test_full_disk_raises_not_ready_before_the_library_is_called(tmp_path: Path, asked, monkeypatch):
     def full(*_: object) -> None:
         raise OSError(28, "No space left on device")
 

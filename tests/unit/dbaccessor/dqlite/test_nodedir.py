@@ -1,4 +1,4 @@
-"""Directories as they are found: with and without data, copied, torn, half written."""
+"""A node's data directory: whether it has data, its fingerprint, and putting it aside."""
 
 from __future__ import annotations
 
@@ -27,24 +27,24 @@ from dbaccessor.dqlite import nodedir
         "snapshot-1-7-99.meta",
     ],
 )
-def test_one_file_of_raft_is_data(tmp_path: Path, name: str):
+def test_has_data_is_true_for_any_raft_file(tmp_path: Path, name: str):
     (tmp_path / name).touch()
 
     assert nodedir.has_data(tmp_path)
 
 
 @pytest.mark.parametrize("name", ["dqlite-lock", "identity", "metadata3", "open-x", "1-2", "snapshot-1-2", "open-1.b"])
-def test_other_files_are_no_data(tmp_path: Path, name: str):
+def test_has_data_is_false_for_other_files(tmp_path: Path, name: str):
     (tmp_path / name).touch()
 
     assert not nodedir.has_data(tmp_path)
 
 
-def test_a_directory_that_is_not_there_has_no_data(tmp_path: Path):
+def test_has_data_is_false_for_a_missing_directory(tmp_path: Path):
     assert not nodedir.has_data(tmp_path / "nowhere")
 
 
-def test_a_copy_has_another_fingerprint_and_a_renamed_directory_the_same(tmp_path: Path):
+def test_fingerprint_changes_with_a_copy_but_not_a_rename(tmp_path: Path):
     first = tmp_path / "first"
     first.mkdir()
     found = nodedir.fingerprint(first)
@@ -63,7 +63,7 @@ XFS, EXT4 = 0x803, 0x7A0C29660A44A9DB
 
 @dataclasses.dataclass
 class FileSystem:
-    """One that gives this number, and this generation to each inode; None: it does not know the request."""
+    """A file system with this number, and this generation for each inode. None: it does not support the ioctl."""
 
     number: int
     generation: int | None
@@ -89,7 +89,7 @@ def file_system(monkeypatch: pytest.MonkeyPatch) -> FileSystem:
 
 @pytest.mark.parametrize("shift", [0, 32], ids=["little endian", "big endian"])
 @pytest.mark.parametrize("generation", [0x2361024C, 0, None])
-def test_a_device_that_is_numbered_anew_changes_no_fingerprint(tmp_path, file_system, shift, generation):
+def test_fingerprint_survives_a_renumbered_device(tmp_path, file_system, shift, generation):
     """The number of XFS, f2fs and others is that of the device, encoded in 32 bits."""
     file_system.number, file_system.generation = 0x803 << shift, generation
     before = nodedir.fingerprint(tmp_path)
@@ -98,7 +98,7 @@ def test_a_device_that_is_numbered_anew_changes_no_fingerprint(tmp_path, file_sy
     assert nodedir.fingerprint(tmp_path) == before
 
 
-def test_without_a_number_of_the_file_system_the_generation_tells_a_copy(tmp_path, file_system):
+def test_inode_generation_detects_a_copy_without_a_file_system_number(tmp_path, file_system):
     """A fresh file system gives the same inodes in the same order."""
     original = nodedir.fingerprint(tmp_path)
     file_system.generation = 0x0D17E630
@@ -106,7 +106,7 @@ def test_without_a_number_of_the_file_system_the_generation_tells_a_copy(tmp_pat
     assert not nodedir.same_directory(original, nodedir.fingerprint(tmp_path))
 
 
-def test_a_file_system_with_a_number_of_its_own_is_told_by_it(tmp_path, file_system):
+def test_fingerprint_uses_a_stable_file_system_number(tmp_path, file_system):
     file_system.number = EXT4
     original = nodedir.fingerprint(tmp_path)
     assert original == f"{EXT4:x}-{tmp_path.stat().st_ino:x}", "as earlier versions wrote it"
@@ -115,7 +115,7 @@ def test_a_file_system_with_a_number_of_its_own_is_told_by_it(tmp_path, file_sys
     assert not nodedir.same_directory(original, nodedir.fingerprint(tmp_path))
 
 
-def test_a_directory_that_is_gone_has_no_fingerprint_on_any_file_system(tmp_path, file_system):
+def test_fingerprint_of_a_missing_directory_raises(tmp_path, file_system):
     with pytest.raises(FileNotFoundError):
         nodedir.fingerprint(tmp_path / "nowhere")
 
@@ -143,11 +143,11 @@ def test_a_directory_that_is_gone_has_no_fingerprint_on_any_file_system(tmp_path
         ("da-maged-83", "0-83", False),
     ],
 )
-def test_what_is_known_of_two_directories_is_compared_and_nothing_else(before, now, same):
+def test_same_directory_compares_only_the_known_parts_of_fingerprints(before, now, same):
     assert nodedir.same_directory(before, now) is same
 
 
-def test_what_is_put_aside_keeps_its_files_and_says_why(tmp_path: Path):
+def test_put_aside_keeps_the_files_and_names_the_reason(tmp_path: Path):
     into = tmp_path / "aside"
     targets = []
     for _ in range(3):

@@ -1,4 +1,4 @@
-"""Quorum, what may be lost, and targets: laws rather than examples."""
+"""Properties of the quorum, of `may_lose`, and of the targets for roles."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ states = roles.flatmap(
 
 
 @given(st.integers(min_value=1, max_value=99))
-def test_two_quorums_always_meet(voters: int):
+def test_two_quorums_always_overlap(voters: int):
     assert 2 * quorum.quorum(voters) > voters
     assert quorum.quorum(voters) <= voters
 
 
 @given(states)
-def test_as_many_as_may_be_lost_can_be_lost_and_one_more_cannot(state: tuple[list[Member], set[int]]):
+def test_may_lose_is_exactly_the_number_of_dispensable_voters(state: tuple[list[Member], set[int]]):
     members, answering = state
     if not quorum.has_quorum(members, answering):
         assert quorum.may_lose(members, answering) == 0
@@ -48,7 +48,7 @@ def test_as_many_as_may_be_lost_can_be_lost_and_one_more_cannot(state: tuple[lis
 
 
 @given(states, st.data())
-def test_losing_one_that_does_not_vote_changes_no_margin(state: tuple[list[Member], set[int]], data: st.DataObject):
+def test_losing_a_non_voter_does_not_change_may_lose(state: tuple[list[Member], set[int]], data: st.DataObject):
     members, answering = state
     others = [m.dqlite_id for m in members if m.role is not Role.VOTER]
     if others:
@@ -56,7 +56,7 @@ def test_losing_one_that_does_not_vote_changes_no_margin(state: tuple[list[Membe
         assert quorum.may_lose(members, answering - {lost}) == quorum.may_lose(members, answering)
 
 
-def test_the_margins_of_the_sizes_that_people_run():
+def test_may_lose_for_common_cluster_sizes():
     def margin(voters: int, dead: int = 0) -> int:
         members = members_of([Role.VOTER] * voters)
         return quorum.may_lose(members, range(1, voters - dead + 1))
@@ -68,7 +68,7 @@ def test_the_margins_of_the_sizes_that_people_run():
 
 
 @given(st.integers(min_value=0, max_value=50))
-def test_targets_give_everybody_a_role(count: int):
+def test_targets_give_every_member_a_role(count: int):
     targets = quorum.targets(count)
 
     assert targets.voters + targets.standbys + targets.spares == count
@@ -78,7 +78,7 @@ def test_targets_give_everybody_a_role(count: int):
     assert targets.spares == 0 or targets.standbys == quorum.STANDBYS
 
 
-def test_seven_are_three_voters_three_standbys_and_a_spare():
+def test_targets_for_seven_are_three_voters_three_standbys_one_spare():
     assert quorum.targets(7) == Targets(voters=3, standbys=3, spares=1)
 
 
@@ -91,7 +91,7 @@ def test_roles_at_their_target_are_not_off_target(count: int):
     assert quorum.off_target(members) is None
 
 
-def test_off_target_names_what_is_there_and_what_should_be():
+def test_off_target_names_the_actual_and_the_target_roles():
     members = members_of([Role.VOTER, Role.SPARE, Role.SPARE, Role.SPARE])
 
     assert quorum.off_target(members) == (

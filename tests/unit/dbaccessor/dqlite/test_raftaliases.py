@@ -31,7 +31,7 @@ def rewritten(data: bytes, *cuts: int) -> bytes:
 
 
 @given(st.data(), st.integers(1, MAX_ID), st.booleans(), st.lists(st.sampled_from(OTHERS), max_size=4))
-def test_only_the_candidate_s_id_changes_whatever_the_pieces(data, candidate: int, pre: bool, others: list[bytes]):
+def test_only_the_candidate_id_changes_for_any_chunking(data, candidate: int, pre: bool, others: list[bytes]):
     def conversation(dqlite_id: int) -> bytes:
         return OPENING + 2 * (b"".join(others) + rafttalk.request_vote(3, pre=pre, candidate=dqlite_id))
 
@@ -47,7 +47,7 @@ def test_the_second_proxy_keeps_the_alias_of_the_first():
     assert rewritten(once) == once
 
 
-def test_raft_messages_that_are_not_understood_pass():
+def test_unknown_raft_messages_pass_unchanged():
     strange = OPENING + rafttalk.heartbeat(3) + rafttalk.message(99, rafttalk.words(3)) + rafttalk.heartbeat(3)
 
     assert rewritten(strange, 5, len(strange) - 70, len(strange) - 8) == strange

@@ -1,4 +1,4 @@
-"""Of entries that a leader sends again and again, one copy passes; all other bytes pass unchanged."""
+"""`Repeats` passes one copy of the entries that a leader keeps resending. All other bytes pass unchanged."""
 
 from __future__ import annotations
 
@@ -30,20 +30,20 @@ SAID = st.one_of(
 
 
 @given(st.data(), st.lists(SAID, max_size=6))
-def test_what_is_no_large_copy_passes_whole_whatever_the_pieces(data: st.DataObject, said: list[bytes]):
+def test_small_messages_pass_unchanged_for_any_chunking(data: st.DataObject, said: list[bytes]):
     whole = rafttalk.opening(8) + b"".join(said)
     assert passed(whole, *data.draw(st.lists(st.integers(0, len(whole)), max_size=20))) == whole
 
 
 @given(st.data())
-def test_of_many_copies_in_any_pieces_one_passes(data: st.DataObject):
+def test_one_copy_of_repeated_entries_passes_for_any_chunking(data: st.DataObject):
     grown = rafttalk.append_entries(3, 40_000, 40_000, 8)
     whole = rafttalk.opening(8) + LOG + 3 * LOG + 2 * grown + rafttalk.append_entries(3, 8, after=12)
     cuts = data.draw(st.lists(st.integers(0, len(whole)), max_size=20))
     assert passed(whole, *cuts) == rafttalk.opening(8) + LOG + rafttalk.append_entries(3, 8, after=12)
 
 
-def test_a_copy_passes_when_the_last_one_was_sent_long_enough_ago():
+def test_repeated_entries_pass_again_after_the_pause():
     clock = [0.0]
     repeats = Repeats(PAUSE, lambda: clock[0])
     repeats.without(memoryview(rafttalk.opening(8)))
@@ -56,17 +56,17 @@ def test_a_copy_passes_when_the_last_one_was_sent_long_enough_ago():
 
 
 @pytest.mark.parametrize("other", [rafttalk.append_entries(4, 80_000), rafttalk.append_entries(3, 80_000, after=11)])
-def test_other_entries_and_those_of_another_term_pass_at_once(other: bytes):
+def test_other_entries_or_another_term_pass_at_once(other: bytes):
     assert passed(rafttalk.opening(8) + LOG + other) == rafttalk.opening(8) + LOG + other
 
 
 @given(st.binary(max_size=200), st.lists(st.integers(0, 200), max_size=5))
-def test_a_conversation_that_is_not_raft_s_passes_at_once_but_for_an_unfinished_word(data: bytes, cuts: list[int]):
+def test_non_raft_bytes_pass_except_an_incomplete_word(data: bytes, cuts: list[int]):
     sent = passed(data, *(min(cut, len(data)) for cut in cuts))
     assert data.startswith(sent)
     assert len(data) - len(sent) < 8
 
 
-def test_raft_messages_that_are_not_understood_pass():
+def test_unknown_raft_messages_pass_unchanged():
     strange = rafttalk.opening(8) + LOG + rafttalk.message(99, rafttalk.words(3)) + LOG
     assert passed(strange, 5, 50_000, len(strange) - 60_000) == strange

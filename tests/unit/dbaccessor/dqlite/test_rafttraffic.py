@@ -1,4 +1,4 @@
-"""Raft's messages as they pass, in pieces of any size: whose terms are heard, when, and what is not understood."""
+"""`Traffic` parses raft messages in chunks of any size, reports their terms, and rejects unknown ones."""
 
 from __future__ import annotations
 
@@ -40,19 +40,19 @@ def hear(data: bytes, *cuts: int) -> list[tuple[int, bool]]:
 
 
 @given(st.data(), st.lists(SAID, max_size=8))
-def test_every_term_is_heard_in_order_whatever_the_pieces(data: st.DataObject, said: list):
+def test_terms_are_reported_in_order_for_any_chunking(data: st.DataObject, said: list):
     whole = rafttalk.opening(8) + b"".join(part for part, _ in said)
     cuts = data.draw(st.lists(st.integers(0, len(whole)), max_size=20))
     assert hear(whole, *cuts) == [term for _, terms in said for term in terms]
 
 
-def test_a_term_is_heard_with_the_last_byte_of_the_header_and_before_the_payload():
+def test_term_is_reported_after_the_header_before_the_payload():
     said = rafttalk.opening(8) + rafttalk.append_entries(3, 64)
     assert hear(said[:-65]) == []
     assert hear(said[:-64]) == [(3, True)]
 
 
-def test_a_connection_that_stays_a_client_s_says_nothing_of_terms():
+def test_client_requests_report_no_terms():
     questions = words(1) + rafttalk.request(18, words(0)) + rafttalk.request(0, words(0)) * 3
     assert hear(questions) == []
     assert hear(questions + rafttalk.opening(8)[8:] + rafttalk.append_entries_result(4)) == [(4, False)]
@@ -85,13 +85,13 @@ def test_a_message_of_more_than_500_mib_is_too_large_for_the_library(size: int, 
         (rafttalk.opening(8) + rafttalk.message(5, words(3, 1, 1, 1, 2**62)), "header of 40 bytes"),
     ],
 )
-def test_what_is_not_raft_s_is_not_understood(said: bytes, words_of_it: str):
+def test_non_raft_bytes_raise_unknown_message(said: bytes, words_of_it: str):
     with pytest.raises(UnknownMessage, match=words_of_it):
         hear(said)
 
 
 @given(st.binary(max_size=400), st.booleans())
-def test_any_bytes_are_read_or_not_understood_and_nothing_else(data: bytes, opened: bool):
+def test_arbitrary_bytes_parse_or_raise_unknown_message(data: bytes, opened: bool):
     try:
         hear(rafttalk.opening(8) + data if opened else data)
     except UnknownMessage:

@@ -42,7 +42,7 @@ def test_a_node_that_has_both_files_keeps_its_vote(tmp_path: Path):
         "the log is later than both",
     ],
 )
-def test_a_node_that_may_have_lost_its_vote_has_voted_for_itself(tmp_path: Path, stored: list, term: int):
+def test_node_that_may_have_lost_its_vote_votes_for_itself(tmp_path: Path, stored: list, term: int):
     raftlogs.opened(tmp_path, 1, 1, 4)
     write(tmp_path, *stored)
 

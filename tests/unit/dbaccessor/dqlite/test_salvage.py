@@ -1,4 +1,4 @@
-"""What is left of a log when one of its files is damaged: every kind of damage on every kind of file."""
+"""Salvaging a log with one damaged file: every kind of damage on every kind of file."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ ALL, SEGMENT_1, SEGMENT_2, SEGMENT_3 = 13, *(f"{i:016d}-{i + 2:016d}" for i in (
         ("metadata2", (ALL, ALL, ALL, ALL)),
     ],
 )
-def test_of_a_damaged_log_everything_that_can_be_read_is_left(whole: Path, tmp_path: Path, name: str, left: tuple):
+def test_cut_keeps_every_readable_entry_of_a_damaged_log(whole: Path, tmp_path: Path, name: str, left: tuple):
     for damage, index in zip(DAMAGES, left, strict=True):
         if index is None:
             continue  # Nothing tells that this segment ever existed: open ones have no indexes.
@@ -74,7 +74,7 @@ def test_of_a_damaged_log_everything_that_can_be_read_is_left(whole: Path, tmp_p
         assert disklog.stored_term(directory) == 3
 
 
-def test_a_node_is_not_started_on_what_libdqlite_does_not_survive_or_passes_over(whole: Path, tmp_path: Path):
+def test_hazard_names_damage_that_libdqlite_crashes_on_or_ignores(whole: Path, tmp_path: Path):
     def hazard(damage, *names: str) -> str:
         directory = shutil.copytree(whole, tmp_path / f"{len(fileformat.names(tmp_path))}")
         for name in names:
@@ -92,7 +92,7 @@ def test_a_node_is_not_started_on_what_libdqlite_does_not_survive_or_passes_over
     assert "before open-1" in hazard(deleted, *(n for n in fileformat.names(whole) if n[0] in "0s"))
 
 
-def test_the_term_is_taken_from_the_log_if_no_file_tells_it(whole: Path, tmp_path: Path):
+def test_cut_restores_the_term_from_the_log_without_metadata(whole: Path, tmp_path: Path):
     directory = shutil.copytree(whole, tmp_path / "log")
     for name in fileformat.METADATA_NAMES:
         emptied(directory / name)
@@ -103,14 +103,14 @@ def test_the_term_is_taken_from_the_log_if_no_file_tells_it(whole: Path, tmp_pat
     assert (disklog.metadata_damage(directory), disklog.stored_term(directory)) == (None, 3)
 
 
-def test_open_segments_that_do_not_reach_the_snapshot_have_lost_what_was_before_them():
+def test_open_segments_short_of_the_snapshot_mean_missing_entries():
     written = Segment("open-2", terms=(1,), end=99)
     kept = salvage.choose([Snapshot("s", 1, 100)], [Segment("c", 1, 50, (1,) * 50, 99)], [written])
 
     assert (kept.index, kept.complete, kept.damage) == (100, False, "entries between c and open-2 are missing")
 
 
-def test_a_segment_that_was_written_anew_with_fewer_entries_replaces_the_old_one():
+def test_rewritten_shorter_segment_replaces_the_old_one():
     segments = [Segment("new", 1, 2, (1, 1), 9), Segment("old", 1, 4, (1,) * 4, 9), Segment("next", 3, 5, (2,) * 3, 9)]
 
     assert [s.name for s in salvage.choose([], segments, []).segments] == ["new", "next"]

@@ -1,4 +1,4 @@
-"""Which files are brought to the disk while the node still writes them."""
+"""`SnapshotWriting`: which files are flushed to disk while the node still writes them."""
 
 from __future__ import annotations
 
@@ -11,9 +11,7 @@ from dbaccessor import files
 from dbaccessor.dqlite.workarounds.snapshotwriting import SnapshotWriting
 
 
-def test_a_large_unfinished_snapshot_is_written_to_the_disk_while_it_grows(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-):
+def test_large_unfinished_snapshot_is_flushed_while_it_grows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     for name, size in {"tmp-large": 9 << 20, "tmp-small": 100, "snapshot-1-1024-5": 9 << 20}.items():
         with (tmp_path / name).open("wb") as file:
             file.truncate(size)

@@ -1,4 +1,4 @@
-"""Statements that must never be sent, and statements that must not be kept from being sent."""
+"""`statements.check`: which SQL statements and values are refused, and which must pass."""
 
 from __future__ import annotations
 
@@ -172,7 +172,7 @@ def _returns_rows_and_writes(sql: str) -> bool:
 @example("INSERT INTO t VALUES(1)", ["RETURNING", " ", "a"])
 @example("DELETE FROM t", ["/**/", "returning", "*"])
 @example("DELETE FROM t", ["WHERE", " ", "a=", "0x1f", "RETURNING", "*"])
-def test_no_row_returning_write_that_sqlite_accepts_passes_as_a_plain_write(beginning: str, pieces: list[str]):
+def test_write_with_returning_never_passes_as_a_plain_write(beginning: str, pieces: list[str]):
     sql = beginning + " " + "".join(pieces)
     if not _returns_rows_and_writes(sql):
         return
@@ -181,7 +181,7 @@ def test_no_row_returning_write_that_sqlite_accepts_passes_as_a_plain_write(begi
         assert statements.read(sql).returning
 
 
-def test_the_judge_can_say_yes():
+def test_sqlite_oracle_detects_writes_that_return_rows():
     assert _returns_rows_and_writes("INSERT INTO t VALUES(1) RETURNING a")
     assert not _returns_rows_and_writes("INSERT INTO t VALUES(1)")
     assert not _returns_rows_and_writes("SELECT a FROM t")
@@ -203,7 +203,7 @@ _COLUMN_PIECES += ["GENERATED", "ALWAYS", "AS (1)", "        ", "CONSTRAINT", "U
 @example("ALTER TABLE t ADD ", ["COLUMN", "COLUMN", "BOOLEAN"])
 @example("ALTER TABLE t ADD ", ["COLUMN", "a", "'date'"])
 @example("CREATE TABLE u(", ["a", "[a]", "नाम"])  # SQLite cuts this type in the middle of a letter.
-def test_no_table_that_sqlite_accepts_gets_a_column_of_a_deadly_type(beginning: str, pieces: list[str]):
+def test_no_column_keeps_a_boolean_or_date_type(beginning: str, pieces: list[str]):
     sql = beginning + " ".join(pieces) + (")" if "(" in beginning else "")
     database = sqlite3.connect(":memory:")
     database.text_factory = lambda raw: raw.decode(errors="replace")
@@ -219,7 +219,7 @@ def test_no_table_that_sqlite_accepts_gets_a_column_of_a_deadly_type(beginning: 
     assert not {row[2].upper() for row in info} & {"BOOLEAN", "DATE", "DATETIME", "TIMESTAMP"}
 
 
-def test_only_the_deadly_types_are_rewritten():
+def test_only_boolean_and_date_types_are_rewritten():
     sql = 'CREATE TABLE date (date date NOT NULL, b"BOOLEAN", c DECIMAL(1, 2), CONSTRAINT date UNIQUE (c, date))'
 
     assert statements.read(sql).sql == sql.replace("date NOT", "date(0) NOT").replace('"BOOLEAN"', " BOOLEAN(0)")
@@ -249,7 +249,7 @@ def test_a_script_is_split_where_sqlite_sees_a_complete_statement(pieces: list[s
 
 
 @given(st.text(max_size=40))
-def test_any_text_is_understood_or_refused_and_nothing_else(sql: str):
+def test_arbitrary_text_is_accepted_or_raises_refused(sql: str):
     try:
         statements.check(sql)
     except errors.Refused:
@@ -285,7 +285,7 @@ LONG = "'" + "x" * 4000 + "'"
         f"DELETE FROM t RETURNING {LONG}",
     ],
 )
-def test_names_of_columns_that_a_node_would_send_for_ever_are_noticed(sql: str):
+def test_width_exceeds_for_overlong_column_names(sql: str):
     assert statements.check(sql).width is Width.EXCEEDS
 
 
@@ -300,7 +300,7 @@ def test_names_of_columns_that_a_node_would_send_for_ever_are_noticed(sql: str):
         f"SELECT DISTINCT a FROM t WHERE a <> {LONG}",
     ],
 )
-def test_long_statements_with_short_names_pass(sql: str):
+def test_width_fits_for_long_statements_with_short_names(sql: str):
     assert statements.check(sql).width is Width.FITS
 
 
@@ -318,5 +318,5 @@ def test_long_statements_with_short_names_pass(sql: str):
         ("CREATE TABLE t (n)", None),
     ],
 )
-def test_a_statement_tells_which_table_it_drops(sql: str, name: str | None):
+def test_dropped_table_returns_the_name_of_the_table(sql: str, name: str | None):
     assert statements.dropped_table(sql) == name

@@ -1,4 +1,4 @@
-"""Who is owed an answer, or waits for the write lock: told from the bytes that pass, in pieces of any size."""
+"""Whether a client is idle, or waits for the write lock, as derived from its bytes in chunks of any size."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Clock:
 
 
 class Talk:
-    """A conversation, cut into pieces of `step` bytes."""
+    """A client's requests and the node's responses, cut into chunks of `step` bytes."""
 
     def __init__(self, step: int = 1 << 20) -> None:
         self.clock = Clock()
@@ -51,7 +51,7 @@ class Talk:
 
 
 @pytest.mark.parametrize("step", [1, 7, 8, 9, 1 << 20])
-def test_a_client_is_idle_once_every_question_is_answered_to_its_end(step: int):
+def test_client_is_idle_once_every_request_is_fully_answered(step: int):
     talk = Talk(step)
     talk.ask(ASK)
     assert talk.idle_after(100) == 0
@@ -63,7 +63,7 @@ def test_a_client_is_idle_once_every_question_is_answered_to_its_end(step: int):
     assert talk.idle_after(100) == 0
 
 
-def test_of_two_questions_sent_at_once_the_answer_to_the_first_is_not_all():
+def test_client_is_not_idle_until_both_pipelined_requests_are_answered():
     talk = Talk()
     talk.ask(MEMBERS + ASK)
     talk.answer(fakenode.members((7, "controller-0-7", 0)))
@@ -72,20 +72,20 @@ def test_of_two_questions_sent_at_once_the_answer_to_the_first_is_not_all():
     assert talk.idle_after(20) == 20
 
 
-def test_a_client_that_says_nothing_or_stops_in_the_middle_of_a_question_is_idle():
+def test_silent_client_or_half_a_request_counts_as_idle():
     talk = Talk()
     assert talk.idle_after(20) == 20
     talk.ask(ASK[:-1])
     assert talk.idle_after(20) == 20
 
 
-def test_whose_talk_is_not_understood_is_never_called_idle():
+def test_client_with_unparsable_traffic_is_never_idle():
     talk = Talk()
     talk.answer(bytes(1 << 20))
     assert talk.idle_after(100) == 0
 
 
-def test_while_the_client_still_takes_what_it_was_sent_it_is_not_idle():
+def test_restart_idle_clock_resets_the_idle_time():
     talk = Talk()
     talk.ask(ASK)
     talk.answer(fakenode.rows(1))
@@ -95,7 +95,7 @@ def test_while_the_client_still_takes_what_it_was_sent_it_is_not_idle():
 
 
 @pytest.mark.parametrize("step", [1, 1 << 20])
-def test_the_write_lock_is_waited_for_until_begin_succeeds_and_held_until_the_commit(step: int):
+def test_write_lock_is_awaited_until_begin_and_held_until_commit(step: int):
     talk = Talk(step)
     for _ in range(2):  # Before 1.18.2, a node does not let BEGIN wait, but refuses it.
         talk.ask(BEGIN)

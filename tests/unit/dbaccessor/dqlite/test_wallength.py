@@ -29,19 +29,19 @@ def indexes(monkeypatch: pytest.MonkeyPatch) -> WalIndexes:
     return WalIndexes()
 
 
-def test_without_such_a_file_nothing_is_told(indexes: WalIndexes):
+def test_frames_is_none_without_a_wal_index(indexes: WalIndexes):
     assert indexes.frames() is None
 
 
-def test_the_longest_log_counts(files: list[int], indexes: WalIndexes):
-    assert indexes.frames() is None  # Nobody has written a header yet.
+def test_frames_is_that_of_the_longest_wal(files: list[int], indexes: WalIndexes):
+    assert indexes.frames() is None  # No header is written yet.
     for fd, frames in zip(files, (17, 4200), strict=True):
         os.pwrite(fd, header(frames) * 2, 0)
 
     assert indexes.frames() == 4200
 
 
-def test_between_two_lists_only_the_logs_in_use_are_read(files: list[int], monkeypatch: pytest.MonkeyPatch):
+def test_only_active_wal_indexes_are_read_between_listings(files: list[int], monkeypatch: pytest.MonkeyPatch):
     indexes, clock, reads = WalIndexes(), [0.0], Counter[int]()
 
     def pread(fd: int, *rest: int, real: Callable[..., bytes] = os.pread) -> bytes:
@@ -68,16 +68,16 @@ def test_between_two_lists_only_the_logs_in_use_are_read(files: list[int], monke
 @pytest.mark.parametrize(
     "content", [header(9) + header(8), header(9, version=1) * 2, b"\x01" + header(9)[1:] + header(9), header(9)]
 )
-def test_a_header_that_is_not_whole_says_nothing(files: list[int], indexes: WalIndexes, content: bytes):
+def test_frames_is_none_for_an_inconsistent_header(files: list[int], indexes: WalIndexes, content: bytes):
     os.pwrite(files[0], content, 0)
 
     assert indexes.frames() is None
 
 
-def test_a_log_is_found_at_once_where_none_was_to_be_seen_before():
+def test_new_wal_index_is_found_at_once_if_none_was_known():
     indexes = WalIndexes()
     for frames in (17, 18):
-        # As when the node is restarted: its file is another, whatever the number of the descriptor is.
+        # As after a restart of the node: the file is new, even if the descriptor has the same number.
         assert indexes.frames() is None
         fd = os.memfd_create("dqlite-shm")
         try:
@@ -87,7 +87,7 @@ def test_a_log_is_found_at_once_where_none_was_to_be_seen_before():
             os.close(fd)
 
 
-def test_a_descriptor_that_is_another_file_by_now_says_nothing(files: list[int]):
+def test_descriptor_reused_for_another_file_is_ignored(files: list[int]):
     indexes = WalIndexes()
     os.pwrite(files[0], header(9) * 2, 0)
     assert indexes.frames() == 9
@@ -100,7 +100,7 @@ def test_a_descriptor_that_is_another_file_by_now_says_nothing(files: list[int])
     assert indexes.frames() is None
 
 
-def test_the_files_of_before_are_looked_at_while_no_descriptor_is_left_to_look_for_others(
+def test_known_wal_indexes_are_read_without_a_free_descriptor(
     files: list[int], indexes: WalIndexes, monkeypatch: pytest.MonkeyPatch
 ):
     os.pwrite(files[0], header(9) * 2, 0)

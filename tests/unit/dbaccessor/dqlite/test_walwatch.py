@@ -30,7 +30,7 @@ def watched(
     looks: int = 10,
     pause: float = 0.0,
 ) -> tuple[list[str], Any]:
-    """What a watch did that saw these lengths, the last one for ever."""
+    """Return the actions of a watch that saw these lengths, the last one for ever."""
     done: list[str] = []
 
     async def give_leadership_away() -> str:
@@ -54,38 +54,38 @@ def watched(
 
 
 @pytest.mark.parametrize("lengths", [(None,), (0, 900, 1500), (LONG_FRAMES - 1,)])
-def test_a_log_that_is_not_long_is_left_alone(lengths: tuple[int | None, ...]):
+def test_short_wal_causes_no_action(lengths: tuple[int | None, ...]):
     assert watched(*lengths)[0] == []
 
 
-def test_a_log_that_is_long_for_a_moment_is_left_alone():
+def test_briefly_long_wal_causes_no_action():
     assert watched(LONG_FRAMES, LONG_FRAMES, 12)[0] == []
 
 
-def test_a_leader_whose_log_stays_long_gives_leadership_away_once():
+def test_persistently_long_wal_causes_one_handover():
     done, watch = watched(LONG_FRAMES)
     assert done == ["handover"]
     assert watch.frames == LONG_FRAMES
 
 
-def test_with_nobody_to_lead_the_node_is_restarted_but_only_when_its_log_is_huge():
+def test_without_a_successor_only_a_huge_wal_restarts_the_node():
     assert watched(HUGE_FRAMES - 1, heir="")[0] == []
     assert watched(*[LONG_FRAMES] * 5, HUGE_FRAMES, heir="")[0] == ["stopped", "restart"]
     assert watched(HUGE_FRAMES, heir="")[0] == ["stopped", "restart"]
 
 
-def test_one_huge_transaction_restarts_nobody():
+def test_one_huge_transaction_causes_no_restart():
     assert watched(0, HUGE_FRAMES, HUGE_FRAMES, 0, heir="")[0] == []
 
 
-def test_what_could_not_be_done_is_tried_again_later_and_told_once(caplog: pytest.LogCaptureFixture):
+def test_refused_handover_is_retried_and_logged_once(caplog: pytest.LogCaptureFixture):
     assert watched(HUGE_FRAMES, heir="refused")[0] == ["refused"]
     caplog.clear()
     assert watched(HUGE_FRAMES, heir="refused", looks=30, pause=0.1)[0] == ["refused"] * 3
     assert caplog.text.count("nothing could be done yet: no") == 1
 
 
-def test_what_was_done_is_given_time():
+def test_watch_pauses_after_a_handover():
     assert watched(LONG_FRAMES, looks=40, pause=0.1)[0] == ["handover"]
     assert watched(HUGE_FRAMES, looks=60, pause=0.1)[0] == ["handover"] * 2
 
@@ -96,11 +96,11 @@ def test_a_node_that_does_not_lead_is_not_watched():
     assert watch.frames is None
 
 
-def test_a_leader_that_is_too_busy_to_answer_is_watched_all_the_same():
+def test_leader_too_busy_to_answer_is_still_watched():
     said = iter([True, *[None] * 9])
     assert watched(LONG_FRAMES - 1, LONG_FRAMES, leads=lambda: next(said))[0] == ["handover"]
 
 
-def test_one_that_did_not_lead_when_it_answered_last_is_not():
+def test_silent_node_that_last_was_a_follower_is_not_watched():
     said = iter([False, *[None] * 9])
     assert watched(HUGE_FRAMES, leads=lambda: next(said))[0] == []

@@ -72,7 +72,7 @@ SAID: dict[str, wire.Response] = {
     "foreign key": wire.Result(11, 1),
     "foreign key violated": Failure(787, "FOREIGN KEY constraint failed"),
     "leader at last": wire.Server(4711, "controller-0-4711"),
-    # What nobody here asks, and what is understood all the same: a failure is a failure, "done" is "done".
+    # Requests that this client never sends. Their failures and empty responses are decoded all the same.
     "heartbeat": Failure(1005, "unrecognized request type"),
     "query prepared": wire.RowsPart(("a",), ((1,),), True),
     "finalize": wire.Empty(),
@@ -127,7 +127,7 @@ def answer(name: str, library: str = LIBRARIES[-1]) -> bytes:
 each_library = pytest.mark.parametrize("library", LIBRARIES)
 
 
-def test_bytes_of_two_libraries_are_kept_and_every_answer_is_looked_at():
+def test_golden_data_has_two_libraries_and_every_answer_is_checked():
     assert LIBRARIES == ["1.18.0", "1.18.7"]
     for library in LIBRARIES:
         assert list(ANSWERS[library]) == STEPS
@@ -141,30 +141,30 @@ def test_bytes_of_two_libraries_are_kept_and_every_answer_is_looked_at():
         }
 
 
-def test_the_greeting_is_the_stored_one():
+def test_hello_matches_the_golden_bytes():
     assert {wire.HELLO.hex()} == {conversation["hello"] for conversation in STORED}
 
 
 @each_library
 @pytest.mark.parametrize(("name", "request_"), golden_conversation.STEPS, ids=STEPS)
-def test_requests_are_the_stored_bytes(name: str, request_: Request | bytes, library: str):
+def test_requests_match_the_golden_bytes(name: str, request_: Request | bytes, library: str):
     assert golden_conversation.encoded(request_).hex() == ANSWERS[library][name]["request"]
 
 
 @each_library
 @pytest.mark.parametrize("name", SAID)
-def test_stored_answers_say_what_they_said(name: str, library: str):
+def test_golden_answers_decode_to_the_expected_responses(name: str, library: str):
     assert decode(answer(name, library)) == [SAID[name]]
 
 
 @pytest.mark.parametrize(("library", "name"), [(lib, name) for lib, said in SAID_ONE_WAY.items() for name in said])
-def test_stored_answers_say_what_this_library_said(name: str, library: str):
+def test_version_specific_golden_answers_decode_as_expected(name: str, library: str):
     assert decode(answer(name, library)) == [SAID_ONE_WAY[library][name]]
 
 
 @each_library
 @pytest.mark.parametrize(("name", "reason"), NOT_UNDERSTOOD.items(), ids=NOT_UNDERSTOOD)
-def test_answers_to_what_is_never_asked_are_not_taken_for_anything_else(name: str, reason: str, library: str):
+def test_answers_to_unused_request_types_raise_protocol_error(name: str, reason: str, library: str):
     with pytest.raises(ProtocolError, match=reason):
         decode(answer(name, library))
 
@@ -197,7 +197,7 @@ def test_parts_are_marked_and_only_the_last_is_done():
 
 
 @pytest.mark.parametrize("size", [1, 3, 7, 8, 1000])
-def test_how_the_bytes_are_cut_into_pieces_does_not_matter(size: int):
+def test_decoding_does_not_depend_on_the_chunk_size(size: int):
     data = b"".join(answer(name) for name in UNDERSTOOD)
     whole = decode(data)
     decoder = Decoder()
@@ -231,7 +231,7 @@ def text(value: str) -> bytes:
 @example(words(1) + text("a") + words(5, 5), 10506, "leadership lost")
 @example(b"", 0, "")
 @example(b"", 5, "12345678")
-def test_a_failure_is_read_from_its_end_whatever_stands_in_front(front: bytes, code: int, said: str):
+def test_failure_is_decoded_from_its_end_after_any_prefix(front: bytes, code: int, said: str):
     assert decode(message(0, front + words(code) + text(said))) == [Failure(code, said)]
 
 
@@ -272,7 +272,7 @@ def encode_row(row: tuple[wire.Value, ...]) -> bytes:
     ),
     st.booleans(),
 )
-def test_rows_of_any_values_come_through(table: tuple[int, list[tuple[wire.Value, ...]]], done: bool):
+def test_rows_of_any_values_are_decoded(table: tuple[int, list[tuple[wire.Value, ...]]], done: bool):
     count, rows = table
     names = tuple(f"column {n}" for n in range(count))
     body = words(count) + b"".join(map(text, names)) + b"".join(map(encode_row, rows))
@@ -315,7 +315,7 @@ def test_the_declared_types_of_dqlite_come_as_plain_values():
         (message(8, b"", words=2**32 - 1), "more than"),
     ],
 )
-def test_nonsense_is_a_protocol_error_with_a_reason(data: bytes, reason: str):
+def test_malformed_response_raises_protocol_error_with_a_reason(data: bytes, reason: str):
     decoder = Decoder()
     decoder.feed(data)
 
@@ -323,7 +323,7 @@ def test_nonsense_is_a_protocol_error_with_a_reason(data: bytes, reason: str):
         decoder.next()
 
 
-def test_a_header_that_claims_much_waits_for_it_without_taking_memory():
+def test_header_with_a_large_length_allocates_no_memory():
     decoder = Decoder()
     decoder.feed(message(7, b"", words=wire.MAX_BODY_BYTES // 8))
 
@@ -342,7 +342,7 @@ def test_a_header_that_claims_much_waits_for_it_without_taking_memory():
         (Request(RequestType.EXEC_SQL, (0, "SELECT ?"), (bytes(wire.MAX_BODY_BYTES),)), "larger"),
     ],
 )
-def test_what_the_wire_cannot_carry_is_refused(request_: Request, reason: str):
+def test_unencodable_request_raises_protocol_error(request_: Request, reason: str):
     with pytest.raises(ProtocolError, match=reason):
         wire.encode(request_)
 
@@ -353,12 +353,12 @@ def test_a_request_without_a_field_cannot_be_sent():
         wire.encode(Request(RequestType.LEADER, ()))
 
 
-def test_roles_have_the_words_that_people_read():
+def test_roles_print_as_voter_stand_by_and_spare():
     assert [str(role) for role in Role] == ["voter", "stand-by", "spare"]
 
 
-def test_what_only_equals_a_text_is_sent_as_what_it_holds_and_leaves_the_text_alone():
-    """Encoded texts are remembered, and an enumeration of texts equals them but says something else of itself."""
+def test_string_enum_is_encoded_as_its_value():
+    """Encoded texts are cached. A member of a string enum equals its value, but `str()` of it differs."""
 
     class Sql(str, enum.Enum):  # noqa: UP042 - A StrEnum would say the same.
         COUNT = "SELECT count(*) FROM lease"

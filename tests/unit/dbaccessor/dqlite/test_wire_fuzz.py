@@ -1,4 +1,4 @@
-"""The codec against whatever a broken or hostile peer may send, and against every way in which a stream may be cut."""
+"""The codec against arbitrary bytes from a broken or hostile peer, and against every chunking of a stream."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ responses: st.SearchStrategy[tuple[bytes, wire.Response]] = st.one_of(
 
 
 def decode_all(data: bytes) -> list[wire.Response]:
-    """Decode what is whole in `data`; nonsense ends it, and is a ProtocolError or nothing."""
+    """Decode the complete responses in `data`. Malformed bytes end the decoding, and may raise only ProtocolError."""
     decoder = Decoder()
     decoder.feed(data)
     found: list[wire.Response] = []
@@ -95,9 +95,7 @@ def decode_all(data: bytes) -> list[wire.Response]:
 
 @examples
 @given(st.lists(responses, min_size=1, max_size=8), st.data())
-def test_a_stream_of_any_responses_says_the_same_however_it_is_cut(
-    stream: list[tuple[bytes, wire.Response]], data: st.DataObject
-):
+def test_any_responses_decode_the_same_for_any_chunking(stream: list[tuple[bytes, wire.Response]], data: st.DataObject):
     whole = b"".join(encoded for encoded, _ in stream)
     cuts = sorted(data.draw(st.lists(st.integers(0, len(whole)), max_size=12)))
     decoder = Decoder()
@@ -113,7 +111,7 @@ def test_a_stream_of_any_responses_says_the_same_however_it_is_cut(
 
 @examples
 @given(st.lists(responses, min_size=1, max_size=4), st.data())
-def test_a_stream_that_ends_early_says_what_was_whole_and_no_more(
+def test_truncated_stream_yields_only_its_complete_responses(
     stream: list[tuple[bytes, wire.Response]], data: st.DataObject
 ):
     whole = b"".join(encoded for encoded, _ in stream)
@@ -133,7 +131,7 @@ def test_any_bytes_are_responses_or_a_protocol_error(data: bytes):
 
 @examples
 @given(st.sampled_from([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10]), st.lists(st.binary(min_size=8, max_size=8), max_size=30))
-def test_any_words_behind_a_good_header_are_a_response_or_a_protocol_error(kind: int, body: list[bytes]):
+def test_any_body_is_a_response_or_a_protocol_error(kind: int, body: list[bytes]):
     decode_all(message(kind, b"".join(body)))
 
 
@@ -144,7 +142,7 @@ _hostile = st.sampled_from(
 
 @examples
 @given(st.sampled_from(GOLDEN), st.data())
-def test_a_real_answer_that_was_spoilt_is_responses_or_a_protocol_error(golden: bytes, data: st.DataObject):
+def test_mutated_golden_answer_decodes_or_raises_protocol_error(golden: bytes, data: st.DataObject):
     spoilt = bytearray(golden[:4096])
     for _ in range(data.draw(st.integers(1, 5))):
         at = data.draw(st.integers(0, len(spoilt)))
@@ -180,7 +178,7 @@ CLAIMS = {
 
 
 @pytest.mark.parametrize("name", CLAIMS)
-def test_a_claim_takes_no_memory(name: str):
+def test_claimed_length_allocates_no_memory(name: str):
     data = CLAIMS[name]
     tracemalloc.start()
     try:
@@ -204,7 +202,7 @@ def test_a_claim_takes_no_memory(name: str):
     ],
     ids=["columns", "nulls", "integers", "members", "messages"],
 )
-def test_what_is_truly_there_becomes_no_more_than_some_times_its_size(data: bytes):
+def test_decoding_takes_memory_proportional_to_the_input(data: bytes):
     tracemalloc.start()
     try:
         assert decode_all(data)
@@ -247,7 +245,7 @@ def read_parameters(body: bytes, schema: int) -> list[wire.Value]:
 
 @examples
 @given(st.one_of(st.lists(values, min_size=1, max_size=12), st.lists(integers, min_size=250, max_size=300)), texts)
-def test_parameters_of_any_values_arrive(params: list[wire.Value], sql: str):
+def test_parameters_of_any_values_are_encoded(params: list[wire.Value], sql: str):
     data = wire.encode(Request(RequestType.EXEC_SQL, (0, sql), tuple(params)))
     count, kind, schema, _ = struct.unpack_from("<IBBH", data)
 

@@ -41,7 +41,7 @@ def asked(
     hook_seconds: float | None = 2.0,
     shows: Callable[[str], Shown] = shown,
 ) -> list[float]:
-    """When a hook is asked for within a minute. `texts` says what is true from when on. No hook comes for None."""
+    """Return when hooks are requested within a minute. `texts` maps times to headlines. With None, no hook runs."""
     news, moments = hooks(), list[float]()
     news.notify = lambda: moments.append(clock[0])
     news.has_shown(shown(texts[0]))
@@ -72,7 +72,7 @@ def test_a_headline_that_lasts_is_shown_within_seconds(
     assert asked(clock, texts) == moments
 
 
-def test_a_request_that_was_lost_is_repeated(clock: list[float]):
+def test_lost_hook_request_is_repeated(clock: list[float]):
     assert asked(clock, {0: "voter", 10: "leader"}, hook_seconds=None) == [11, 26, 41, 56]
 
 
@@ -85,7 +85,7 @@ def test_only_the_unit_that_leads_the_application_shows_the_cluster(clock: list[
 
 
 def test_a_hook_that_got_no_answer_is_followed_by_another_one(clock: list[float]):
-    """It has reported that controllerd does not answer. Its message waits until a frozen controllerd goes on."""
+    """The hook has reported that controllerd does not answer. Its message waits until a frozen controllerd resumes."""
     news, moments = hooks(), list[float]()
     news.notify = lambda: moments.append(clock[0])
     news.has_shown(shown("voter"))
@@ -97,7 +97,7 @@ def test_a_hook_that_got_no_answer_is_followed_by_another_one(clock: list[float]
     assert moments == [2.0]
 
 
-def test_a_hook_is_asked_for_while_related_applications_know_something_else(clock: list[float]):
+def test_hook_is_requested_while_related_applications_are_outdated(clock: list[float]):
     news, moments = hooks(), list[float]()
     news.notify = lambda: moments.append(clock[0])
     said = shown("voter")
@@ -132,7 +132,7 @@ ALL_ANSWER, ONE_IS_SILENT, ALONE = ("0", "1"), ("0",), ()
         ("", ALONE, False, []),  # The cluster is only being founded.
     ],
 )
-def test_a_hook_is_asked_for_while_a_removed_unit_may_be_gone_by_now(
+def test_hooks_are_requested_with_backoff_while_a_member_is_silent(
     monkeypatch: pytest.MonkeyPatch,
     leader: str,
     answer: Sequence[str],
@@ -159,7 +159,7 @@ def test_a_hook_is_asked_for_while_a_removed_unit_may_be_gone_by_now(
     assert told == asked
 
 
-def test_a_lost_leader_brings_the_next_request_forward(monkeypatch: pytest.MonkeyPatch):
+def test_lost_leader_brings_the_next_hook_request_forward(monkeypatch: pytest.MonkeyPatch):
     now = [0.0]
     monkeypatch.setattr(charmhooks.time, "monotonic", lambda: now[0])
     news, told = hooks(), list[float]()

@@ -1,4 +1,4 @@
-"""dbaccessor.member.clusterview: which controller's word counts, and which members go another way."""
+"""`ClusterView`: whose answer gives the leader and the members, and which members are ailing."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ def answer(n: int, leader: int, members: tuple[MemberFact, ...] = MEMBERS) -> An
     )
 
 
-def test_a_member_that_believes_it_leads_alone_is_named_and_not_believed():
-    """Its machine was set back to the day on which it was the only member."""
+def test_member_that_claims_to_lead_alone_is_ailing_and_ignored():
+    """Its machine was restored to a time at which it was the only member."""
     astray = answer(1, leader=1, members=MEMBERS[1:2])
 
     answers = {"1": astray, "2": answer(2, leader=2), "3": answer(3, leader=2)}
@@ -34,7 +34,7 @@ def test_a_member_that_believes_it_leads_alone_is_named_and_not_believed():
         assert "does not follow the leader" in cluster_view.ailing[101]
 
 
-def test_a_voter_whose_raft_has_stopped_is_no_healthy_member():
+def test_voter_whose_raft_has_stopped_is_ailing():
     stopped = msgspec.structs.replace(answer(1, leader=2), leader="")
 
     cluster_view = ClusterView(ME, Probe(NAMES[2], MEMBERS), {"1": stopped, "2": answer(2, leader=2)})
@@ -42,14 +42,14 @@ def test_a_voter_whose_raft_has_stopped_is_no_healthy_member():
     assert list(cluster_view.ailing) == [101]
 
 
-def test_members_that_follow_one_leader_have_no_problem():
+def test_members_that_follow_one_leader_are_not_ailing():
     cluster_view = ClusterView(ME, Probe(NAMES[2], MEMBERS), {"1": answer(1, leader=2), "2": answer(2, leader=2)})
 
     assert cluster_view.leader == NAMES[2]
     assert cluster_view.ailing == {}
 
 
-def test_an_answer_from_before_a_change_of_leader_is_no_problem():
+def test_answer_from_before_a_leader_change_is_not_ailing():
     probe, answers = Probe(NAMES[2], MEMBERS), {"1": answer(1, leader=1), "2": answer(2, leader=1)}
 
     assert ClusterView(ME, probe, answers, outdated=frozenset("12")).ailing == {}

@@ -1,4 +1,4 @@
-"""Commands from outside that meet what only a new process can mend: whoever asked is answered, and the worker ends."""
+"""An operator's commands. After a failure that needs a new process, the caller is answered and the worker ends."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ async def never(*_: object) -> None:
 
 
 def commands(store: Store) -> Commands:
-    """Of a member whose node does not stop."""
+    """Return the commands of a member whose node does not stop."""
     cluster_view = SimpleNamespace(members=(SimpleNamespace(name="x", role=""),) * 2)
     monitor = SimpleNamespace(
         identity=ME,
@@ -54,7 +54,7 @@ def commands(store: Store) -> Commands:
     )
 
 
-def test_a_rebuild_that_stops_halfway_is_answered_and_is_the_workers_end(
+def test_rebuild_that_fails_halfway_answers_and_records_a_fatal_failure(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     monkeypatch.setattr(forcedrebuild, "plan", lambda *_, force: Reconfigure((), "on a word"))
@@ -68,7 +68,7 @@ def test_a_rebuild_that_stops_halfway_is_answered_and_is_the_workers_end(
     assert str(failure) == STUCK
 
 
-def test_what_else_a_rebuild_gives_up_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_rebuild_outcome_names_the_epoch_that_it_gives_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     planned = Reconfigure(("controller-1-2",), "on a word", "epoch 2 was begun elsewhere")
     monkeypatch.setattr(forcedrebuild, "plan", lambda *_, force: planned)
     made = commands(Store(tmp_path))
@@ -83,10 +83,11 @@ def test_what_else_a_rebuild_gives_up_is_told(tmp_path: Path, monkeypatch: pytes
 EXPIRED, RENEW = "cert.pem has expired", "the charm renews it"
 
 
-def test_who_cannot_hear_the_others_rebuilds_nothing_without_force_which_says_so(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-):
-    """Under a bad certificate of its own each living member seems silent; of two voters nobody asks for force else."""
+def test_rebuild_with_an_own_connection_problem_needs_force(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """With a bad certificate of its own, every live member seems silent.
+
+    With two voters, no other check needs force.
+    """
     asked = []
 
     def plan(*_: object, force: bool) -> Reconfigure:
@@ -110,10 +111,10 @@ def test_who_cannot_hear_the_others_rebuilds_nothing_without_force_which_says_so
 
 
 @pytest.mark.parametrize("raised", [False, True])
-def test_a_rebuild_whose_start_fails_afterwards_says_that_it_was_done_all_the_same(
+def test_rebuild_is_done_once_the_epoch_changed_even_if_start_fails(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, raised: bool
 ):
-    """The new epoch has no way back: "not done" would send the operator to the next unit, to do it there as well."""
+    """A new epoch cannot be undone. "Not done" would make the operator rebuild on the next unit as well."""
     monkeypatch.setattr(forcedrebuild, "plan", lambda *_, force: Reconfigure(("controller-1-2",), "on a word"))
     made = commands(Store(tmp_path))
 
@@ -134,7 +135,7 @@ def test_a_rebuild_whose_start_fails_afterwards_says_that_it_was_done_all_the_sa
 @pytest.mark.parametrize(
     ("alive", "ailing", "heir"), [({1, 2, 3}, {}, "controller-1-2"), ({1, 2}, {}, ""), ({1, 2, 3}, {3: "full"}, "")]
 )
-def test_leadership_is_given_away_only_where_the_others_can_do_without_this_node_for_a_moment(
+def test_give_leadership_away_needs_a_quorum_without_this_node(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, alive: set[int], ailing: dict[int, str], heir: str
 ):
     monkeypatch.setattr(
@@ -147,7 +148,7 @@ def test_leadership_is_given_away_only_where_the_others_can_do_without_this_node
     assert asyncio.run(made.give_leadership_away()) == (heir or None)
 
 
-def test_one_that_left_and_cannot_stop_its_node_has_left_and_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_leave_with_a_stuck_node_succeeds_and_records_a_fatal_failure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(
         "dbaccessor.member.commands.request_removal", lambda *_: asyncio.sleep(0, Outcome(True, "removed"))
     )
@@ -164,10 +165,8 @@ def test_one_that_left_and_cannot_stop_its_node_has_left_and_ends(tmp_path: Path
     assert str(failure) == STUCK
 
 
-def test_one_that_left_with_a_full_disk_joins_no_more_and_saves_it_when_it_leaves_again(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-):
-    """Its configuration names it still: taken for a member that was removed, it would put its data aside and join."""
+def test_leave_on_a_full_disk_stays_left_and_saves_on_retry(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """Its configuration still names it. If taken for a removed member, it would put its data aside and join again."""
 
     def full(*_: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
@@ -192,7 +191,7 @@ def test_one_that_left_with_a_full_disk_joins_no_more_and_saves_it_when_it_leave
     assert (saved.done, store.identity(), stopped) == (True, LEFT, [True])
 
 
-def test_the_worker_ends_with_what_an_order_could_not_mend(tmp_path: Path):
+def test_worker_ends_with_the_fatal_failure_of_a_command(tmp_path: Path):
     async def play() -> None:
         worker = Worker(tmp_path)
         worker.commands.failure = RuntimeError(STUCK)

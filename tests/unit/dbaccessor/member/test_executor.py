@@ -1,4 +1,4 @@
-"""What a start that the library refuses says of the data, with and without room on the disk."""
+"""`Executor`: when a start that libdqlite refuses counts as damaged data, with and without free disk space."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def test_data_that_the_library_refuses_is_damaged_until_it_starts(executor, own)
     assert executor.damage == ""
 
 
-def test_a_start_that_is_refused_without_room_says_nothing_of_the_data(executor, disk, own):
+def test_refused_start_on_a_full_disk_is_not_damage(executor, disk, own):
     disk.free, own.error = "0 MiB are free", errors.Refused("truncate open segment: no space")
 
     for _ in range(3):
@@ -93,14 +93,14 @@ def test_a_start_that_is_refused_without_room_says_nothing_of_the_data(executor,
             asyncio.run(executor.carry_out(START))
 
     assert executor.damage == ""
-    assert own.starts == 1, "not asked again before there is room"
+    assert own.starts == 1, "no second start before there is free space"
 
     disk.free, own.error = "", None
     asyncio.run(executor.carry_out(START))
     assert (executor.damage, own.starts) == ("", 2)
 
 
-def test_data_that_is_refused_with_room_as_well_is_damaged(executor, disk, own):
+def test_start_refused_again_with_free_space_is_damage(executor, disk, own):
     disk.free, own.error = "0 MiB are free", errors.Refused("bad checksum")
     with pytest.raises(errors.NotReady):
         asyncio.run(executor.carry_out(START))
@@ -112,7 +112,7 @@ def test_data_that_is_refused_with_room_as_well_is_damaged(executor, disk, own):
     assert executor.damage == "bad checksum"
 
 
-def test_a_start_that_is_not_ready_says_nothing_of_the_data(executor, own):
+def test_start_that_raises_not_ready_is_not_damage(executor, own):
     own.error = errors.NotReady("no file can be made")
 
     for _ in range(2):
@@ -123,9 +123,7 @@ def test_a_start_that_is_not_ready_says_nothing_of_the_data(executor, own):
 
 
 @pytest.mark.parametrize(("running", "skips"), [(False, 1), (True, 0)])
-def test_only_the_first_start_beside_no_running_node_skips_terms_as_a_later_term_deposes_a_leader(
-    executor, running, skips
-):
+def test_only_the_first_start_without_running_peers_skips_terms(executor, running, skips):
     executor.monitor.cluster_view = lambda: ClusterView(answers={"1": Answer(accepted=True, running=running)})
 
     asyncio.run(executor.carry_out(START))
@@ -142,7 +140,7 @@ def test_only_the_first_start_beside_no_running_node_skips_terms_as_a_later_term
         actions.Forget("gone", "controller-1-7"),
     ],
 )
-def test_a_repair_changes_nothing_without_the_leader_s_proof_which_it_asks_for_while_stopped(executor, own, repair):
+def test_repair_changes_nothing_without_the_leader_proof(executor, own, repair):
     store, steps = executor.store, AsyncMock()
     steps.prove.side_effect = errors.NotReady("no commit")
     own.stop, own.stuck, own.running = steps.stop, False, False

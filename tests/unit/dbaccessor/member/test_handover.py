@@ -1,4 +1,4 @@
-"""Leaving for good, and handing leadership over: to whom."""
+"""Leaving the cluster for good, and choosing the next leader in a handover."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ MEMBERS = (
 
 
 def heirs(alive: frozenset[int], times: int, ailing=(), retiring=()) -> set[int]:
-    """Whom the first member gave leadership to."""
+    """Return the members to which the first member handed leadership."""
     given: set[int] = set()
 
     class Connection:
@@ -45,8 +45,8 @@ def heirs(alive: frozenset[int], times: int, ailing=(), retiring=()) -> set[int]
     return given
 
 
-def test_two_that_leave_together_do_not_hand_leadership_to_each_other_for_ever():
-    # The other one that leaves is a voter and alive, as any; so nobody may be the choice every time.
+def test_handover_picks_varying_voters_so_two_leavers_do_not_loop():
+    # The other leaving member is a live voter like any other, so no voter may be chosen every time.
     assert heirs(frozenset({1, 2, 3, 5}), 100) == {2, 3}
 
 
@@ -59,7 +59,7 @@ def test_with_no_other_voter_alive_leadership_is_kept():
     assert heirs(frozenset({1, 5}), 3) == set()
 
 
-def test_a_goodbye_is_said_until_a_leader_has_removed_the_node():
+def test_request_removal_retries_until_a_leader_removes_the_node():
     answers = [DialError("it does not answer"), Outcome(False, "the quorum would be lost"), Outcome(True, "removed")]
     asked: list[tuple[str, str, int]] = []
 
@@ -85,7 +85,7 @@ def test_a_goodbye_is_said_until_a_leader_has_removed_the_node():
     assert asked == [("controller-1-2", "leave", 1)] * 3
 
 
-def test_a_member_whose_others_have_left_meanwhile_is_the_last_one_and_stays():
+def test_request_removal_refuses_the_last_member():
     async def probe(seconds: float) -> SimpleNamespace:
         return SimpleNamespace(leader="controller-0-1")
 

@@ -1,4 +1,4 @@
-"""members.json: what a member remembers of the others for the time when nobody can be asked."""
+"""members.json: what a member remembers of the others, for times when none of them answers."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from dbaccessor.state.store import Store
         (Members(recorded=5), (5, ("2",)), (5, ())),
     ],
 )
-def test_who_recorded_the_highest_generation_is_remembered_with_it(
+def test_highest_recorded_generation_is_saved_with_its_recorders(
     tmp_path: Path, before: Members, told: tuple[int, tuple[str, ...]], after: tuple[int, tuple[str, ...]]
 ):
     store = Store(tmp_path)

@@ -35,7 +35,7 @@ def test_a_node_whose_log_agrees_starts_without_a_proof(monkeypatch: pytest.Monk
     assert log_problem(monkeypatch, [""], NO_PROOF) is None
 
 
-def test_the_log_of_a_leader_that_cannot_commit_says_nothing_against_this_one(monkeypatch: pytest.MonkeyPatch):
+def test_differing_log_without_a_leader_proof_raises_not_ready(monkeypatch: pytest.MonkeyPatch):
     with pytest.raises(errors.NotReady, match="no commit"):
         log_problem(monkeypatch, ["it differs", "it differs"], NO_PROOF)
 

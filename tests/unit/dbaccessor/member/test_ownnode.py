@@ -1,4 +1,4 @@
-"""The own node's end: in order, with an error, or never."""
+"""`OwnNode`: a stop that succeeds, fails or hangs, and when the node is restarted."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def own_node(tmp_path, how) -> OwnNode:
     return own
 
 
-def test_a_node_that_never_stops_is_left_behind_at_the_limit(tmp_path, caplog):
+def test_node_that_never_stops_is_stuck_at_the_limit(tmp_path, caplog):
     let_go = threading.Event()
     own = own_node(tmp_path, let_go.wait)
 
@@ -55,7 +55,7 @@ def test_a_node_that_stops_is_not_stuck(tmp_path):
     assert (own.stuck, own.running) == (False, False)
 
 
-def test_a_stop_that_fails_says_so_and_came_back(tmp_path):
+def test_failed_stop_raises_and_is_not_stuck(tmp_path):
     def fail() -> None:
         raise errors.Refused("it says no")
 

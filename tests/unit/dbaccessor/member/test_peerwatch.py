@@ -1,4 +1,4 @@
-"""The watch over the others: what "asked anew" means, and what is news."""
+"""`PeerWatch`: when a fresh round of polling begins, and which answers count as news."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ DIALER: Any = SimpleNamespace(timing=timing.for_latency())
 
 
 class Watch(PeerWatch):
-    """Each of its rounds lasts until it is let go."""
+    """A watch whose rounds each last until `goes_on` is released."""
 
     def __init__(self) -> None:
         super().__init__(DIALER, dict, lambda: None)
@@ -32,7 +32,7 @@ class Watch(PeerWatch):
         return await self.goes_on.acquire()
 
 
-def test_a_round_begins_when_the_one_under_way_has_ended_and_not_at_the_next_turn():
+def test_requested_round_begins_right_after_the_current_one():
     async def play() -> None:
         watch = Watch()
         running = asyncio.create_task(watch.run())
@@ -47,7 +47,7 @@ def test_a_round_begins_when_the_one_under_way_has_ended_and_not_at_the_next_tur
             assert loop.time() < before + 10
             await asyncio.sleep(0.001)
         assert not anew.done()
-        assert loop.time() - before < DIALER.timing.watch_seconds, "nobody waits for the next turn"
+        assert loop.time() - before < DIALER.timing.watch_seconds, "the round does not wait for the next period"
         watch.goes_on.release()
         async with asyncio.timeout(5):
             await anew
@@ -98,7 +98,7 @@ def test_a_round_that_brings_the_same_answers_is_no_news(says: dict[str, Answer 
     assert asyncio.run(play()) == [True, False, False]
 
 
-def test_another_answer_another_address_and_another_controller_are_news(says: dict[str, Answer | DialError]):
+def test_changed_answer_address_or_controller_is_news(says: dict[str, Answer | DialError]):
     async def play() -> list[bool]:
         targets = {"1": "10.0.0.1"}
         made = watch(targets)
@@ -113,7 +113,7 @@ def test_another_answer_another_address_and_another_controller_are_news(says: di
     assert asyncio.run(play()) == [True, True, False, True, False, True, False]
 
 
-def test_as_long_as_one_does_not_answer_each_round_is_news_and_so_is_its_return(says: dict[str, Answer | DialError]):
+def test_silent_peer_is_news_each_round_and_on_its_return(says: dict[str, Answer | DialError]):
     async def play() -> list[bool]:
         made = watch({"1": "10.0.0.1"})
         found = [await made._ask_all()]
@@ -125,7 +125,7 @@ def test_as_long_as_one_does_not_answer_each_round_is_news_and_so_is_its_return(
     assert asyncio.run(play()) == [True, True, True, True, False]
 
 
-def test_an_answer_that_had_become_too_old_is_news_when_it_comes_again(says: dict[str, Answer | DialError]):
+def test_answer_after_an_expired_one_is_news(says: dict[str, Answer | DialError]):
     async def play() -> bool:
         made = watch({"1": "10.0.0.1"})
         await made.round()
@@ -136,7 +136,7 @@ def test_an_answer_that_had_become_too_old_is_news_when_it_comes_again(says: dic
     assert asyncio.run(play())
 
 
-def test_news_are_told_as_soon_as_the_round_is_over(says: dict[str, Answer | DialError]):
+def test_on_news_is_called_as_soon_as_the_round_ends(says: dict[str, Answer | DialError]):
     async def play() -> None:
         told = asyncio.Event()
         made = watch({"1": "10.0.0.1"}, told.set)
@@ -145,7 +145,7 @@ def test_news_are_told_as_soon_as_the_round_is_over(says: dict[str, Answer | Dia
             await told.wait()
             told.clear()
             await made.round()
-            assert not told.is_set(), "it said the same again"
+            assert not told.is_set(), "the answer is unchanged"
             says["10.0.0.1"] = said(generation=2)
             await made.round()
             assert told.is_set()
@@ -155,7 +155,7 @@ def test_news_are_told_as_soon_as_the_round_is_over(says: dict[str, Answer | Dia
     asyncio.run(play())
 
 
-def test_the_call_of_a_silent_one_is_heard_on_any_thread(says: dict[str, Answer | DialError]):
+def test_record_call_from_any_thread_resets_the_silence(says: dict[str, Answer | DialError]):
     async def play() -> None:
         made = watch({"1": "10.0.0.1"})
         says["10.0.0.1"] = DialError("gone")
@@ -192,7 +192,7 @@ def test_a_pause_of_this_process_does_not_count_as_silence_of_the_others(
 
 
 @pytest.mark.parametrize(("absence", "is_kept"), [("restart", False), ("hold", True)])
-def test_an_absence_ends_with_the_return_and_only_a_hold_outlasts_a_minute(says, monkeypatch, absence, is_kept):
+def test_absence_ends_on_return_and_only_a_hold_never_expires(says, monkeypatch, absence, is_kept):
     async def play() -> None:
         made = watch({"1": "10.0.0.1"})
         says["10.0.0.1"] = Answer(accepted=True, controller_id="1", running=True, retiring=True)

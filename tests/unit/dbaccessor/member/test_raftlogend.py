@@ -1,4 +1,4 @@
-"""Where the own log ends: told only while it stands still, and only where it is surely known."""
+"""`LogEnd` reports the end of the own log only while the log does not change, and only if it is certain."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ async def poll(
     return end.of(ME, running=running)
 
 
-def test_a_node_that_runs_tells_it_once_it_has_had_no_leader_for_the_hold(tmp_path: Path):
+def test_running_node_reports_its_log_end_after_a_leaderless_hold(tmp_path: Path):
     segment(tmp_path, 1, 1, 2)
 
     async def story() -> None:
@@ -45,7 +45,7 @@ def test_a_node_that_runs_tells_it_once_it_has_had_no_leader_for_the_hold(tmp_pa
     asyncio.run(story())
 
 
-def test_a_stopped_node_tells_it_once_it_has_been_stopped_for_the_hold(tmp_path: Path):
+def test_stopped_node_reports_its_log_end_after_the_hold(tmp_path: Path):
     segment(tmp_path, 1, 1, 2)
 
     async def story() -> None:
@@ -70,7 +70,7 @@ def test_a_stopped_nodes_log_is_read_once(tmp_path: Path):
     asyncio.run(story())
 
 
-def test_what_stands_behind_a_damage_is_not_known_and_so_the_end_is_not(tmp_path: Path):
+def test_log_end_of_a_damaged_log_is_unknown(tmp_path: Path):
     path = segment(tmp_path, 1, 1, 2)
     content = bytearray(path.read_bytes())
     content[len(content) // 2] ^= 1
@@ -83,13 +83,13 @@ def test_what_stands_behind_a_damage_is_not_known_and_so_the_end_is_not(tmp_path
 
 
 @pytest.mark.parametrize("running", [False, True])
-def test_a_log_in_an_unknown_format_is_not_known_and_not_empty(tmp_path: Path, running: bool):
+def test_log_end_of_an_unknown_format_is_unknown_not_empty(tmp_path: Path, running: bool):
     (tmp_path / "open-1").write_bytes(fileformat.WORD.pack(2) + bytes(64))
 
     assert asyncio.run(_one_look(tmp_path, "spare", running=running)) == UNKNOWN
 
 
-def test_a_disk_that_cannot_be_read_is_no_reason_not_to_go_on(tmp_path: Path):
+def test_log_end_of_an_unreadable_disk_is_unknown(tmp_path: Path):
     (tmp_path / f"{1:016d}-{3:016d}").mkdir()
 
     assert asyncio.run(_one_look(tmp_path, "spare")) == UNKNOWN
@@ -112,14 +112,14 @@ def test_a_log_that_could_not_be_read_is_read_again_after_another_hold(tmp_path:
 
 @pytest.mark.parametrize(("role", "empty"), [("voter", False), ("spare", True), ("", True)])
 @pytest.mark.parametrize("running", [False, True])
-def test_no_entry_at_all_is_told_of_a_node_without_a_vote(tmp_path: Path, running: bool, role: str, empty: bool):
+def test_empty_log_is_reported_only_for_a_non_voter(tmp_path: Path, running: bool, role: str, empty: bool):
     async def story() -> None:
         assert await poll(LogEnd(tmp_path), running=running, role=role) == End(empty=empty)
 
     asyncio.run(story())
 
 
-def test_it_is_of_the_node_that_was_looked_at_and_of_no_other(tmp_path: Path):
+def test_log_end_applies_only_to_the_polled_identity_and_state(tmp_path: Path):
     segment(tmp_path, 1)
 
     async def story() -> None:

@@ -1,4 +1,4 @@
-"""The own row in the database, what keeps it from being written; and members.json, written from all rows."""
+"""A member's own row in the database, failures to write it, and members.json, which is written from all rows."""
 
 from __future__ import annotations
 
@@ -48,9 +48,9 @@ def records_of(store: Store | None = None, addresses: AddressBook | None = None)
 
 
 class Watched:
-    """A member that is in touch with a leader. `failures` are what writing its row ends with, one after another.
+    """A member that follows a leader.
 
-    The last one stays; None: it is written.
+    `failures` are the errors of successive writes of its row. The last one repeats. None means success.
     """
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, *failures: Exception | None) -> None:
@@ -75,7 +75,7 @@ class Watched:
         await asyncio.gather(keeping, return_exceptions=True)
 
 
-def test_who_is_too_old_for_the_database_says_so_and_what_to_do(
+def test_too_old_schema_is_a_registry_wait_with_a_remedy(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ):
     caplog.set_level(logging.INFO, "dbaccessor.member.records")
@@ -91,12 +91,12 @@ def test_who_is_too_old_for_the_database_says_so_and_what_to_do(
     assert status_record.state == "starting"
     assert status_record.section()["reason"] == wait["reason"]
     told = [record for record in caplog.records if record.name == "dbaccessor.member.records"]
-    assert len(told) == 1, "what is always the same is logged once"
-    assert len(watched.asked_at) <= 31, "and not asked at the pace at which a start goes on"
+    assert len(told) == 1, "an unchanged problem is logged once"
+    assert len(watched.asked_at) <= 31, "the write is retried less often than during a start"
 
 
 @pytest.mark.parametrize("kind", [errors.NotReady, errors.Overloaded])
-def test_a_failure_that_passes_is_no_wait_and_one_that_stays_is(monkeypatch: pytest.MonkeyPatch, kind: type[Exception]):
+def test_only_a_lasting_failure_to_write_the_row_is_a_problem(monkeypatch: pytest.MonkeyPatch, kind: type[Exception]):
     watched = Watched(monkeypatch, kind("no leader"))
     shown: list[tuple[float, str]] = []
 
@@ -119,7 +119,7 @@ def test_a_failure_that_passes_is_no_wait_and_one_that_stays_is(monkeypatch: pyt
     assert watched.records.announced
 
 
-def test_without_a_leader_nothing_is_said_of_the_row(monkeypatch: pytest.MonkeyPatch):
+def test_row_problem_is_cleared_without_a_leader(monkeypatch: pytest.MonkeyPatch):
     watched = Watched(monkeypatch, schema.too_old(5, 3))
 
     async def play() -> None:
@@ -133,10 +133,8 @@ def test_without_a_leader_nothing_is_said_of_the_row(monkeypatch: pytest.MonkeyP
     assert watched.records.problem == ""
 
 
-def test_what_was_seen_before_going_on_alone_does_not_forget_who_was_left_behind(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-):
-    """The question to the database is answered only when the node leads alone, in the new epoch."""
+def test_remember_with_a_stale_view_keeps_dropped_members(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """The query is answered only when the node leads alone, in the new epoch."""
     me = Identity(cluster_uuid="u", controller_id="0", dqlite_id=1, epoch=Epoch(1, "a"), state="member", fingerprint="")
     facts = tuple(MemberFact(i + 1, f"controller-{i}-{i + 1}", "voter") for i in range(2))
     cluster_view = ClusterView(me, Probe(me.name, facts))
@@ -179,10 +177,8 @@ def test_a_node_is_forgotten_when_its_controller_has_joined_with_another_one(
     assert found == {ME.name: "", "controller-1-9": "10.0.0.11", "controller-2-3": "", "controller-3-4": ""}
 
 
-def test_addresses_of_a_configuration_that_comes_while_the_database_is_asked_are_kept(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-):
-    """Nothing else tells where a member was, once a later configuration does not name it any more."""
+def test_remember_keeps_addresses_saved_during_its_query(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """Once a later configuration omits a member, no other source has its address."""
     me = Identity(cluster_uuid="u", controller_id="0", dqlite_id=1, epoch=Epoch(1, "a"), state="member", fingerprint="")
     cluster_view = ClusterView(me, Probe(me.name, (MemberFact(1, me.name, "voter"),)))
     store = Store(tmp_path)
@@ -202,7 +198,7 @@ def test_addresses_of_a_configuration_that_comes_while_the_database_is_asked_are
 
 
 @pytest.mark.parametrize(("leader", "left"), [("controller-0-1", {"0", "1", "4"}), ("controller-1-2", set("01234"))])
-def test_the_leader_deletes_the_rows_that_departed_members_left_behind_and_no_other(
+def test_only_the_leader_deletes_rows_of_departed_non_members(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, leader: str, left: set[str]
 ):
     """Controller 1 has departed and is a member still. Controller 4 is none yet: it may be joining."""
@@ -234,9 +230,7 @@ def test_the_leader_deletes_the_rows_that_departed_members_left_behind_and_no_ot
         ({}, True),
     ],
 )
-def test_a_member_that_was_left_behind_counts_as_refused_when_its_answer_shows_that_it_knows(
-    said: dict[str, Any], knows: bool
-):
+def test_dropped_member_counts_as_refused_once_its_answer_shows_it(said: dict[str, Any], knows: bool):
     left = Known("1", "controller-1-2", dropped=True)
     view = ClusterView(ME, answers={"1": Answer(accepted=True, controller_id="1", **said)})
 
@@ -244,9 +238,7 @@ def test_a_member_that_was_left_behind_counts_as_refused_when_its_answer_shows_t
     assert memberrecords._refused((left,), ClusterView(ME), ME) == [], "it does not answer"
 
 
-def test_a_member_that_the_configuration_omits_is_remembered_at_the_address_in_its_row(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-):
+def test_member_missing_from_the_configuration_keeps_its_row_address(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     facts = (MemberFact(1, ME.name, "voter"), MemberFact(2, "controller-1-2", "voter"))
     records = records_of(Store(tmp_path), AddressBook(addresses={"0": "10.0.0.10"}))
 

@@ -1,4 +1,4 @@
-"""What the worker tells the world: the engine's report under Juju's names, and what an operator can do."""
+"""The status document: the engine report under Juju's names, the cluster's health, and advice for the operator."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def document(**changes: Any) -> dict[str, Any]:
     } | changes
 
 
-def test_the_report_has_juju_s_names_and_ours():
+def test_engine_report_has_the_juju_keys_and_our_own():
     databases = {"controller": {"last-ping-attempts": 1}}
 
     assert statusdocument.engine_report(document(), databases) == {
@@ -74,7 +74,7 @@ def test_the_report_has_juju_s_names_and_ours():
     }
 
 
-def test_the_report_of_a_node_without_a_cluster_or_a_leader_has_the_same_keys():
+def test_engine_report_has_the_same_keys_without_cluster_or_leader():
     alone = statusdocument.engine_report(document(cluster=None), {})
     leaderless = document()
     leaderless["cluster"]["leader"] = None
@@ -152,7 +152,7 @@ STARTING = {"for": "leader", "reason": "no quorum until controller 3 has started
         ({0}, {"waits": (STARTING,)}, ("no-quorum", STARTING["reason"], "")),
     ],
 )
-def test_the_advice_names_what_a_person_can_do_now(
+def test_health_problem_and_advice_for_each_situation(
     answering: set[int], more: dict[str, Any], expected: tuple[str, str, str]
 ):
     assert told(answering, **more) == expected
@@ -167,7 +167,7 @@ def test_the_advice_names_what_a_person_can_do_now(
         ({0: {"roles": RolesReport(frozenset({102}))}, 2: {"leader": ""}}, "it does not store new writes"),
     ],
 )
-def test_a_voter_that_answers_but_stores_nothing_is_named_and_leaves_no_margin(answers, cause):
+def test_voter_that_stores_nothing_is_named_and_leaves_no_margin(answers, cause):
     section = section_of(view_of(ME, MEMBERS, {0, 1, 2}, LEADER, answers))
 
     assert (section.health, section.may_lose, section.ha) == ("degraded", 0, False)
@@ -182,7 +182,7 @@ def test_a_cluster_beside_a_rival_epoch_is_not_healthy():
     assert (section.health, section.problem) == ("degraded", "the cluster has split: controller 2 is in a rival epoch")
 
 
-def test_roles_that_are_still_changing_name_what_the_leader_waits_for():
+def test_advice_names_the_pending_role_change():
     members = (*MEMBERS[:2], Member(102, NAMES[2], Role.STANDBY))
     answers = {0: {"roles": RolesReport(pending=f"waiting for {NAMES[2]} to catch up")}}
 
@@ -198,8 +198,8 @@ def test_a_zone_with_a_majority_of_the_voters_is_named(zones, advice):
     assert told({0, 1, 2}, LEADER, answers=answers) == ("healthy", "", advice)
 
 
-def test_a_lost_quorum_has_the_words_of_the_wait_that_follows():
-    """The worker decides only after the hold. Until then, the status document speaks for itself."""
+def test_lost_quorum_has_the_same_text_in_status_and_wait():
+    """The worker decides only after the hold. Until then, the status document derives the text itself."""
     view = View(conf=NAMED, disk=GOOD, running=LONELY, peers=(silent("1"), silent("2")), members=NAMES)
 
     wait = decide(view)

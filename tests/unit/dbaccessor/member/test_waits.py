@@ -1,4 +1,4 @@
-"""The worker's book of itself: state, waits, leader changes and the last handover."""
+"""`StatusRecord`: the worker's state, waits, leader changes and last handover."""
 
 from __future__ import annotations
 
@@ -15,9 +15,7 @@ from dbaccessor.state.diskhealth import Fault
 QUIET = Problems(None, None, None, {})
 
 
-def test_the_time_until_serving_is_told_once_it_serves_and_anew_after_each_break(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-):
+def test_ready_seconds_is_measured_again_after_each_interruption(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     now = 100.0
     monkeypatch.setattr("dbaccessor.member.waits.time.monotonic", lambda: now)
     status_record = StatusRecord(tmp_path)
@@ -36,7 +34,7 @@ def test_the_time_until_serving_is_told_once_it_serves_and_anew_after_each_break
     assert status_record.section()["ready-seconds"] == 1.0
 
 
-def test_another_leader_is_a_change_and_a_gap_is_none(tmp_path: Path):
+def test_leader_changes_ignores_gaps_without_a_leader(tmp_path: Path):
     status_record = StatusRecord(tmp_path)
     for leader in ("", "a", "a", "", "a", "b", "", "a"):
         status_record.record_leader(leader)
@@ -44,7 +42,7 @@ def test_another_leader_is_a_change_and_a_gap_is_none(tmp_path: Path):
     assert status_record.section()["leader-changes"] == 2
 
 
-def test_how_a_handover_ended_is_told_by_the_next_process(tmp_path: Path):
+def test_last_handover_survives_a_restart(tmp_path: Path):
     status_record = StatusRecord(tmp_path)
     assert status_record.section()["last-handover"] is None
     status_record.handed_over(Handover("kept-vote", 0.25))
@@ -55,13 +53,13 @@ def test_how_a_handover_ended_is_told_by_the_next_process(tmp_path: Path):
 
 
 @pytest.mark.parametrize("content", [b"", b"{", b'{"result": 1}', b'{"result": "\xff"}'])
-def test_a_damaged_note_of_a_handover_is_no_reason_not_to_start(tmp_path: Path, content: bytes):
+def test_damaged_last_handover_file_is_ignored(tmp_path: Path, content: bytes):
     (tmp_path / LAST_HANDOVER).write_bytes(content)
 
     assert StatusRecord(tmp_path).section()["last-handover"] is None
 
 
-def test_a_handover_that_cannot_be_noted_is_told_all_the_same(tmp_path: Path):
+def test_last_handover_is_reported_even_if_it_cannot_be_saved(tmp_path: Path):
     status_record = StatusRecord(tmp_path / "not there")
     status_record.handed_over(Handover("done", 0.1))
 
@@ -81,7 +79,7 @@ def test_a_handover_that_cannot_be_noted_is_told_all_the_same(tmp_path: Path):
         (actions.Start("there is data"), True, True, "starting"),
     ],
 )
-def test_the_state_follows_from_what_was_decided(
+def test_state_follows_from_the_decided_action(
     tmp_path: Path, action: actions.Action, leader: bool, announced: bool, state: str
 ):
     status_record = StatusRecord(tmp_path)
@@ -90,7 +88,7 @@ def test_the_state_follows_from_what_was_decided(
     assert status_record.state == state
 
 
-def test_troubles_stand_beside_what_is_waited_for(tmp_path: Path):
+def test_problems_are_listed_among_the_waits_in_order(tmp_path: Path):
     status_record = StatusRecord(tmp_path)
     problems = Problems(
         listen=CannotListen("10.6.6.1", 17666, OSError(errno.EADDRINUSE, "in use")),
@@ -109,7 +107,7 @@ def test_troubles_stand_beside_what_is_waited_for(tmp_path: Path):
 
 
 @pytest.mark.parametrize("unreachable", [True, False])
-def test_who_cannot_be_reached_does_not_tell_to_revive_the_others(tmp_path: Path, unreachable: bool):
+def test_unreachable_controller_reports_its_address_instead_of_lost_quorum(tmp_path: Path, unreachable: bool):
     status_record = StatusRecord(tmp_path)
     listen = CannotListen("10.6.6.1", 17666, OSError(errno.EADDRNOTAVAIL, "…")) if unreachable else None
     wait = actions.Wait("leader", "no quorum: controller 1, 2 do not answer", "revive controller 1, 2")

@@ -1,4 +1,4 @@
-"""A step that fails: shown, tried again, and never the node's end. And whether a deposed leader is stopped."""
+"""`Worker`: a failed step is shown and retried without ending the node. When a leader's node is restarted."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from dbaccessor.state.store import Store
 
 
 def play(state_dir: Path, poll: Callable[[Worker], Any], steps: Callable[[Worker], Awaitable[None]]) -> None:
-    """Run a worker whose loop is `steps`, and each look of which is `poll`."""
+    """Run a worker with `steps` as its loop and `poll` as its poll."""
 
     async def inside() -> None:
         worker, done = Worker(state_dir), asyncio.Event()
@@ -56,8 +56,8 @@ def refuse(*_: object) -> None:
     raise OSError(errno.EIO, "Input/output error")
 
 
-def test_what_the_disk_refuses_is_shown_and_tried_again_also_while_it_waits(tmp_path: Path):
-    """In the second before a step is tried again there is only a look, which reads the disk as well."""
+def test_disk_error_is_shown_as_a_retry_wait_also_between_steps(tmp_path: Path):
+    """In the second before a step is retried there is only a poll, which reads the disk as well."""
     refusals = [OSError(errno.EIO, "Input/output error"), OSError(errno.EMFILE, "Too many open files")]
     left, seen = iter(refusals), []
 
@@ -75,11 +75,11 @@ def test_what_the_disk_refuses_is_shown_and_tried_again_also_while_it_waits(tmp_
     (first, second) = seen
     assert (first[0], "Input/output error" in first[1]) == ("retry", True)
     assert (second[0], "Too many open files" in second[1]) == ("retry", True)
-    assert first[2] == second[2], "a look that fails puts the next step no further off"
+    assert first[2] == second[2], "a failed poll does not delay the next step"
 
 
-def test_what_this_process_left_half_done_is_finished_before_a_node_starts(tmp_path: Path, monkeypatch):
-    """Undoing it had failed as well, as the disk refused everything for a moment."""
+def test_interrupted_disk_change_is_finished_before_a_node_starts(tmp_path: Path, monkeypatch):
+    """Undoing the change had failed as well, because the disk refused all writes for a moment."""
     store, me = Store(tmp_path), Identity(cluster_uuid="u", controller_id="0", dqlite_id=100, epoch=Epoch(1, "aa"))
     seen, said = [], []
 
@@ -101,13 +101,11 @@ def test_what_this_process_left_half_done_is_finished_before_a_node_starts(tmp_p
     play(tmp_path, poll, steps)
 
     assert "an interrupted change on disk could not be completed" in said[0]
-    assert seen == [(me, None)], "nobody looked, and nothing was decided, before"
+    assert seen == [(me, None)], "no poll and no decision came before the change was finished"
 
 
-def test_a_cluster_whose_founding_is_refused_by_the_disk_at_its_very_end_is_founded_and_goes_on(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-):
-    """The identity was written, and its folder could not be synced: there is one, and data that it belongs to."""
+def test_bootstrap_whose_last_sync_fails_goes_on_to_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """The identity was written, but its folder could not be synced. The identity and its data both exist."""
     founding = NAMED | {"bootstrapped": False, "db-bind-addresses": {"0": "127.0.0.1"}}
     (tmp_path / FILE_NAME).write_text(yaml.safe_dump(founding))
     save, done = Store.save_identity, []
@@ -153,7 +151,7 @@ class NodeThatRuns:
         self._worker = worker
 
     def stop(self) -> None:
-        """Write down as what the worker shows itself meanwhile, and whether it still persists in reaching others."""
+        """Record the worker's state during the stop, and whether it still retries dials to its peers."""
         hurried = self._worker._presence.raft_dialer._closing.is_set()
         self._stops.append(f"{self._worker._status_record.state}{', hurried' if hurried else ''}")
 
@@ -181,7 +179,7 @@ def test_an_orderly_stop_does_not_wait_for_attempts_to_reach_others(tmp_path: Pa
 
 
 @pytest.mark.parametrize(("written", "does", "kept_by"), RESTARTS)
-def test_a_deposed_leader_is_stopped_only_where_it_would_be_started_again(
+def test_deposed_leader_is_stopped_only_if_it_would_start_again(
     tmp_path: Path, written: dict[str, object] | None, does: list[type], kept_by: str
 ):
     store = Store(tmp_path)
@@ -217,7 +215,7 @@ def test_a_deposed_leader_is_stopped_only_where_it_would_be_started_again(
 @pytest.mark.parametrize(
     ("written", "listen_problem", "kept_by"), [*((w, None, k) for w, _, k in RESTARTS), (NAMED, IN_USE, "in use")]
 )
-def test_a_leader_whose_log_is_huge_is_stopped_only_where_it_would_be_started_again(
+def test_restart_node_stops_only_if_the_node_would_start_again(
     tmp_path: Path, written: dict[str, object] | None, listen_problem: CannotListen | None, kept_by: str
 ):
     store = Store(tmp_path)
@@ -241,10 +239,8 @@ def test_a_leader_whose_log_is_huge_is_stopped_only_where_it_would_be_started_ag
     play(tmp_path, lambda worker: worker._cluster_view(), steps)
 
 
-def test_a_recovery_that_is_refused_is_left_to_a_new_process_and_the_reason_is_said_until_then(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-):
-    """The library keeps the directory locked after it: in this process each further try would meet that alone."""
+def test_refused_recovery_shows_its_reason_then_ends_the_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """libdqlite keeps the directory locked after the failure, so every retry in this process would fail on the lock."""
     store, epoch, asked, said = Store(tmp_path), Epoch(2, "bb"), [], []
     store.make_data_dir(100)
     store.save_identity(Identity(cluster_uuid="u", controller_id="0", dqlite_id=100, epoch=epoch, state="member"))
@@ -274,7 +270,7 @@ def test_a_recovery_that_is_refused_is_left_to_a_new_process_and_the_reason_is_s
     assert store.journal() is not None
 
 
-def test_a_controller_without_a_certificate_or_an_address_to_listen_on_is_deaf_and_says_why(tmp_path: Path):
+def test_connection_problem_names_listen_failure_and_missing_certificate(tmp_path: Path):
     said = []
 
     async def steps(worker: Worker) -> None:

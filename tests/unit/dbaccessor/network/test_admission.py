@@ -1,4 +1,4 @@
-"""Each reason for turning a caller away has one word for counting, and it is the word of the sentence that is told."""
+"""Each reason to refuse a caller has one keyword for the metrics, and a matching sentence for the caller."""
 
 from __future__ import annotations
 
@@ -29,7 +29,9 @@ HELLO = Hello(purpose="raft", cluster_uuid="u", epoch=EPOCH, controller_id="1", 
         ({"running": False}, {}, "not-running", "not running"),
     ],
 )
-def test_a_refusal_has_one_word(own: dict[str, object], hello: dict[str, object], word: str, sentence: str):
+def test_each_refusal_has_a_keyword_and_a_matching_reason(
+    own: dict[str, object], hello: dict[str, object], word: str, sentence: str
+):
     facts = msgspec.structs.replace(OWN, **own)
     caller = msgspec.structs.replace(HELLO, **hello)
 
@@ -38,7 +40,7 @@ def test_a_refusal_has_one_word(own: dict[str, object], hello: dict[str, object]
     assert sentence in refusal.reason
 
 
-def test_whoever_may_come_in_is_not_refused():
+def test_matching_hello_is_not_refused():
     assert admission.refusal(HELLO, OWN) is None
 
 
@@ -54,10 +56,8 @@ def test_whoever_may_come_in_is_not_refused():
         (Peer("", retired=True), 8, False),
     ],
 )
-def test_whoever_is_gone_for_good_is_served_under_the_dqlite_id_of_its_own_membership_only(
-    peer: Peer, claimed: int, served: bool
-):
-    """The id is the caller's own word, and everybody is told those of the members."""
+def test_departed_or_retired_peer_is_admitted_only_under_its_own_id(peer: Peer, claimed: int, served: bool):
+    """The caller states its id itself, and any caller can learn the ids of the members."""
     facts = msgspec.structs.replace(
         OWN, members=(MemberFact(7, "controller-0-7", "voter"), MemberFact(8, "controller-1-8", "voter"))
     )

@@ -1,4 +1,4 @@
-"""Frames that other controllers send, and questions that are given up."""
+"""Dialling other controllers: malformed frames, and requests that are cancelled."""
 
 from __future__ import annotations
 
@@ -43,13 +43,13 @@ TOO_DEEP = b'{"accepted":true,"purpose":"identity","done":true,"reason":"","late
 
 @pytest.mark.parametrize("body", [NO_TEXT, TOO_DEEP], ids=["no text", "too deep"])
 @pytest.mark.parametrize("kind", [preamble.Hello, preamble.Answer, preamble.Outcome])
-def test_a_frame_that_is_no_text_or_nested_too_deeply_is_a_bad_frame(kind: type, body: bytes):
+def test_non_utf8_or_too_deep_frame_raises_bad_frame(kind: type, body: bytes):
     with pytest.raises(preamble.BadFrame, match="cannot be read"):
         preamble.decode(kind, body)
 
 
 @pytest.mark.parametrize("body", [NO_TEXT, TOO_DEEP], ids=["no text", "too deep"])
-def test_whoever_answers_with_such_a_frame_does_not_answer(body: bytes):
+def test_bad_frame_in_an_answer_raises_dial_error(body: bytes):
     async def ask() -> None:
         left = asyncio.Event()
 
@@ -70,8 +70,8 @@ def test_whoever_answers_with_such_a_frame_does_not_answer(body: bytes):
     asyncio.run(ask())
 
 
-def test_a_question_given_up_at_any_moment_leaves_nothing_for_the_loop_to_end(proxy: Proxy, tmp_path: Path):
-    """Whoever ends their loop right after it would be warned of a connection that is still being closed."""
+def test_cancelled_ask_leaves_no_connection_closing(proxy: Proxy, tmp_path: Path):
+    """A caller that ends its loop right afterwards would get a warning about a connection that is still closing."""
     authority = TestAuthority()
     proxy.keyring = Keyring(authority.write(tmp_path / "1", "1"), "1")
     assert proxy.listening is not None
@@ -91,9 +91,7 @@ def test_a_question_given_up_at_any_moment_leaves_nothing_for_the_loop_to_end(pr
     gc.collect()
 
 
-def test_under_tls_neither_a_late_answer_nor_another_search_costs_a_handshake(
-    proxy: Proxy, tmp_path: Path, monkeypatch
-):
+def test_late_answer_and_later_searches_reuse_one_tls_handshake(proxy: Proxy, tmp_path: Path, monkeypatch):
     authority, handshakes, may_answer = TestAuthority(), [], threading.Event()
     proxy.keyring = Keyring(authority.write(tmp_path / "1", "1"), "1")
     proxy.facts = Answer(accepted=True, controller_id="1", epoch=Epoch(1, "a"), name="controller-1-7", leading=True)

@@ -1,4 +1,4 @@
-"""What is heard from the others: only what is new wakes the worker's loop."""
+"""`Presence`: calls and answers of peers wake the worker's loop only if they bring a newer epoch."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def answer(epoch: Epoch, *, superseded: Epoch | None = None, cluster_uuid: str =
     return Answer(accepted=True, cluster_uuid=cluster_uuid, epoch=epoch, superseded=superseded)
 
 
-def test_a_member_that_calls_has_been_seen_and_wakes_nobody(tmp_path: Path):
+def test_hello_of_a_member_is_recorded_without_waking_the_worker(tmp_path: Path):
     made = play(tmp_path, lambda presence: presence._hello(hello(EPOCH)))
 
     assert made.members == [hello(EPOCH)]
@@ -73,7 +73,7 @@ def test_a_member_that_calls_has_been_seen_and_wakes_nobody(tmp_path: Path):
     assert (made.hops, made.woken) == (0, 0)
 
 
-def test_an_answer_that_speaks_of_no_newer_epoch_wakes_nobody(tmp_path: Path):
+def test_answer_without_a_newer_epoch_does_not_wake_the_worker(tmp_path: Path):
     def work(presence: Presence) -> None:
         for said in (answer(EPOCH), answer(OLDER), answer(OLDER, superseded=EPOCH), answer(NEWER, cluster_uuid="v")):
             presence._on_answer(said)
@@ -95,10 +95,10 @@ def test_a_newer_epoch_wakes_the_worker_at_once(tmp_path: Path, work: Callable[[
 
     assert made.presence.heard_epoch == NEWER
     assert made.woken == 1
-    assert made.members == [], "one of another epoch is no member of this one"
+    assert made.members == [], "a caller of another epoch is no member of this epoch"
 
 
-def test_a_caller_of_another_cluster_is_nobody_we_know(tmp_path: Path):
+def test_hello_from_another_cluster_is_ignored(tmp_path: Path):
     made = play(tmp_path, lambda presence: presence._hello(hello(NEWER, cluster_uuid="v")))
 
     assert (made.members, made.hops) == ([], 0)
@@ -107,7 +107,7 @@ def test_a_caller_of_another_cluster_is_nobody_we_know(tmp_path: Path):
 
 @pytest.mark.parametrize(("address", "lost"), [("127.0.0.1", False), ("192.0.2.1", True)])
 def test_a_controller_whose_address_is_gone_knows_that_it_is_unreachable(tmp_path: Path, address: str, lost: bool):
-    """It could still call the others, and would take their silence for their fault."""
+    """It could still call its peers, and would blame them for their silence."""
 
     async def inside() -> Presence:
         presence = Heard(tmp_path).presence

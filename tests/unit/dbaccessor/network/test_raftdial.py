@@ -49,14 +49,14 @@ def test_a_peer_that_was_never_seen_gets_one_attempt(dial_raft):
     assert seconds_to_fail(dial_raft(free_port())) < 1
 
 
-def test_a_peer_seen_a_moment_ago_is_tried_for_as_long_as_the_timing_says(dial_raft):
+def test_recently_seen_peer_is_retried_for_persist_seconds(dial_raft):
     assert timing.for_latency().persist_seconds == 3
     made = dial_raft(free_port(), persist_seconds=0.4)
     made.dialer.saw("1")
     assert 0.4 < seconds_to_fail(made) < 2.5
 
 
-def test_who_stops_waits_for_one_attempt_at_most_and_who_goes_on_persists_again(dial_raft):
+def test_stop_ends_the_retries_and_go_on_resumes_them(dial_raft):
     made = dial_raft(free_port())
     made.dialer.saw("1")
     made.stop()
@@ -67,7 +67,7 @@ def test_who_stops_waits_for_one_attempt_at_most_and_who_goes_on_persists_again(
     assert 0.2 < seconds_to_fail(made) < 2.5  # It was under way.
 
 
-def test_a_node_that_is_only_starting_is_tried_again_too(proxy, dial_raft):
+def test_starting_node_is_retried_for_starting_seconds(proxy, dial_raft):
     assert proxy.listening is not None
     made = dial_raft(proxy.listening[1], starting_seconds=0.4)
     assert 0.4 < seconds_to_fail(made) < 2.5
@@ -92,7 +92,7 @@ def test_an_unknown_address_fails_at_once_and_says_so(dial_raft):
         dial_raft(1).connect("controller-7-7")
 
 
-def test_garbage_in_place_of_the_preamble_is_an_error_and_not_a_connection(dial_raft):
+def test_garbage_instead_of_the_preamble_raises_dial_error(dial_raft):
     with socket.create_server(("127.0.0.1", 0)) as server:
 
         def serve() -> None:

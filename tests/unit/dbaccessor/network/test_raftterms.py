@@ -1,4 +1,4 @@
-"""What is known of a node's terms from what passes on its way in."""
+"""`Terms` derives a node's term and leader from its incoming raft messages."""
 
 from __future__ import annotations
 
@@ -19,50 +19,50 @@ def given(terms: Terms, sender: int, *said: bytes) -> TermReport | None:
     return terms.word
 
 
-def test_a_node_starts_with_the_term_of_its_files():
+def test_term_report_starts_with_the_stored_term():
     assert started(5).word == TermReport(5)
     assert given(started(5), 8, append_entries_result(4)) == TermReport(5)
 
 
-def test_whoever_sends_entries_or_a_snapshot_leads_in_that_term_and_whoever_acknowledges_does_not():
+def test_entries_and_snapshots_name_a_leader_but_results_do_not():
     assert given(started(1), 8, append_entries(3)) == TermReport(3, 8, 3)
     assert given(started(1), 8, install_snapshot(3, b"", b"x")) == TermReport(3, 8, 3)
     assert given(started(1), 8, append_entries_result(3)) == TermReport(3)
 
 
-def test_a_leader_of_the_very_term_of_the_files_is_known_as_well():
+def test_leader_of_the_stored_term_is_reported():
     assert given(started(3), 8, append_entries(3)) == TermReport(3, 8, 3)
 
 
-def test_what_a_candidate_asks_about_is_no_term_yet():
+def test_vote_request_does_not_raise_the_term():
     assert given(started(1), 8, request_vote(9, pre=True), request_vote(9, pre=False)) == TermReport(1)
 
 
-def test_an_earlier_leader_that_speaks_late_changes_nothing():
+def test_late_message_of_an_earlier_leader_changes_nothing():
     terms = started(1)
     given(terms, 9, append_entries(4))
     assert given(terms, 8, append_entries(3)) == TermReport(4, 9, 4)
 
 
-def test_a_follower_that_is_ahead_tells_of_no_leader():
+def test_result_with_a_later_term_keeps_the_known_leader():
     terms = started(1)
     given(terms, 8, append_entries(3))
     assert given(terms, 9, append_entries_result(4)) == TermReport(4, 8, 3)
 
 
-def test_where_one_connection_is_not_understood_nothing_is_told_any_more():
+def test_one_unparsable_connection_ends_all_term_reports():
     terms = started(1)
     given(terms, 8, append_entries(3))
     assert given(terms, 9, b"\0" * 100) is None
     assert given(terms, 8, append_entries(4)) is None
 
 
-def test_a_node_whose_files_do_not_tell_a_term_tells_none():
+def test_unknown_stored_term_gives_no_term_report():
     assert started(None).word is None
     assert given(started(None), 8, append_entries(3)) is None
 
 
-def test_the_own_node_answers_at_once_as_long_as_it_runs():
+def test_own_terms_answers_at_once_until_the_node_restarts():
     terms = started(1)
     runs = [terms]
     own = OwnTerms(terms, lambda: runs[0])
@@ -74,14 +74,14 @@ def test_the_own_node_answers_at_once_as_long_as_it_runs():
     assert len(said) == 1
 
 
-def test_what_passes_before_the_node_has_started_is_told_once_it_has():
+def test_messages_before_begin_are_reported_after_it():
     terms = Terms(7)
     assert given(terms, 8, append_entries(3)) is None
     terms.begin(2)
     assert terms.word == TermReport(3, 8, 3)
 
 
-def test_what_was_not_understood_before_the_start_leaves_nothing_to_tell():
+def test_unparsable_bytes_before_begin_end_all_term_reports():
     terms = Terms(7)
     given(terms, 8, b"\0" * 100)
     terms.begin(2)

@@ -1,4 +1,4 @@
-"""When a node is told to ask for votes because its leader has ended, and when it is left to raft."""
+"""`Succession`: when a node is told to start an election because its leader has ended, and when raft decides."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def silent() -> Answer:
 
 
 def ending() -> Answering:
-    """One that is about to end: it still hangs up on the first question."""
+    """Return a leader that is about to end: it still hangs up on the first request."""
     errors = iter([ConnectionResetError()])
 
     def answer() -> Answer:
@@ -118,7 +118,7 @@ def _conversation(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def told(node: Node, late: Answering, other: Answering) -> list[tuple[int, int]]:
-    """Let the connection of the leader end, and return what the node is told."""
+    """End the leader's connection, and return the messages that the node gets."""
 
     async def run() -> None:
         terms = Terms(node.dqlite_id)
@@ -142,8 +142,8 @@ def told(node: Node, late: Answering, other: Answering) -> list[tuple[int, int]]
     return node.told
 
 
-def test_a_node_whose_leader_has_ended_is_told_to_ask_for_votes():
-    """And before it, twice, what makes it find out whether its connection to the other voter is one."""
+def test_follower_of_an_ended_leader_starts_an_election():
+    """Before that, the node gets two messages that make it test its connection to the other voter."""
     assert told(Node(), refused, leaderless()) == [(12, 3), (12, 3), (11, 6)]
     assert (11, 6) in told(Node(), ending(), leaderless())
 
@@ -160,11 +160,11 @@ def test_a_node_whose_leader_has_ended_is_told_to_ask_for_votes():
         pytest.param(refused, leaderless(LastEntry(TERM + 1, 2)), id="the log of the other one is newer"),
     ],
 )
-def test_else_it_is_left_to_raft(late: Answering, other: Answering):
+def test_no_election_is_started_unless_every_condition_holds(late: Answering, other: Answering):
     assert (11, 6) not in told(Node(), late, other)
 
 
-def test_a_leader_that_says_nothing_is_succeeded_before_raft_gives_it_up():
+def test_silent_leader_starts_a_succession_before_the_election_timeout():
     class Heard(Exception):
         """The succession has begun."""
 
@@ -183,7 +183,7 @@ def test_a_leader_that_says_nothing_is_succeeded_before_raft_gives_it_up():
             async with asyncio.timeout(5):
                 await Watching(cast(Any, SimpleNamespace(timing=pace))).watch(lambda: terms)
         listener(memoryview(rafttalk.append_entries(TERM, 9)))
-        assert succession.log_end(terms) is None, "it speaks again"
+        assert succession.log_end(terms) is None, "the leader sends again"
 
     asyncio.run(run())
 
@@ -224,24 +224,24 @@ def test_a_silent_leader_is_noticed_neither_early_nor_late(monkeypatch, heartbea
 
 
 @pytest.mark.parametrize("heartbeats", range(20, 28))
-def test_after_a_pause_of_this_process_the_leader_has_time_for_several_heartbeats(monkeypatch, heartbeats):
+def test_pause_of_this_process_grants_the_leader_several_heartbeats(monkeypatch, heartbeats):
     assert silence_until_succession(monkeypatch, heartbeats, paused_seconds=60) > 0.36
 
 
 @pytest.mark.parametrize("node", [Node(leader=OTHER), Node(leader=""), Node(role=1), Node(role=2)])
-def test_whoever_follows_another_one_or_has_no_vote_is_told_nothing(node: Node):
+def test_non_voter_or_follower_of_another_leader_gets_no_message(node: Node):
     assert told(node, refused, leaderless()) == []
 
 
-def test_a_node_that_gets_no_votes_is_talked_out_of_it():
-    """In a later term than it can have come to."""
+def test_candidate_without_votes_is_made_to_step_down():
+    """The message has a later term than the candidate can have reached."""
     *before, (sender, term) = told(Node(wins=False), refused, leaderless())
     assert before == [(12, 3), (12, 3), (11, 6)]
     assert sender == 12 and term > TERM + 3
 
 
 @pytest.mark.parametrize(("leader", "skips"), [("", True), (LATE, False)])
-def test_a_node_that_starts_without_a_leader_begins_in_a_term_of_the_present(leader: str, skips: bool):
+def test_skip_terms_moves_only_a_leaderless_node_to_a_clock_term(leader: str, skips: bool):
     async def run() -> list[tuple[int, int]]:
         node = Node(leader)
         async with await asyncio.start_unix_server(node.serve, "\0" + localnode.bind_address(node.dqlite_id)[1:]):
@@ -256,7 +256,7 @@ def test_a_node_that_starts_without_a_leader_begins_in_a_term_of_the_present(lea
     assert len(terms) == skips
 
 
-def test_all_who_are_left_name_the_same_next_leader():
+def test_next_leader_has_the_newest_log_and_is_deterministic():
     assert next_leader({1: LastEntry(3, 9), 2: LastEntry(2, 40)}) == 1
     assert next_leader({1: LastEntry(3, 9), 2: LastEntry(3, 10)}) == 2
     assert next_leader({2: LastEntry(3, 9), 1: LastEntry(3, 9)}) == next_leader(
@@ -264,16 +264,16 @@ def test_all_who_are_left_name_the_same_next_leader():
     )
 
 
-def test_controllers_of_earlier_versions_understand_where_a_log_ends():
+def test_log_end_keeps_the_wire_name_of_earlier_versions():
     assert b'"bereft-at":{"term":3,"index":11}' in preamble.encode(leaderless()())
 
 
 @pytest.mark.parametrize("version", sorted(native.PROVEN))
-def test_it_is_on_with_each_proven_version_of_the_library(version: str):
+def test_succession_is_on_with_each_proven_libdqlite(version: str):
     assert succession.of_proven_library(Any, version) is not None
 
 
-def test_it_is_off_with_a_version_that_the_tests_have_not_met_and_the_log_says_so(caplog: pytest.LogCaptureFixture):
+def test_succession_is_off_and_logged_with_an_unproven_libdqlite(caplog: pytest.LogCaptureFixture):
     assert succession.of_proven_library(Any, "1.19.0") is None
     assert "libdqlite 1.19.0 is not proven" in caplog.text
 
@@ -288,7 +288,7 @@ def speaking(terms: Terms, sender: int, *said: bytes) -> Listener:
     return listener
 
 
-def test_where_the_log_ends_is_told_once_the_leader_s_connection_has_ended():
+def test_log_end_is_known_once_the_leader_connection_ends():
     terms = Terms(7)
     terms.begin(1)
     leading = speaking(terms, 8, append_entries(3, 8, 8), heartbeat(3), append_entries(3, 8))
@@ -297,14 +297,14 @@ def test_where_the_log_ends_is_told_once_the_leader_s_connection_has_ended():
     assert succession.log_end(terms) == LastEntry(3, 11)
 
 
-def test_an_entry_that_was_cut_off_is_not_in_the_log():
+def test_log_end_excludes_a_truncated_entry():
     terms = Terms(7)
     terms.begin(1)
     assert speaking(terms, 8, append_entries(3, 8), append_entries(3, 64)[:-1]).end()
     assert succession.log_end(terms) == LastEntry(3, 11)
 
 
-def test_after_a_snapshot_only_entries_tell_where_the_log_ends():
+def test_log_end_after_a_snapshot_needs_entries():
     """A leader sends heartbeats with the end of its own log while the snapshot is installed."""
     terms = Terms(7)
     terms.begin(1)
@@ -315,7 +315,7 @@ def test_after_a_snapshot_only_entries_tell_where_the_log_ends():
     assert succession.log_end(terms) == LastEntry(3, 11)
 
 
-def test_a_deposed_leader_that_speaks_late_is_not_missed():
+def test_end_of_a_deposed_leader_connection_is_ignored():
     terms = Terms(7)
     terms.begin(1)
     before = speaking(terms, 8, append_entries(3, 8))
@@ -327,7 +327,7 @@ def test_a_deposed_leader_that_speaks_late_is_not_missed():
     assert succession.log_end(terms) == LastEntry(4, 11)
 
 
-def test_a_connection_over_which_no_leader_has_spoken_is_not_missed():
+def test_end_of_a_connection_without_a_leader_is_ignored():
     terms = Terms(7)
     terms.begin(1)
     speaking(terms, 8, heartbeat(3))
@@ -336,7 +336,7 @@ def test_a_connection_over_which_no_leader_has_spoken_is_not_missed():
     assert succession.log_end(terms) is None
 
 
-def test_a_leader_that_speaks_over_another_connection_by_then_is_not_missed():
+def test_end_of_a_replaced_leader_connection_is_ignored():
     terms = Terms(7)
     terms.begin(1)
     before = speaking(terms, 8, heartbeat(3))
@@ -345,7 +345,7 @@ def test_a_leader_that_speaks_over_another_connection_by_then_is_not_missed():
     assert succession.log_end(terms) is None
 
 
-def test_the_next_leader_ends_the_time_without_one():
+def test_next_leader_clears_the_log_end():
     terms = Terms(7)
     terms.begin(1)
     assert speaking(terms, 8, append_entries(3, 8)).end()

@@ -1,4 +1,4 @@
-"""Connections on their way to a node: none is lost, and what waited too long for the node is not delivered."""
+"""Connections to a node: no accepted connection is lost, and a backlog that waited too long is not delivered."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ MUCH = b"x" * (8 << 20)
 
 @pytest.fixture
 def sockets() -> Iterator[list[socket.socket]]:
-    """The far end, the pump's two, and the node's."""
+    """The sockets of the far end, of the pump (two), and of the node."""
     with contextlib.ExitStack() as stack:
         ends = [stack.enter_context(end) for _ in range(2) for end in socket.socketpair()]
         for end in ends:
@@ -34,7 +34,7 @@ async def read_to_end(reader: socket.socket) -> int:
 
 
 async def delivered(ends: list[socket.socket], paused_seconds: float) -> int:
-    """Send all of MUCH while the node reads nothing for so long by the loop's clock; return how much it then gets."""
+    """Send MUCH while the node pauses for this long by the loop's clock. Return how many bytes it then gets."""
     far, outer, inner, node = ends
     loop = asyncio.get_running_loop()
     pump = Pump(Stream(outer), inner, node=True, stale_seconds=0.5)
@@ -56,17 +56,17 @@ async def delivered(ends: list[socket.socket], paused_seconds: float) -> int:
     return count
 
 
-def test_what_a_node_takes_after_a_moment_is_all_that_was_sent(sockets):
+def test_all_bytes_are_delivered_after_a_short_pause(sockets):
     assert asyncio.run(delivered(sockets, 0)) == len(MUCH)
 
 
-def test_what_has_waited_too_long_is_not_delivered_and_the_connection_ends(sockets):
-    """No more than what the sockets held."""
+def test_backlog_is_dropped_and_connection_closed_after_a_long_pause(sockets):
+    """The node gets no more than the socket buffers held."""
     assert 0 < asyncio.run(delivered(sockets, 1)) < len(MUCH) / 2
 
 
 @pytest.mark.parametrize("turns", range(4))
-def test_whoever_stops_accepting_in_any_turn_of_the_loop_loses_no_connection(turns: int):
+def test_cancelled_accept_loses_no_connection(turns: int):
     async def story() -> None:
         with socket.create_server(("127.0.0.1", 0)) as listener:
             listener.setblocking(False)

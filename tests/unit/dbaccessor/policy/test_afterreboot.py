@@ -40,9 +40,7 @@ BOOTED = View(conf=conf(), disk=GOOD, members=NAMES, may_start=False, last_membe
         ({"peers": (member("1"), silent("2")), "last_members": ()}, "controller 2"),
     ],
 )
-def test_a_member_starts_after_a_reboot_only_if_a_hook_has_run_or_every_member_answers(
-    change: dict[str, object], waits_for: str | None
-):
+def test_start_after_reboot_needs_a_hook_or_all_members_answering(change: dict[str, object], waits_for: str | None):
     action = decide(dataclasses.replace(BOOTED, **change))  # type: ignore[arg-type]
 
     if waits_for is None:
@@ -63,7 +61,7 @@ def test_a_member_that_was_still_joining_waits_too():
     assert action.topic == "start"
 
 
-def test_a_newer_epoch_that_one_member_knows_ends_the_wait_and_this_nodes_data():
+def test_newer_epoch_known_to_one_member_supersedes_after_reboot():
     peers = (member("1", superseded=E2), silent("2"))
 
     assert isinstance(decide(dataclasses.replace(BOOTED, peers=peers)), Supersede)
@@ -140,7 +138,7 @@ def _grown(rng: random.Random, *, torn: float = 0.1) -> Cluster:
 
 
 def _started(cluster: Cluster, awake: set[str]) -> set[str]:
-    """Return those of the awake controllers that start after a reboot without Juju. All awake ones reach each other."""
+    """Return the awake controllers that start after a reboot without Juju. All awake controllers reach each other."""
     return {i for i in awake if isinstance(decide(_view(cluster, i, awake)), Start)}
 
 
@@ -160,7 +158,7 @@ def _view(cluster: Cluster, own: str, awake: set[str]) -> View:
 
 
 @pytest.mark.properties
-def test_members_of_an_ended_epoch_never_elect_a_leader_while_the_one_that_ended_it_is_away(tries: int):
+def test_members_of_an_ended_epoch_never_elect_a_leader(tries: int):
     for seed in range(4 * tries):  # One in twelve needs the wait.
         rng = random.Random(seed)
         cluster = _grown(rng)
@@ -171,7 +169,7 @@ def test_members_of_an_ended_epoch_never_elect_a_leader_while_the_one_that_ended
 
 
 @pytest.mark.properties
-def test_when_all_members_are_back_they_elect_a_leader_as_if_all_had_started(tries: int):
+def test_start_rule_never_prevents_an_election_once_all_are_back(tries: int):
     """Removed members may be gone for ever. A node whose log still has them starts when it hears of the leader."""
     for seed in range(4 * tries):
         cluster = _grown(random.Random(seed), torn=0)

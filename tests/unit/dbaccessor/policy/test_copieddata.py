@@ -1,4 +1,4 @@
-"""Copies of data directories: nothing that is still on a disk is lost, and what cannot be shown waits for a person."""
+"""Copied data directories: no entry that is still on a disk is lost, and unclear cases wait for an operator."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ def told(*peers, disk: Disk = COPY, strangers: str = "", **changes) -> Action:
     return decide(view)
 
 
-def test_where_the_others_have_a_leader_a_copy_makes_room_for_their_data():
+def test_copy_is_put_aside_if_the_others_have_a_leader():
     action = told(member("1", leader=NAMES[1], running=True), member("2", leader=NAMES[1], running=True))
 
     assert isinstance(action, PutAside)
     assert "the others have a leader" in action.reason
 
 
-def test_the_newest_of_three_copies_goes_on_and_the_others_wait_for_it():
+def test_newest_copy_reconfigures_and_the_others_wait():
     action = told(*COPIES)
 
     assert isinstance(action, Reconfigure)
@@ -46,7 +46,7 @@ def test_the_newest_of_three_copies_goes_on_and_the_others_wait_for_it():
         assert "controller 2 goes on first" in waiting.reason
 
 
-def test_an_original_that_has_all_of_a_copy_is_left_to_go_on():
+def test_copy_is_put_aside_if_an_original_has_all_its_entries():
     assert isinstance(told(COPIES[0], member("2", running=True, last=LAST)), PutAside)
     assert isinstance(told(COPIES[0], member("2", running=True, last=BEHIND)), Reconfigure)
 
@@ -62,14 +62,14 @@ def test_an_original_that_has_all_of_a_copy_is_left_to_go_on():
         (COPIES, {"disk": dataclasses.replace(COPY, damage="open-1 is empty")}, "open-1 is empty"),
     ],
 )
-def test_what_the_members_cannot_show_waits_and_says_what_to_do(peers, changes, says):
+def test_copy_waits_with_a_remedy_if_the_newest_log_is_unknown(peers, changes, says):
     action = told(*peers, **changes)
 
     assert isinstance(action, Wait)
     assert says in f"{action.reason}: {action.remedy}"
 
 
-def test_a_lone_controller_goes_on_with_its_copy():
+def test_lone_controller_reconfigures_with_its_copy():
     alone = View(conf=conf(db_bind_addresses={"0": "10.0.0.10"}), disk=COPY, members=NAMES[:1])
 
     assert isinstance(decide(alone), Reconfigure)
@@ -91,7 +91,7 @@ MACHINES = st.lists(st.builds(Machine, st.integers(1, 9), st.none() | st.integer
 
 
 def seen_by(n: int, machines: Sequence[Machine]) -> Action:
-    """What member n decides when all have started, and nobody has been elected for the hold time."""
+    """Return the decision of member n when all have started, and no leader was elected for the hold time."""
     names = tuple(f"controller-{i}-{100 + i}" for i in range(len(machines)))
     peers = [
         member(str(i), copied=m.kept is not None, running=m.kept is None, last=LastEntry(1, m.end))
@@ -105,7 +105,7 @@ def seen_by(n: int, machines: Sequence[Machine]) -> Action:
 
 
 @given(MACHINES)
-def test_whatever_was_copied_when_no_acknowledged_entry_on_any_disk_is_lost(machines: list[Machine]):
+def test_no_combination_of_copies_loses_an_acknowledged_entry(machines: list[Machine]):
     committed = sorted((m.wrote for m in machines), reverse=True)[quorum.quorum(len(machines)) - 1]
     left = min(committed, max(m.end for m in machines))
     originals = [m for m in machines if m.kept is None]

@@ -1,4 +1,4 @@
-"""Every row of the policy, its sentence, and what no combination of inputs may ever lead to."""
+"""`decide`: every rule of the policy, its reason, and the actions that no combination of inputs may cause."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ SURVIVOR = View(
 )
 
 
-def test_without_a_configuration_it_waits_for_an_address_and_a_running_node_goes_on():
+def test_missing_configuration_waits_unless_the_node_already_runs():
     assert decide(View(conf=None)).topic == "bind-address"  # type: ignore[union-attr]
     assert isinstance(decide(View(conf=None, disk=GOOD, running=LONELY)), Serve)
 
 
-def test_a_configuration_that_gives_no_address_is_waited_out_and_says_what_to_do():
+def test_configuration_without_an_own_address_waits_with_a_remedy():
     action = decide(View(conf=conf(db_bind_addresses={"1": "10.0.0.11"})))
     assert isinstance(action, Wait)
     assert action.topic == "bind-address"
@@ -35,7 +35,7 @@ def test_a_configuration_that_gives_no_address_is_waited_out_and_says_what_to_do
 # Bootstrap
 
 
-def test_the_named_controller_founds_the_cluster_when_nothing_exists_yet():
+def test_bootstrap_controller_bootstraps_when_no_cluster_exists():
     action = decide(View(conf=conf(bootstrapped=False), peers=(blank("1"), silent("2"))))
     assert isinstance(action, Bootstrap)
     assert action.reason == f"the configuration names controller 0 to found cluster {UUID}"
@@ -52,20 +52,20 @@ def test_the_named_controller_founds_the_cluster_when_nothing_exists_yet():
         ({"bootstrapped": False, "db_bind_addresses": {"1": "10.0.0.11"}}, "bind-address"),
     ],
 )
-def test_nobody_else_and_nothing_later_founds_a_cluster(change, topic):
+def test_no_bootstrap_by_another_controller_or_once_bootstrapped(change, topic):
     action = decide(View(conf=conf(**change)))
     assert isinstance(action, Wait)
     assert action.topic == topic
 
 
-def test_a_cluster_that_somebody_already_holds_is_joined_even_if_the_configuration_says_otherwise():
+def test_existing_cluster_is_joined_even_if_not_marked_bootstrapped():
     peers = (member("1", leader="controller-1-101"),)
     action = decide(View(conf=conf(bootstrapped=False), peers=peers))
     assert isinstance(action, Join)
     assert action.leader == "controller-1-101"
 
 
-def test_bootstrap_waits_until_everybody_was_asked():
+def test_bootstrap_waits_until_all_peers_were_asked():
     action = decide(View(conf=conf(bootstrapped=False), peers_asked=False))
     assert isinstance(action, Wait)
     assert action.topic == "peers"
@@ -79,7 +79,7 @@ def test_an_identity_or_data_forbids_a_bootstrap():
 
 
 @pytest.mark.parametrize("addresses", [{"0": "10.0.0.10"}, {"0": "10.0.0.10", "1": "10.0.0.11"}])
-def test_who_once_held_the_clusters_data_never_founds_it_again(addresses):
+def test_former_holder_of_the_data_never_bootstraps_again(addresses):
     """The founder lost its data, "bootstrapped" is not published yet, and the others are down."""
     c = conf(bootstrapped=False, db_bind_addresses=addresses)
     action = decide(View(conf=c, disk=Disk(held=(UUID,)), peers=(silent("1"), silent("2"))))
@@ -89,8 +89,8 @@ def test_who_once_held_the_clusters_data_never_founds_it_again(addresses):
 
 
 @pytest.mark.parametrize("addresses", [{"0": "10.0.0.10"}, {"0": "10.0.0.10", "1": "10.0.0.11"}])
-def test_a_service_that_was_never_told_to_found_its_cluster_is_told_how(addresses):
-    """Without that word the configuration says that the cluster exists, as it does for one whose disk was lost."""
+def test_remedy_suggests_found_only_to_a_new_embedded_service(addresses):
+    """Without `found=True` the configuration says that the cluster exists, as it does after a lost disk."""
 
     def remedy(application: str, *held: str) -> str:
         c = conf(application=application, db_bind_addresses=addresses)
@@ -99,7 +99,7 @@ def test_a_service_that_was_never_told_to_found_its_cluster_is_told_how(addresse
         return action.remedy
 
     assert "delete controller.conf and start once with found=True" in remedy("")
-    assert "found" not in remedy("", UUID), "it was there once"
+    assert "found" not in remedy("", UUID), "it has held this cluster's data before"
     assert "found" not in remedy("ha"), "the charm's leader decides"
 
 
@@ -131,7 +131,7 @@ def test_data_of_another_cluster_or_an_old_epoch_is_put_aside_at_once(disk, sent
         ({"has_files": False, "marked_id": None}, Forget, "is gone"),
     ],
 )
-def test_data_or_an_id_that_the_cluster_may_need_is_given_up_only_on_a_leaders_proof(disk, kind, sentence):
+def test_needed_data_or_id_is_given_up_only_with_a_leader(disk, kind, sentence):
     leaderless = View(conf=conf(), disk=dataclasses.replace(GOOD, **disk), peers=(member("1"), silent("2")))
 
     waiting, giving_up = decide(leaderless), decide(dataclasses.replace(leaderless, peers=(LEADER, member("2"))))
@@ -141,7 +141,7 @@ def test_data_or_an_id_that_the_cluster_may_need_is_given_up_only_on_a_leaders_p
     assert giving_up.leader == NAMES[1]
 
 
-def test_a_newer_epoch_is_recorded_before_anything_else_running_or_not():
+def test_newer_epoch_of_a_peer_supersedes_running_or_not():
     for running in (None, LONELY, Running("voter", "controller-0-100", 0.0)):
         view = View(conf=ALONE, disk=GOOD, running=running, peers=(member("1", epoch=E2),))
         action = decide(view)
@@ -151,18 +151,18 @@ def test_a_newer_epoch_is_recorded_before_anything_else_running_or_not():
     assert isinstance(decide(View(conf=conf(), disk=GOOD, peers=(told,))), Supersede)
 
 
-def test_an_epoch_that_a_caller_spoke_of_counts_like_an_answer():
+def test_newer_epoch_heard_from_a_caller_supersedes():
     action = decide(View(conf=conf(), disk=GOOD, running=Running("voter", NAMES[0]), heard_epoch=E2))
     assert isinstance(action, Supersede)
     assert action.epoch == E2
 
 
-def test_a_superseded_identity_whose_data_is_already_gone_is_still_given_up():
+def test_superseded_identity_without_data_is_still_put_aside():
     half_done = Disk(identity=msgspec.structs.replace(ME, superseded=E2))
     assert isinstance(decide(View(conf=conf(), disk=half_done)), PutAside)
 
 
-def test_an_epoch_of_another_cluster_means_nothing():
+def test_epoch_of_another_cluster_is_ignored():
     foreign = Peer("1", answers=True, same_cluster=False, holds_data=False, epoch=E2)
     assert isinstance(decide(View(conf=conf(), disk=GOOD, peers=(foreign,))), Start)
 
@@ -170,7 +170,7 @@ def test_an_epoch_of_another_cluster_means_nothing():
 # Stopped, joining, serving
 
 
-def test_good_data_is_started_once_everybody_was_asked():
+def test_good_data_is_started_once_all_peers_were_asked():
     assert isinstance(decide(View(conf=conf(), disk=GOOD)), Start)
     assert decide(View(conf=conf(), disk=GOOD, peers_asked=False)).topic == "peers"  # type: ignore[union-attr]
 
@@ -194,19 +194,19 @@ def test_a_join_goes_to_the_newest_epoch_only():
 
 @pytest.mark.parametrize("change", [{}, {"has_files": False, "marked_id": None}, {"copied": True}])
 @pytest.mark.parametrize("peer", [silent("1"), member("1", leader="controller-1-101", epoch=E2)])
-def test_a_node_that_said_goodbye_stays_out(change, peer):
-    """Even where its data is gone, or its cluster went on in a newer epoch: it would join anew, and nobody wants it."""
+def test_node_that_left_does_not_join_again(change, peer):
+    """Even if its data is gone, or its cluster has a newer epoch: it would join again against the operator's will."""
     left = dataclasses.replace(GOOD, identity=msgspec.structs.replace(ME, state="left"), **change)
     assert decide(View(conf=conf(), disk=left, peers=(peer,))).topic == "left"  # type: ignore[union-attr]
 
 
-def test_who_said_goodbye_on_this_machine_before_is_put_aside_for_the_next_one():
+def test_left_identity_of_another_controller_or_cluster_is_put_aside():
     for change in ({"controller_id": "7"}, {"cluster_uuid": "other"}):
         left = dataclasses.replace(GOOD, identity=msgspec.structs.replace(ME, state="left", **change))
         assert isinstance(decide(View(conf=conf(), disk=left)), PutAside)
 
 
-def test_a_member_with_a_leader_serves_whatever_the_configuration_names():
+def test_member_with_a_leader_serves_regardless_of_configured_addresses():
     for c in (conf(), ALONE, conf(db_bind_addresses={"1": "10.0.0.11"})):
         view = View(conf=c, disk=GOOD, running=Running("voter", NAMES[1], 0.0), members=NAMES)
         assert isinstance(decide(view), Serve)
@@ -219,8 +219,8 @@ def test_a_running_node_is_not_stopped_by_a_configuration_of_another_cluster():
     assert action.topic == "configuration"
 
 
-def test_by_the_configuration_of_another_controller_a_running_node_does_nothing():
-    """It names no other than controller 1, which lives: to this node, which is controller 0, that is another member."""
+def test_running_node_waits_on_the_configuration_of_another_controller():
+    """The configuration names only controller 1, which is alive. To this node, controller 0, that is another member."""
     of_another = msgspec.structs.replace(ALONE, controller_id="1", db_bind_addresses={"1": "10.0.0.11"})
     action = decide(dataclasses.replace(SURVIVOR, conf=of_another, peers=(member("1"), silent("2"))))
     assert isinstance(action, Wait)
@@ -239,7 +239,7 @@ def test_damaged_data_is_put_aside_only_where_the_others_have_a_leader():
     assert action.leader == led[0].leader != "", "that leader has to prove it first"
 
 
-def test_a_join_whose_cluster_has_no_leader_starts_all_the_same_because_its_vote_may_be_needed():
+def test_joining_node_starts_without_a_leader_to_offer_its_vote():
     joining = dataclasses.replace(GOOD, identity=msgspec.structs.replace(ME, state="joining"))
     for peers in ((silent("1"), silent("2")), (member("1"), silent("2"))):
         assert isinstance(decide(View(conf=conf(), disk=joining, peers=peers)), Start)
@@ -260,7 +260,7 @@ def test_a_rival_epoch_is_shown_while_serving():
     assert "in rival epochs" in action.notice.reason
 
 
-def test_a_removed_member_gives_up_its_data_if_it_is_named_still_and_waits_if_it_departed():
+def test_removed_member_puts_data_aside_unless_it_has_departed():
     removed = Running("voter", "", 10.0, LastEntry(3, 50), removed_by=NAMES[1])
     peers = (member("1", leader=NAMES[1]),)
     assert isinstance(decide(View(conf=conf(), disk=GOOD, running=removed, peers=peers)), PutAside)
@@ -268,7 +268,7 @@ def test_a_removed_member_gives_up_its_data_if_it_is_named_still_and_waits_if_it
     assert decide(View(conf=gone, disk=GOOD, running=removed, peers=peers)).topic == "removed"  # type: ignore[union-attr]
 
 
-def test_a_member_that_cannot_be_sent_the_log_joins_anew_only_while_the_others_have_a_leader():
+def test_member_out_of_reach_joins_anew_only_with_a_leader():
     behind = dataclasses.replace(LONELY, leader=NAMES[1], silent_seconds=0.0, out_of_reach=True)
     view = View(conf(), disk=GOOD, running=behind, peers=(member("1", leader=NAMES[1]),))
 
@@ -292,8 +292,8 @@ LATER = conf(db_epoch=2)
 
 @pytest.mark.parametrize("state", ["member", "joining"])
 @pytest.mark.parametrize("peers", [(silent("1"), silent("2")), (silent("1"), member("2"))])
-def test_voters_of_an_epoch_that_was_ended_start_nothing_among_themselves(state, peers):
-    """Who began the later epoch is gone: two of the earlier one would be a quorum, on data that was given up."""
+def test_voters_of_an_ended_epoch_wait_without_a_leader(state, peers):
+    """The founder of the later epoch is gone. Two voters of the earlier one would be a quorum on abandoned data."""
     disk = dataclasses.replace(GOOD, identity=msgspec.structs.replace(ME, state=state))
 
     action = decide(View(conf=LATER, disk=disk, peers=peers))
@@ -305,7 +305,7 @@ def test_voters_of_an_epoch_that_was_ended_start_nothing_among_themselves(state,
     assert isinstance(decide(View(conf=conf(db_epoch=1), disk=disk, peers=peers)), Start)
 
 
-def test_those_who_have_a_leader_get_their_vote_back_and_are_told_of_the_later_epoch():
+def test_ended_epoch_with_a_leader_serves_with_a_notice():
     led = (member("1", leader=NAMES[1]), silent("2"))
     assert isinstance(decide(View(conf=LATER, disk=GOOD, peers=led)), Start)
 
@@ -315,8 +315,8 @@ def test_those_who_have_a_leader_get_their_vote_back_and_are_told_of_the_later_e
     assert action.notice is not None and "epoch 2 was begun elsewhere" in action.notice.reason
 
 
-def test_a_leader_that_names_the_stopped_node_itself_is_none():
-    """Asked a moment ago, the others have not noticed yet. They may have no other one, nor its data."""
+def test_stopped_node_named_as_leader_counts_as_no_leader():
+    """The peers have not noticed the stop yet. They may have neither another leader nor this node's data."""
     led = (member("1", leader=NAMES[0]), silent("2"))
 
     assert isinstance(decide(View(conf=LATER, disk=GOOD, peers=led)), Wait)
@@ -325,8 +325,8 @@ def test_a_leader_that_names_the_stopped_node_itself_is_none():
 
 
 @pytest.mark.parametrize("others", [1, 2])
-def test_in_an_epoch_that_was_ended_a_node_is_stopped_only_where_the_others_keep_their_leader(others):
-    """One of two takes the quorum along, and would not be started without a leader."""
+def test_restart_in_an_ended_epoch_needs_a_quorum_of_the_others(others):
+    """Stopping one of two voters loses the quorum, and the node would not be started without a leader."""
     peers = tuple(member(i, leader=NAMES[1]) for i in ("1", "2")[:others])
     view = View(conf=LATER, disk=GOOD, running=Running("voter", NAMES[1]), peers=peers, members=NAMES[: others + 1])
 
@@ -336,7 +336,7 @@ def test_in_an_epoch_that_was_ended_a_node_is_stopped_only_where_the_others_keep
     assert restart_problem(dataclasses.replace(view, conf=conf())) is None
 
 
-def test_who_is_of_the_later_epoch_itself_or_of_one_behind_it_starts():
+def test_node_of_the_configured_or_a_newer_epoch_starts():
     for epoch in (E2, msgspec.structs.replace(E2, number=3)):
         disk = dataclasses.replace(GOOD, identity=msgspec.structs.replace(ME, epoch=epoch))
         assert isinstance(decide(View(conf=LATER, disk=disk, peers=(silent("1"), silent("2")))), Start)
@@ -345,14 +345,14 @@ def test_who_is_of_the_later_epoch_itself_or_of_one_behind_it_starts():
 # Going on alone
 
 
-def test_the_last_one_goes_on_alone_when_all_three_witnesses_agree():
+def test_last_survivor_reconfigures_when_all_conditions_hold():
     action = decide(SURVIVOR)
     assert isinstance(action, Reconfigure)
     assert action.dropping == ("controller-1-101", "controller-2-102")
     assert "names only this controller" in action.reason
 
 
-def test_two_fresh_units_in_place_of_two_dead_ones_heal_too():
+def test_survivor_reconfigures_when_fresh_units_replace_dead_ones():
     c = conf(db_bind_addresses={"0": "10.0.0.10", "3": "10.0.0.13", "4": "10.0.0.14"}, departed=("1", "2"))
     view = dataclasses.replace(SURVIVOR, conf=c, peers=(*SURVIVOR.peers, blank("3"), blank("4")))
     assert isinstance(decide(view), Reconfigure)
@@ -363,8 +363,8 @@ REPLACED = dataclasses.replace(SURVIVOR, conf=FRESH, peers=(*SURVIVOR.peers, bla
 JOINING = member("3", running=True, empty=True)
 
 
-def test_a_fresh_unit_that_began_to_join_as_the_quorum_went_does_not_keep_the_survivor_waiting():
-    """It made an identity, and nobody is left to add it: without this both would wait for each other for ever."""
+def test_empty_joining_unit_does_not_block_reconfigure():
+    """It has an identity, but no leader is left to add it. Without this rule both would wait for ever."""
     peers = (*SURVIVOR.peers, JOINING, blank("4"))
     added = (*NAMES, "controller-3-103")
     for view in (
@@ -388,20 +388,20 @@ def test_a_fresh_unit_that_began_to_join_as_the_quorum_went_does_not_keep_the_su
         {"epoch": E1_OTHER},
     ],
 )
-def test_a_fresh_unit_that_may_hold_something_keeps_the_survivor_waiting(change):
+def test_fresh_unit_that_may_hold_data_blocks_reconfigure(change):
     peer = dataclasses.replace(JOINING, **change)
     action = decide(dataclasses.replace(REPLACED, peers=(*SURVIVOR.peers, peer, blank("4"))))
     assert isinstance(action, Wait)
 
 
-def test_a_generation_by_which_somebody_joined_must_name_them():
+def test_reconfigure_waits_for_a_configuration_that_names_the_last_joiner():
     for recorded_by in ((), ("5",), ("3", "5")):
         action = decide(dataclasses.replace(REPLACED, recorded_generation=5, recorded_by=recorded_by))
         assert isinstance(action, Wait) and "not newer than the last join" in action.reason
     assert isinstance(decide(dataclasses.replace(REPLACED, recorded_generation=6, recorded_by=("3",))), Wait)
 
 
-def test_where_all_that_are_named_hold_data_the_remedy_is_for_an_operator():
+def test_remedy_is_rebuild_cluster_if_all_named_controllers_hold_data():
     action = decide(dataclasses.replace(REPLACED, peers=(*SURVIVOR.peers, member("3"), member("4"))))
     assert isinstance(action, Wait)
     # Controllers 1 and 2 were removed: there is nothing left to revive.
@@ -420,13 +420,13 @@ def test_a_long_election_is_no_lost_quorum():
         assert isinstance(lost, Wait) and "no quorum" in lost.reason, change
 
 
-def test_a_new_controller_that_has_not_started_yet_is_not_one_to_revive():
+def test_remedy_does_not_ask_to_revive_an_unstarted_controller():
     action = decide(dataclasses.replace(REPLACED, peers=(*SURVIVOR.peers, blank("4"))))
     assert isinstance(action, Wait)
     assert (action.reason, action.remedy) == ("no quorum until controller 3 has started", "")
 
 
-def test_a_silent_member_that_the_configuration_does_not_name_yet_is_one_to_revive():
+def test_remedy_asks_to_revive_a_silent_unlisted_member():
     late = msgspec.structs.replace(FRESH, departed=("1",))
     action = decide(dataclasses.replace(REPLACED, conf=late, peers=(*SURVIVOR.peers, member("3"), member("4"))))
     assert isinstance(action, Wait)
@@ -434,12 +434,12 @@ def test_a_silent_member_that_the_configuration_does_not_name_yet_is_one_to_revi
 
 
 def told(voters, term, index):
-    """The last one's configuration, with this as the newest state that any member told its charm."""
+    """Return the survivor's configuration, with this as the newest state that any member reported to its charm."""
     return msgspec.structs.replace(ALONE, db_voters=voters, db_last_term=term, db_last_index=index)
 
 
 def told_of(epoch, voters, term, index):
-    """The same, with the epoch that it was told of."""
+    """Like `told`, with the epoch of the report."""
     return msgspec.structs.replace(told(voters, term, index), db_epoch=epoch)
 
 
@@ -506,13 +506,13 @@ MISSING_WITNESS = {
 @pytest.mark.parametrize(
     "conf",
     [
-        told(("1", "2"), 3, 49),  # It was made a voter behind that, and nobody was left to tell the charm.
+        told(("1", "2"), 3, 49),  # It became a voter later, and no member was left to tell the charm.
         told(("1", "2"), 2, 400),
         told(("0", "1", "2"), 3, 50),
         told_of(1, ("1", "2"), 9, 900),  # Of the epoch before.
     ],
 )
-def test_what_is_told_of_an_older_log_keeps_nobody_waiting(conf):
+def test_reported_older_log_does_not_block_reconfigure(conf):
     view = dataclasses.replace(SURVIVOR, conf=conf)
     if conf.db_epoch:
         view = dataclasses.replace(view, disk=dataclasses.replace(GOOD, identity=msgspec.structs.replace(ME, epoch=E2)))
@@ -520,7 +520,7 @@ def test_what_is_told_of_an_older_log_keeps_nobody_waiting(conf):
 
 
 @pytest.mark.parametrize("missing", MISSING_WITNESS)
-def test_one_missing_witness_means_waiting_with_its_reason(missing):
+def test_each_missing_reconfigure_condition_waits_with_its_reason(missing):
     change, sentence = MISSING_WITNESS[missing]
     action = decide(dataclasses.replace(SURVIVOR, **change))
     assert isinstance(action, Wait), missing
@@ -537,7 +537,7 @@ PAIR = View(
 )
 
 
-def test_of_two_voters_one_that_does_not_know_it_is_gone_on_without():
+def test_reconfigure_drops_a_second_voter_unaware_of_its_vote():
     action = decide(PAIR)
     assert isinstance(action, Reconfigure)
     assert action.dropping == NAMES[1:2]
@@ -558,7 +558,7 @@ def test_of_two_voters_one_that_does_not_know_it_is_gone_on_without():
         {"answers": False, "silent_seconds": 10.0},
     ],
 )
-def test_one_that_may_vote_or_know_more_is_waited_for(change):
+def test_second_voter_that_may_vote_or_know_more_blocks_reconfigure(change):
     assert isinstance(decide(dataclasses.replace(PAIR, peers=(dataclasses.replace(UNAWARE, **change),))), Wait)
 
 
@@ -577,7 +577,7 @@ def test_one_that_may_vote_or_know_more_is_waited_for(change):
     ],
 )
 @pytest.mark.parametrize("other", [UNAWARE, blank("1")], ids=["unaware", "blank"])
-def test_a_third_one_that_may_have_gone_on_by_itself_is_waited_for(third, departed, goes_on, other):
+def test_third_member_that_may_have_reconfigured_blocks_reconfigure(third, departed, goes_on, other):
     c = msgspec.structs.replace(conf(), departed=departed)
     view = dataclasses.replace(PAIR, conf=c, peers=(other, third), members=NAMES)
     assert isinstance(decide(view), Reconfigure) is goes_on
@@ -588,7 +588,7 @@ def test_silence_shorter_than_the_hold_is_an_election():
     assert isinstance(decide(view), Serve)
 
 
-def test_over_every_combination_the_irreversible_actions_need_all_their_reasons():
+def test_irreversible_actions_need_all_their_conditions_in_every_combination():
     confs = (
         None,
         ALONE,

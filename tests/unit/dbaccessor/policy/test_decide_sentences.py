@@ -1,4 +1,4 @@
-"""Every combination of what decide sees: one Action, with one sentence of this table, said only where it holds."""
+"""Every combination of inputs to `decide` gives one action, with one reason from this table that is true."""
 
 from __future__ import annotations
 
@@ -127,7 +127,7 @@ def ident(v: View) -> Identity:
 
 
 def leaderless(v: View) -> bool:
-    """Runs, answers, and has told for the hold that nobody leads."""
+    """Return whether the node runs, answers, and has reported no leader for the hold time."""
     return v.running is not None and v.running.answers and not v.running.leader and v.running.silent_seconds >= 3
 
 
@@ -460,7 +460,7 @@ def row_of(action: Action) -> int:
     return found[0]
 
 
-def test_over_all_combinations_each_sentence_is_said_and_only_where_it_holds():
+def test_every_reason_is_used_and_only_where_it_holds():
     rows: dict[tuple[type, str], int] = {}
     seen: set[int] = set()
     for view in views():
@@ -470,9 +470,9 @@ def test_over_all_combinations_each_sentence_is_said_and_only_where_it_holds():
             rows[key] = row_of(action)
         number = rows[key]
         seen.add(number)
-        assert TABLE[number][3](view), f"{action} must not be said of {view}"
+        assert TABLE[number][3](view), f"{action} is not true for {view}"
         if isinstance(action, Wait) and action.topic not in _WITHOUT_REMEDY:
-            assert action.remedy, f"{action} names nothing to do"
+            assert action.remedy, f"{action} has no remedy"
         if isinstance(action, Serve) and action.notice is not None:
             assert view.conf is not None
             if "in rival epochs" in action.notice.reason:
@@ -483,8 +483,8 @@ def test_over_all_combinations_each_sentence_is_said_and_only_where_it_holds():
     assert [TABLE[n][2] for n in range(len(TABLE)) if n not in seen] == []
 
 
-def test_a_remedy_is_for_whoever_runs_the_controller():
-    """Who embeds the database has no unit, and an operator has no program to call something from."""
+def test_remedies_suit_the_charm_or_the_embedding_service():
+    """A service that embeds the database has no unit, and a Juju operator cannot call Python functions."""
     told: dict[str, set[str]] = {"": set(), "ha": set()}
     seen = set()
     for view in views():

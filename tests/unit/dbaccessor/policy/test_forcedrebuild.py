@@ -75,7 +75,7 @@ NEVER = {
 
 @pytest.mark.parametrize("case", NEVER)
 @pytest.mark.parametrize("force", [False, True])
-def test_what_refuses_a_rebuild_whether_forced_or_not(case: str, force: bool):
+def test_rebuild_refusals_that_force_does_not_override(case: str, force: bool):
     change, sentence = NEVER[case]
 
     answer = forcedrebuild.plan(dataclasses.replace(LOST, **change), VOTERS, force=force)  # type: ignore[arg-type]
@@ -86,7 +86,7 @@ def test_what_refuses_a_rebuild_whether_forced_or_not(case: str, force: bool):
 
 @pytest.mark.parametrize("force", [False, True])
 @pytest.mark.parametrize("voters", [frozenset(), frozenset(NAMES[1:])])
-def test_a_vote_that_is_only_remembered_is_none(voters: frozenset[str], force: bool):
+def test_rebuild_is_refused_unless_the_own_log_names_a_voter(voters: frozenset[str], force: bool):
     """The own log is empty, or ends before this node was given its vote."""
     view = dataclasses.replace(LOST, running=dataclasses.replace(LONELY, last=NO_ENTRY))
 
@@ -95,7 +95,7 @@ def test_a_vote_that_is_only_remembered_is_none(voters: frozenset[str], force: b
     assert answer == "this node's own log names it no voter: choose one that was a voter"
 
 
-def test_a_silent_majority_needs_the_operators_word():
+def test_rebuild_with_a_silent_majority_needs_force():
     answer = forcedrebuild.plan(LOST, VOTERS, force=False)
 
     assert isinstance(answer, str)
@@ -105,7 +105,7 @@ def test_a_silent_majority_needs_the_operators_word():
     )
 
 
-def test_a_later_epoch_that_the_charm_was_told_of_is_given_up_only_by_force_which_says_so():
+def test_giving_up_a_later_epoch_needs_force_and_is_reported():
     view = dataclasses.replace(
         LOST, conf=msgspec.structs.replace(NAMED, db_epoch=2), peers=(silent("1"),), members=NAMES[:2]
     )
@@ -124,7 +124,7 @@ def test_a_later_epoch_that_the_charm_was_told_of_is_given_up_only_by_force_whic
 
 
 @pytest.mark.parametrize("force", [False, True])
-def test_a_newer_log_is_taken_from_a_node_that_runs_where_one_at_rest_has_as_much(force: bool):
+def test_refusal_names_the_running_node_among_equally_new_logs(force: bool):
     view = dataclasses.replace(LOST, peers=(stopped("1", index=60), stuck("3", index=60)))
 
     answer = forcedrebuild.plan(dataclasses.replace(view, members=(*NAMES, "controller-3-103")), VOTERS, force=force)
@@ -133,7 +133,7 @@ def test_a_newer_log_is_taken_from_a_node_that_runs_where_one_at_rest_has_as_muc
     assert "run it on controller 3" in answer
 
 
-def test_members_at_rest_that_have_nothing_newer_are_no_silent_majority():
+def test_stopped_members_without_newer_logs_need_no_force():
     answer = forcedrebuild.plan(
         dataclasses.replace(LOST, peers=(stopped("1"), stopped("2", 2, 99))), VOTERS, force=False
     )
@@ -141,19 +141,19 @@ def test_members_at_rest_that_have_nothing_newer_are_no_silent_majority():
     assert answer == Reconfigure(NAMES[1:], "rebuild-cluster on the operator's word")
 
 
-def test_what_a_member_of_an_earlier_epoch_has_at_rest_was_given_up_before():
+def test_stopped_member_of_an_earlier_epoch_does_not_block_rebuild():
     earlier = dataclasses.replace(stopped("1", 0, 0), epoch=Epoch(0, "dddd"))
     view = dataclasses.replace(LOST, peers=(earlier, silent("2")))
 
     assert isinstance(forcedrebuild.plan(view, VOTERS, force=True), Reconfigure)
 
 
-def test_those_that_departed_are_known_to_be_off():
+def test_departed_members_need_no_force():
     assert isinstance(forcedrebuild.plan(BOTH_OFF, VOTERS, force=False), Reconfigure)
 
 
-def test_of_two_voters_the_one_left_needs_the_operators_word_that_the_other_is_off():
-    """That one may have led, and taken this one's vote from it as the connection failed."""
+def test_one_of_two_voters_needs_force_unless_the_other_departed():
+    """The other voter may have led, and have removed this node's vote as the connection failed."""
     view = dataclasses.replace(LOST, peers=(silent("1"),), members=NAMES[:2])
     voters = frozenset(NAMES[:2])
 
@@ -166,7 +166,7 @@ def test_of_two_voters_the_one_left_needs_the_operators_word_that_the_other_is_o
     assert isinstance(forcedrebuild.plan(dataclasses.replace(view, conf=gone), voters, force=False), Reconfigure)
 
 
-def test_a_stand_by_that_answers_is_no_quorum_and_joins_again():
+def test_answering_standby_is_dropped_by_a_forced_rebuild():
     view = dataclasses.replace(LOST, peers=(silent("1"), silent("2"), stuck("3", term=3, index=40)))
 
     answer = forcedrebuild.plan(dataclasses.replace(view, members=(*NAMES, "controller-3-103")), VOTERS, force=True)
@@ -175,7 +175,7 @@ def test_a_stand_by_that_answers_is_no_quorum_and_joins_again():
     assert answer.dropping == (*NAMES[1:], "controller-3-103")
 
 
-def test_a_spare_whose_log_is_empty_has_nothing_to_tell_and_is_not_waited_for():
+def test_spare_with_an_empty_log_does_not_block_rebuild():
     spare = dataclasses.replace(stuck("3", term=0, index=0), empty=True)
     view = dataclasses.replace(LOST, peers=(silent("1"), silent("2"), spare), members=(*NAMES, "controller-3-103"))
 
@@ -184,7 +184,7 @@ def test_a_spare_whose_log_is_empty_has_nothing_to_tell_and_is_not_waited_for():
     assert isinstance(answer, Reconfigure), answer
 
 
-def test_over_every_combination_nothing_is_rebuilt_over_a_leader_or_over_a_newer_log():
+def test_rebuild_never_overrides_a_leader_or_a_newer_log():
     peers = [
         (
             silent(i),

@@ -35,7 +35,7 @@ def degraded(**changes: Any) -> dict[str, Any]:
 
 
 def lines(state: str = "serving", **changes: Any) -> Headline:
-    """What is shown of controller 1."""
+    """Return the headline of controller 1."""
     conf = {"problem": None}
     return headline.of({"state": state, "reason": "", "waits": (), "conf": conf, "cluster": cluster(), **changes})
 
@@ -87,7 +87,7 @@ def test_a_full_disk_blocks_a_member_although_it_has_a_leader():
     assert shown.cluster == Line("active", "3 voters; may lose 1")
 
 
-def test_a_member_that_nobody_can_reach_does_not_judge_the_cluster():
+def test_unreachable_member_shows_its_own_problem_for_the_cluster():
     """It may reach the others, and knows the leader."""
     shown = lines(waits=(LOST,))
 
@@ -118,7 +118,7 @@ def test_a_member_that_nobody_can_reach_does_not_judge_the_cluster():
         ({"state": "joining"}, "waiting", "controllerd is joining"),
     ],
 )
-def test_a_controller_that_does_not_serve_says_why_for_its_cluster_too(status: dict[str, Any], level: str, text: str):
+def test_controller_that_does_not_serve_shows_why_in_both_lines(status: dict[str, Any], level: str, text: str):
     shown = lines(**status)
 
     assert shown.controller == shown.cluster == Line(level, text)  # type: ignore[arg-type]

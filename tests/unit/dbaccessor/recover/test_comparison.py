@@ -1,4 +1,4 @@
-"""Comparing directories and picking one: the order, and everything that has no order."""
+"""Comparing data directories for a recovery: which one is chosen, and when the choice is refused."""
 
 from __future__ import annotations
 
@@ -60,13 +60,13 @@ def picked(*candidates: Candidate, use: int | None = None, salvage: bool = False
     return None if plan.chosen is None else int(plan.chosen.path.name)
 
 
-def test_the_epoch_counts_before_the_term_and_the_term_before_the_index():
+def test_directories_are_ordered_by_epoch_then_term_then_index():
     assert picked(candidate(0, ONE, term=9, index=900), candidate(1, TWO, term=1, index=3)) == 1
     assert picked(candidate(0, term=2, index=10), candidate(1, term=3, index=9)) == 1
     assert picked(candidate(0, term=2, index=10), candidate(1, term=2, index=11)) == 1
 
 
-def test_two_epochs_of_one_number_wait_for_a_person_who_names_one():
+def test_rival_epochs_are_refused_until_use_names_one():
     pair = candidate(0, TWO, index=99), candidate(1, RIVAL)
     plan = compare(pair)
 
@@ -77,7 +77,7 @@ def test_two_epochs_of_one_number_wait_for_a_person_who_names_one():
     assert "all that was written to it in epoch 2 (bb)" in compare(pair, Path("/d/1")).losses[0].sentence
 
 
-def test_the_new_epoch_is_above_every_epoch_that_anybody_heard_of():
+def test_new_epoch_exceeds_every_known_epoch():
     plan = compare([candidate(0, ONE, superseded=Epoch(7, "gg"))], Path("/d/0"))
 
     assert plan.epoch_number == 8
@@ -91,7 +91,7 @@ def test_superseded_data_is_chosen_only_by_name():
     assert "epoch 2 (bb) exists" in plan.refusal
 
 
-def test_what_a_chosen_older_directory_has_not_is_said_in_entries():
+def test_choosing_an_older_directory_reports_the_lost_entries():
     plan = compare([candidate(0, index=10), candidate(1, index=25)], Path("/d/0"))
 
     (loss,) = plan.losses
@@ -99,14 +99,14 @@ def test_what_a_chosen_older_directory_has_not_is_said_in_entries():
     assert "15 entries, 11 to 25" in loss.sentence
 
 
-def test_a_longer_log_of_an_older_term_holds_acknowledged_entries_only_after_a_set_back():
+def test_longer_log_of_an_older_term_is_reported_as_unacknowledged():
     plan = compare([candidate(0, term=5, index=10), candidate(1, term=4, index=12)])
 
     assert plan.chosen is not None and plan.chosen.path.name == "0"
     assert "they were not acknowledged, if no disk was set back" in plan.losses[0].sentence
 
 
-def test_members_that_were_not_given_are_named():
+def test_absent_members_are_named_with_a_warning():
     plan = compare([candidate(0, known=voters(0, 1, 2))])
 
     assert [k.controller_id for k in plan.absent] == ["1", "2"]
@@ -119,7 +119,7 @@ def test_a_majority_of_voters_needs_no_warning():
     assert compare([candidate(0, known=known), candidate(1, known=known)]).warnings == ()
 
 
-def test_a_damaged_log_that_reaches_further_is_not_passed_over_in_silence():
+def test_longer_damaged_log_needs_salvage_or_use():
     whole, damaged = candidate(0, index=10), candidate(1, index=12, damage="open-3 is damaged")
 
     assert "salvage" in compare([whole, damaged]).refusal
@@ -128,9 +128,9 @@ def test_a_damaged_log_that_reaches_further_is_not_passed_over_in_silence():
     assert picked(whole, candidate(1, index=9, damage="x")) == 0
 
 
-def test_data_without_an_identity_has_no_place_in_the_order():
+def test_data_without_an_identity_needs_use_beside_other_data():
     nameless = candidate(1, None)
-    assert picked(nameless) == 1, "there is no other"
+    assert picked(nameless) == 1, "it is the only directory"
 
     assert "epoch is not known" in compare([candidate(0), nameless]).refusal
     assert picked(candidate(0), nameless, use=1) == 1
@@ -146,7 +146,7 @@ def test_damage_that_costs_no_entry_needs_no_salvage_and_is_no_loss():
     assert len(compare([cut_off], salvage=True).losses) == 1
 
 
-def test_damaged_data_without_an_identity_waits_for_salvage_as_any_other():
+def test_damaged_data_without_an_identity_needs_salvage_too():
     nameless = candidate(1, None, damage="open-3 is damaged")
 
     assert "--salvage" in compare([nameless], nameless.path).refusal
@@ -155,7 +155,7 @@ def test_damaged_data_without_an_identity_waits_for_salvage_as_any_other():
 
 
 @pytest.mark.parametrize("use", [None, 0])
-def test_a_log_of_which_nothing_is_whole_is_not_salvaged(use: int | None):
+def test_log_without_a_readable_entry_is_not_salvaged(use: int | None):
     """It would be a cluster with an empty database."""
     nothing = candidate(0, term=0, index=0, damage="x is damaged")
 
@@ -172,7 +172,7 @@ def test_two_clusters_are_not_compared():
 
 
 @pytest.mark.parametrize("problem", ["it holds no data", "identity.json is damaged"])
-def test_what_cannot_be_used_is_reported_and_never_chosen(problem: str):
+def test_unusable_directory_is_reported_and_never_chosen(problem: str):
     bad = candidate(1, TWO, problem=problem)
 
     assert picked(candidate(0), bad, use=1) is None
@@ -193,7 +193,7 @@ directories = st.builds(
 
 
 @given(st.lists(directories, min_size=1, max_size=6))
-def test_left_to_itself_it_never_picks_what_is_older_and_never_orders_different_tags(found: list[Candidate]):
+def test_automatic_choice_never_picks_older_data_or_a_rival_epoch(found: list[Candidate]):
     plan = compare(found)
     usable = [c for c in found if not c.problem]
 
@@ -208,7 +208,7 @@ def test_left_to_itself_it_never_picks_what_is_older_and_never_orders_different_
     assert max(c.reach for c in same) == plan.chosen.reach
 
 
-def test_a_directory_that_is_not_there_is_a_problem_and_no_crash(tmp_path: Path):
+def test_inspect_reports_a_missing_empty_or_newer_directory(tmp_path: Path):
     assert comparison.inspect(tmp_path / "nowhere").problem == "it is no directory"
     assert comparison.inspect(tmp_path).problem == "it holds no data"
     (tmp_path / "identity.json").write_text('{"schema": 99}')

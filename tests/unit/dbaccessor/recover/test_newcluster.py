@@ -1,4 +1,4 @@
-"""Whose data a directory will hold, and in which epoch: above every one whose number is known to be taken."""
+"""The target of a recovery, and its new epoch: above every epoch number that is known to be taken."""
 
 from __future__ import annotations
 
@@ -22,24 +22,24 @@ def write_conf(state_dir: Path, **changes: object) -> None:
 
 
 def next_number(state_dir: Path) -> int:
-    """What comes after data of epoch 1."""
+    """Return the number of the epoch that follows data of epoch 1."""
     return max(2, newcluster.target(state_dir, ME).epoch_number + 1)
 
 
-def test_where_nothing_speaks_of_a_later_epoch_the_next_number_is_taken(tmp_path: Path):
+def test_next_epoch_is_one_higher_if_no_later_is_known(tmp_path: Path):
     assert next_number(tmp_path) == 2
     write_conf(tmp_path)
     assert next_number(tmp_path) == 2
 
 
-def test_the_epoch_that_the_charm_last_heard_of_is_exceeded(tmp_path: Path):
+def test_next_epoch_exceeds_db_epoch_of_the_configuration(tmp_path: Path):
     write_conf(tmp_path, **{"db-epoch": 5})
 
     assert next_number(tmp_path) == 6
 
 
 @pytest.mark.parametrize("changes", [{"epoch": Epoch(7, "gg")}, {"superseded": Epoch(7, "gg")}])
-def test_the_epochs_of_the_data_here_and_of_what_was_put_aside_are_exceeded(tmp_path: Path, changes: dict):
+def test_next_epoch_exceeds_present_and_put_aside_data(tmp_path: Path, changes: dict):
     store = Store(tmp_path)
     store.make_data_dir(ME.dqlite_id)
     store.save_identity(msgspec.structs.replace(ME, **changes))
@@ -52,7 +52,7 @@ def test_the_epochs_of_the_data_here_and_of_what_was_put_aside_are_exceeded(tmp_
     assert next_number(tmp_path) == 8
 
 
-def test_what_was_put_aside_and_cannot_be_read_does_not_count(tmp_path: Path):
+def test_next_epoch_ignores_an_unreadable_put_aside_identity(tmp_path: Path):
     folder = tmp_path / "aside" / "dqlite-1"
     folder.mkdir(parents=True)
     (folder / IDENTITY).write_text("{")
@@ -60,9 +60,7 @@ def test_what_was_put_aside_and_cannot_be_read_does_not_count(tmp_path: Path):
     assert next_number(tmp_path) == 2
 
 
-def test_a_recovery_exceeds_what_the_configuration_beside_any_of_the_directories_tells_of(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-):
+def test_recovery_exceeds_db_epoch_of_every_given_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(node, "recover", lambda *_: None)
     stores = [Store(tmp_path / i) for i in ("0", "1")]
     for store in stores:
@@ -85,7 +83,7 @@ def test_a_directory_with_a_file_of_a_newer_version_is_no_target(tmp_path: Path,
         newcluster.target(tmp_path, ME)
 
 
-def test_an_interrupted_change_of_a_newer_version_is_left_as_it_is_and_said(tmp_path: Path):
+def test_journal_of_a_newer_version_raises_cannot_recover_and_stays(tmp_path: Path):
     store = Store(tmp_path)
     store.save_journal(Journal(operation="transmogrify", dqlite_id=1, epoch=Epoch(2, "bb")))
 

@@ -39,7 +39,7 @@ def journal(operation: str) -> Journal:
     return Journal(operation=operation, dqlite_id=100, epoch=NEW, dropping=("controller-1-101", "controller-2-102"))
 
 
-def test_nothing_interrupted_is_nothing_to_do(store, recovered):
+def test_finish_without_a_journal_does_nothing(store, recovered):
     assert diskchanges.finish(store) is None
 
 
@@ -51,8 +51,8 @@ def test_a_reconfiguration_before_its_new_epoch_is_undone(store, recovered):
     assert (store.identity(), store.journal(), recovered) == (ME, None, [])
 
 
-def test_a_reconfiguration_after_its_new_epoch_is_completed_and_names_all_it_left_behind(store, recovered):
-    """One of them had joined a moment before, and members.json had not heard of it yet."""
+def test_reconfiguration_after_its_new_epoch_is_completed_with_dropped_members(store, recovered):
+    """One dropped member had joined a moment before, and was not in members.json yet."""
     store.save_identity(msgspec.structs.replace(ME, epoch=NEW))
     store.save_members(
         Members(
@@ -72,7 +72,7 @@ def test_a_reconfiguration_after_its_new_epoch_is_completed_and_names_all_it_lef
     assert store.journal() is None
 
 
-def test_an_unfinished_bootstrap_is_deleted_but_never_data_that_has_an_identity(store, recovered):
+def test_unfinished_bootstrap_is_deleted_unless_it_has_an_identity(store, recovered):
     (store.data_dir / "segment").write_text("precious")
     store.save_identity(ME)
     store.save_journal(journal("bootstrap"))
@@ -99,7 +99,7 @@ def test_a_bootstrap_that_fails_is_undone_at_once(tmp_path, monkeypatch):
 
 
 def unsynced(save: Callable[[Any], None]) -> Callable[[Any], None]:
-    """Write the file, and then fail as where its folder cannot be synced."""
+    """Write the file, and then fail as if its folder could not be synced."""
 
     def write_then_fail(value: object) -> None:
         save(value)
@@ -109,7 +109,7 @@ def unsynced(save: Callable[[Any], None]) -> Callable[[Any], None]:
 
 
 @pytest.mark.parametrize("begin", ["bootstrap", "recover"])
-def test_a_journal_that_may_be_there_is_not_left_behind_by_what_never_began(store, monkeypatch, begin):
+def test_failed_journal_sync_leaves_no_journal_and_no_change(store, monkeypatch, begin):
     if begin == "bootstrap":
         store.delete_unfinished_data()
     else:
@@ -139,7 +139,7 @@ def full(*_: object) -> None:
 
 
 @pytest.mark.parametrize("meets_the_end", ["save_journal", "save_identity"])
-def test_going_on_alone_that_finds_no_room_leaves_everything_as_it_was(survivor, recovered, monkeypatch, meets_the_end):
+def test_go_on_alone_on_a_full_disk_changes_nothing(survivor, recovered, monkeypatch, meets_the_end):
     with monkeypatch.context() as small:
         small.setattr(survivor, meets_the_end, full)
         with pytest.raises(OSError, match="no space"):
@@ -151,8 +151,8 @@ def test_going_on_alone_that_finds_no_room_leaves_everything_as_it_was(survivor,
     assert (survivor.identity().epoch.number, survivor.journal(), recovered) == (2, None, [ME.name])
 
 
-def test_going_on_alone_takes_no_number_that_is_known_to_be_taken(survivor, recovered):
-    """Two epochs of one number are two clusters of which neither yields."""
+def test_go_on_alone_exceeds_db_epoch_of_the_configuration(survivor, recovered):
+    """Two epochs of one number are two clusters, and neither supersedes the other."""
     (survivor.state_dir / "controller.conf").write_text('controller-id: "0"\ngeneration: 3\ndb-epoch: 5\n')
 
     diskchanges.go_on_alone(survivor, ME, ("controller-1-101",))
@@ -160,7 +160,7 @@ def test_going_on_alone_takes_no_number_that_is_known_to_be_taken(survivor, reco
     assert (survivor.identity().epoch.number, survivor.journal(), recovered) == (6, None, [ME.name])
 
 
-def test_going_on_alone_goes_past_the_epoch_of_data_that_was_put_aside(survivor, recovered):
+def test_go_on_alone_exceeds_the_epoch_of_put_aside_data(survivor, recovered):
     survivor.save_identity(msgspec.structs.replace(ME, epoch=Epoch(7, "gg")))
     survivor.put_aside("it was replaced")
     survivor.make_data_dir(100)
@@ -171,7 +171,7 @@ def test_going_on_alone_goes_past_the_epoch_of_data_that_was_put_aside(survivor,
     assert (survivor.identity().epoch.number, recovered) == (8, [ME.name])
 
 
-def test_a_journal_that_is_written_but_perhaps_not_for_good_is_undone_as_well(survivor, recovered, monkeypatch):
+def test_go_on_alone_is_undone_if_the_journal_sync_fails(survivor, recovered, monkeypatch):
     monkeypatch.setattr(survivor, "save_journal", unsynced(survivor.save_journal))
     with pytest.raises(OSError, match="cannot be synced"):
         diskchanges.go_on_alone(survivor, ME, ())
@@ -179,9 +179,7 @@ def test_a_journal_that_is_written_but_perhaps_not_for_good_is_undone_as_well(su
     assert (survivor.identity(), survivor.journal(), recovered) == (ME, None, [])
 
 
-def test_a_new_epoch_that_is_written_but_perhaps_not_for_good_is_left_to_a_new_process(
-    survivor, recovered, monkeypatch
-):
+def test_go_on_alone_keeps_the_journal_if_the_identity_sync_fails(survivor, recovered, monkeypatch):
     monkeypatch.setattr(survivor, "save_identity", unsynced(survivor.save_identity))
     with pytest.raises(OSError, match="cannot be synced"):
         diskchanges.go_on_alone(survivor, ME, ())
@@ -193,7 +191,7 @@ def test_a_new_epoch_that_is_written_but_perhaps_not_for_good_is_left_to_a_new_p
 
 
 def write(directory: Path, entries: int, fill: bytes = b"x") -> None:
-    """Make the open segment one of so many entries, as a node that goes on does."""
+    """Write an open segment with this many entries, as a running node does."""
     data = fill * 8
     head = struct.pack("<QQB3xI", 1, 1, fileformat.CHANGE, len(data))
     batch = struct.pack("<II", fileformat.checksum([head]), fileformat.checksum([data])) + head + data
@@ -206,7 +204,7 @@ def recover(store: Store) -> Identity:
     return diskchanges.replace_data(store, "recover", identity, lambda staging: write(staging, 1) or ())
 
 
-def test_a_recovery_that_fails_leaves_nothing_beside_the_data_that_goes_on(store, monkeypatch):
+def test_failed_recovery_leaves_the_data_directory_unchanged(store, monkeypatch):
     write(store.data_dir, 2)
     store.save_identity(ME)
     before = set(store.data_dir.iterdir())
@@ -226,7 +224,7 @@ def test_a_recovery_that_fails_leaves_nothing_beside_the_data_that_goes_on(store
     assert (found.log.damage, found.log.index) == ("", 3)
 
 
-def test_checksums_that_an_earlier_version_left_beside_data_in_use_say_nothing(store):
+def test_stale_checksums_of_an_earlier_version_are_ignored(store):
     write(store.data_dir, 2)
     store.save_identity(ME)
     (store.data_dir / "SHA256SUMS").write_bytes(nodedir.render_sums(nodedir.sums(store.data_dir)))
@@ -238,7 +236,7 @@ def test_checksums_that_an_earlier_version_left_beside_data_in_use_say_nothing(s
     assert comparison.inspect(aside).log.damage == ""
 
 
-def test_data_that_a_recovery_put_aside_is_told_by_its_checksums(store):
+def test_checksums_detect_changes_to_data_put_aside_by_recovery(store):
     write(store.data_dir, 2)
     store.save_identity(ME)
 

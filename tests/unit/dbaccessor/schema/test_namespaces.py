@@ -1,4 +1,4 @@
-"""Which databases the handles open before they answer."""
+"""`Databases`: when a handle looks its database up in the list of databases, and when it dials."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from dbaccessor.schema.namespaces import Databases
 
 
 class Leader:
-    """A connector whose leader refuses to open any database, and remembers which it was."""
+    """A connector whose leader refuses to open any database, and records the names."""
 
     def __init__(self) -> None:
         self.opened: list[str] = []
@@ -33,7 +33,7 @@ class Leader:
 
 
 @pytest.mark.parametrize(("kind", "first"), [("database", "controller"), ("permanent", "leases")])
-def test_only_a_permanent_database_is_opened_without_a_look_at_the_list(kind: str, first: str):
+def test_only_a_permanent_database_is_opened_without_a_lookup(kind: str, first: str):
     leader: Any = Leader()
 
     async def play() -> None:
@@ -48,7 +48,7 @@ def test_only_a_permanent_database_is_opened_without_a_look_at_the_list(kind: st
     assert leader.opened == [first]
 
 
-def test_databases_that_need_connections_at_once_share_a_look_at_the_list(monkeypatch: pytest.MonkeyPatch):
+def test_concurrent_opens_share_a_lookup_in_the_list(monkeypatch: pytest.MonkeyPatch):
     leader: Any = Leader()
     looks: list[list[str]] = []
 
@@ -88,7 +88,7 @@ def test_a_database_without_a_leader_is_not_ready_at_its_own_deadline(monkeypatc
     asyncio.run(play())
 
 
-def test_databases_take_turns_to_dial_but_leases_and_the_controller_database_never_wait(monkeypatch):
+def test_dial_limit_exempts_the_leases_and_controller_databases(monkeypatch):
     class Silent(Leader):
         dials = 0
 

@@ -19,7 +19,7 @@ def member(controller_id: str, dqlite_id: int) -> Identity:
     )
 
 
-def test_rows_and_those_left_behind_are_read_in_one_question():
+def test_node_rows_and_dropped_members_are_read_in_one_query():
     database = SqliteDatabase()
     asked: list[str] = []
     inner = database.read

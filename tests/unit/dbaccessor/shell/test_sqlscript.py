@@ -33,7 +33,7 @@ def test_line_by_line_equals_the_whole_text_at_once(text):
 
 
 @pytest.mark.parametrize("line", ["'a;\n", "[", "[\n", "/*;\n", "x,\n", ";", "CREATE TRIGGER a;\n"])
-def test_a_long_input_ends(line):
+def test_long_input_is_split_in_linear_time(line):
     """In quadratic time, each of these would exceed the test's timeout many times over."""
     text = "SELECT " + line * 50_000
 

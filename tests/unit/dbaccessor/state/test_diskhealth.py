@@ -37,7 +37,7 @@ def failing_with(monkeypatch, number):
     return calls
 
 
-def test_a_failed_write_is_a_fault_until_a_write_succeeds_and_leaves_no_file(tmp_path, monkeypatch):
+def test_failed_write_is_a_fault_until_a_write_succeeds(tmp_path, monkeypatch):
     disk = Disk(tmp_path)
     with monkeypatch.context() as broken:
         failing_with(broken, errno.EROFS)

@@ -10,7 +10,7 @@ from situations import ME
 
 
 def looked(file: Path | None, *, running: bool = False) -> StartPermit:
-    """Return the permit after one look."""
+    """Return the permit after one poll."""
     permit = StartPermit(file, Path("/nowhere"))
     asyncio.run(permit.poll(ME, running=running))
     return permit
@@ -31,14 +31,14 @@ def test_a_hook_gives_the_permit_by_creating_the_file(tmp_path: Path):
     assert permit.given
 
 
-def test_a_process_that_is_restarted_in_the_same_boot_has_the_permit_of_the_one_before(tmp_path: Path):
+def test_permit_survives_a_process_restart_in_the_same_boot(tmp_path: Path):
     file = tmp_path / "run" / "start-permit"
 
     assert looked(file, running=True).given
     assert looked(file).given
 
 
-def test_a_permit_that_cannot_be_written_does_not_stop_the_node_that_runs(tmp_path: Path):
+def test_unwritable_permit_does_not_stop_a_running_node(tmp_path: Path):
     (tmp_path / "run").touch()
 
     assert looked(tmp_path / "run" / "start-permit", running=True).given

@@ -1,4 +1,4 @@
-"""The small files: atomic, durable, versioned; the marker; the copy that is told from the original."""
+"""`Store`: its atomic, versioned state files, the marker, and the detection of a copied data directory."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def store(tmp_path):
     return Store(tmp_path / "state")
 
 
-def test_what_is_saved_comes_back(store):
+def test_saved_identity_members_and_journal_are_read_back(store):
     store.save_identity(IDENTITY)
     store.save_members(Members(generation=3, known=(Known("1", "controller-1-9", "10.0.0.1", "voter"),)))
     store.save_journal(Journal(operation="bootstrap", dqlite_id=7, epoch=Epoch(1, "ab")))
@@ -43,7 +43,7 @@ def test_what_is_saved_comes_back(store):
     assert stat.S_IMODE(store.state_dir.stat().st_mode) == 0o700
 
 
-def test_nothing_on_disk_is_nothing_and_not_an_error(store):
+def test_empty_store_returns_defaults_without_an_error(store):
     assert store.identity() is None
     assert store.members() == Members()
     assert store.marked_id() is None
@@ -54,7 +54,7 @@ def test_nothing_on_disk_is_nothing_and_not_an_error(store):
 @pytest.mark.parametrize(
     "content", [b"", b"{", b"[]", b'{"cluster-uuid": 5}', b"\xff\xfe", b'{"a": "\xff"}', b"[" * 9999]
 )
-def test_a_damaged_file_counts_as_missing_and_is_named_and_kept(store, content, caplog):
+def test_damaged_identity_counts_as_missing_and_is_logged_and_kept(store, content, caplog):
     store.state_dir.mkdir()
     path = store.state_dir / "identity.json"
     path.write_bytes(content)
@@ -64,7 +64,7 @@ def test_a_damaged_file_counts_as_missing_and_is_named_and_kept(store, content, 
     assert path.read_bytes() == content
 
 
-def test_an_identity_whose_file_is_lost_is_known_from_the_others_and_its_data_counts_as_a_copy(store):
+def test_lost_identity_is_rebuilt_and_its_data_counts_as_copied(store):
     store.save_identity(msgspec.structs.replace(IDENTITY, fingerprint=store.make_data_dir(7)))
     store.save_db_state(
         DbState(cluster_uuid="u", epoch=IDENTITY.epoch, controller_id="0", role="voter", voters=("0",), last_index=5)
@@ -87,7 +87,7 @@ def test_a_file_of_a_newer_version_is_refused(store):
         store.identity()
 
 
-def test_a_copy_of_the_data_directory_is_told_from_the_original(store):
+def test_is_copied_detects_a_copy_of_the_data_directory(store):
     original = msgspec.structs.replace(IDENTITY, fingerprint=store.make_data_dir(7))
     assert store.marked_id() == 7
     assert not store.is_copied(original)
@@ -102,7 +102,7 @@ def test_a_copy_of_the_data_directory_is_told_from_the_original(store):
     assert store.is_copied(original)
 
 
-def test_a_device_that_is_numbered_anew_makes_no_copy(store):
+def test_is_copied_ignores_a_renumbered_device(store):
     """Earlier versions stored the number of the device, and devices are numbered anew at each boot."""
     store.make_data_dir(7)
     inode = store.data_dir.stat().st_ino
@@ -112,14 +112,14 @@ def test_a_device_that_is_numbered_anew_makes_no_copy(store):
 
 
 @pytest.mark.parametrize("content", [b"", b"seven\n", b"\xff\n", b"7", b"7\n" + b" " * 100 + b"x\n"])
-def test_a_marker_that_is_no_number_is_none(store, content):
+def test_marked_id_is_none_for_a_malformed_marker(store, content):
     store.make_data_dir(7)
     (store.data_dir / MARKER).write_bytes(content)
 
     assert store.marked_id() is None
 
 
-def test_a_marker_that_is_replaced_or_goes_away_is_seen_at_once(store):
+def test_marked_id_sees_a_replaced_or_deleted_marker_at_once(store):
     store.make_data_dir(7)
     store.mark(8)
     assert store.marked_id() == 8
@@ -131,7 +131,7 @@ def test_a_marker_that_is_replaced_or_goes_away_is_seen_at_once(store):
     assert store.marked_id() is None
 
 
-def test_data_put_aside_keeps_everything_and_says_why(store):
+def test_put_aside_keeps_all_files_and_names_the_reason(store):
     store.save_identity(IDENTITY)
     store.make_data_dir(7)
     (store.data_dir / "segment").write_text("precious")
@@ -145,7 +145,7 @@ def test_data_put_aside_keeps_everything_and_says_why(store):
     assert not store.data_dir.exists()
 
 
-def test_the_role_goes_with_the_identity_and_what_else_is_known_stays(store):
+def test_forget_identity_clears_the_role_and_keeps_known_members(store):
     known = (Known("1", "controller-1-9", "10.0.0.1", "voter"),)
     store.save_identity(IDENTITY)
     store.save_members(Members(generation=3, role="voter", known=known, held=("v",)))
@@ -156,7 +156,7 @@ def test_the_role_goes_with_the_identity_and_what_else_is_known_stays(store):
     assert store.members() == Members(generation=3, role="", known=known, held=("v", "u"))
 
 
-def test_the_role_goes_also_where_the_cluster_was_given_up_before(store):
+def test_forget_identity_clears_the_role_for_an_already_held_cluster(store):
     store.save_identity(IDENTITY)
     store.save_members(Members(role="voter", held=("u",)))
 
@@ -165,13 +165,13 @@ def test_the_role_goes_also_where_the_cluster_was_given_up_before(store):
     assert store.members() == Members(held=("u",))
 
 
-def test_names_and_their_controllers():
+def test_controller_of_inverts_node_name():
     assert controller_of(node_name("12", 99)) == "12"
     assert controller_of(node_name("a-b", 99)) == "a-b"
     assert controller_of("10.0.0.1:17666") == "10.0.0.1:17666"
 
 
-def test_an_address_once_known_is_not_forgotten():
+def test_merge_known_keeps_a_known_address():
     old = (Known("1", "n1", "10.0.0.1"),)
     new = (Known("1", "n1", "", "voter"), Known("2", "n2"))
 

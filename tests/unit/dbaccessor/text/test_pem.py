@@ -30,6 +30,6 @@ def test_each_form_gives_the_clean_text(clean, form):
     assert len(local.parse_ca(FORMS[form](clean)).get_ca_certs()) == 1
 
 
-def test_a_torn_second_certificate_is_not_dropped_in_silence(clean):
+def test_torn_second_certificate_raises_value_error(clean):
     with pytest.raises(ValueError):
         local.parse_ca(clean + clean[:200])

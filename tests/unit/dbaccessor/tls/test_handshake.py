@@ -45,7 +45,7 @@ def test_a_certificate_of_another_authority_is_refused_by_either_side(authority:
         assert "not of a trusted authority" in handshake.explain(refused.value)
 
 
-def test_older_tls_is_not_spoken(authority: TestAuthority, tmp_path: Path):
+def test_tls_1_2_is_refused(authority: TestAuthority, tmp_path: Path):
     here = keyring(authority, tmp_path, "0").current()
     old = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     old.maximum_version = ssl.TLSVersion.TLSv1_2
@@ -79,7 +79,7 @@ def test_a_caller_without_a_certificate_is_refused(authority: TestAuthority, tmp
 
 
 class TestRotation:
-    def test_who_knows_only_the_old_authority_and_who_has_the_new_one_trust_each_other(self, authority, tmp_path):
+    def test_old_and_rotated_certificates_trust_each_other(self, authority, tmp_path):
         old = keyring(authority, tmp_path, "0").current()
         authority.rotate()
         new = keyring(authority, tmp_path, "1").current()
@@ -88,7 +88,7 @@ class TestRotation:
         assert shake_hands(new, old) == (Peer("0"), Peer("1"))
 
     @pytest.mark.parametrize("times", [1, 2, 5])
-    def test_a_retired_certificate_proves_who_that_is_and_is_known_for_retired(self, authority, tmp_path, times):
+    def test_retired_certificate_identifies_its_peer_as_retired(self, authority, tmp_path, times):
         lost = keyring(authority, tmp_path, "0").current()
         for _ in range(times):
             authority.rotate(retire=True)
@@ -97,7 +97,7 @@ class TestRotation:
         assert shake_hands(lost, survivor) == (Peer("1"), Peer("0", retired=True))
         assert shake_hands(survivor, lost) == (Peer("0", retired=True), Peer("1"))
 
-    def test_who_holds_a_retired_authority_s_key_cannot_make_certificates_of_today(self, authority, tmp_path):
+    def test_retired_authority_key_cannot_sign_current_certificates(self, authority, tmp_path):
         thief = TestAuthority()
         thief.current, thief.trusted = authority.current, [*authority.trusted]
         authority.rotate(retire=True)
@@ -108,7 +108,7 @@ class TestRotation:
 
         assert shake_hands(forged, survivor)[1] == Peer("2", retired=True)
 
-    def test_a_program_that_is_no_controller_does_not_trust_what_was_retired(self, authority, tmp_path):
+    def test_outside_client_does_not_trust_a_retired_certificate(self, authority, tmp_path):
         lost = keyring(authority, tmp_path, "0").current()
         authority.rotate(retire=True)
         outsider = Keyring(authority.write(tmp_path / "1", "1")).current()
@@ -146,7 +146,7 @@ def having(name: str, content: bytes) -> Callable[[dict[str, bytes]], dict[str, 
         ),
     ],
 )
-def test_files_that_do_not_fit_are_named_with_what_is_wrong(authority: TestAuthority, change, sentence):
+def test_bad_certificate_files_raise_bad_credentials_with_a_remedy(authority: TestAuthority, change, sentence):
     with pytest.raises(BadCredentials, match=sentence) as bad:
         certfiles.check(change(authority.files("0")), "0")
 
@@ -166,7 +166,7 @@ def test_any_text_can_be_a_controller_id(controller_id: str):
     assert certfiles.check(authority.files(controller_id), controller_id).controller_id == controller_id
 
 
-def test_a_key_that_others_may_read_is_not_used_and_its_text_is_told_to_nobody(authority, tmp_path, caplog):
+def test_key_readable_by_others_is_refused_and_never_logged(authority, tmp_path, caplog):
     caplog.set_level(logging.DEBUG)
     folder = authority.write(tmp_path / "0", "0")
     text = (folder / "key.pem").read_text()
@@ -192,7 +192,7 @@ class TestTime:
         with pytest.raises(BadCredentials, match=sentence):
             ring.current()
 
-    def test_it_is_noticed_when_it_happens(self, authority, tmp_path):
+    def test_expiry_and_renewal_are_noticed_without_a_restart(self, authority, tmp_path):
         now = [NOW]
         ring = Keyring(authority.write(tmp_path, "0"), "0", now=lambda: now[0])
         ring.current()
@@ -205,12 +205,12 @@ class TestTime:
         assert ring.current()
         assert ring.problem() is None
 
-    def test_a_leader_whose_clock_runs_ahead_signs_what_everybody_accepts(self, authority, tmp_path):
+    def test_certificate_signed_by_a_fast_clock_is_accepted(self, authority, tmp_path):
         authority.write(tmp_path, "0", NOW + YEAR)
 
         assert Keyring(tmp_path, "0").current()
 
-    def test_files_that_are_not_valid_yet_leave_the_last_good_ones_in_force_until_they_are(self, authority, tmp_path):
+    def test_last_good_files_are_used_until_new_ones_become_valid(self, authority, tmp_path):
         now = [NOW]
         ring = Keyring(authority.write(tmp_path, "0"), "0", now=lambda: now[0])
         before = ring.current()
@@ -223,9 +223,7 @@ class TestTime:
         assert ring.current() is not before
         assert ring.problem() is None
 
-    def test_files_that_are_not_valid_yet_are_what_is_told_of_when_the_last_good_ones_have_expired(
-        self, authority, tmp_path
-    ):
+    def test_not_yet_valid_files_are_reported_once_old_ones_expire(self, authority, tmp_path):
         now = [NOW]
         ring = Keyring(authority.write(tmp_path, "0"), "0", now=lambda: now[0])
         ring.current()
@@ -239,12 +237,12 @@ class TestTime:
 
 
 class TestReload:
-    def test_nothing_is_made_anew_while_the_files_are_the_same(self, authority, tmp_path):
+    def test_contexts_are_reused_while_the_files_are_unchanged(self, authority, tmp_path):
         ring = keyring(authority, tmp_path, "0")
 
         assert ring.current() is ring.current()
 
-    def test_the_next_connection_is_made_with_what_is_there_now(self, authority, tmp_path):
+    def test_next_connection_uses_the_new_files(self, authority, tmp_path):
         ring, other = keyring(authority, tmp_path, "0"), keyring(authority, tmp_path, "1")
         before = ring.current()
         authority.rotate(retire=True)
@@ -255,7 +253,7 @@ class TestReload:
         assert shake_hands(ring.current(), other.current()) == (Peer("1"), Peer("0"))
 
     @pytest.mark.parametrize("name", ["ca.pem", "cert.pem", "key.pem"])
-    def test_files_that_make_no_sense_leave_the_last_good_ones_in_force_and_are_told(self, authority, tmp_path, name):
+    def test_corrupt_files_keep_the_last_good_ones_and_are_reported(self, authority, tmp_path, name):
         ring = keyring(authority, tmp_path, "0")
         before, good = ring.current(), (tmp_path / "0" / name).read_bytes()
 
@@ -266,7 +264,7 @@ class TestReload:
         put(tmp_path / "0" / name, good)
         assert ring.problem() is None
 
-    def test_what_comes_later_is_taken_as_soon_as_it_is_whole(self, authority, tmp_path):
+    def test_late_files_are_loaded_once_all_are_present(self, authority, tmp_path):
         ring = Keyring(tmp_path, "0")
         files = authority.files("0")
         for name in ("key.pem", "ca.pem", "cert.pem"):

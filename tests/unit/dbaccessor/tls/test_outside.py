@@ -56,7 +56,7 @@ def shake_hands(shown: str, trusted: str, *, member: str = "") -> str:
 
 
 @pytest.mark.parametrize("authority", [COMPANY, BELOW], ids=["by the root", "by one below it"])
-def test_clients_of_either_authority_accept_the_linked_certificate_also_after_a_rotation(authority: CompanyCA):
+def test_clients_of_either_authority_accept_the_linked_certificate_after_rotation(authority: CompanyCA):
     own = TestAuthority()
     before = own.current.certificate
     chain = signed(authority)
@@ -68,7 +68,7 @@ def test_clients_of_either_authority_accept_the_linked_certificate_also_after_a_
             assert shake_hands(shown, trusted) == ""
         own.rotate(retire=True)
 
-    assert shake_hands(chain.pem + KEY, before) != "", "the link is what makes the difference"
+    assert shake_hands(chain.pem + KEY, before) != "", "without the link the handshake fails"
 
 
 def test_the_link_permits_no_other_names_and_no_member_of_the_cluster():
@@ -85,10 +85,10 @@ def test_the_link_permits_no_other_names_and_no_member_of_the_cluster():
     ):
         assert shake_hands(signed(COMPANY, name).pem + link + KEY, trusted) != "", name
     assert shake_hands(signed(COMPANY).pem + link + KEY, trusted, member=member) == "unsuitable certificate purpose"
-    assert shake_hands(member, trusted, member=member) == "", "as a member does"
+    assert shake_hands(member, trusted, member=member) == "", "a member's certificate is accepted"
 
 
-def test_a_link_for_addresses_alone_permits_no_host_name_and_the_other_way_round():
+def test_link_for_addresses_permits_no_host_name_and_vice_versa():
     own = TestAuthority()
     address, domain = x509.IPAddress(ipaddress.ip_address("10.0.0.4")), x509.DNSName("api.example.com")
 

@@ -106,7 +106,7 @@ def clusters(states, domains):
 
 @settings(max_examples=300)
 @given(clusters(["", "", "!", "-", "?"], ["", "a", "b", "c"]))
-def test_no_change_costs_a_vote_or_the_quorum_and_only_a_sound_standby_gets_a_vote(cluster):
+def test_changes_keep_the_quorum_and_promote_only_sound_standbys(cluster):
     before = cluster
     for change, after in steps(cluster):
         voters = voters_of(after)
@@ -119,7 +119,7 @@ def test_no_change_costs_a_vote_or_the_quorum_and_only_a_sound_standby_gets_a_vo
 
 @settings(max_examples=300)
 @given(clusters(["", "", "", "!"], ["a", "b", "c", "d"]))
-def test_with_a_quorum_the_voters_end_sound_and_in_as_many_domains_as_possible(cluster):
+def test_voters_end_sound_and_spread_over_failure_domains(cluster):
     voters, sound = voters_of(cluster), [s for s in cluster if s.health is Health.SOUND]
     if sum(voter.replicates for voter in voters) < quorum.quorum(len(voters)) or len(sound) < quorum.VOTERS:
         return

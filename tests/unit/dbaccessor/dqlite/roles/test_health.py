@@ -93,7 +93,7 @@ def test_a_retiring_member_has_failed_at_once_but_still_replicates():
 
 @pytest.mark.parametrize(("fault", "leader_writes"), [("stores", True), ("hears", True), ("hears", False)])
 @pytest.mark.parametrize(("role", "health"), [(Role.VOTER, Health.FAILED), (Role.STANDBY, Health.UNSURE)])
-def test_a_member_that_answers_but_acknowledges_nothing_new_lags(fault, leader_writes, role, health):
+def test_member_that_answers_but_acknowledges_nothing_is_lagging(fault, leader_writes, role, health):
     follower = Follower(role)
     follower.leader_writes = leader_writes
     assert follower.after(20).health is Health.SOUND
@@ -116,7 +116,7 @@ def test_a_spare_gets_no_entries_and_does_not_lag():
     assert follower.after(20).health is Health.SOUND
 
 
-def test_with_an_unknown_libdqlite_the_members_own_configuration_is_proof_enough():
+def test_member_is_sound_by_its_configuration_without_raft_progress():
     follower = Follower(Role.STANDBY)
     follower.progress = None
 

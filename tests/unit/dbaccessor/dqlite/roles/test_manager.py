@@ -28,7 +28,7 @@ def test_spares_become_standbys_and_then_voters():
     assert leader.roles.pending == ""
 
 
-def test_a_dead_voter_without_a_replacement_keeps_its_vote_and_the_node_is_not_asked():
+def test_dead_voter_without_a_replacement_keeps_its_vote():
     leader = Leader([named(0), named(1), named(2)], alive={0, 1})
 
     run(leader, 50)

@@ -11,7 +11,7 @@ from dbaccessor.state.identity import controller_of
 
 @pytest.fixture(autouse=True)
 def rows(monkeypatch: pytest.MonkeyPatch) -> set[str]:
-    """The rows of those that join: written before the node is added."""
+    """The rows of joining nodes, which are written before a node is added."""
     there: set[str] = set()
 
     async def record(_: object, request: MembershipRequest, generation: int) -> None:

@@ -17,7 +17,7 @@ from fakeleader import CONF, named
 
 
 class Follower:
-    """Controller 2, a member that does not lead. `told` has which leader it connects to, and what it tells it."""
+    """Controller 2, a follower. `told` records the leader that it connects to, and the requests that it sends."""
 
     def __init__(self, leader: str = "controller-1-101", role: str = "voter") -> None:
         self.told: list[object] = []
@@ -55,7 +55,7 @@ TAKEN = ["controller-1-101", 102, "closed"]
 
 
 def looks(follower: Follower, seconds: float) -> list[object]:
-    """Return what the leader was told while the follower looked twice a second."""
+    """Return the requests that the leader got while the follower polled twice a second."""
 
     async def work() -> None:
         duties = LeaderDuties(None, follower, follower, None, follower.cluster_view)
@@ -80,7 +80,7 @@ def looks(follower: Follower, seconds: float) -> list[object]:
     ],
 )
 @pytest.mark.parametrize("refuses", [False, True])
-def test_a_voter_takes_leadership_over_from_a_leader_that_departed_and_from_no_other(
+def test_voter_takes_leadership_only_from_a_departed_leader(
     leader: str, role: str, departed: tuple[str, ...], taken: bool, refuses: bool
 ):
     follower = Follower(leader, role)
@@ -95,13 +95,13 @@ def test_a_voter_takes_leadership_over_from_a_leader_that_departed_and_from_no_o
     assert follower.told == (TAKEN if taken else [])
 
 
-def test_a_leader_that_keeps_out_for_long_whom_a_newer_file_names_loses_the_leadership():
+def test_voter_replaces_a_leader_whose_outdated_configuration_blocks_a_join():
     assert looks(Follower(), 5) == []
     assert looks(Follower(), 6) == TAKEN
     assert looks(Follower(role="stand-by"), 60) == []
 
 
-def test_leadership_stays_where_it_is_if_nobody_waits_or_the_leader_knows_as_much():
+def test_leader_is_kept_unless_its_outdated_configuration_blocks_a_join():
     nobody_waits, as_new, departed, silent = (Follower() for _ in range(4))
     nobody_waits.view.alive = {101, 102}
     as_new.view.leader_answer = Answer(accepted=True, generation=9)

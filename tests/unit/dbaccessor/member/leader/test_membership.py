@@ -17,7 +17,7 @@ from dbaccessor.member.leader.membership import Membership, removal_problem
 from fakeleader import CONF, Leader, failing, named, play, request
 
 
-def test_several_nodes_that_ask_at_once_are_all_added():
+def test_concurrent_joins_are_all_added():
     leader = Leader([named(0)])
 
     async def work(made: Membership) -> list[Any]:
@@ -69,7 +69,7 @@ def test_without_departed_members_the_leader_does_not_connect_to_its_node():
     assert leader.connected == 0
 
 
-def test_whoever_is_a_member_already_is_told_so_and_added_once():
+def test_repeated_join_succeeds_and_adds_the_member_once():
     leader = Leader([named(0)])
 
     async def work(made: Membership) -> list[Any]:
@@ -79,7 +79,7 @@ def test_whoever_is_a_member_already_is_told_so_and_added_once():
     assert [what for what in leader.told if what.startswith("add")] == ["add controller-1-101"]
 
 
-def test_a_controller_has_one_node_and_its_earlier_one_goes_first(rows: set[str]):
+def test_join_removes_the_earlier_node_of_the_same_controller(rows: set[str]):
     leader = Leader([named(0), named(1), named(2)], alive={0, 1})
 
     assert play(leader, lambda made: made.handle(request("join", 2, 999))).done
@@ -97,9 +97,7 @@ def test_a_controller_has_one_node_and_its_earlier_one_goes_first(rows: set[str]
         (errors.Indefinite("no answer"), {"controller-1-101"}),
     ],
 )
-def test_a_join_that_surely_failed_leaves_no_row_and_one_in_doubt_keeps_it(
-    rows: set[str], refusal: errors.DbAccessorError, left: set[str]
-):
+def test_failed_join_keeps_its_row_only_if_indefinite(rows: set[str], refusal: errors.DbAccessorError, left: set[str]):
     leader = Leader([named(0)])
     leader.refusal = refusal
 
@@ -110,7 +108,7 @@ def test_a_join_that_surely_failed_leaves_no_row_and_one_in_doubt_keeps_it(
     assert rows == left
 
 
-def test_who_departed_or_is_not_named_is_not_let_in_and_who_does_not_lead_lets_nobody_in():
+def test_departed_or_unlisted_joiner_and_non_leader_are_refused():
     leader = Leader([named(0)])
     leader.conf = msgspec.structs.replace(CONF, departed=("1",), db_bind_addresses={"0": "10.0.0.10"})
     for n, reason in ((1, "controller 1 departed"), (2, "has no address of controller 2 yet")):
@@ -137,7 +135,7 @@ def test_a_unit_joins_although_the_leaders_configuration_does_not_list_it(change
     assert leader.told[:2] == ["remember 1 at 10.0.0.11, generation 5", "add controller-1-101"] * is_added
 
 
-def test_over_all_small_clusters_no_removal_is_let_through_that_loses_the_quorum():
+def test_removal_problem_refuses_exactly_the_removals_that_lose_quorum():
     roles = (Role.VOTER, Role.STANDBY, Role.SPARE)
     for size in (1, 2, 3, 4):
         for given in itertools.product(roles, repeat=size):
@@ -150,7 +148,7 @@ def test_over_all_small_clusters_no_removal_is_let_through_that_loses_the_quorum
                     assert lost is not cluster.has_quorum(left, answering), (members, answering, leaving)
 
 
-def test_a_goodbye_that_would_cost_the_quorum_is_refused_and_one_that_does_not_is_not():
+def test_leave_is_refused_only_if_it_would_lose_the_quorum():
     leader = Leader([named(0), named(1), named(2)], alive={0, 1})
 
     refused = play(leader, lambda made: made.handle(request("leave", 1)))
@@ -164,8 +162,8 @@ def test_a_goodbye_that_would_cost_the_quorum_is_refused_and_one_that_does_not_i
 
 
 @pytest.mark.parametrize("departed", [False, True])
-def test_one_of_the_others_that_has_just_died_keeps_a_voter_from_being_removed(departed: bool):
-    """Two voters would be left, one of them dead: nobody could write any more, nor undo it."""
+def test_voter_is_not_removed_if_another_has_just_died(departed: bool):
+    """Two voters would be left, one of them dead: the cluster could neither write nor undo the removal."""
     leader = Leader([named(0), named(1), named(2)])
     leader.died = {102}
     if departed:
@@ -179,7 +177,7 @@ def test_one_of_the_others_that_has_just_died_keeps_a_voter_from_being_removed(d
 
 
 class Meanwhile(Leader):
-    """Something happens while it is waited for the roles."""
+    """A leader that calls `happens` while it waits for the roles to settle."""
 
     happens: Callable[[], None]
 
@@ -190,8 +188,8 @@ class Meanwhile(Leader):
 
 
 @pytest.mark.parametrize("seen", [True, False])
-def test_a_goodbye_is_judged_by_who_is_alive_when_the_roles_have_settled(seen: bool):
-    """The one that leaves has just been restarted. Seen again by then or not, the other voter dies at that moment."""
+def test_leave_checks_the_quorum_after_the_roles_have_settled(seen: bool):
+    """The leaving member has just been restarted, and may answer again or not. The other voter dies at that moment."""
     leader = Meanwhile([named(0), named(1), named(2)], alive={0, 2})
 
     def happens() -> None:
@@ -217,9 +215,7 @@ def test_a_leader_that_is_deposed_while_the_roles_settle_changes_nothing():
     assert leader.told == []
 
 
-def test_a_row_that_was_not_deleted_with_its_member_goes_when_that_asks_again(
-    rows: set[str], monkeypatch: pytest.MonkeyPatch
-):
+def test_repeated_leave_deletes_a_leftover_row(rows: set[str], monkeypatch: pytest.MonkeyPatch):
     leader = Leader([named(0), named(1), named(2)])
     rows |= {m.name for m in leader.members}
     failing(monkeypatch, "delete", 1)
@@ -234,7 +230,7 @@ def test_a_row_that_was_not_deleted_with_its_member_goes_when_that_asks_again(
     assert rows == {"controller-0-100", "controller-1-101"}
 
 
-def test_one_that_is_no_member_cannot_have_the_row_of_a_member_deleted(rows: set[str]):
+def test_non_member_cannot_delete_the_row_of_a_member(rows: set[str]):
     leader = Leader([named(0), named(1)])
     rows |= {m.name for m in leader.members}
     asks = msgspec.structs.replace(request("leave", 2), name="controller-1-101")

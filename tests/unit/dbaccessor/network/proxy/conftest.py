@@ -18,7 +18,7 @@ from testauthority import TestAuthority
 
 @pytest.fixture(autouse=True)
 def _looks_often(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A proxy looks once a second at those it has let in; a test would wait for that."""
+    """Shorten the proxy's check of admitted connections, which runs once a second by default."""
     monkeypatch.setattr(revocation, "POLL_SECONDS", 0.1)
 
 

@@ -59,7 +59,7 @@ def test_nothing_readable_is_on_the_wire(pair):
 
 
 @pytest.mark.parametrize("says", [b"", b"\x16\x03\x01", b"HAC1"])
-def test_who_does_not_say_in_time_who_it_is_has_to_go(pair, says, monkeypatch, caplog):
+def test_caller_without_a_preamble_in_time_is_disconnected(pair, says, monkeypatch, caplog):
     monkeypatch.setattr(proxy, "_PREAMBLE_SECONDS", 0.3)
     _, one = pair
 
@@ -72,7 +72,7 @@ def test_who_does_not_say_in_time_who_it_is_has_to_go(pair, says, monkeypatch, c
         told(caplog, "sent no complete preamble within 0.3 s")
 
 
-def test_a_handshake_without_a_hello_has_to_go_too(pair, monkeypatch, caplog):
+def test_tls_handshake_without_a_hello_is_disconnected(pair, monkeypatch, caplog):
     monkeypatch.setattr(proxy, "_PREAMBLE_SECONDS", 0.5)
     zero, one = pair
     assert zero.dialer.keyring is not None
@@ -83,7 +83,7 @@ def test_a_handshake_without_a_hello_has_to_go_too(pair, monkeypatch, caplog):
     told(caplog, "sent no complete preamble within 0.5 s")
 
 
-def test_who_begins_tls_and_is_gone_at_once_costs_a_count_and_no_traceback(pair, caplog):
+def test_reset_during_the_handshake_is_counted_without_a_traceback(pair, caplog):
     zero, one = pair
     words = one.refused
     held = threading.Event()
@@ -105,8 +105,8 @@ def test_who_begins_tls_and_is_gone_at_once_costs_a_count_and_no_traceback(pair,
     assert ask(zero).controller_id == "1"
 
 
-def test_what_waits_for_a_slow_peer_is_bounded_and_others_are_served_meanwhile(pair):
-    """A peer that reads nothing: the node that answers it is held up, and nobody else is."""
+def test_slow_peer_has_a_bounded_buffer_and_blocks_no_other(pair):
+    """A peer that reads nothing holds up only the node that answers it."""
     zero, one = pair
     near, far = connect(zero, one)
     far.setblocking(False)
@@ -125,9 +125,9 @@ def test_what_waits_for_a_slow_peer_is_bounded_and_others_are_served_meanwhile(p
     far.close()
 
 
-def test_a_peer_that_is_not_there_fails_within_the_time_for_connecting(pair):
+def test_silent_peer_raises_dial_error_within_the_connect_timeout(pair):
     zero, _ = pair
-    with socket.create_server(("127.0.0.1", 0)) as silent:  # The kernel accepts, and nobody answers.
+    with socket.create_server(("127.0.0.1", 0)) as silent:  # The kernel accepts, and no answer comes.
         zero.dialer.book = AddressBook(silent.getsockname()[1], {"1": "127.0.0.1"})
         started = time.monotonic()
         with pytest.raises(DialError, match="no answer in time"):
@@ -136,7 +136,7 @@ def test_a_peer_that_is_not_there_fails_within_the_time_for_connecting(pair):
     assert time.monotonic() - started < 2 * zero.dialer.connect_seconds
 
 
-def test_a_stopped_proxy_fails_those_who_dial_through_it(authority, tmp_path):
+def test_dial_through_a_stopped_proxy_raises_dial_error(authority, tmp_path):
     async def stopped() -> None:
         controller = Controller("0", Keyring(authority.write(tmp_path / "0", "0"), "0"))
         controller.proxy.start()

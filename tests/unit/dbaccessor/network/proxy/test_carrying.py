@@ -1,4 +1,4 @@
-"""What goes through the proxy, and how it ends."""
+"""The traffic that the proxy carries, and how its connections end."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from proxypair import MEGABYTES, connect, frame, told
 _BEGIN = wire.encode(Request(RequestType.EXEC_SQL, (0, "BEGIN IMMEDIATE"), mark=wire.LOCKS))
 
 
-def test_raft_s_bytes_go_both_ways_between_blocking_sockets(pair):
+def test_raft_bytes_pass_both_ways_between_blocking_sockets(pair):
     near, far = connect(*pair)
     with near, far:
         near.sendall(b"to the node")
@@ -35,7 +35,7 @@ def test_raft_s_bytes_go_both_ways_between_blocking_sockets(pair):
         assert near.recv(100) == b"and back"
 
 
-def test_new_entries_do_not_wait_for_the_copies_of_a_log_that_was_sent_again_and_again(pair):
+def test_new_entries_do_not_wait_behind_repeated_entries(pair):
     """The leader sends all that is not acknowledged at each heartbeat, and much of it at once after a cut."""
     near, far = connect(*pair)
     log, new = rafttalk.append_entries(3, MEGABYTES), rafttalk.append_entries(3, 8, after=11)
@@ -71,7 +71,7 @@ def test_megabytes_arrive_whole_while_the_reader_is_slow(pair, answering):
     assert seen.digest() == hashlib.sha256(data).digest()
 
 
-def test_a_client_that_takes_nothing_of_its_answer_is_ended_and_the_node_is_left_in_order(pair, monkeypatch, caplog):
+def test_client_that_reads_nothing_is_disconnected_and_the_node_drained(pair, monkeypatch, caplog):
     monkeypatch.setattr(revocation, "STUCK_SECONDS", 0.4)
     zero, one = pair
     ip, port = one.proxy.listening
@@ -92,7 +92,7 @@ def test_a_client_that_takes_nothing_of_its_answer_is_ended_and_the_node_is_left
             assert far.recv(1) == b""
 
 
-def test_a_client_that_is_owed_nothing_and_asks_nothing_is_ended(pair, monkeypatch, caplog):
+def test_idle_client_is_disconnected(pair, monkeypatch, caplog):
     monkeypatch.setattr(revocation, "IDLE_CLIENT_SECONDS", 0.5)
     zero, one = pair
     ip, port = one.proxy.listening
@@ -111,9 +111,7 @@ def test_a_client_that_is_owed_nothing_and_asks_nothing_is_ended(pair, monkeypat
             told(caplog, "no request was pending, and none came for 0.5 s")
 
 
-def test_a_client_that_falls_silent_with_the_write_lock_is_ended_once_another_one_waits_for_it(
-    pair, monkeypatch, caplog
-):
+def test_silent_holder_of_the_write_lock_is_disconnected_for_a_waiter(pair, monkeypatch, caplog):
     monkeypatch.setattr(revocation, "FROZEN_SECONDS", 0.3)
     zero, one = pair
 
@@ -191,7 +189,7 @@ def test_a_client_connection_under_tls_reaches_the_node(pair):
     assert asyncio.run(talk()) == b"olleh"
 
 
-def test_a_node_left_in_the_middle_of_an_answer_may_finish_it(pair):
+def test_node_can_finish_a_response_after_its_client_left(pair):
     zero, one = pair
 
     async def leave() -> socket.socket:
@@ -208,7 +206,7 @@ def test_a_node_left_in_the_middle_of_an_answer_may_finish_it(pair):
         inside.sendall(bytes(MEGABYTES))  # and the rest of the answer is still taken.
 
 
-def test_a_question_is_asked_again_over_the_same_connection(pair):
+def test_conversation_reuses_its_connection(pair):
     zero, one = pair
 
     async def ask() -> list[Answer]:
@@ -222,7 +220,7 @@ def test_a_question_is_asked_again_over_the_same_connection(pair):
     assert [a.controller_id for a in asyncio.run(ask())] == ["1", "1", "1"]
 
 
-def test_a_question_is_asked_over_a_new_connection_when_the_old_one_was_dropped(pair):
+def test_conversation_reconnects_after_a_dropped_connection(pair):
     zero, one = pair
 
     async def ask() -> Answer:
@@ -236,7 +234,7 @@ def test_a_question_is_asked_over_a_new_connection_when_the_old_one_was_dropped(
     assert asyncio.run(ask()).controller_id == "1"
 
 
-def test_dropping_closes_what_was_opened_from_here_too(pair):
+def test_drop_connections_closes_outgoing_connections_too(pair):
     zero, one = pair
     near, far = connect(zero, one)
 
@@ -267,7 +265,7 @@ def received(stream: socket.socket, count: int) -> bytes:
 
 
 @pytest.mark.parametrize("earlier_version", [proxy, raftdial], ids=["voter", "candidate"])
-def test_a_vote_request_arrives_with_an_alias_even_if_one_controller_sets_none(pair, monkeypatch, earlier_version):
+def test_vote_request_gets_an_alias_if_only_one_side_sets_it(pair, monkeypatch, earlier_version):
     monkeypatch.setattr(earlier_version, "Aliases", lambda: SimpleNamespace(rewrite=lambda data: data))
     near, far = connect(*pair)
     wanted = rafttalk.opening(8) + rafttalk.request_vote(3, pre=False, candidate=8 + 2**63)

@@ -1,4 +1,4 @@
-"""What a crowd of connections costs those that belong here."""
+"""The proxy's connection limits: a flood of connections does not keep controllers out."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from dbaccessor.network.dial import Caller, Conversation, Dialer, DialError, Ref
 from proxypair import Controller, ask, connect, frame, joining, raw, told
 
 
-def test_a_crowd_that_says_nothing_keeps_no_controller_out(pair):
+def test_silent_connections_do_not_keep_a_controller_out(pair):
     zero, one = pair
     with contextlib.ExitStack() as stack:
         for _ in range(proxy._MAX_STRANGERS + 20):
@@ -26,8 +26,10 @@ def test_a_crowd_that_says_nothing_keeps_no_controller_out(pair):
 
 
 def flood(controller: Controller, stack: contextlib.ExitStack, count: int) -> list[int]:
-    """Connect so often before the proxy can accept any. Return how many it serves, turn by turn, until all are taken
-    or nothing changes for long."""
+    """Connect `count` times before the proxy can accept.
+
+    Return how many connections it serves at each turn of its loop, until all are accepted or the number stays.
+    """
     served: list[int] = []
     done = threading.Event()
     own = controller.proxy
@@ -56,7 +58,7 @@ def flood(controller: Controller, stack: contextlib.ExitStack, count: int) -> li
     return served
 
 
-def test_a_flood_is_taken_one_a_turn_and_others_have_their_turns_too(pair, monkeypatch):
+def test_flood_is_accepted_one_connection_per_loop_turn(pair, monkeypatch):
     monkeypatch.setattr(proxy, "_MAX_STRANGERS", 1000)
     monkeypatch.setattr(proxy, "_PREAMBLE_SECONDS", 30)
     _, one = pair
@@ -64,10 +66,10 @@ def test_a_flood_is_taken_one_a_turn_and_others_have_their_turns_too(pair, monke
         served = flood(one, stack, 100)
 
     assert max(served) == 100
-    assert len(set(served)) > 50, "others looked while it was taken"
+    assert len(set(served)) > 50, "other tasks ran while the flood was accepted"
 
 
-def test_of_a_flood_of_strangers_each_that_is_over_the_limit_costs_another_its_place(pair, monkeypatch):
+def test_each_stranger_over_the_limit_evicts_another(pair, monkeypatch):
     monkeypatch.setattr(proxy, "_MAX_STRANGERS", 4)
     monkeypatch.setattr(proxy, "_PREAMBLE_SECONDS", 30)
     _, one = pair
@@ -75,7 +77,7 @@ def test_of_a_flood_of_strangers_each_that_is_over_the_limit_costs_another_its_p
         served = flood(one, stack, 100)
 
     assert served[-1] == 4
-    assert max(served) < 20, "those that had to go went before all were taken"
+    assert max(served) < 20, "evicted connections were closed before all were accepted"
 
 
 def test_more_connections_than_the_limit_are_refused_at_once(pair, monkeypatch, caplog):
@@ -91,7 +93,7 @@ def test_more_connections_than_the_limit_are_refused_at_once(pair, monkeypatch, 
 
 
 @pytest.mark.parametrize("tls", [True, False])
-def test_a_crowd_of_clients_keeps_no_raft_out(start, monkeypatch, caplog, tls):
+def test_client_limit_does_not_keep_raft_out(start, monkeypatch, caplog, tls):
     assert proxy._MAX_CLIENTS + proxy._MAX_STRANGERS < proxy._MAX_CONNECTIONS
     monkeypatch.setattr(proxy, "_MAX_CONNECTIONS", 12)
     monkeypatch.setattr(proxy, "_MAX_CLIENTS", 3)
@@ -123,7 +125,7 @@ def test_a_crowd_of_clients_keeps_no_raft_out(start, monkeypatch, caplog, tls):
     told(caplog, "refused controller 0 (client): this node has 3 clients")
 
 
-def test_of_a_crowd_that_searches_for_a_leader_only_controllers_keep_their_places(pair, monkeypatch):
+def test_leader_searches_over_the_limit_never_evict_a_controller(pair, monkeypatch):
     monkeypatch.setattr(proxy, "_MAX_CLIENTS", 3)
     zero, one = pair
     outside = Dialer(Caller(), zero.dialer.book, zero.dialer.timing)
@@ -147,7 +149,7 @@ def test_of_a_crowd_that_searches_for_a_leader_only_controllers_keep_their_place
     asyncio.run(crowd())
 
 
-def test_whoever_has_no_more_questions_is_no_news(pair, monkeypatch, caplog):
+def test_idle_conversation_is_closed_without_a_log_line(pair, monkeypatch, caplog):
     monkeypatch.setattr(proxy, "_QUESTION_SECONDS", 0.1)
     zero, one = pair
 
@@ -165,8 +167,8 @@ def test_whoever_has_no_more_questions_is_no_news(pair, monkeypatch, caplog):
     assert "no complete preamble" not in caplog.text
 
 
-def test_those_that_are_refused_make_room_like_strangers(pair, monkeypatch):
-    """They read nothing and close nothing, so that each farewell lasts as long as it may."""
+def test_refused_connections_are_evicted_like_strangers(pair, monkeypatch):
+    """The callers neither read nor close, so each refusal lasts until its timeout."""
     monkeypatch.setattr(proxy, "_MAX_CLIENTS", 0)
     monkeypatch.setattr(proxy, "_MAX_STRANGERS", 4)
     zero, one = pair

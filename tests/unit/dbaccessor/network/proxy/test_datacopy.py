@@ -51,7 +51,7 @@ def test_a_copy_has_the_newest_snapshot_and_the_segments_after_it(
     assert disklog.read(tmp_path / "copy") == disklog.Log(term=2, index=6, first=3)
 
 
-def test_a_copy_is_complete_although_the_node_goes_on_and_deletes_what_is_old(tmp_path: Path, source: Path):
+def test_copy_is_complete_although_the_node_deletes_old_segments(tmp_path: Path, source: Path):
     parts = datacopy.read(source)
     begun = next(parts)
     for path in [p for p in source.iterdir() if p.name != "open-1"]:
@@ -80,7 +80,7 @@ def test_data_that_libdqlite_can_send_is_not_copied(tmp_path: Path, pair: tuple[
         (b"many\n", "is no size"),
     ],
 )
-def test_a_copy_that_is_cut_off_or_strange_raises(tmp_path: Path, sent: bytes, problem: str):
+def test_truncated_or_malformed_copy_raises_connection_error(tmp_path: Path, sent: bytes, problem: str):
     async def inside() -> None:
         reader = asyncio.StreamReader()
         reader.feed_data(sent)

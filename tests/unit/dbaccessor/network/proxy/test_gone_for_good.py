@@ -1,4 +1,4 @@
-"""What one that has departed, or whose authority was replaced, may still do."""
+"""What a departed controller, or one with a certificate of a retired authority, may still do."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class TestGoneForGood:
             authority.write(tmp_path / "1", "1")
         return zero, one
 
-    def test_it_is_refused_and_told_who_is_there(self, gone):
+    def test_gone_peer_is_refused_but_may_ask_for_the_identity(self, gone):
         zero, one = gone
         for dial in (
             lambda: zero.raft_dialer.connect(one.name),
@@ -35,7 +35,7 @@ class TestGoneForGood:
                 dial()
         assert ask(zero).epoch == EPOCH
 
-    def test_while_raft_counts_it_as_a_member_it_is_served_but_may_not_join_again(self, gone):
+    def test_gone_peer_is_served_while_a_member_but_cannot_join(self, gone):
         zero, one = gone
         one.proxy.facts = msgspec.structs.replace(one.proxy.facts, members=members(zero, one))
 
@@ -47,8 +47,8 @@ class TestGoneForGood:
             asyncio.run(zero.dialer.membership(one.name, joining(zero), 5))
         assert asyncio.run(zero.dialer.membership(one.name, joining(zero, "leave"), 5)).done
 
-    def test_the_dqlite_id_of_a_member_that_it_is_not_opens_nothing(self, gone):
-        """Who is a member it is told whenever it asks."""
+    def test_gone_peer_is_refused_under_the_id_of_another_member(self, gone):
+        """It can learn the ids of the members at any time."""
         zero, one = gone
         one.proxy.facts = msgspec.structs.replace(one.proxy.facts, members=members(one))
         zero.dialer.caller = Caller("u", EPOCH, "0", one.dqlite_id)
@@ -62,7 +62,7 @@ class TestGoneForGood:
             with pytest.raises(RefusedByPeer, match=r"has departed for good|the authority that signed"):
                 dial()
 
-    def test_nor_does_it_keep_anything_open(self, pair, caplog):
+    def test_departure_closes_connections_opened_under_another_id(self, pair, caplog):
         zero, one = pair
         one.proxy.facts = msgspec.structs.replace(one.proxy.facts, members=members(one))
         zero.dialer.caller = Caller("u", EPOCH, "0", one.dqlite_id)
@@ -73,7 +73,7 @@ class TestGoneForGood:
             assert near.recv(1) == b""
             told(caplog, "ended a connection of controller 0 (raft): controller 0 has departed for good")
 
-    def test_what_it_opened_before_ends_with_its_membership_and_others_keep_theirs(self, pair, start, caplog):
+    def test_connections_of_a_departed_peer_close_with_its_membership(self, pair, start, caplog):
         zero, one = pair
         two = start("2")
         two.meet(one)
@@ -93,7 +93,7 @@ class TestGoneForGood:
             kept.sendall(b"still here")
             assert kept_far.recv(100) == b"still here"
 
-    def test_it_hears_of_a_newer_epoch_whoever_calls(self, gone):
+    def test_gone_peer_learns_a_newer_epoch_in_both_directions(self, gone):
         zero, one = gone
         newer = Epoch(2, "bb")
         one.proxy.facts = msgspec.structs.replace(one.proxy.facts, epoch=newer)
@@ -105,7 +105,7 @@ class TestGoneForGood:
         assert zero.answers[-1].epoch == newer
         assert zero.hellos[-1].epoch == newer
 
-    def test_a_newer_epoch_that_a_retired_one_announces_is_not_heard(self, pair, authority, tmp_path):
+    def test_newer_epoch_announced_by_a_retired_peer_is_ignored(self, pair, authority, tmp_path):
         zero, one = pair
         authority.rotate(retire=True)
         authority.write(tmp_path / "1", "1")

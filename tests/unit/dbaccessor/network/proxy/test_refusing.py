@@ -1,4 +1,4 @@
-"""Who is let in and who is refused, with which words on both sides."""
+"""Which callers the proxy refuses, and the messages on both sides."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from testauthority import TestAuthority
 
 
 def every_way(zero: Controller, one: Controller) -> Iterator[str]:
-    """Dial in each of the ways there are; yield what the caller learns from being refused."""
+    """Dial for each purpose, and yield the caller's error message."""
     for dial in (
         lambda: zero.raft_dialer.connect(one.name),
         lambda: asyncio.run(zero.dialer.open_client(one.name)),
@@ -28,7 +28,7 @@ def every_way(zero: Controller, one: Controller) -> Iterator[str]:
         yield str(refused.value)
 
 
-def test_a_certificate_of_another_authority_is_refused_and_both_sides_know_why(pair, tmp_path, caplog):
+def test_foreign_certificate_is_refused_with_a_reason_on_both_sides(pair, tmp_path, caplog):
     zero, one = pair
     zero.use(Keyring(TestAuthority().write(tmp_path / "other", "0"), "0"))
 
@@ -37,7 +37,7 @@ def test_a_certificate_of_another_authority_is_refused_and_both_sides_know_why(p
     told(caplog, "127.0.0.1: refused: it does not trust the authority of this controller's certificate")
 
 
-def test_a_caller_that_is_not_trusted_learns_so_even_where_it_trusts(pair, authority, tmp_path, caplog):
+def test_untrusted_caller_that_trusts_the_server_gets_the_reason(pair, authority, tmp_path, caplog):
     zero, one = pair
     foreign = TestAuthority()
     foreign.trusted += authority.trusted
@@ -70,7 +70,7 @@ def test_a_caller_finds_out_that_another_controller_has_the_address(pair, author
     assert "it says that it is controller 1, but shows the certificate of controller 7" in question
 
 
-def test_a_caller_in_clear_is_refused_and_both_sides_know_why(start, caplog):
+def test_caller_without_tls_is_refused_with_a_reason_on_both_sides(start, caplog):
     zero, one = start("0", tls=False), start("1")
     zero.meet(one)
 
@@ -79,7 +79,7 @@ def test_a_caller_in_clear_is_refused_and_both_sides_know_why(start, caplog):
     told(caplog, "127.0.0.1: refused: it does not speak TLS")
 
 
-def test_a_controller_that_speaks_no_tls_is_not_talked_to(start, caplog):
+def test_dialling_a_controller_without_tls_fails(start, caplog):
     zero, one = start("0"), start("1", tls=False)
     zero.meet(one)
 
@@ -88,7 +88,7 @@ def test_a_controller_that_speaks_no_tls_is_not_talked_to(start, caplog):
     told(caplog, "127.0.0.1: refused: the other side speaks TLS, but TLS is off here")
 
 
-def test_without_a_certificate_of_its_own_a_controller_says_what_is_missing(pair, tmp_path):
+def test_dialling_without_a_certificate_names_the_missing_file(pair, tmp_path):
     zero, one = pair
     zero.use(Keyring(tmp_path / "nothing", "0"))
 
@@ -96,7 +96,7 @@ def test_without_a_certificate_of_its_own_a_controller_says_what_is_missing(pair
         assert "cert.pem is not there yet" in words
 
 
-def test_an_outsider_may_ask_and_be_a_client_and_nothing_more(pair, authority, tmp_path):
+def test_outsider_may_ask_and_be_a_client_but_not_join(pair, authority, tmp_path):
     _, one = pair
     outsider = one.outsider(Keyring(authority.write(tmp_path / "shown", "0")))
 
@@ -110,7 +110,7 @@ def test_an_outsider_may_ask_and_be_a_client_and_nothing_more(pair, authority, t
     asyncio.run(talk())
 
 
-def test_nobody_asks_for_a_membership_that_is_not_its_own(pair):
+def test_membership_request_for_another_controller_is_refused(pair):
     zero, one = pair
 
     with pytest.raises(RefusedByPeer, match="the caller asks for controller 1, but its certificate is that of"):
@@ -118,8 +118,8 @@ def test_nobody_asks_for_a_membership_that_is_not_its_own(pair):
 
 
 @pytest.mark.parametrize("tls", [False, True], ids=["clear", "tls"])
-def test_a_controller_of_the_version_before_is_told_to_commit_its_batches_itself(start, caplog, tls):
-    """During a refresh it may offer them to a leader of this version. It does without where it gets this error."""
+def test_batches_purpose_of_the_previous_version_is_refused(start, caplog, tls):
+    """During a refresh, an older controller may offer batches to this leader. On this error it commits them itself."""
     zero, one = start("0", tls=tls), start("1", tls=tls)
     zero.meet(one)
 

@@ -1,4 +1,4 @@
-"""What the proxy tells of raft's terms, and of which run of the node."""
+"""The proxy's reports of raft terms, and which run of the node they belong to."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from proxypair import Controller, connect, told
 from rafttalk import append_entries, append_entries_result, opening
 
 
-def test_no_raft_comes_to_a_node_that_nobody_listens_for(pair):
-    """It is about to stop, or to start: what it would acknowledge now, no voter's word would tell of."""
+def test_raft_connection_is_closed_while_no_terms_are_tracked(pair):
+    """The node is about to stop or start. No term report would cover the entries that it acknowledged now."""
     zero, one = pair
     one.terms = None
     near = socket.socket(fileno=zero.raft_dialer.connect(one.name))
@@ -24,7 +24,7 @@ def test_no_raft_comes_to_a_node_that_nobody_listens_for(pair):
 
 
 def ask_terms(asker: Controller, asked: Controller, times: int = 1) -> list[TermReport | None]:
-    """Ask one controller so often, over one connection, what it knows of terms."""
+    """Ask one controller for its term report this many times, over one connection."""
 
     async def play() -> list[TermReport | None]:
         remote = RemoteTerms(*await asker.dialer.open_stream(asked.name, "terms"))
@@ -39,7 +39,7 @@ def ask_terms(asker: Controller, asked: Controller, times: int = 1) -> list[Term
 
 
 def tell_other_than(before: TermReport, asker: Controller, asked: Controller) -> None:
-    """Wait until what was sent has passed."""
+    """Wait until the term report differs from `before`."""
     deadline = time.monotonic() + 5
     while ask_terms(asker, asked) == [before]:
         assert time.monotonic() < deadline, f"still {before}"
@@ -47,7 +47,7 @@ def tell_other_than(before: TermReport, asker: Controller, asked: Controller) ->
 
 
 @pytest.mark.parametrize("tls", [True, False])
-def test_a_term_is_told_before_the_node_has_the_message_that_it_came_in(start, tls):
+def test_term_is_reported_before_the_node_has_the_whole_message(start, tls):
     zero, one = start("0", tls=tls), start("1", tls=tls)
     zero.meet(one)
     one.meet(zero)
@@ -61,7 +61,7 @@ def test_a_term_is_told_before_the_node_has_the_message_that_it_came_in(start, t
         assert ask_terms(zero, one) == [TermReport(5, zero.dqlite_id, 3)]
 
 
-def test_what_is_not_understood_still_arrives_and_no_terms_are_told_from_then_on(pair, caplog):
+def test_unparsable_bytes_still_arrive_and_end_term_reports(pair, caplog):
     zero, one = pair
     near, far = connect(zero, one)
     with near, far:
@@ -71,7 +71,7 @@ def test_what_is_not_understood_still_arrives_and_no_terms_are_told_from_then_on
         told(caplog, "cannot parse raft messages")
 
 
-def test_another_run_of_the_node_ends_the_conversation_about_the_one_before(pair):
+def test_node_restart_closes_the_terms_connection(pair):
     zero, one = pair
 
     async def play() -> list[object]:
@@ -87,8 +87,8 @@ def test_another_run_of_the_node_ends_the_conversation_about_the_one_before(pair
 
 
 @pytest.mark.parametrize("purpose", ["raft", "terms"])
-def test_whoever_means_a_node_that_was_replaced_meanwhile_gets_nothing_of_the_other_s(pair, purpose):
-    """Between the answer to the preamble and the next step the own node may be another one: it tells of other terms."""
+def test_connection_for_a_replaced_node_never_reaches_the_new_one(pair, purpose):
+    """The own node may be replaced right after the preamble is answered, and the new one has other terms."""
     zero, one = pair
     one.terms = one.run(0, dqlite_id=one.dqlite_id + 1)
     if purpose == "terms":
@@ -100,7 +100,7 @@ def test_whoever_means_a_node_that_was_replaced_meanwhile_gets_nothing_of_the_ot
         assert near.recv(1) == b""
 
 
-def test_one_that_does_not_answer_is_given_up_at_the_deadline(pair):
+def test_remote_terms_closes_after_a_missed_deadline(pair):
     zero, one = pair
 
     async def play() -> None:
@@ -111,8 +111,8 @@ def test_one_that_does_not_answer_is_given_up_at_the_deadline(pair):
         one.proxy.thread.loop.call_soon_threadsafe(time.sleep, 0.5)
         answer = asyncio.get_running_loop().create_future()
         assert remote.ask(answer.set_result, deadline_seconds=0.05)
-        assert not remote.ask(answer.set_result, deadline_seconds=0.05), "one question at a time"
+        assert not remote.ask(answer.set_result, deadline_seconds=0.05), "one request at a time"
         assert await answer is None
-        assert not remote.ask(answer.set_result, deadline_seconds=0.05), "it is closed"
+        assert not remote.ask(answer.set_result, deadline_seconds=0.05), "the connection is closed"
 
     asyncio.run(play())
