@@ -4,7 +4,7 @@ The controllers run under TLS. Each model has five leases. The agents run in fou
 
 | measure | method |
 |---|---|
-| idle | processor time of all three, five samples of 20 s, from half a minute after the last change; three with agents |
+| idle | processor time of all three, five samples of 20 s, from 30 s after the last change; three with agents |
 | add a model | the time for each of the first ten and the last fifty models |
 | leases lost, time left at a renewal | of the two surviving controllers, while the leader is killed five times |
 | start, stop | five restarts of the followers in turn: the time to stop, to serve, and to run all models' workers |

@@ -3,7 +3,7 @@
 All calls here block, and a node is not thread-safe.
 
 To reach a member, the library calls our connect function, on threads of its own, at any time between start and stop.
-The library's own role management stays off: `dbaccessor.dqlite.roles` assigns the roles. docs/reference/libdqlite.md
+The library's own role management stays off: `dbaccessor.dqlite.roles` assigns the roles. docs/contribute/workarounds.md
 describes the library's traps.
 """
 
@@ -143,7 +143,7 @@ class Node:
 
 
 def _snapshot_after(directory: Path) -> int:
-    """Return the number of transactions between two snapshots of this node (docs/reference/libdqlite-large-data.md)."""
+    """Return the number of transactions between two snapshots of this node (see `workarounds.snapshotwriting`)."""
     state_bytes = 0
     with contextlib.suppress(OSError):  # Either no snapshot exists, or the library reports the error at the start.
         state_bytes = snapshotfile.state_bytes(directory / Listing.of(directory).snapshot[3])

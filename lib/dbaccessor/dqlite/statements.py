@@ -1,6 +1,9 @@
 """Checks every SQL statement and database name before it is sent, because some would end the node's process.
 
-docs/reference/sql.md lists what is refused.
+docs/reference/database.md lists what is refused, and docs/contribute/workarounds.md says why.
+
+An INSERT with RETURNING in an Exec request fails, and the node then aborts at the next write (`vfsMainFileShmLock`) or
+at the disconnect (`vfsMainFileClose`). SQLite runs `PRAGMA delete_database` while it compiles it, even with EXPLAIN.
 """
 
 from __future__ import annotations

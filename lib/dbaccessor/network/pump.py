@@ -2,7 +2,7 @@
 
 With asyncio's streams, each piece of data would need a task and two turns of the event loop, and each raft message
 would need that four times. Here, the loop's callback itself copies the data. While one side accepts nothing, the other
-side is not read, so the data in memory stays small.
+side is not read, so at most 64 KiB are in memory for each direction.
 """
 
 from __future__ import annotations

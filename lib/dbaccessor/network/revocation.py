@@ -9,7 +9,7 @@
 
 TCP does not notice that a client is frozen, because the client's kernel still answers. So during a transaction, the
 client's event loop sends something several times a second (`dbaccessor.database.transaction`). After a client was
-frozen, it can connect again. docs/reference/libdqlite-wal.md says what a missing checkpoint costs.
+frozen, it can connect again. docs/contribute/workarounds.md says what a missing checkpoint costs.
 """
 
 from __future__ import annotations

@@ -2,9 +2,12 @@
 
 The voter with the newest log has to start the election. So its proxy sends it raft's TimeoutNow, the message with which
 a leader hands over leadership. Raft itself counts the votes. If a step of this module fails, raft's election timeout
-applies. docs/explanation/leader-failover.md lists the conditions, and says how to remove this module.
+applies. docs/explanation/failover.md lists the conditions.
 
 Everything runs on the proxy's loop.
+
+To remove the feature, delete this module, its tests, and its uses in `presence` and `proxy`. Then delete what is
+unused: `log_end` and `leading` in `raftterms` and `dqlite.raft.protocol`, and the preamble's field "bereft-at".
 """
 
 from __future__ import annotations
@@ -188,7 +191,8 @@ async def _probe_connections(node: LocalNode, others: Sequence[MemberFact]) -> N
     """Make the local node send a message to each of the other voters.
 
     Call this twice: the first message is lost if the connection is dead, and the second one opens a new connection.
-    Otherwise the lost message would be a vote: see "A vote that is lost" in docs/reference/libdqlite-elections.md.
+    Otherwise the lost message would be a vote: followers send each other nothing between elections, so they do not
+    notice each other's restarts. The message is the node's refusal of a pre-vote request for term 0.
     """
     try:
         for other in others:

@@ -2,7 +2,7 @@
 
 An operator may remove members by force while their machines are off, and another member then goes on alone. When the
 removed members boot, Juju runs no hook on them, and they must not form a quorum on their old data. So before the first
-hook, a member starts only if all other members answer. docs/explanation/after-a-reboot.md has the whole rule.
+hook, a member starts only if all other members answer. docs/explanation/epochs.md has the whole rule.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A copy may lack the newest writes. So a node on a copy does not vote: a quorum of such nodes could elect a leader that
 lacks committed writes. Nor does it begin a new epoch while two members still have their original directories, because
-those two could elect a leader in the old epoch. docs/reference/copied-state.md has the whole rule.
+those two could elect a leader in the old epoch. docs/explanation/epochs.md has the whole rule.
 
 `dbaccessor.state.store` detects copies, but not a whole disk that was rolled back to a snapshot.
 `dbaccessor.dqlite.raft.logcomparison` handles that case.

@@ -1,6 +1,6 @@
 """Decides whether an operator may make one node the only member, although the configuration names others. Pure.
 
-This is for a cluster that has lost its quorum and has several controllers left (docs/how-to/rebuild-cluster.md).
+This is for a cluster that has lost its quorum and has several controllers left (docs/how-to/recover.md).
 `force` skips two checks: whether a later epoch was begun elsewhere, and whether the silent voters could be a quorum.
 The operator then guarantees that the silent controllers are off.
 """

@@ -45,7 +45,7 @@ def go_on_alone(view: View, conf: ControllerConf, identity: Identity, running: R
 def _why_only_this_node_votes(view: View, conf: ControllerConf, identity: Identity, running: Running) -> str | None:
     """If there are two voters and the other one can never vote again, return why. Return None in all other cases.
 
-    docs/reference/libdqlite-elections.md describes the two cases, and says why no write is lost.
+    docs/explanation/failover.md describes the two cases, and says why no write is lost.
     """
     other = view.peer(controller_of(running.co_voter))
     if conf.own_address is None or _leader_or_rival(view, identity) or _behind(conf, identity, running):

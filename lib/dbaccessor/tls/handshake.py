@@ -3,6 +3,8 @@
 Both sides show a certificate. OpenSSL checks the chain up to a trusted authority. `Contexts.identify` then returns the
 controller that owns the peer's certificate. `dbaccessor.network.proxy` and `dbaccessor.network.dial` check that this is
 the right controller. Replaced files apply to new connections only.
+
+Before Python 3.13, no public method returns the verified chain, so `_verified_chain` uses the private `_sslobj`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The API's certificate from an outside authority: the request for it, and the checks before it is used.
 
-docs/explanation/external-certificate.md says which clients get this certificate.
+docs/how-to/certificates.md says which clients get this certificate.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Creates keys, certificate requests and certificates, for the charm's leader and `dbaccessor.authority`.
 
-docs/explanation/identity-and-tls.md says how long certificates are valid, and why.
+docs/explanation/security.md says how long certificates are valid, and why.
 
 Loading the cryptography package takes a third of the time of a short hook. So the charm imports this module only if it
 has to create or read a certificate, which is rare.

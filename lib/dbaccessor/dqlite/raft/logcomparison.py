@@ -1,7 +1,7 @@
 """Compares the log of a stopped node with the leader's log. After a disk rollback, they can contradict each other.
 
 Raft relies on a rule: if two logs have an entry with the same index and term, they are equal up to this entry. After a
-disk was rolled back to an old state, this rule may not hold (docs/reference/copied-state.md). libdqlite 1.18.7 then
+disk was rolled back to an old state, this rule may not hold (docs/explanation/epochs.md). libdqlite 1.18.7 then
 aborts, silently stops following, or has different rows from the leader. So we find the last entry that has the same
 index and term in both logs, and compare its checksums.
 """

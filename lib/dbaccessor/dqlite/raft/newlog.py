@@ -1,4 +1,4 @@
-"""Writes the log of a new cluster, whose only member is a voter (`docs/decisions/6-we-write-the-first-log.md`)."""
+"""Writes the log of a new cluster, whose only member is a voter (docs/contribute/decisions.md)."""
 
 from __future__ import annotations
 

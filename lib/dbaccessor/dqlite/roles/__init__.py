@@ -1,1 +1,1 @@
-"""Decides which members are voters, stand-bys and spares, and applies that on the leader (decision 9)."""
+"""Decides which members are voters, stand-bys and spares, and applies that on the leader."""

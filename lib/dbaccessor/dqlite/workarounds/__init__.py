@@ -4,5 +4,5 @@
 - Test: the test that shows the fault, or that the module mends it
 - Remove when: what the library must do before the module can go
 
-docs/reference/libdqlite.md links the pages that explain each fault.
+docs/contribute/workarounds.md lists the faults, and the limits that remain.
 """

@@ -3,6 +3,9 @@
 libdqlite sends the values of columns with exactly these types in a special form. NULL then arrives as 0 or '', and a
 value that does not fit the form aborts the node.
 
+The abort is in `value_type`: for a text or a real in a BOOLEAN column, and for a real or a blob in the others. The row
+stays in the database, so reading it again crashes the next leader.
+
 Versions: all
 Test: tests/functional/dqlite/test_sql_features.py
 Remove when: the library sends each value with the type that SQLite gives it

@@ -9,6 +9,9 @@ MiB. So a joining node first copies the leader's files. Then libdqlite sends onl
 | for each file, a line with its size and name, and its bytes | the newest snapshot, then the segments after it |
 | an empty line | the end. Without it, the copy is not complete |
 
+The receiver writes the copy to `dqlite.new/`, verifies it, and renames it to `dqlite/`. The copy includes the
+transactions that commit during the transfer.
+
 Versions: seen with 1.18.7
 Test: tests/functional/dbaccessor/test_joining_by_copy.py
 Remove when: the library sends snapshots and logs in parts, and Dump does not block the node

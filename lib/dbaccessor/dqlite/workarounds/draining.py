@@ -1,6 +1,8 @@
 """Closes a connection safely in the middle of an answer, by reading and discarding the rest of the answer.
 
-Otherwise the node would keep the query's read lock for ever (docs/explanation/dangerous-requests.md).
+A node sends an answer of more than 4 KiB in parts, and notices a closed connection only between requests. The query
+would keep its read lock for ever, and the node would abort in `db__close` when it stops. So the client shuts down its
+sending half, reads until the node closes, and only then closes. The proxy does the same for a remote client.
 
 Versions: seen with 1.18.7
 Test: tests/functional/dqlite/test_connection.py

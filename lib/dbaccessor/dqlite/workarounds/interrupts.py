@@ -7,6 +7,8 @@ connection with a random token: to SQLite by calling FUNCTION, and to the proxy 
 Only a connection that never writes may have a token. libdqlite runs checkpoints on the connection that holds the write
 lock, and aborts the process if a checkpoint is interrupted.
 
+A database has one writer at a time, so its writers occupy at most one of the 64 threads.
+
 Versions: seen with 1.18.7
 Test: tests/functional/dqlite/test_sqlitehooks.py
 Remove when: the library interrupts a query when its connection closes

@@ -25,7 +25,7 @@ _PROBE_BYTES = 4096
 # A node needs eight descriptors to start, and some more for each member.
 _DESCRIPTORS = 32
 # The messages of failed `dqlite_node_create` calls. Such a failure can corrupt memory, so this process creates no more
-# nodes afterwards. See "A node that cannot be created" in docs/reference/libdqlite.md.
+# nodes afterwards. See docs/reference/libdqlite.md.
 _failures: list[str] = []
 
 

@@ -5,7 +5,14 @@ A node that is handing over leadership votes for the target of the handover, eve
 member, so the node applies raft's ordinary rule to every candidate. The node uses this id for nothing else than to
 remember its vote: it sends the answer to the member that opened the connection.
 
-See "A second vote in one term" in docs/reference/libdqlite-elections.md.
+For example, A hands over to B, whose messages are delayed. C asks for votes in the same term. A votes for C and then
+for B, and both lead. A handover needs no second vote, because B asks in a new term.
+
+The alias is the id with its top bit set, and the files metadata1 and metadata2 record a vote under it. The candidate's
+proxy and the voter's proxy both set it. A proxy that cannot parse a later library's messages forwards them unchanged,
+and logs "cannot parse raft messages". tests/unit/dbaccessor/dqlite/test_election_model.py lets spin try every order of
+events in tests/support/elections.pml, with three voters and two terms (three in `tox -e long`). It finds two leaders
+without aliases, and none with them.
 
 Versions: seen with 1.18.7
 Test: tests/functional/dqlite/test_second_vote.py

@@ -1,8 +1,11 @@
 """Drops the duplicates of log entries that a leader keeps sending until the follower acknowledges the first copy.
 
-docs/reference/libdqlite-partitions.md says why. A connection either delivers all bytes in order or ends, so one copy is
-enough. But after `pause_seconds`, the next copy is forwarded, because the acknowledgement may be lost, and because the
-follower must hear from its leader.
+At every heartbeat, the leader resends all unacknowledged entries. A new leader even sends its whole log to a follower
+that has not answered yet. The library queues these messages during a partition: after two seconds, there can be a
+hundred of several megabytes each. The follower must read them all before it acknowledges a new entry.
+
+A connection either delivers all bytes in order or ends, so one copy is enough. But after `pause_seconds`, the next copy
+is forwarded, because the acknowledgement may be lost, and because the follower must hear from its leader.
 
 Versions: seen with 1.18.7
 Test: tests/unit/dbaccessor/dqlite/test_raftrepeats.py

@@ -1,4 +1,8 @@
-"""Makes the kernel write a new snapshot to the disk early (docs/reference/libdqlite-large-data.md).
+"""Makes the kernel write a new snapshot to the disk early.
+
+The library flushes a snapshot only when it is complete, which blocks all writes. `dbaccessor.dqlite.node` also chooses
+the interval between snapshots when a node starts: 1,024 transactions up to 128 MB of data, and 6,144 for 1 GB. It adds
+up to 25 % at random, so that the members do not all write a snapshot at once.
 
 Versions: seen with 1.18.7
 Test: tests/unit/dbaccessor/dqlite/test_snapshotwriting.py

@@ -1,7 +1,17 @@
 """Sets up each SQLite connection of a node, whichever client has opened it. `walguard` calls `Hooks.attach`.
 
-docs/explanation/dangerous-requests.md says what happens without this. As in `walguard`, the callbacks run on the node's
-threads. The calls into SQLite keep the GIL, because they are quick and never block. Only compiling releases it.
+The commit hook switches off SQLite's automatic checkpoint. At 1,000 frames, that checkpoint copies a transaction into
+the database before it is replicated. If the node is deposed and leads again, it returns rows that were never committed,
+or reports "database disk image is malformed", and its writes spread the damage. libdqlite switches the checkpoint off
+in an automatic extension, but SQLite applies its default afterwards, and libdqlite refuses `PRAGMA wal_autocheckpoint`.
+Its own checkpoints, after replication, remain. Restarting each former leader is no remedy: replaying a long log
+outlasts an election timeout, so two voters can restart each other again and again.
+tests/functional/dbaccessor/test_deposed_leader.py fails without this hook.
+
+The hooks cost one call of Python per COMMIT of a write, and two per connection of a reader.
+
+As in `walguard`, the callbacks run on the node's threads. The calls into SQLite keep the GIL, because they are quick
+and never block. Only compiling releases it.
 
 Versions: seen with 1.18.7
 Test: tests/functional/dqlite/test_sqlitehooks.py

@@ -1,7 +1,17 @@
 """Lets SQLite ask for the parts of a wal-index in any order. Without this, libdqlite from 1.18.2 on aborts the process.
 
-See docs/decisions/19-parts-of-the-index-in-order.md. Our callbacks run on the node's threads, which must first acquire
-the GIL. They keep the GIL while they call SQLite (ctypes.PyDLL), because these calls are quick and never block.
+libdqlite aborts in `vfsMainFileShmMap` if the third part is requested before the second. A part covers about 4,000
+frames, so one transaction of 32 MiB during a read is enough. We wrap `xShmMap` to request all earlier parts first,
+through SQLite's public `sqlite3_auto_extension` and `sqlite3_io_methods`. The alternatives fail: many small
+transactions during a long read defeat a size limit. Requesting the third part in advance leaves longer logs crashing,
+and makes each write copy all parts. And we use the distributions' libdqlite, so we cannot patch it.
+
+This costs two calls of Python per new connection, and one per further part. Opening a connection with Python's
+`sqlite3` also runs our code for a few microseconds. If a signal handler raises just then, the exception is only
+printed.
+
+Our callbacks run on the node's threads, which must first acquire the GIL. They keep the GIL while they call SQLite
+(ctypes.PyDLL), because these calls are quick and never block.
 
 Versions: from 1.18.2 on
 Test: tests/functional/dqlite/test_long_log.py

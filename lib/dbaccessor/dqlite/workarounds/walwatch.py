@@ -1,9 +1,12 @@
 """Keeps the leader's write-ahead log short, by handing leadership over or by restarting the node.
 
 While reads overlap all the time, the log only grows. Then every node needs more memory, and each read takes longer
-(docs/reference/libdqlite-wal.md). But a node that stops leading has no more readers, and its log is soon empty. So a
+(docs/contribute/workarounds.md). But a node that stops leading has no more readers, and its log is soon empty. So a
 leader whose log stays long hands leadership to another voter. In a cluster of one or two controllers, often no other
 voter can lead. Then this module restarts the node instead, but only once the log reaches `HUGE_FRAMES`.
+
+A handover needs the other voters to be a majority by themselves. A node that would fail to start again, for example
+because its certificate has expired, is never restarted.
 
 Versions: seen with 1.18.7; before 1.18.2, the length of the log cannot be read
 Test: tests/functional/dbaccessor/test_long_log.py

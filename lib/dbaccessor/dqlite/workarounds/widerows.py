@@ -4,6 +4,8 @@ Each part of a result begins with the names. If they fill its 4 KiB, the node re
 never releases the statement's locks. Only the node knows what `*` stands for. So before such a statement, the client
 asks the node for the names, through an SQL function that `sqlitehooks` provides.
 
+A table that is widened between the two requests escapes this check.
+
 Versions: all
 Test: tests/functional/dqlite/test_sql_features.py
 Remove when: the library puts at least one row into each part of a result
