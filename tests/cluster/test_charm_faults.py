@@ -1,4 +1,4 @@
-"""Units of the real charm under real faults: grown and shrunk with a fault at every step, and tormented by a seed."""
+"""Units of the real charm under real faults: scaled up and down with a fault at each step, and under seeded faults."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def judge(made: JujuStage, clients: Clients, again: str) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("seed", JOURNEYS)
 def test_from_one_to_five_and_back_with_a_fault_at_each_size(tmp_path: Path, seed: int):
-    """A kill, a stop, a cut, a one-way cut and a power cut, in an order by the seed, changes under way among them."""
+    """A kill, a stop, a cut, a one-way cut and a power cut, in seeded order. Some of them hit a change in progress."""
     again = f"HA_CONTROLLER_SEEDS={seed} python -m pytest tests/cluster/test_charm_faults.py -k each_size"
     with stage(tmp_path, seed) as (made, clients):
         made.form(1)
@@ -72,8 +72,8 @@ def test_from_one_to_five_and_back_with_a_fault_at_each_size(tmp_path: Path, see
 
 @pytest.mark.slow
 @pytest.mark.parametrize("run", RUNS, ids=lambda run: "-".join(map(str, run)))
-def test_units_under_random_faults_keep_every_promise(tmp_path: Path, run: list[int]):
-    """One seed after another, on one cluster that is whole in between; the history is judged as one."""
+def test_units_keep_all_invariants_under_random_faults(tmp_path: Path, run: list[int]):
+    """The seeds run in turn on one cluster, which recovers between them. They are checked as one history."""
     seeds = " ".join(map(str, run))
     again = f'HA_CONTROLLER_SEEDS="{seeds}" python -m pytest tests/cluster/test_charm_faults.py -k random'
     with stage(tmp_path, run[0]) as (made, clients):

@@ -1,4 +1,4 @@
-"""Two of three are gone for good while a writer writes: the one that is left may have lost the end of the log only."""
+"""Two of three members are lost for good during writes: the survivor may lack only the tail of the log."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from loopback import Cluster
 
 
 @pytest.mark.parametrize("survivor_leads", [pytest.param(True, marks=pytest.mark.long), False])
-def test_what_the_survivor_lacks_is_the_end_and_everything_after_is_kept(tmp_path: Path, survivor_leads: bool):
+def test_forced_loss_drops_only_the_tail_of_the_log(tmp_path: Path, survivor_leads: bool):
     with Cluster(tmp_path, block=68) as cluster:
         cluster.form(3)
         leader = cluster.leader(0)
@@ -37,5 +37,5 @@ def test_what_the_survivor_lacks_is_the_end_and_everything_after_is_kept(tmp_pat
     assert kept == before[: len(kept)], "something in the middle is missing"
     assert [a.number for a in writer.acknowledged(cut) if a.number not in there] == []
     assert [a.number for a in writer.attempts if a.outcome == "refused" and a.number in there] == []
-    assert section["log-ended-at"] > 0, "and it says where its log ended"
+    assert section["log-ended-at"] > 0, "the report lacks the index at which the log ended"
     assert sorted(section["dropped"]) == sorted(str(n) for n in lost)

@@ -1,4 +1,4 @@
-"""Machines added while controllers are killed, paused and cut off, judged by the log of who ran the instances."""
+"""Machines are added while controllers are killed, paused and cut off. The provider's log shows the outcome."""
 
 from __future__ import annotations
 
@@ -62,4 +62,4 @@ def test_every_machine_has_one_instance_and_none_is_leaked(
         assert sum(row["state"] == "stopped" for row in rows) == removed
         # Nobody's word but the kernel's: so many hosts there are.
         assert len([f for f in juju.home.machines.iterdir() if int(f.name) >= 1000]) == machines - removed
-        assert len(verdict.askers) > 1, f"one holder did it all: the run proves nothing; {again}"
+        assert len(verdict.askers) > 1, f"only one holder acted, so the run proves nothing; {again}"

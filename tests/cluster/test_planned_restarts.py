@@ -1,4 +1,4 @@
-"""What is planned costs nobody a write."""
+"""Planned restarts fail no write."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from faultrun.clients import Clients
 from loopback import Cluster
 
 
-def test_restarting_all_one_by_one_fails_no_write_of_a_caller_that_retries(tmp_path: Path):
+def test_rolling_restart_fails_no_retried_write(tmp_path: Path):
     with Cluster(tmp_path, block=63) as cluster, Clients(tmp_path / "history", 0) as clients:
         cluster.form(3)
         addresses = {str(n): cluster.address(n) for n in range(3)}

@@ -1,4 +1,4 @@
-"""All disks lose what was not synced, at one moment, under clients: nothing acknowledged is among it."""
+"""All disks lose their unsynced data at once, while clients write: no acknowledged write is lost."""
 
 from __future__ import annotations
 

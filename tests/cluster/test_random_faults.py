@@ -1,4 +1,4 @@
-"""Real faults by a seed, and a history that is judged afterwards. HA_CONTROLLER_SEEDS="7 8 9" runs other seeds."""
+"""Seeded real faults, with a history that is checked afterwards. HA_CONTROLLER_SEEDS="7 8 9" runs other seeds."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ SEEDS = ASKED or [(41, SECONDS), *_LONG]
 
 @pytest.mark.timeout(180 + 2 * SECONDS)
 @pytest.mark.parametrize(("seed", "seconds"), SEEDS)
-def test_nothing_acknowledged_is_lost_and_no_read_is_stale(tmp_path: Path, seed: int, seconds: float):
+def test_random_faults_cause_no_lost_write_or_stale_read(tmp_path: Path, seed: int, seconds: float):
     again = f"HA_CONTROLLER_SEEDS={seed} python -m pytest tests/cluster/test_random_faults.py; history in {tmp_path}"
     # Half of the runs are under TLS, as units always are.
     with Cluster(tmp_path, block=60, tls=seed % 2 == 0) as cluster, Clients(tmp_path / "history", seed) as clients:

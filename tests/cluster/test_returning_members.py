@@ -1,4 +1,4 @@
-"""Members that were left behind come back, with the old majority between them: they acknowledge nothing."""
+"""Members of an old epoch return and have that epoch's majority: they acknowledge no write."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def rebooted(cluster: Cluster, away: list[int]) -> Callable[[], None]:
 
 
 @pytest.mark.parametrize("lost", [resumed, rebooted])
-def test_two_that_return_acknowledge_nothing_and_keep_their_data_aside(tmp_path: Path, lost):
+def test_returning_members_acknowledge_nothing_and_keep_their_data_aside(tmp_path: Path, lost):
     with Cluster(tmp_path, block=62) as cluster:
         cluster.form(3)
         away = [1, 2]
@@ -70,10 +70,10 @@ def test_two_that_return_acknowledge_nothing_and_keep_their_data_aside(tmp_path:
                 time.sleep(0.1)  # They have every chance to do the wrong thing.
 
         late = [a.done - returned for a in client.acknowledged(returned + _LATEST_SECONDS)]
-        assert late == [], f"acknowledged so many seconds after they met a newer epoch: {late}"
+        assert late == [], f"seconds between meeting a newer epoch and acknowledging a write: {late}"
         if lost is rebooted:
             assert len(client.acknowledged()) == until_lost, "a rebooted node asks before it starts"
         for n in away:
             cluster.wait(lambda n=n: list((cluster.state_dir(n) / "aside").glob("dqlite-*")), f"{n}'s data is aside")
             assert "superseded by epoch 2" in (cluster.root / f"{n}.log").read_text()
-        assert cluster.roles(0) == {0: "voter"}, "and they stay out, as the configuration says"
+        assert cluster.roles(0) == {0: "voter"}, "the returning members must stay out, as configured"

@@ -1,6 +1,6 @@
-"""A leader that was stopped while another was elected and wrote: what it answers when it goes on.
+"""A leader is paused while its successor is elected and writes: after it resumes, it serves no stale read.
 
-The default run asks more in tests/functional/dbaccessor/test_linearizable.py.
+The default run has more cases, in tests/functional/dbaccessor/test_linearizable.py.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ async def swap_in_vain(where: Database) -> int:
 
 @pytest.mark.long
 @pytest.mark.parametrize("question", [read, swap_in_vain])
-def test_a_leader_that_was_deposed_while_it_slept_answers_nothing_old(tmp_path: Path, question):
+def test_leader_deposed_while_paused_serves_no_stale_read(tmp_path: Path, question):
     async def one_round(cluster: Cluster, value: int) -> None:
         before, after, reader = database(cluster), database(cluster), database(cluster)
         with contextlib.closing(before), contextlib.closing(after), contextlib.closing(reader):

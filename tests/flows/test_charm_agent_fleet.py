@@ -1,8 +1,8 @@
 """A hundred real agents, and units of the real charm that are killed, stopped, removed, added and re-addressed.
 
-The agents are tasks of one process in the run's network (tests/support/agentfleet.py), which also watches their files
-all the time: none is ever empty, torn, rewritten without a change, or left with dead addresses alone. Here the faults
-are made, and each agent has to be connected, with the list that is published, within five seconds of there being one.
+The agents are tasks of one process in the run's network (tests/support/agentfleet.py). That process also watches their
+files: none is ever empty, torn, rewritten without a change, or left with only dead addresses. This module causes the
+faults. Each agent must be connected and hold the published list within five seconds of its publication.
 """
 
 from __future__ import annotations
@@ -254,9 +254,7 @@ def in_memory() -> Iterator[Path]:
     ("count", "seconds"),
     [pytest.param(12, 1, id="each-fault-once"), pytest.param(100, 300, id="a-hundred-for-five-minutes")],
 )
-def test_no_agent_is_stranded_by_anything_that_happens_to_units(
-    client: Client, in_memory: Path, count: int, seconds: float
-):
+def test_agents_reconnect_after_every_unit_fault(client: Client, in_memory: Path, count: int, seconds: float):
     seed = int(os.environ.get("HA_CONTROLLER_SEEDS", "17").split()[0])
     run = Run(client, in_memory, count, seed)
     try:
@@ -269,7 +267,7 @@ def test_no_agent_is_stranded_by_anything_that_happens_to_units(
     print(f"seed {seed}: {dict(run.steps)}, {told}")
     assert fleet.broken == []
     assert len(run.steps) == 4
-    assert run.ever_cut_off > count, "faults that cut nobody off would show nothing"
+    assert run.ever_cut_off > count, "the faults cut off too few agents to prove anything"
     for tag, seen in fleet.agents.items():
         # A list is first written beside the old one and then alone, so twice at most; a file that a list changed
         # without a write, or the other way round, would be somebody else's.

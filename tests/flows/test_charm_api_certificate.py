@@ -1,4 +1,4 @@
-"""Another authority signs the API's certificate for a while, and clients and an agent use the API all the time."""
+"""An external authority signs the API's certificate for a while. Clients and an agent use the API throughout."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def enrolled(client: Client, conf: Path) -> Path:
 
 @pytest.mark.slow
 @pytest.mark.timeout(280)
-def test_clients_and_agents_stay_connected_while_another_authority_comes_and_goes(three_units: Client, tmp_path: Path):
+def test_clients_and_agents_stay_connected_while_external_ca_changes(three_units: Client, tmp_path: Path):
     client, state = three_units, tmp_path / "load.json"
     her = Outsider(client, tmp_path / "hers")
     text = charmrun.hactl(client, UNIT, "registration").stdout
@@ -72,7 +72,7 @@ def test_clients_and_agents_stay_connected_while_another_authority_comes_and_goe
         assert load.poll() is None
         last = seen()
         assert (last.problems, last.rounds > 5) == ([], True)
-        assert agent.state()["caller"]["connections"] == 1, "it was never cut off"
+        assert agent.state()["caller"]["connections"] == 1, "the agent must never lose its connection"
         assert agent.conf.read_text() == trusted
     # Other tests go on with these units.
     assert charmrun.hactl(client, UNIT, "controller-config", f"{apiload.KEY}=").returncode == 0

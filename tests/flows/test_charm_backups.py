@@ -29,7 +29,7 @@ def sql(client: Client, unit: str, *words: str) -> str:
 
 @pytest.mark.long
 @pytest.mark.timeout(400)
-def test_one_unit_makes_the_scheduled_backup_which_restores_this_cluster_and_founds_another(client: Client):
+def test_scheduled_backup_restores_into_same_and_new_cluster(client: Client):
     units = [f"controller/{n}" for n in range(3)]
     config = {"backup-schedule": "hourly"}
     client.call("deploy", path=str(charmrun.ROOT), name="controller", units=3, config=config)

@@ -1,4 +1,4 @@
-"""The charm lets a user in: a string that works once, in a file for root alone, and a client outside that uses it."""
+"""The charm registers a user: a single-use string in a root-only file, which a client on another machine uses."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def all_that_others_may_read(client: Client) -> str:
 
 @pytest.mark.slow
 @pytest.mark.timeout(280)
-def test_the_action_s_string_lets_a_client_in_from_outside_and_no_output_shows_it(one_unit: Client, tmp_path: Path):
+def test_registration_string_registers_a_client_and_stays_secret(one_unit: Client, tmp_path: Path):
     client = one_unit
     refused = get_client_config(client, user="bob")
     assert refused["status"] == "failed"
@@ -69,7 +69,9 @@ def test_the_action_s_string_lets_a_client_in_from_outside_and_no_output_shows_i
     seen = her.ask("show-controller")
     assert (seen["name"], seen["user"], seen["access"]) == ("prod", "admin", "superuser")
     assert seen["api-endpoints"] == ["10.77.0.10:17070"]
-    assert her.ask("status")["controller-id"] == "0", "of the controllers, since there is none on her machine"
+    assert her.ask("status")["controller-id"] == "0", (
+        "the status must come from a controller: the client's machine has none"
+    )
     again = Outsider(client, tmp_path / "another").hactl("register", "--name", "prod", stdin=f"{text}\n{PASSWORD}\n")
     assert (again.returncode, "this registration is not valid" in again.stderr) == (1, True), again
     assert text not in all_that_others_may_read(client)

@@ -1,4 +1,4 @@
-"""Flow 1, first half, on real hooks: killed at any moment they found one cluster, and replayed they change nothing."""
+"""Real hooks found one cluster even if they are killed at any moment, and change nothing when they are replayed."""
 
 import json
 import random
@@ -103,7 +103,7 @@ def test_replaying_real_hooks_changes_no_file_and_no_databag(three_units: Client
 
 
 @pytest.mark.slow
-def test_a_reboot_changes_no_more_than_who_votes(three_units: Client):
+def test_reboot_changes_only_voters_in_databags_and_conf(three_units: Client):
     client = three_units
 
     def databags() -> Any:

@@ -27,7 +27,7 @@ def on(client: Client, instance: str, *argv: str) -> str:
     return done.stdout
 
 
-def test_machines_are_hosts_with_an_agent_and_go_without_a_trace(one_unit: Client):
+def test_added_machines_run_agentd_and_are_removed_completely(one_unit: Client):
     client = one_unit
     hactl(client, "controller-config", f"local-provider={client.call('cloud')['endpoint']}")
 

@@ -1,8 +1,8 @@
-"""The management space end to end: real controllers with two networks, agents that follow, a client that does not.
+"""The management space end to end: real controllers with two networks, agents that follow it, a client that does not.
 
-Set, unset, and without an address on one controller: first by hactl, then by the charm's option and binding. What else
-may be set is in tests/functional/api/test_spaces.py. Agents and client are processes of their own in the run's network,
-and judged by the files they keep.
+The space is set, unset, and lacks an address on one controller: first by hactl, then by the charm's option and binding.
+tests/functional/api/test_spaces.py has the other settings. The agents and the client are separate processes in the
+run's network, and the tests check their files.
 """
 
 from __future__ import annotations
@@ -94,7 +94,7 @@ class Run:
 
     def list_of(self, agent: AgentConfFile) -> set[str]:
         found = {address.host for address in agent.read().apiaddresses}
-        assert found, "never empty, not for a moment"
+        assert found, "the address list must never be empty"
         return found
 
     def says(self, fact: Callable[[list[str]], bool], what: str) -> None:
@@ -129,17 +129,17 @@ def falls_back(notes: list[str]) -> bool:
 
 @pytest.mark.slow
 @pytest.mark.timeout(290)
-def test_agents_follow_the_space_that_an_operator_sets_and_clients_never_do(run: Run):
+def test_management_space_applies_to_agents_but_not_clients(run: Run):
     everything = {FRONT[0], BACK[0], FRONT[1]}
     run.follows(everything, "no space is set", 30)
     machines = run.ask("machines")["machines"]
-    assert [m["state"] for m in machines] == ["started", "started"], "the agents of both have come"
+    assert [m["state"] for m in machines] == ["started", "started"], "the agents of both machines must start"
 
     run.ask("add-space", "mgmt", "10.99.0.0/24")
     run.ask("controller-config", "juju-mgmt-space=mgmt")
     run.follows({BACK[0], FRONT[1]}, "set, and the second controller has no address there")
     run.says(falls_back, "the fallback stands in every status")
-    assert OUTSIDE in run.on_unit("status").stdout, "and in its text"
+    assert OUTSIDE in run.on_unit("status").stdout, "the text output must show the note too"
     assert run.on_unit("status").returncode == run.her.hactl("status").returncode
 
     run.ask("controller-config", "juju-mgmt-space=")
@@ -151,7 +151,7 @@ def test_agents_follow_the_space_that_an_operator_sets_and_clients_never_do(run:
 @pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.timeout(290)
-def test_the_charm_s_option_sets_the_space_and_nobody_else_may(run: Run):
+def test_only_the_charm_option_sets_the_management_space(run: Run):
     everything = {FRONT[0], BACK[0], FRONT[1]}
     run.follows(everything, "no space is set", 30)
     processes = [main_process(run, unit) for unit in UNITS]
@@ -189,7 +189,7 @@ def test_the_charm_s_option_sets_the_space_and_nobody_else_may(run: Run):
     configure(juju_mgmt_space="Not A Name")
     run.client.wait(lambda _: all(workload(run, n)[0] == "blocked" for n in range(2)), 30, "a bad name blocks")
     assert "option juju-mgmt-space: 'Not A Name' is no name of a space" in workload(run, 0)[1]
-    assert run.list_of(run.agents[0]) == {BACK[0], FRONT[1]}, "and what was in force stays"
+    assert run.list_of(run.agents[0]) == {BACK[0], FRONT[1]}, "the previous space must stay in force"
     configure(juju_mgmt_space="backend")
 
     # The network grows, the name changes, and no node is restarted for any of it.
@@ -206,7 +206,7 @@ def test_the_charm_s_option_sets_the_space_and_nobody_else_may(run: Run):
 
     run.client.call("config", app=APP, reset=["juju-mgmt-space"])
     run.follows({*FRONT, *BACK}, "the option is unset", HOOKS_SECONDS)
-    assert [s["name"] for s in run.ask("spaces")["spaces"]] == ["alpha"], "and takes its space away"
+    assert [s["name"] for s in run.ask("spaces")["spaces"]] == ["alpha"], "the charm's space must be removed"
     run.ask("add-space", "hers", "10.77.0.0/24")
     run.ask("controller-config", "juju-mgmt-space=hers")
     run.follows(set(FRONT), "the operator's again")

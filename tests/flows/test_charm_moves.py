@@ -1,4 +1,4 @@
-"""The real charm's units move to another subnet or machine, and give a lost quorum back on an operator's word."""
+"""Units of the real charm move to another subnet or machine, and an operator's action rebuilds a lost quorum."""
 
 import json
 from pathlib import Path
@@ -35,7 +35,7 @@ def rebuild(client: Client, unit: str, **params: str) -> dict[str, Any]:
     return client.call("run", unit=unit, action="rebuild-cluster", params=params)[unit]
 
 
-def test_a_lone_unit_is_bound_to_one_of_two_addresses_and_the_next_one_gets_its_data(client: Client):
+def test_lone_unit_is_rebound_and_hands_data_to_its_replacement(client: Client):
     subnet = "10.78.0.0/24"
     ports = {"dqlite-port": "7001", "api-port": "7002"}
     client.call("deploy", path=str(ROOT), name=APP, extra_address=[subnet], storage={"data": "lxd,1G"}, config=ports)

@@ -72,7 +72,7 @@ def test_three_units_write_again_after_a_power_cut_although_no_hook_can_run(clie
 
 @pytest.mark.long
 @pytest.mark.timeout(280)
-def test_two_units_stay_quiet_without_the_third_until_the_operator_recovers_one(client: Client):
+def test_two_units_refuse_writes_after_power_cut_until_recovered(client: Client):
     """Controller 0 may have gone on alone meanwhile."""
     client.call("cut", units=[UNITS[0]])
     client.call("restart-all")

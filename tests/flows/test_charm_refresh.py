@@ -180,7 +180,7 @@ def test_three_units_that_are_refreshed_restart_one_by_one(three_units: Client, 
 
 @pytest.mark.long
 @pytest.mark.timeout(280)
-def test_a_version_that_does_not_start_takes_one_unit_down_and_the_next_one_heals_it(client: Client, tmp_path: Path):
+def test_broken_refresh_stops_one_unit_and_next_refresh_repairs_it(client: Client, tmp_path: Path):
     old = deployed(client)
 
     with watched(client, tmp_path) as files:
@@ -205,7 +205,7 @@ FIRST_RELEASE = "3db0a3c"
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-def test_a_refresh_from_the_first_release_pauses_goes_back_and_forth_again_and_loses_nothing(tmp_path: Path):
+def test_refresh_from_first_release_pauses_and_rolls_back_without_loss(tmp_path: Path):
     old = tmp_path / "old"
     old.mkdir()
     packed = subprocess.run(["git", "archive", FIRST_RELEASE], cwd=ROOT, capture_output=True, check=False)

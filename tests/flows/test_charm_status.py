@@ -1,4 +1,4 @@
-"""What `juju status` says of real units while something is wrong, and soon after. Update-status is minutes away."""
+"""`juju status` of real units during a fault and soon after it, without the help of update-status."""
 
 from __future__ import annotations
 
@@ -102,7 +102,7 @@ FAULTS = {
 @pytest.mark.parametrize(
     "name", [name if name == "frozen" else pytest.param(name, marks=pytest.mark.long) for name in FAULTS]
 )
-def test_each_unit_and_the_application_soon_tell_of_a_fault_and_of_its_end(three_units: Client, name: str):
+def test_unit_and_app_status_report_a_fault_and_its_end(three_units: Client, name: str):
     client, fault = three_units, FAULTS[name]
     if name == "full disk":
         change_disk(client, "mount -t tmpfs -o size=100m,mode=0700 tmpfs /var/lib/ha-controller")

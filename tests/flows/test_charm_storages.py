@@ -47,7 +47,7 @@ def has_members(status, count: int) -> bool:
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("order", list(itertools.permutations(range(3))), ids=lambda order: "".join(map(str, order)))
 @pytest.mark.parametrize(("ending", "newest"), [*((remove_one_by_one, n) for n in range(3)), (stop_one, 0)])
-def test_the_units_have_every_row_or_name_a_storage_that_gets_them_there(client: Client, ending, newest, order):
+def test_redeploy_on_storages_keeps_rows_or_names_the_missing_storage(client: Client, ending, newest, order):
     client.call("deploy", path=str(ROOT), name=APP, units=3, storage={"data": "lxd,1G"})
     client.wait(lambda status: charmrun.has_voters(status, 3), 120, "three voters")
     client.wait_settled(120)

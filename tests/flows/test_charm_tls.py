@@ -1,4 +1,4 @@
-"""The real charm under TLS: units form a cluster, let nobody in without a certificate, and replace an authority."""
+"""The real charm under TLS: units form a cluster, refuse peers without a certificate, and replace their authority."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def pki(client: Client, unit: int) -> dict[str, Any]:
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_units_form_a_cluster_under_tls_and_a_lost_one_ends_in_a_new_authority(three_units: Client):
+def test_tls_cluster_rotates_its_authority_after_a_lost_unit(three_units: Client):
     """The last test of the shared units, since it removes one."""
     client = three_units
     status = client.wait(lambda status: has_voters(status, 3), 60, "three voters")
@@ -60,7 +60,7 @@ def test_units_form_a_cluster_under_tls_and_a_lost_one_ends_in_a_new_authority(t
     answer = json.loads(heard[8:])
     assert not answer.pop("accepted")
     assert answer.pop("reason")
-    assert not any(answer.values()), "nothing of who is there"
+    assert not any(answer.values()), "a peer without a certificate must learn nothing about the members"
 
     def replaced(_: dict[str, Any]) -> bool:
         now = pki(client, 0)

@@ -1,4 +1,4 @@
-"""The demo, stopped in the middle: nothing of it is left, whoever stopped it."""
+"""A demo that is stopped midway leaves nothing behind, with SIGINT or with SIGKILL."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def until_nothing_remains(folder: Path, seconds: float) -> None:
         select.select([], [], [], 0.05)
 
 
-def test_something_is_there_while_it_runs_and_nothing_after_sigint(demo: subprocess.Popen[str], tmp_path: Path):
+def test_sigint_leaves_nothing_of_the_demo(demo: subprocess.Popen[str], tmp_path: Path):
     read_until(demo, "deploy", 60)
     pulserun.until(lambda: "localjuju.hosts.pid1" in str(remains(tmp_path)), 60, "the first unit's host")
 

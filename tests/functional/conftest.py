@@ -1,4 +1,4 @@
-"""A test that fails is the only one that is blamed for it."""
+"""Keeps a failed test from failing the next one too."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Another client of Dqlite, written by others, and ours read and write the same cluster and agree.
+"""An independent Dqlite client and ours read and write the same cluster, and agree.
 
 Not part of the default run: the package needs Python 3.13 (`tox -e second-opinion`).
 """
@@ -78,7 +78,7 @@ def typed(rows: object) -> list[tuple[object, ...]]:
     return [(n, type(v), v) for n, v in rows]  # type: ignore[attr-defined]
 
 
-def test_what_ours_wrote_is_what_theirs_reads(three: Processes):
+def test_other_client_reads_the_values_that_ours_wrote(three: Processes):
     async def play() -> None:
         ours = await prepared(three)
 
@@ -96,7 +96,7 @@ def test_what_ours_wrote_is_what_theirs_reads(three: Processes):
     asyncio.run(play())
 
 
-def test_what_theirs_wrote_is_what_ours_reads(three: Processes):
+def test_our_client_reads_the_values_that_the_other_wrote(three: Processes):
     async def play() -> None:
         ours = await prepared(three)
         async with theirs(three) as other:
@@ -110,7 +110,7 @@ def test_what_theirs_wrote_is_what_ours_reads(three: Processes):
     asyncio.run(play())
 
 
-def test_both_see_the_same_columns_many_parts_many_parameters_and_results(three: Processes):
+def test_both_clients_agree_on_columns_parameters_and_large_results(three: Processes):
     async def play() -> None:
         ours = await prepared(three)
         numbers = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x+1 FROM c WHERE x<3000)"
@@ -136,7 +136,7 @@ def test_both_see_the_same_columns_many_parts_many_parameters_and_results(three:
     asyncio.run(play())
 
 
-def test_both_name_the_same_leader_and_the_same_codes_of_failures(three: Processes):
+def test_both_clients_agree_on_leader_and_error_codes(three: Processes):
     async def play() -> None:
         ours = await prepared(three)
         leader = await three.wait_for_leader()

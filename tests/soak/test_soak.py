@@ -1,4 +1,4 @@
-"""Nothing happens, for long: with every core busy there is no leader change and no demotion without a fault."""
+"""A long run with every core busy and no fault: the leader does not change, and no voter is demoted."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def service_nice() -> str:
 
 
 @pytest.mark.timeout(SECONDS + 300)
-def test_busy_cores_alone_change_no_leader_and_demote_nobody(tmp_path: Path):
+def test_busy_cores_cause_no_leader_change_or_demotion(tmp_path: Path):
     seen: list[tuple[float, Any, Any]] = []
     with Cluster(tmp_path, block=67) as cluster, Clients(tmp_path / "history", 0) as clients:
         if LATENCY_MS is not None:

@@ -1,11 +1,11 @@
-"""controllerd with work of its own under leases: `actingcontrollerd.py FOLDER PLAN ARGUMENTS…`.
+"""controllerd with its own work under leases: `actingcontrollerd.py FOLDER PLAN ARGUMENTS…`.
 
-The plan is JSON: `managers`, the ids of those that take part; `seconds`, of the lease `act`; `keys`, so many leases
-that callers fight for; `wall`, by how much the managers' wall clocks are ahead.
+The plan is JSON. `managers` lists the ids that take part, and `seconds` is the duration of the lease `act`. `keys` is
+the number of leases that callers compete for, and `wall` says how far the managers' wall clocks are ahead.
 
-Whoever holds `act` acts every few milliseconds: it appends a line to a file of its process, with the moment before it
-checked its responsibility, and inserts a row through its fence. Callers claim, extend, revoke and wait in any order,
-and write down each moment at which their check passed. They have had enough when FOLDER/enough exists.
+The holder of `act` acts every few milliseconds. It appends the time before its responsibility check to a file of its
+process, and inserts a row through its fence. Callers claim, extend, revoke and wait in any order, and record each time
+at which their check passed. They stop when FOLDER/enough exists.
 """
 
 from __future__ import annotations

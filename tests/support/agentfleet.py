@@ -1,9 +1,9 @@
-"""Many agents in one process, and a watcher of their files: for a run of localjuju, whose network this is started in.
+"""Many agents in one process, and a watcher of their files. It is started in the network of a localjuju run.
 
     python agentfleet.py FOLDER
 
-`FOLDER/<tag>/agent.conf` are the agents; `FOLDER/dead.json` lists addresses of which it is certain that nobody serves
-there now; what is seen stands in `FOLDER/fleet.json`, and every broken promise in its `broken`.
+Each `FOLDER/<tag>/agent.conf` is an agent. `FOLDER/dead.json` lists the addresses at which certainly no controller
+serves now. `FOLDER/fleet.json` gets the observations, with every violated invariant under `broken`.
 """
 
 from __future__ import annotations

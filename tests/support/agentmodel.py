@@ -1,7 +1,7 @@
-"""localjuju's real model and agents over hosts that are not there, on a loop whose time jumps: dozens of runs a second.
+"""localjuju's real model and agents on fake hosts, on a loop whose time jumps: dozens of runs a second.
 
-Every hook is in short the pulse charm's: whoever leads writes down whom it sees, and asks whether it leads at some
-moment while the hook lasts. A host can lose its power at any moment, and takes its time to boot and to be buried.
+Every hook is a short form of the pulse charm's: the leader records the units that it sees, and checks its leadership at
+some moment during the hook. A host can lose power at any moment, and takes time to boot and to be removed.
 """
 
 from __future__ import annotations

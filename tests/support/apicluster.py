@@ -1,4 +1,4 @@
-"""A cluster of real controllers (loopback.py) as a client of its API meets it."""
+"""A cluster of real controllers (loopback.py), as an API client sees it."""
 
 from __future__ import annotations
 

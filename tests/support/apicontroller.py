@@ -1,9 +1,9 @@
-"""One controller as agents see it, in a process that can be killed: the real API server over a file of the test's.
+"""One controller as agents see it, in a process that can be killed: the real API server over a file of the test.
 
     python -m apicontroller FOLDER ID ADDRESS PORT
 
-`FOLDER/tls-ID` has its certificate, `FOLDER/world.json` what all controllers know: the published list, the agents'
-passwords, the epoch of each controller, and whether there is a quorum.
+`FOLDER/tls-ID` has its certificate. `FOLDER/world.json` has the state that all controllers share: the published list,
+the agents' passwords, the epoch of each controller, and whether there is a quorum.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""A client that never rests, for `python apiload.py DATA STATE`: each round it connects anew, reads and writes.
+"""An API client that reconnects, reads and writes in an endless loop: `python apiload.py DATA STATE`.
 
-DATA is the folder of a client that has registered. Beside that client, one as python-libjuju connects: by address, with
-the same trusted authorities, and without the name of a server. STATE gets a `Seen` after each round.
+DATA is the folder of a registered client. A second client connects as python-libjuju does: by address, with the same
+trusted authorities, and without a server name. STATE gets a `Seen` after each round.
 """
 
 from __future__ import annotations

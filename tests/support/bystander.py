@@ -1,8 +1,8 @@
-"""Somebody who reads the row of one lease again and again, beside everything that is done to its holders.
+"""An observer that polls the row of one lease while faults hit its holders.
 
-It tells when the row was last changed by whom, and what the longest time was that it had to wait for an answer. What a
-bystander had to wait for at once is what the database and the machine took for themselves: a bound in seconds that has
-it added says something about leases, however busy the machine is.
+It reports when the row last changed, which holder changed it, and its own longest wait for an answer. That wait
+measures the delay of the database and the machine. A time limit that adds it tests only the leases, however busy the
+machine is.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What tests share that run units of the real charm under localjuju: where it is, and what they ask the units."""
+"""Shared by the tests that run the real charm under localjuju: the charm's path, and queries of its units."""
 
 from __future__ import annotations
 

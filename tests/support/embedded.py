@@ -1,4 +1,4 @@
-"""An embedded accessor alone on its cluster, and what happens between two of its transactions."""
+"""An embedded accessor as the only member of its cluster, and a way to act between two of its transactions."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Controllers for tests of the agent: as its connections see them, without sockets, doing what the test says.
+"""Scripted controllers without sockets, for tests of the agent.
 
-What is here is what connection.py promises; tests/functional/api runs the same agent against the real thing.
+They keep the contract of connection.py. tests/functional/api runs the same agent against real servers.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What is behind the API server, in memory: fakes of controller.apiserver.domain."""
+"""In-memory fakes of controller.apiserver.domain, the state behind the API server."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A fake Dqlite node for tests of the client: speaks the wire protocol on socket pairs, and does what it is told.
+"""A scripted fake Dqlite node for tests of the client. It speaks the wire protocol on socket pairs.
 
-It keeps no database. Each test gives it a script: a function from a request to what is answered.
+It keeps no database. Each test gives it a script: a function from a request to its answer.
 """
 
 from __future__ import annotations

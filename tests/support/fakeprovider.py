@@ -1,4 +1,4 @@
-"""A provider in memory that keeps the promises of workers/provider.py, with troubles that the test orders."""
+"""An in-memory provider that keeps the contract of controller.providers.interface, with injected faults."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A fake leader and the other voters, each a fake node of its own, for tests of who may vouch for a leader."""
+"""A fake leader and the other voters, each a separate fake node, for tests of leader confirmation."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """A model's database as a single-instance worker gets it: SQLite behind a fence, with every step shown to the test.
 
-It keeps what a FencedDatabase promises where a worker relies on it: whoever has raised the fence higher shuts out all
-others, a transaction is done as a whole or not at all, and what may have happened is Indefinite.
+It keeps the guarantees of FencedDatabase that a worker relies on. The holder with the highest fence shuts out all
+others, a transaction is atomic, and an unknown outcome raises Indefinite.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""SIGSTOP for processes of many threads: when it has taken effect, and not only been sent."""
+"""Sends SIGSTOP to a process with many threads, and waits until the signal has taken effect."""
 
 from __future__ import annotations
 

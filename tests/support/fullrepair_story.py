@@ -1,6 +1,6 @@
 """Repairs on a full disk. In a mount namespace of its own: `unshare --mount python fullrepair_story.py FOLDER SIZE…`.
 
-So many bytes are left free, one size after the other: each lets the work come a little further before it meets the end.
+Each SIZE in turn is the number of bytes left free, so the repair gets a little further each time before it fails.
 """
 
 from __future__ import annotations

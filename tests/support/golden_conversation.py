@@ -1,7 +1,7 @@
-"""The conversation that tests/golden/ holds as bytes: what is asked, in which order. One file for each library.
+"""The requests of the conversation whose bytes tests/golden/ holds, with one file for each library version.
 
-The functional suite holds it with a real node and compares; the unit tests decode the stored bytes. To store it anew
-after the library changed: HA_CONTROLLER_WRITE_GOLDEN=1 and the functional test test_golden.py.
+The functional suite sends them to a real node and compares the answers. The unit tests decode the stored bytes. After a
+library change, store them again: run the functional test test_golden.py with HA_CONTROLLER_WRITE_GOLDEN=1.
 """
 
 from __future__ import annotations

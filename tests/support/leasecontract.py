@@ -1,4 +1,4 @@
-"""What every store of leases must do: the fake and the real one run through this."""
+"""The contract of a lease store. The fake store and the real one both run these checks."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ async def keep(store: LeaseStore) -> None:
     """Everything below, on an empty table."""
     await a_lease_is_claimed_once(store)
     await a_renewal_needs_the_state_that_was_seen(store)
-    await a_freed_row_stays_and_its_token_with_it(store)
+    await a_freed_row_stays_and_keeps_its_token(store)
     await a_request_sent_twice_is_done_once(store)
-    await a_state_must_rise(store)
+    await move_to_a_state_that_is_not_later_is_refused(store)
     await a_heartbeat_needs_the_number_that_was_seen(store)
     await a_claim_fails_when_the_holder_has_sent_a_heartbeat(store)
     await all_leases_of_one_process_are_freed_at_once(store)
     await changes_come_once_and_in_order(store)
-    await many_at_once_have_one_winner_each(store)
+    await concurrent_claims_have_one_winner_per_lease(store)
 
 
 async def a_lease_is_claimed_once(store: LeaseStore) -> None:
@@ -54,7 +54,7 @@ async def a_renewal_needs_the_state_that_was_seen(store: LeaseStore) -> None:
     assert await store.move(second, third, deadline_seconds=SECONDS) == third
 
 
-async def a_freed_row_stays_and_its_token_with_it(store: LeaseStore) -> None:
+async def a_freed_row_stays_and_keeps_its_token(store: LeaseStore) -> None:
     key = Key("singular-controller", "freed", "freed")
     await store.move(None, row(key), deadline_seconds=SECONDS)
     freed = row(key, "", 1, 2)
@@ -72,7 +72,7 @@ async def a_request_sent_twice_is_done_once(store: LeaseStore) -> None:
     assert await store.move(row(key), second, deadline_seconds=SECONDS) == row(key, renewals=3)
 
 
-async def a_state_must_rise(store: LeaseStore) -> None:
+async def move_to_a_state_that_is_not_later_is_refused(store: LeaseStore) -> None:
     for before, after in ((row(renewals=2), row(renewals=2)), (row(count=2), row(count=1, renewals=2))):
         with pytest.raises(errors.Refused, match="is not later than"):
             await store.move(before, after, deadline_seconds=SECONDS)
@@ -131,7 +131,7 @@ async def changes_come_once_and_in_order(store: LeaseStore) -> None:
     assert await store.changes(everything.mark + 1000, deadline_seconds=SECONDS) == everything
 
 
-async def many_at_once_have_one_winner_each(store: LeaseStore) -> None:
+async def concurrent_claims_have_one_winner_per_lease(store: LeaseStore) -> None:
     keys = [Key("singular-controller", f"many-{n}", f"many-{n}") for n in range(20)]
     wanted = [row(key, str(holder)) for key in keys for holder in range(5)]
     told = await asyncio.gather(*(store.move(None, new, deadline_seconds=SECONDS) for new in wanted))

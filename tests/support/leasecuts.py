@@ -1,18 +1,18 @@
 """Leases of real controllers, each in a network namespace of its own, whose holder is cut off by DROP, or worse.
 
 `unshare --net python leasecuts.py FOLDER PLAN`: in a network of its own, with no way out of it. Under TLS. Each fault
-of the plan meets whoever holds the lease `act` then, until another one acts:
+of the plan hits the current holder of the lease `act`, and lasts until another holder acts:
 
 | fault | what it is |
 |---|---|
 | both, out, in | its host is cut off from all others: both ways, or only what goes out of it, or only what comes in |
 | pause, kill | SIGSTOP past the duration, and SIGCONT; SIGKILL, and another start |
-| leader | the database's leader is killed in the midst of everybody's claims |
+| leader | the database's leader is killed while all managers claim leases |
 | restart | all controllers are killed and started |
 | remove | its unit is removed by force, for good |
 
-Judged is what was written down: the acts under each lease in the order of their moments, and those through the fence in
-the order of their commits, have tokens that only rise.
+The records are checked afterwards. Tokens never fall, neither over the acts under each lease in time order nor over
+the fenced writes in commit order.
 
 How soon another acts is counted from the last change of the row, as a bystander saw it: it reads the row again and
 again from outside of every cut (bystander.py).
@@ -171,7 +171,7 @@ class Story:
             wait(lambda: granted() or not self._busy, "leases are granted by the next leader", 4 + SLACK_SECONDS)
             wait(lambda: self._acts_since(killed + self._seconds), "acts go on", self._seconds + SLACK_SECONDS)
             latest = self._acts.latest()
-            assert latest is not None and latest.token == first.token, "a leader's death takes no lease from anybody"
+            assert latest is not None and latest.token == first.token, "a leader's death must cost no holder its lease"
         self._cluster.start(leader)
 
     def _all_start_anew(self, first: Act) -> None:

@@ -1,8 +1,8 @@
-"""Processes that hold leases on a real Dqlite cluster, beside its nodes: can be killed, paused and told to stop.
+"""Processes that hold leases on a real Dqlite cluster, beside its nodes. Tests can kill, pause and stop them.
 
-Run as a program (`leaseholder.py JSON`) this is one of them: the real lease manager, flag and engine, with a worker
-that acts every few milliseconds as long as it is responsible. It acts twice each time: it appends a line to a file,
-with the moment before it checked its responsibility, and it inserts a row through its fence.
+Run as a program (`leaseholder.py JSON`), this is one such process: the real lease manager, flag and engine. Its worker
+acts every few milliseconds while it is responsible. Each act appends the time before the responsibility check to a
+file, and inserts a row through the fence.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The tables of leases in memory: what controller.leases.store promises, without a database.
+"""The lease tables in memory: the contract of controller.leases.store, without a database.
 
-`Table` is the one truth that several stores share; a `MemoryStore` is one controller's way to it, with troubles that
-the test orders. It passes the same tests as the real one (leasecontract.py).
+`Table` is the state that several stores share. A `MemoryStore` is one controller's access to it, with faults that the
+test injects. It passes the same checks as the real store (leasecontract.py).
 """
 
 from __future__ import annotations

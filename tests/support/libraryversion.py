@@ -1,4 +1,4 @@
-"""What is asked of the libdqlite that is here before a test makes sense (docs/reference/libdqlite-versions.md)."""
+"""Conditions that the installed libdqlite must meet for a test to apply."""
 
 from __future__ import annotations
 

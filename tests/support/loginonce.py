@@ -1,4 +1,4 @@
-"""One of many commands that log in with one store: `python -m loginonce FOLDER` prints where it was let in."""
+"""One of many commands that log in with one store: `python -m loginonce FOLDER` prints where it logged in."""
 
 from __future__ import annotations
 

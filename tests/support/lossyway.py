@@ -1,6 +1,6 @@
-"""Ways to a set of loopback ports on which bytes can be made to vanish, in either direction, without a word to anybody.
+"""Relays to a set of loopback ports that can drop bytes silently, in either direction.
 
-What a firewall's DROP does to connections that are open, and to new ones: they hang. One way serves one client.
+Open and new connections hang, as they do behind a firewall's DROP rule. Each relay serves one client.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Several processes in one: each with an event loop and clocks of its own, in one world whose time jumps.
+"""Several simulated processes in one thread, each with its own event loop and clocks, in a world whose time jumps.
 
-A process can be paused (nothing of it runs, its clocks go on), suspended (its monotonic clock stands still as well),
-or killed. Clocks run at rates of their own. All of it is private to one thread and the same for the same orders.
+A process can be paused (its clocks run on), suspended (its monotonic clock stops too), or killed. Each clock has its
+own rate. The same calls always give the same run.
 """
 
 from __future__ import annotations

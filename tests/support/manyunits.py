@@ -1,8 +1,8 @@
-"""Several units of the real charm over shared databags, with Juju and controllerd as small models.
+"""Several units of the real charm over shared databags, with small models of Juju and controllerd.
 
-What makes a model of Juju worth having is what goes wrong in it: every unit sees its peers come and go at its own time,
-goal-state is ahead of the events, leadership moves at any moment (to a unit that sees nobody yet), and a hook may fail
-at its very end: then its databag writes are gone, while the file it wrote and what controllerd did by it stay.
+The model of Juju has Juju's hazards. Each unit sees its peers join and depart at its own time, and goal-state is ahead
+of the events. Leadership moves at any moment, even to a unit that sees no peer yet. A hook may fail at its very end:
+its databag writes are lost, while its file and controllerd's reaction to that file remain.
 """
 
 import dataclasses

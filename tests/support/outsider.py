@@ -1,4 +1,4 @@
-"""Somebody at a machine of her own, who can reach the units of a localjuju run: hactl with a data folder of its own."""
+"""A user on another machine that can reach the units of a localjuju run: hactl with its own data folder."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Stories about addresses that go away, in a network namespace of their own.
+"""Scenarios in which addresses are removed, each in its own network namespace.
 
-Packets to an address that is taken away are lost without a word, as those to a machine without power.
+Packets to a removed address are dropped silently, like packets to a machine without power.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Certificates as the charm's leader makes them: who asks for one, and what is in it."""
+"""Certificates as the charm's leader makes them: the applicants, and the content of their certificates."""
 
 import datetime
 

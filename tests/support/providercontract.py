@@ -1,6 +1,6 @@
-"""What every provider must keep, as checks that any of them can be put through.
+"""The contract of a provider, as checks that any provider can run.
 
-`python -m providercontract URL` puts the local one through them, where the service at URL can be reached.
+`python -m providercontract URL` runs them on the local provider, from a host that can reach the service at URL.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _TRIES = 3
 Maker = Callable[[str], Provider]
 
 
-async def a_start_is_listed_and_a_second_one_finds_it(make: Maker) -> None:
+async def start_is_listed_and_idempotent(make: Maker) -> None:
     provider, one = make("a"), fresh()
 
     started = await provider.start(one, SPEC)
@@ -29,7 +29,7 @@ async def a_start_is_listed_and_a_second_one_finds_it(make: Maker) -> None:
     assert await provider.list() == (started,)
 
 
-async def started_at_once_by_many_it_is_one_instance(make: Maker) -> None:
+async def concurrent_starts_create_one_instance(make: Maker) -> None:
     one = fresh()
 
     found: list[Instance] = await asyncio.gather(*(make("b").start(one, SPEC) for _ in range(8)))
@@ -38,7 +38,7 @@ async def started_at_once_by_many_it_is_one_instance(make: Maker) -> None:
     assert len(await make("b").list()) == 1
 
 
-async def a_list_shows_the_own_model_only(make: Maker) -> None:
+async def list_shows_only_instances_of_its_model(make: Maker) -> None:
     mine, other = fresh(), fresh()
     await make("c").start(mine, SPEC)
     await make("d").start(other, SPEC)
@@ -77,7 +77,7 @@ async def a_stop_that_comes_before_the_start_is_remembered(make: Maker) -> None:
     assert await provider.list() == ()
 
 
-async def a_stop_beside_a_start_ends_with_nothing(make: Maker) -> None:
+async def stop_during_start_leaves_no_instance(make: Maker) -> None:
     provider = make("g")
     for _ in range(5):
         one = fresh()
@@ -90,7 +90,7 @@ async def a_stop_beside_a_start_ends_with_nothing(make: Maker) -> None:
         assert await refusal(provider.start(one, SPEC)) is Gone
 
 
-async def who_stops_waiting_does_not_undo_the_start(make: Maker) -> None:
+async def cancelled_start_can_be_repeated_with_one_instance(make: Maker) -> None:
     provider, one = make("h"), fresh()
     starting = asyncio.create_task(provider.start(one, SPEC))
     await asyncio.sleep(0.02)
@@ -108,21 +108,21 @@ async def a_wrong_request_is_refused(make: Maker) -> None:
     assert await make("i").list() == ()
 
 
-async def whose_machines_these_are_has_one_name_for_all_models(make: Maker) -> None:
+async def provider_name_is_the_same_for_all_models(make: Maker) -> None:
     assert make("j").name == make("k").name != ""
 
 
 CHECKS = (
-    a_start_is_listed_and_a_second_one_finds_it,
-    started_at_once_by_many_it_is_one_instance,
-    a_list_shows_the_own_model_only,
+    start_is_listed_and_idempotent,
+    concurrent_starts_create_one_instance,
+    list_shows_only_instances_of_its_model,
     a_stop_leaves_an_instance_with_other_tags_alone,
     what_was_stopped_never_starts_again,
     a_stop_that_comes_before_the_start_is_remembered,
-    a_stop_beside_a_start_ends_with_nothing,
-    who_stops_waiting_does_not_undo_the_start,
+    stop_during_start_leaves_no_instance,
+    cancelled_start_can_be_repeated_with_one_instance,
     a_wrong_request_is_refused,
-    whose_machines_these_are_has_one_name_for_all_models,
+    provider_name_is_the_same_for_all_models,
 )
 
 

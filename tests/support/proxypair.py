@@ -1,4 +1,4 @@
-"""A controller as far as its connections go: a real proxy and dialer, and what tests do with two of them."""
+"""The network side of a controller, a real proxy and dialer, and the test operations on a pair of them."""
 
 from __future__ import annotations
 
@@ -125,7 +125,7 @@ def frame(stream: ssl.SSLSocket) -> bytes:
         data = b""
         while len(data) < count:
             part = stream.recv(count - len(data))
-            assert part, "it ended in the middle of a frame"
+            assert part, "the connection ended in the middle of a frame"
             data += part
         return data
 

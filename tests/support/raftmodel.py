@@ -1,9 +1,8 @@
-"""A model of raft as Dqlite has it, for what a reader may conclude from it: terms, votes, logs, members, and no time.
+"""A model of Dqlite's raft, to check what a reader may conclude: terms, votes, logs and members, without time.
 
-Whatever may happen next happens in an order that a seed decides: messages are delivered late, twice, or never, leaders
-are cut off, voted out and elected again, hand over, change the voters one at a time, and servers end and start again.
-What dbaccessor.network.raftterms knows of a server is here as well: the newest term of what has passed on its way in,
-by whom.
+A seed decides the order of events. Messages are delivered late, twice, or never. Leaders are cut off, voted out and
+re-elected, hand over, and change the voters one at a time. Servers stop and start again. The model includes the
+knowledge of dbaccessor.network.raftterms: the newest term that each server has received, by sender.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a node of libdqlite sends to another over a connection that it opened for raft, made by hand."""
+"""Hand-built bytes of the raft messages that one libdqlite node sends to another."""
 
 from __future__ import annotations
 

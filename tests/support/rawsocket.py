@@ -1,4 +1,4 @@
-"""A control.socket that answers as a test says, byte by byte; also not at all, as a controllerd that is killed."""
+"""A control.socket that answers with the test's bytes, or not at all, like a killed controllerd."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rows written to and read from a loopback cluster, from outside, through whoever leads."""
+"""Writes and reads rows of a loopback cluster from outside, through its current leader."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""A stand-in for connections to one healthy leader: SQLite itself, with troubles that the test orders.
+"""A stand-in for connections to one healthy leader: SQLite itself, with faults that the test injects.
 
-It keeps what a Connection promises where a committer relies on it: a failed BEGIN does nothing, a batch is committed
-as a whole or not at all, and what may have happened is Indefinite.
+It keeps the guarantees of Connection that a committer relies on. A failed BEGIN does nothing, a batch is atomic, and an
+unknown outcome raises Indefinite.
 """
 
 from __future__ import annotations

@@ -191,14 +191,14 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
         yield made
 
 
-def test_the_table_names_every_facade():
+def test_access_table_names_every_facade():
     served = set(facades.build(Fakes().domain, None).by_name)  # type: ignore[arg-type]
 
     assert {name.partition(".")[0] for name in REQUESTS} == served
     assert set(REQUESTS) <= set(cells()["anyone"])
 
 
-def test_each_kind_of_caller_can_do_what_the_table_says_until_its_login_is_revoked(cluster: Cluster):
+def test_callers_have_the_documented_access_until_login_is_revoked(cluster: Cluster):
     form(cluster, 1)
     cluster.wait(lambda: cluster.metrics(0), "the metrics are served")
     table, anyone = cells(), Caller("anyone")

@@ -1,4 +1,4 @@
-"""The rows of addresses on the real library: every statement of theirs, as one controller uses them."""
+"""The address tables on real libdqlite: every statement, as one controller uses it."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def _library() -> None:
         pytest.fail(f"{error} (scripts/setup installs it)")
 
 
-def test_reports_spaces_and_lists_on_a_real_node(tmp_path: Path):
+def test_address_reports_and_spaces_are_published_on_a_real_node(tmp_path: Path):
     cluster = InProcess(tmp_path)
 
     async def begin(tx: Transaction) -> None:

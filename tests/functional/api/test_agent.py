@@ -1,4 +1,4 @@
-"""The real agent against real API servers over TLS: its process, its file, and whoever answers wrongly."""
+"""The real agent against real API servers over TLS: its process, its file, and servers that answer wrongly."""
 
 from __future__ import annotations
 
@@ -49,9 +49,9 @@ def test_an_agent_finds_another_controller_within_seconds_and_follows_the_list(
     conf = agent_conf(tmp_path / "agent.conf", TAG, controllers.cacert, addresses[:1], PASSWORD, "oldpassword")
     file = AgentConfFile(conf)
     with Agentd(conf) as agentd:
-        assert until(agentd.controller, "connected") == "0", "the only one it knew at first"
+        assert until(agentd.controller, "connected") == "0", "the agent knew only controller 0 at first"
         until(lambda: len(file.read().apiaddresses) == 3, "the list is in the file")
-        assert file.read().apipassword != PASSWORD, "it has made a password of its own"
+        assert file.read().apipassword != PASSWORD, "the agent must set its own password"
         done = agentd.status()
         assert (done.returncode, json.loads(done.stdout)["caller"]["address"]) == (0, addresses[0])
 
@@ -78,9 +78,7 @@ def test_an_agent_finds_another_controller_within_seconds_and_follows_the_list(
         assert (done.returncode, done.stderr) == (5, f"no agentd runs in {tmp_path}\n")
 
 
-def test_without_a_quorum_it_waits_and_says_why_and_comes_back_within_five_seconds(
-    controllers: Controllers, tmp_path: Path
-):
+def test_agent_reports_lost_quorum_and_reconnects_within_five_seconds(controllers: Controllers, tmp_path: Path):
     addresses = started(controllers, 0, 1)
     controllers.world.quorum = False
     controllers.write()
@@ -93,7 +91,7 @@ def test_without_a_quorum_it_waits_and_says_why_and_comes_back_within_five_secon
         until(agentd.controller, "connected", 5)
 
 
-def test_one_agent_conf_has_one_agentd(controllers: Controllers, tmp_path: Path):
+def test_second_agentd_on_the_same_conf_exits(controllers: Controllers, tmp_path: Path):
     addresses = started(controllers, 0)
     conf = agent_conf(tmp_path / "agent.conf", TAG, controllers.cacert, addresses, PASSWORD)
     with Agentd(conf) as agentd:
@@ -158,7 +156,7 @@ def context_of(authority: TestAuthority, folder: Path, controller_id: str) -> ss
     return context
 
 
-def test_among_six_who_answer_wrongly_it_finds_the_one_controller(controllers: Controllers, tmp_path: Path):
+def test_agent_finds_the_controller_among_six_bad_servers(controllers: Controllers, tmp_path: Path):
     (good,) = started(controllers, 0)
     authority = controllers.authority
     ours = context_of(authority, tmp_path / "tls-ours", "7")
@@ -211,7 +209,7 @@ def test_among_six_who_answer_wrongly_it_finds_the_one_controller(controllers: C
     asyncio.run(play())
 
 
-def test_a_certificate_authority_that_makes_no_sense_is_said(controllers: Controllers, tmp_path: Path):
+def test_agent_reports_an_unreadable_ca_certificate(controllers: Controllers, tmp_path: Path):
     addresses = started(controllers, 0)
     conf = agent_conf(tmp_path / "agent.conf", TAG, "no certificate", addresses, PASSWORD)
     with Agentd(conf) as agentd:

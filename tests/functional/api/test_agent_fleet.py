@@ -1,4 +1,4 @@
-"""A hundred agents while controllers die, come back, join, leave and move: nobody is stranded, nothing is torn."""
+"""A hundred agents while controllers die, return, join, leave and move: every agent reconnects, no file is torn."""
 
 from __future__ import annotations
 
@@ -161,7 +161,7 @@ class Fleet:
         for n in sorted(self.members):
             await self.start(n, self.controllers.addresses[n])
         await asyncio.sleep(self.rng.uniform(1, self.outage_seconds))
-        assert len(self.late()) == self.count, "nobody can be let in without a quorum"
+        assert len(self.late()) == self.count, "no agent can log in without a quorum"
         self.controllers.world.quorum = True
         self.controllers.write()
 
@@ -296,4 +296,4 @@ def test_no_agent_is_ever_stranded_while_controllers_come_and_go(
     kinds = {name for name in fleet.steps if name not in ("add_one", "remove_one")}
     assert len(kinds) == 8, f"every fault has its turn in every round: {kinds}"
     assert {"add_one", "remove_one"} & set(fleet.steps)
-    assert fleet.reads > count, "and files did change"
+    assert fleet.reads > count, "the agents' files must have changed"

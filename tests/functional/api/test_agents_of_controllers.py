@@ -1,4 +1,4 @@
-"""From the rows of real controllers to the file of a real agent: every hop of flow 3, each in a process of its own."""
+"""API addresses go from the rows of real controllers to the file of a real agent, each in a separate process."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def enrolled(cluster: Cluster, n: int, path: Path) -> Path:
 
 
 @pytest.mark.long
-def test_an_agent_follows_what_controllers_publish_and_survives_the_loss_of_its_own(cluster: Cluster, tmp_path: Path):
+def test_agent_follows_published_addresses_and_survives_controller_loss(cluster: Cluster, tmp_path: Path):
     cluster.form(3)
     everywhere = [f"{cluster.address(n)}:17070" for n in range(3)]
     cluster.wait(lambda: published(cluster, 0) == everywhere, "the list is published")
@@ -62,9 +62,9 @@ def test_an_agent_follows_what_controllers_publish_and_survives_the_loss_of_its_
     assert sorted(map(str, first.apiaddresses)) == everywhere
     with Agentd(conf) as agentd:
         mine = int(until(agentd.controller, "connected"))
-        assert file.read().apipassword not in ("", first.oldpassword), "it has made a password of its own"
+        assert file.read().apipassword not in ("", first.oldpassword), "the agent must set its own password"
         (machine,) = hactl.ask(cluster.state_dir(1), "machines")["machines"]
-        assert (machine["state"], machine["reason"]) == ("started", ""), "and its machine is there"
+        assert (machine["state"], machine["reason"]) == ("started", ""), "the agent's machine must be started"
         assert machine["instance"] == f"manual:{machine['address']}"
         assert machine["address"].startswith("127.")
         epoch = file.read().epoch

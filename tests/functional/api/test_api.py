@@ -26,7 +26,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
         yield made
 
 
-def test_a_user_registers_at_one_controller_and_logs_in_at_any_also_when_one_is_lost(cluster: Cluster):
+def test_registered_user_logs_in_at_any_surviving_controller(cluster: Cluster):
     form(cluster, 3)
     told = opened(cluster, 0)
 
@@ -73,7 +73,7 @@ def test_a_user_registers_at_one_controller_and_logs_in_at_any_also_when_one_is_
 
 
 @pytest.mark.long
-def test_connections_to_a_controller_that_was_removed_end(cluster: Cluster):
+def test_removing_a_controller_ends_its_api_connections(cluster: Cluster):
     form(cluster, 3)
     told = opened(cluster, 0)
     removed = next(n for n in range(3) if n != cluster.leader(0))
@@ -90,7 +90,7 @@ def test_connections_to_a_controller_that_was_removed_end(cluster: Cluster):
     asyncio.run(play())
 
 
-def test_an_unknown_user_gets_no_registration_and_the_answer_names_those_there_are(cluster: Cluster):
+def test_registration_for_unknown_user_is_refused_and_lists_users(cluster: Cluster):
     form(cluster, 1)
 
     status, answer = cluster.request(0, "POST", "/registration", document={"user": "nobody"})
@@ -99,7 +99,7 @@ def test_an_unknown_user_gets_no_registration_and_the_answer_names_those_there_a
     assert "admin" in answer["reason"]
 
 
-def test_another_port_in_the_configuration_is_served_without_a_restart(cluster: Cluster):
+def test_changed_api_port_is_served_without_a_restart(cluster: Cluster):
     cluster.constants["controller.apiserver.apiserver._POLL_SECONDS"] = 0.2
     form(cluster, 1)
     pid = cluster.pid(0)
@@ -111,7 +111,7 @@ def test_another_port_in_the_configuration_is_served_without_a_restart(cluster: 
     assert cluster.pid(0) == pid
 
 
-def test_where_tls_is_off_there_is_no_api_the_report_says_so_and_no_user_is_added(tmp_path: Path):
+def test_without_tls_api_is_off_and_add_user_fails(tmp_path: Path):
     with Cluster(tmp_path, 85) as cluster:
         cluster.form(1)
 

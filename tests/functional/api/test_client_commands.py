@@ -1,4 +1,4 @@
-"""hactl as a person uses it from another machine: register, log in and out, look, and find the controllers again."""
+"""hactl from another machine: register, log in and out, show the status, and find the controllers again."""
 
 from __future__ import annotations
 
@@ -60,9 +60,7 @@ def registration(cluster: Cluster, n: int, *words: str) -> subprocess.CompletedP
     return hactl.run(cluster.state_dir(n), "registration", *words)
 
 
-def test_a_person_registers_logs_in_and_out_and_finds_the_controllers_when_one_is_lost(
-    cluster: Cluster, tmp_path: Path
-):
+def test_hactl_registers_logs_in_and_out_and_fails_over(cluster: Cluster, tmp_path: Path):
     form(cluster, 3)
     made = registration(cluster, 0)
     assert made.returncode == 0, made
@@ -122,10 +120,10 @@ def test_a_registration_string_is_hidden_among_the_arguments_at_once():
             assert time.monotonic() < deadline, arguments.read_bytes()
             time.sleep(0.01)
         _, said = process.communicate("pw\n", 30)
-    assert "the registration string is incomplete" in said, "hactl itself still has it"
+    assert "the registration string is incomplete" in said, "hactl must still get the argument"
 
 
-def test_what_cannot_be_done_is_said_with_what_would_help(cluster: Cluster, tmp_path: Path):
+def test_client_command_errors_name_the_remedy(cluster: Cluster, tmp_path: Path):
     form(cluster, 1)
     person = Person(tmp_path / "person")
 
@@ -142,7 +140,7 @@ def test_what_cannot_be_done_is_said_with_what_would_help(cluster: Cluster, tmp_
     assert "logged in to one" in person.says("register", again, "--name", "one", types="pw\n")
 
 
-def test_an_operator_adds_a_user_and_decides_until_when_she_may_log_in(cluster: Cluster, tmp_path: Path):
+def test_operator_adds_a_user_and_controls_login_access(cluster: Cluster, tmp_path: Path):
     form(cluster, 1)
     here, ann = cluster.state_dir(0), Person(tmp_path / "ann")
 

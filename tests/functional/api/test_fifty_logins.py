@@ -1,4 +1,4 @@
-"""Many commands log in at once, with one store, at three API servers: all are let in, and the store loses nothing."""
+"""Many commands share one store and log in at three API servers at once: all succeed, and the store loses nothing."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from fakedomain import UUID, servers
 
 @pytest.mark.parametrize("processes", [20, pytest.param(50, marks=pytest.mark.long)])
 @pytest.mark.timeout(150)
-def test_processes_that_log_in_at_once_are_all_let_in_and_lose_nothing(tmp_path: Path, processes: int):
+def test_concurrent_logins_all_succeed_and_keep_the_store_intact(tmp_path: Path, processes: int):
     store = Store(tmp_path / "data")
 
     async def play() -> list[str]:
@@ -49,7 +49,7 @@ def test_processes_that_log_in_at_once_are_all_let_in_and_lose_nothing(tmp_path:
 
     for line in said:
         first, connected = line.split()
-        assert first == connected, "the last good address lets everybody in, however many come"
+        assert first == connected, "the last good address must accept all concurrent logins"
     assert store.find("prod").account == Account("admin", "pw")
     assert store.find("other").account == Account("eve", "hers")
     assert store.controllers().current == "other"

@@ -1,4 +1,4 @@
-"""Eleven addresses guess without a pause, and an honest login from another address gets in within seconds."""
+"""Eleven addresses guess passwords without pause, and a valid login from another address succeeds within seconds."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ async def guess(served: Served, tag: str, host: int) -> None:
     ],
     ids=["user", "user at full cost", "agent"],
 )
-def test_guesses_from_eleven_addresses_do_not_keep_the_owner_out(
+def test_password_guesses_from_eleven_addresses_do_not_block_login(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tag: str, secret: str, guesses: int, log2_n: int
 ):
     monkeypatch.setattr(passwords, "_LOG2_N", log2_n)

@@ -1,4 +1,4 @@
-"""The kernel's own answer, in a network namespace that the test makes; `ip -j addr` is the second opinion."""
+"""Interfaces read over netlink in the test's own network namespace, compared with `ip -j addr`."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ ip -j address show up
 """
 
 
-def test_what_the_kernel_says_over_netlink_is_what_ip_says():
+def test_netlink_addresses_match_the_ip_command():
     done = subprocess.run(
         ["unshare", "--net", "bash", "-c", STORY],
         env={**os.environ, "PYTHON": sys.executable, "PYTHONPATH": str(LIB)},

@@ -1,4 +1,4 @@
-"""A controller whose address is taken away says no goodbye, and nobody sends an error for it: the kernel notices."""
+"""A controller loses its address, so neither a close nor an error arrives: the kernel detects the dead connection."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield made
 
 
-def test_the_management_space_moves_the_agents_list_within_seconds_and_never_the_clients(cluster: Cluster):
+def test_management_space_changes_agent_addresses_but_not_client_addresses(cluster: Cluster):
     first = cluster.state_dir(0)
     everywhere = {str(n): [f"{cluster.address(n)}:17070"] for n in range(3)}
 
@@ -61,7 +61,7 @@ def test_the_management_space_moves_the_agents_list_within_seconds_and_never_the
     assert "'10.1.0.1/16' is no subnet" in done.stderr
 
 
-def test_the_space_of_the_configuration_is_the_cluster_s_whoever_is_responsible(cluster: Cluster):
+def test_configured_management_space_holds_under_any_responsible_controller(cluster: Cluster):
     def configure(on: list[int], name: str) -> None:
         space = {"name": name, "subnets": [f"{cluster.address(on[0])}/32"]} if name else None
         cluster.configure(range(3), told=on, **{"management-space": space})

@@ -1,4 +1,4 @@
-"""controllerd as manifolds: what runs, what others bring along, and the order in which it ends."""
+"""controllerd as manifolds: which workers run, which ones plugins add, and the order in which they stop."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ def state(cluster: Cluster, n: int, worker: str) -> str:
     return str(report(cluster, n)["manifolds"][worker]["state"])
 
 
-def test_workers_that_need_the_database_wait_for_it_and_the_sockets_answer_meanwhile(cluster: Cluster):
+def test_workers_wait_for_the_database_while_sockets_answer(cluster: Cluster):
     cluster.start(0)
     cluster.wait(lambda: cluster.state(0) == "waiting", "it waits for its configuration")
 
@@ -110,7 +110,7 @@ def test_workers_that_need_the_database_wait_for_it_and_the_sockets_answer_meanw
     ]
 
 
-def test_workers_end_before_the_node_and_somebody_answers_until_it_has_ended(cluster: Cluster, installed):
+def test_workers_stop_before_the_node_while_sockets_still_answer(cluster: Cluster, installed):
     installed("lastwords", LAST_WORDS, ("ha_controller.manifolds", "manifolds"))
     cluster.form(1)
     cluster.wait(lambda: state(cluster, 0, "last-words") == "started", "the plugin runs")
@@ -128,7 +128,7 @@ def test_workers_end_before_the_node_and_somebody_answers_until_it_has_ended(clu
     assert cluster.request(0, "POST", "/sql", document=question)[1]["rows"] == [["written"]]
 
 
-def test_a_plugin_that_is_broken_or_fails_is_named_and_keeps_nobody_from_running(cluster: Cluster, installed):
+def test_broken_plugin_is_reported_and_other_workers_run(cluster: Cluster, installed):
     installed("broken", "import no_such_module\n", ("ha_controller.manifolds", "manifolds"))
     installed("failing", FAILING, ("ha_controller.manifolds", "manifolds"))
     cluster.form(1)
@@ -144,7 +144,7 @@ def test_a_plugin_that_is_broken_or_fails_is_named_and_keeps_nobody_from_running
     cluster.wait(lambda: state(cluster, 0, "models") == "started", "the other workers run")
 
 
-def test_starts_are_counted_by_the_worker(cluster: Cluster):
+def test_metrics_count_starts_per_worker(cluster: Cluster):
     cluster.form(1)
     cluster.wait(lambda: state(cluster, 0, "models") == "started", "all run")
 
@@ -160,7 +160,7 @@ def test_starts_are_counted_by_the_worker(cluster: Cluster):
     assert found["ha_controller_engine_worker_running", "notifier"] == 0
 
 
-def test_a_worker_that_does_not_end_keeps_the_node_from_stopping_in_order_for_a_while_only(cluster: Cluster, installed):
+def test_stuck_worker_delays_node_stop_for_a_limited_time(cluster: Cluster, installed):
     installed("stubborn", STUBBORN, ("ha_controller.manifolds", "manifolds"))
     cluster.constants["controller.daemon._ABANDON_SECONDS"] = 2.0
     cluster.form(3)
@@ -178,7 +178,7 @@ def test_a_worker_that_does_not_end_keeps_the_node_from_stopping_in_order_for_a_
     assert "exiting before these tasks end: stubborn" in log
 
 
-def test_the_version_of_the_program_is_told_to_the_other_controllers(cluster: Cluster):
+def test_controller_records_its_version_in_the_database(cluster: Cluster):
     cluster.form(1)
 
     question = {"sql": "SELECT application FROM controller_node"}

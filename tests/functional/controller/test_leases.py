@@ -37,7 +37,7 @@ def test_leases_are_shown_by_name_with_holder_and_token(cluster: Cluster):
     assert {(lease["holder"], lease["token"], lease["late-renewals"]) for lease in told["leases"]} == {("0", "1.1", 0)}
 
 
-def test_before_there_is_a_database_it_says_so(cluster: Cluster):
+def test_hactl_leases_without_a_database_reports_no_lease_manager(cluster: Cluster):
     cluster.start(0)
     cluster.wait(lambda: cluster.state(0) == "waiting", "it waits")
 
@@ -46,7 +46,7 @@ def test_before_there_is_a_database_it_says_so(cluster: Cluster):
     assert "lease-manager does not run here now" in done.stderr
 
 
-def test_leases_and_fences_of_models_that_are_gone_are_pruned_and_no_others(cluster: Cluster):
+def test_only_leases_and_fences_of_destroyed_models_are_pruned(cluster: Cluster):
     cluster.constants["controller.pruner._EVERY_SECONDS"] = 3.0
     cluster.constants["controller.leases.timing.DURATION_SECONDS"] = 1.2
     cluster.constants["controller.leases.timing.FAILOVER_SECONDS"] = 0.1

@@ -78,7 +78,7 @@ def add(cluster: Cluster, n: int, count: int) -> list[str]:
     return uuids
 
 
-def test_machines_come_and_go_by_hand(cluster: Cluster, cloud: Provided):
+def test_hactl_adds_and_removes_machines(cluster: Cluster, cloud: Provided):
     cluster.form(1)
     cluster.wait(lambda: machines(cluster, 0) == [] and holder(cluster, 0) == 0, "somebody is responsible", 30)
     here = cluster.state_dir(0)
@@ -137,7 +137,7 @@ def counted(cluster: Cluster, n: int) -> dict[tuple[str, ...], float]:
     }
 
 
-def test_what_failed_for_good_is_tried_again_by_an_operator_and_counted(cluster: Cluster, cloud: Provided):
+def test_failed_machine_is_retried_by_an_operator_and_counted(cluster: Cluster, cloud: Provided):
     cluster.form(1)
     here = cluster.state_dir(0)
     provide(cluster, cloud)
@@ -167,7 +167,7 @@ def test_what_failed_for_good_is_tried_again_by_an_operator_and_counted(cluster:
 
 
 @pytest.mark.long
-def test_a_machine_whose_instance_died_says_so_and_is_not_started_again(cluster: Cluster, cloud: Provided):
+def test_machine_with_dead_instance_is_lost_and_not_restarted(cluster: Cluster, cloud: Provided):
     cluster.form(1)
     here = cluster.state_dir(0)
     provide(cluster, cloud)
@@ -205,7 +205,7 @@ def test_a_model_that_is_destroyed_ends_its_machines_first(cluster: Cluster, clo
 
 
 @pytest.mark.long
-def test_the_death_of_the_holder_costs_seconds_and_no_instance(cluster: Cluster, cloud: Provided):
+def test_killed_lease_holder_is_replaced_without_losing_an_instance(cluster: Cluster, cloud: Provided):
     cluster.constants["controller.leases.timing.DURATION_SECONDS"] = 2.5
     cluster.settings["network-latency-ms"] = 10
     cluster.form(3)
@@ -229,7 +229,7 @@ def test_the_death_of_the_holder_costs_seconds_and_no_instance(cluster: Cluster,
 
 
 @pytest.mark.long
-def test_a_holder_that_slept_stops_nothing_that_is_rightly_there(cluster: Cluster, cloud: Provided):
+def test_paused_lease_holder_stops_no_valid_instance(cluster: Cluster, cloud: Provided):
     cluster.constants["controller.leases.timing.DURATION_SECONDS"] = 2.5
     cluster.settings["network-latency-ms"] = 10
     cluster.form(3)

@@ -1,4 +1,4 @@
-"""Models on three real controllers: made and destroyed by whoever comes first, and each the work of exactly one."""
+"""Models on three real controllers: any of them creates and destroys models, and exactly one runs each."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def three(shared: Cluster) -> Cluster:
     return shared
 
 
-def test_the_controllers_own_model_is_there_from_the_beginning_and_stays(cluster: Cluster):
+def test_controller_model_exists_from_bootstrap_and_stays(cluster: Cluster):
     cluster.form(1)
     cluster.wait(lambda: holds(cluster, 0, "controller"), "it is responsible")
 
@@ -113,7 +113,7 @@ def test_models_are_added_listed_and_destroyed_and_a_name_may_be_used_again(clus
     assert hactl.ask(cluster.state_dir(0), "add-model", "staging")["uuid"] != added["uuid"]
 
 
-def test_without_a_word_nothing_is_destroyed(cluster: Cluster):
+def test_destroy_model_without_confirmation_destroys_nothing(cluster: Cluster):
     cluster.form(1)
     cluster.wait(lambda: holds(cluster, 0, "controller"), "it is responsible")
     hactl.ask(cluster.state_dir(0), "add-model", "staging")
@@ -154,7 +154,7 @@ def take_over(cluster: Cluster, model: str, others: list[int], limit_seconds: fl
 
 
 @pytest.mark.long
-def test_after_a_killed_holder_another_is_responsible_in_time_and_with_a_higher_token(three: Cluster, capsys):
+def test_killed_holder_is_replaced_in_time_with_a_higher_token(three: Cluster, capsys):
     hactl.ask(three.state_dir(0), "add-model", "staging")
     uuid = models(three, 0)["staging"]["uuid"]
     three.wait(lambda: len(holders(three, "staging", 0, 1, 2)) == 1, "one is responsible")
@@ -195,7 +195,7 @@ def test_a_clean_stop_of_the_holder_hands_over_at_once(three: Cluster, capsys):
     three.start(holder)
 
 
-def test_a_controller_that_leaves_gives_up_what_it_holds_first(cluster: Cluster, capsys):
+def test_leaving_controller_releases_its_leases_first(cluster: Cluster, capsys):
     three = cluster
     three.form(3)
     wait_for_a_holder(three)
@@ -218,7 +218,7 @@ def test_a_controller_that_leaves_gives_up_what_it_holds_first(cluster: Cluster,
 
 
 @pytest.mark.long
-def test_without_a_quorum_nobody_is_responsible_and_with_it_one_is_again(three: Cluster):
+def test_no_controller_is_responsible_until_the_quorum_returns(three: Cluster):
     (holder,) = holders(three, "controller", 0, 1, 2)
     others = [n for n in range(3) if n != holder]
 

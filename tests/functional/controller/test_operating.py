@@ -1,4 +1,4 @@
-"""What `hactl status` and `hactl history` tell about a real cluster."""
+"""The output of `hactl status` and `hactl history` for a real cluster."""
 
 import pytest
 

@@ -43,7 +43,7 @@ def form(cluster: Cluster, count: int) -> None:
 
 
 @pytest.mark.slow
-def test_a_worker_that_fails_at_its_start_stops_at_the_first_controller(cluster: Cluster, tmp_path):
+def test_install_of_broken_worker_stops_at_the_first_controller(cluster: Cluster, tmp_path):
     form(cluster, 3)
 
     refused = install(cluster, wheelfiles.census(tmp_path, "0", at_import="import absent"))
@@ -84,7 +84,7 @@ def test_install_upgrade_join_and_remove(cluster: Cluster, tmp_path):
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
-def test_a_crash_goes_back_and_a_backup_brings_the_package_back(cluster: Cluster, tmp_path):
+def test_crashing_package_is_rolled_back_and_backup_restores_packages(cluster: Cluster, tmp_path):
     form(cluster, 1)
     state, backup = cluster.state_dir(0), str(tmp_path / "backup.tar")
     assert install(cluster, wheelfiles.census(tmp_path)).returncode == 0

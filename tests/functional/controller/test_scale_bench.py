@@ -10,7 +10,7 @@ from bench import agents, scale, table
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
-def test_everything_that_may_grow_with_the_models_is_measured(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_scale_bench_measures_every_table_row(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(scale, "_REST_SECONDS", 1)
     monkeypatch.setattr(scale, "_IDLE_SECONDS", 1)
     monkeypatch.setattr(scale, "_KILLS", 1)

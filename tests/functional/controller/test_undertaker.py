@@ -65,7 +65,7 @@ async def until(fact: Callable[[], Awaitable[bool]], what: str) -> None:
             await asyncio.sleep(0.05)
 
 
-def test_nothing_begins_in_a_dying_model_and_it_goes_when_its_machines_have_ended(cluster: Cluster):
+def test_dying_model_refuses_work_and_is_removed_after_its_machines(cluster: Cluster):
     async def play(models: Models) -> None:
         model = await models.add("staging")
         await has_machines(models, model, 2)
@@ -73,7 +73,7 @@ def test_nothing_begins_in_a_dying_model_and_it_goes_when_its_machines_have_ende
         undertaker = Undertaker(watch, models, responsible(model))
         working = asyncio.create_task(undertaker.run())
         await asyncio.sleep(0.2)
-        assert undertaker.report() == {"left": {}}, "a living model is none of its business"
+        assert undertaker.report() == {"left": {}}, "the undertaker must ignore a living model"
 
         watch.update(await models.destroy("staging"))
 
@@ -84,7 +84,7 @@ def test_nothing_begins_in_a_dying_model_and_it_goes_when_its_machines_have_ende
         with pytest.raises(errors.Refused, match="is being destroyed"):
             await has_machines(models, model, 1)
         states = (await models.database(model).read("SELECT DISTINCT state FROM machine")).rows
-        assert states == (("stopping",),), "each was removed"
+        assert states == (("stopping",),), "each machine must be removed"
         assert [m.life for m in await models.all() if m.uuid == model.uuid] == [DYING]
 
         async def end(tx: Transaction) -> None:
@@ -101,7 +101,7 @@ def test_nothing_begins_in_a_dying_model_and_it_goes_when_its_machines_have_ende
     on_one(cluster, play)
 
 
-def test_a_successor_goes_on_where_the_one_before_it_died(cluster: Cluster):
+def test_next_undertaker_resumes_an_interrupted_destruction(cluster: Cluster):
     async def play(models: Models) -> None:
         for steps in range(3):
             model = await models.add(f"staging-{steps}")
@@ -124,7 +124,7 @@ def test_a_successor_goes_on_where_the_one_before_it_died(cluster: Cluster):
     on_one(cluster, play)
 
 
-def test_a_model_whose_database_nobody_made_yet_can_be_destroyed(cluster: Cluster):
+def test_model_without_a_database_can_be_destroyed(cluster: Cluster):
     async def play(models: Models) -> None:
         async def only_the_row(tx: Transaction) -> Model:
             return await store.add(tx, "11111111-2222-4333-8444-555555555555", "staging", "")
@@ -152,7 +152,7 @@ def test_a_former_holder_destroys_nothing(cluster: Cluster):
     on_one(cluster, play)
 
 
-def test_the_same_request_twice_is_one_model_and_another_uuid_is_refused(cluster: Cluster):
+def test_add_model_is_idempotent_and_refuses_another_uuid(cluster: Cluster):
     async def play(models: Models) -> None:
         model = await models.add("staging")
         assert await models.add("staging", model.uuid) == model

@@ -1,4 +1,4 @@
-"""The embedding API on real nodes: DbAccessor in this process, and controllers of their own beside it."""
+"""The embedding API on real nodes: a DbAccessor in this process, beside controllers in separate processes."""
 
 from __future__ import annotations
 
@@ -42,8 +42,8 @@ def test_an_accessor_that_is_entered_again_uses_its_databases_again(cluster: Clu
     asyncio.run(run())
 
 
-def test_an_embedded_member_of_three_uses_databases_from_wherever_it_is(cluster: Cluster):
-    """This process is the third controller: it creates on the leader, and the others are told."""
+def test_embedded_follower_creates_and_uses_databases(cluster: Cluster):
+    """This process is the third controller: it creates the database through the leader."""
 
     async def run() -> None:
         cluster.form(2)
@@ -95,7 +95,7 @@ def test_a_member_starts_again_while_a_child_that_it_forked_lives(cluster: Clust
         asyncio.run(run(pool))
 
 
-def test_two_processes_never_own_one_directory_and_a_node_without_configuration_says_what_it_waits_for(
+def test_accessor_reports_missing_conf_and_refuses_a_used_directory(
     cluster: Cluster,
 ):
     async def run() -> None:
@@ -125,7 +125,7 @@ def assert_gone(cluster: Cluster, accessor: DbAccessor) -> None:
         pass
 
 
-def test_a_stop_that_is_cancelled_again_goes_on_to_its_end(cluster: Cluster, monkeypatch: pytest.MonkeyPatch):
+def test_accessor_stop_completes_despite_repeated_cancellation(cluster: Cluster, monkeypatch: pytest.MonkeyPatch):
     async def run() -> None:
         cluster.configure([0])
         accessor = DbAccessor(cluster.state_dir(0))
@@ -154,7 +154,7 @@ def test_a_stop_that_is_cancelled_again_goes_on_to_its_end(cluster: Cluster, mon
     asyncio.run(run())
 
 
-def test_a_stop_that_fails_leaves_nothing_behind_that_runs(cluster: Cluster, monkeypatch: pytest.MonkeyPatch):
+def test_failed_accessor_stop_leaves_nothing_running(cluster: Cluster, monkeypatch: pytest.MonkeyPatch):
     async def fail(_: object) -> None:
         raise OSError("no space left")
 
@@ -171,8 +171,10 @@ def test_a_stop_that_fails_leaves_nothing_behind_that_runs(cluster: Cluster, mon
 
 
 @pytest.mark.parametrize("stopping", [False, True])
-def test_what_ends_the_node_is_what_the_block_raises(cluster: Cluster, monkeypatch: pytest.MonkeyPatch, stopping: bool):
-    """Also where that comes while the block is being left; and whoever had the block is not cancelled afterwards."""
+def test_accessor_block_raises_the_error_that_ended_the_node(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, stopping: bool
+):
+    """This also holds if the error comes while the block exits. The task that ran the block is not cancelled later."""
     reason = RuntimeError("a call into the library did not come back")
 
     async def fail(_: object) -> None:
@@ -204,10 +206,10 @@ def test_what_ends_the_node_is_what_the_block_raises(cluster: Cluster, monkeypat
 
 
 @pytest.mark.parametrize("founded", [True, False])
-def test_a_node_that_was_about_to_start_when_the_worker_failed_does_not_keep_its_directory(
+def test_worker_failure_during_node_start_releases_the_directory(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, founded: bool
 ):
-    """The program may live on, and enter again: nothing can cancel the library's own start. Founding has one, too."""
+    """The program may enter the accessor again. A node's start cannot be cancelled, also during founding."""
     starting, failing = asyncio.Event(), threading.Event()
     start = Node.start
 
@@ -240,7 +242,7 @@ def test_a_node_that_was_about_to_start_when_the_worker_failed_does_not_keep_its
     asyncio.run(run())
 
 
-def test_who_cannot_listen_says_so_and_what_helps(cluster: Cluster):
+def test_listen_failure_raises_not_ready_with_a_remedy(cluster: Cluster):
     async def run() -> None:
         cluster.configure([0])
         with socket.socket() as other:
@@ -254,7 +256,7 @@ def test_who_cannot_listen_says_so_and_what_helps(cluster: Cluster):
     asyncio.run(run())
 
 
-def test_a_library_that_is_not_there_is_named_at_once(cluster: Cluster, monkeypatch: pytest.MonkeyPatch):
+def test_missing_library_raises_library_too_old_at_once(cluster: Cluster, monkeypatch: pytest.MonkeyPatch):
     def load() -> None:
         raise errors.LibraryTooOld("libdqlite >= 1.18.1 is needed")
 

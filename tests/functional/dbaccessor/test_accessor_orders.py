@@ -1,4 +1,4 @@
-"""What an operator wants of an embedded node: a backup, metrics, a goodbye, and going on alone, through DbAccessor."""
+"""Operations on an embedded node through DbAccessor: backup, metrics, leaving, and going on alone."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ async def three_voters(cluster: Cluster) -> None:
     await asyncio.to_thread(cluster.wait, lambda: cluster.role_counts(0) == (3, 0, 0), "three voters")
 
 
-def test_a_backup_holds_what_was_written_and_one_that_fails_replaces_nothing(cluster: Cluster, tmp_path: Path):
+def test_backup_holds_all_rows_and_failed_backup_replaces_nothing(cluster: Cluster, tmp_path: Path):
     file = tmp_path / "all.tar"
 
     async def play(accessor: DbAccessor) -> None:
@@ -69,11 +69,11 @@ def test_a_backup_is_restored_into_a_stopped_member(cluster: Cluster, tmp_path: 
     on_one(cluster, save)
     done = hactl("restore", str(file), "--into", str(cluster.state_dir(0)), "--put-aside")
     assert done.returncode == 0, done.stderr
-    assert "machines" not in done.stderr, "an embedding service has none"
+    assert "machines" not in done.stderr, "an embedding service has no machines"
     on_one(cluster, poll)
 
 
-def test_metrics_are_of_this_moment_and_name_the_program_s_version(cluster: Cluster):
+def test_metrics_are_current_and_include_the_program_version(cluster: Cluster):
     async def play(accessor: DbAccessor) -> None:
         await accessor.create_database("m0", [FIRST])
         await insert(accessor, "m0", 1)
@@ -114,7 +114,7 @@ def test_the_last_member_does_not_leave(cluster: Cluster):
 
 
 @pytest.mark.long
-def test_a_member_that_lost_its_quorum_goes_on_alone_on_the_program_s_word(cluster: Cluster):
+def test_embedded_member_without_quorum_rebuilds_on_request(cluster: Cluster):
     async def play() -> None:
         cluster.form(2)
         cluster.configure([0, 1, 2])

@@ -1,4 +1,4 @@
-"""hactl backup of running controllers, and hactl restore of what it wrote: into one, which then grows."""
+"""`hactl backup` of running controllers, and `hactl restore` into one controller, whose cluster then grows."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ def counters(archive: Path, folder: Path) -> tuple[int, int]:
         return tuple(n for (n,) in found.execute("SELECT n FROM c WHERE name IN ('a', 'b') ORDER BY name"))  # type: ignore[return-value]
 
 
-def test_a_backup_while_a_writer_runs_is_one_moment_of_each_database(cluster, tmp_path: Path):
+def test_backup_under_writes_is_consistent_per_database(cluster, tmp_path: Path):
     cluster.form(3)
     with two_counters(cluster, [0, 1, 2]) as done:
         seen = []
@@ -111,7 +111,7 @@ def test_a_backup_while_a_writer_runs_is_one_moment_of_each_database(cluster, tm
             assert made.returncode == 0, made.stderr
             a, b = counters(file, tmp_path / f"x{round_}")
             assert a == b
-            assert a >= before, "what was acknowledged before it began is in it"
+            assert a >= before, "the backup must hold every write acknowledged before it began"
             seen.append(a)
     assert seen == sorted(seen)
     assert seen[0] < seen[-1], "the writer wrote meanwhile"
@@ -158,7 +158,7 @@ def content_of(file: Path, folder: Path) -> dict:
         return {**schema, **tables, "next": found.execute("SELECT * FROM sqlite_sequence").fetchall()}
 
 
-def test_what_is_restored_is_what_was_backed_up_and_it_grows(cluster, tmp_path: Path):
+def test_restored_cluster_has_the_backup_rows_and_grows(cluster, tmp_path: Path):
     cluster.form(1)
     run_sql(cluster, [0], *RICH)
     file = back_up(cluster, 0, tmp_path / "b.tar")
@@ -199,7 +199,7 @@ def left_behind_with_a_backup(cluster: Cluster, tmp_path: Path) -> Path:
 
 
 @pytest.mark.long
-def test_a_restore_goes_past_an_epoch_that_only_the_configuration_tells_of(cluster, tmp_path: Path):
+def test_restore_epoch_exceeds_the_configured_db_epoch(cluster, tmp_path: Path):
     file = left_behind_with_a_backup(cluster, tmp_path)
     cluster.configure(range(2), **{"db-epoch": cluster.epoch(1)})
     cluster.terminate(1)
@@ -217,7 +217,7 @@ def test_a_restore_goes_past_an_epoch_that_only_the_configuration_tells_of(clust
 
 
 @pytest.mark.long
-def test_a_forced_restore_goes_past_the_epoch_of_a_cluster_that_lives_and_it_yields(cluster, tmp_path: Path):
+def test_forced_restore_supersedes_the_epoch_of_a_live_cluster(cluster, tmp_path: Path):
     file = left_behind_with_a_backup(cluster, tmp_path)
     words = ("restore", file, "--into", cluster.state_dir(0), "--put-aside", "--format", "json")
     refused = hactl(*words)
@@ -231,7 +231,7 @@ def test_a_forced_restore_goes_past_the_epoch_of_a_cluster_that_lives_and_it_yie
     assert rows(cluster, [0, 1]) == list(range(3))
 
 
-def test_a_database_whose_only_counting_table_was_dropped_is_restored(cluster, tmp_path: Path):
+def test_restore_works_after_the_only_autoincrement_table_was_dropped(cluster, tmp_path: Path):
     cluster.form(1)
     run_sql(
         cluster,
@@ -249,7 +249,7 @@ def test_a_database_whose_only_counting_table_was_dropped_is_restored(cluster, t
     assert ran.returncode == 0, ran.stderr
 
 
-def test_a_database_that_is_listed_and_was_never_made_is_backed_up_as_an_empty_one(cluster, tmp_path: Path):
+def test_listed_but_uncreated_database_is_backed_up_empty(cluster, tmp_path: Path):
     cluster.form(1)
     run_sql(cluster, [0], "CREATE TABLE t (n)", "INSERT INTO t VALUES (1)")
     run_sql(
@@ -299,9 +299,7 @@ async def acts(cluster: Cluster, patches: list[Patch], values: list[int] | None 
 
 
 @pytest.mark.parametrize("wanted", [("acts",), pytest.param(("controller", "acts"), marks=pytest.mark.long)])
-def test_a_database_that_the_archives_list_does_not_name_is_usable_after_a_restore(
-    cluster, tmp_path: Path, wanted: tuple[str, ...]
-):
+def test_database_missing_from_archive_list_is_usable_after_restore(cluster, tmp_path: Path, wanted: tuple[str, ...]):
     cluster.form(1)
     assert asyncio.run(acts(cluster, [ACTS], [1, 2])) == [(1,), (2,)]
     if "controller" in wanted:  # As when it is deleted and created again between the two snapshots.
@@ -323,14 +321,14 @@ def test_a_database_that_the_archives_list_does_not_name_is_usable_after_a_resto
 
 
 @missing_databases_refused
-def test_a_name_that_is_no_database_is_refused_and_makes_none(cluster, tmp_path: Path):
+def test_backup_of_misspelled_database_is_refused_and_creates_none(cluster, tmp_path: Path):
     cluster.form(1)
     for _ in range(2):
         slip = hactl("--state-dir", cluster.state_dir(0), "backup", tmp_path / "b.tar", "--namespace", "slip")
         assert (slip.returncode, "no backup was made" in slip.stderr) == (1, True), slip.stderr
 
 
-def test_another_cluster_is_founded_with_the_content_only_when_asked(cluster, tmp_path: Path):
+def test_restore_founds_another_cluster_only_with_new_cluster(cluster, tmp_path: Path):
     cluster.form(1)
     insert(cluster, [0], range(4))
     file = back_up(cluster, 0, tmp_path / "b.tar")
@@ -347,7 +345,7 @@ def test_another_cluster_is_founded_with_the_content_only_when_asked(cluster, tm
     assert rows(cluster, [5]) == list(range(4))
 
 
-def test_a_restore_brings_the_rows_into_any_directory_whatever_it_is_called(cluster, tmp_path: Path):
+def test_restore_accepts_special_characters_in_the_directory_name(cluster, tmp_path: Path):
     cluster.form(1)
     insert(cluster, [0], range(4))
     file = back_up(cluster, 0, tmp_path / "b.tar")

@@ -35,7 +35,7 @@ def three(shared: Cluster) -> Cluster:
     return shared
 
 
-def test_without_an_address_it_waits_visibly_and_goes_on_when_one_is_written(cluster):
+def test_controller_without_bind_address_waits_until_one_is_configured(cluster):
     cluster.start(0)
     cluster.wait(lambda: cluster.state(0) == "waiting", "it waits")
     (wait,) = cluster.status(0)["waits"]
@@ -50,7 +50,7 @@ def test_without_an_address_it_waits_visibly_and_goes_on_when_one_is_written(clu
     assert cluster.status(0)["waits"] == []
 
 
-def test_a_crash_in_c_leaves_its_place_in_the_log(cluster):
+def test_segfault_is_written_to_the_log(cluster):
     cluster.start(0)
     cluster.wait(lambda: cluster.state(0) == "waiting", "it waits")
 
@@ -61,7 +61,7 @@ def test_a_crash_in_c_leaves_its_place_in_the_log(cluster):
 
 
 @pytest.mark.long
-def test_a_killed_leader_is_replaced_and_comes_back_as_itself(cluster):
+def test_killed_leader_is_replaced_and_rejoins_with_its_id(cluster):
     cluster.form(3)
     before = identity(cluster, 0)
     leader = cluster.leader(1)
@@ -77,7 +77,7 @@ def test_a_killed_leader_is_replaced_and_comes_back_as_itself(cluster):
 
 @pytest.mark.long
 @pytest.mark.parametrize("pause_seconds", [0.1, pytest.param(3.0, marks=pytest.mark.long)])
-def test_the_founder_whose_data_was_wiped_rejoins_under_a_new_id_and_founds_nothing(cluster, pause_seconds):
+def test_wiped_founder_rejoins_with_new_id_and_founds_nothing(cluster, pause_seconds):
     cluster.form(3)
     write(cluster, 0, 1, 2, value=1)
     before = identity(cluster, 0)
@@ -124,7 +124,7 @@ def test_an_orderly_shrink_to_one_loses_nothing_and_keeps_the_epoch(cluster):
     assert cluster.status(0)["cluster"]["health"] == "healthy"
 
 
-def test_two_leave_at_the_same_time_the_leader_among_them(cluster):
+def test_leader_and_follower_leave_at_the_same_time(cluster):
     cluster.form(3)
     leader = cluster.leader(0)
     survivor = (leader + 1) % 3
@@ -139,7 +139,7 @@ def test_two_leave_at_the_same_time_the_leader_among_them(cluster):
     write(cluster, survivor, value=1)
 
 
-def test_one_that_left_without_a_word_is_removed_within_ten_seconds_of_the_file(cluster):
+def test_killed_departed_member_is_removed_within_ten_seconds(cluster):
     cluster.form(3)
     gone = cluster.leader(0)
     stay = [n for n in range(3) if n != gone]
@@ -151,13 +151,13 @@ def test_one_that_left_without_a_word_is_removed_within_ten_seconds_of_the_file(
     )
 
     assert took < 10
-    assert cluster.epoch(stay[0]) == 1, "by an ordinary removal"
+    assert cluster.epoch(stay[0]) == 1, "an ordinary removal keeps the epoch"
     write(cluster, *stay, value=1)
 
 
 @pytest.mark.long
-def test_a_row_that_a_departed_member_left_behind_is_deleted_by_whoever_leads(cluster):
-    """As if the leader had died after raft's removal, before it came to the row."""
+def test_leader_deletes_the_row_of_a_departed_member(cluster):
+    """As if the leader had died after it removed the member from raft, and before it deleted the row."""
     cluster.form(3)
     node = identity(cluster, 2)
     status, answer = cluster.request(2, "POST", "/leave", timeout_seconds=40)
@@ -177,15 +177,15 @@ def test_a_row_that_a_departed_member_left_behind_is_deleted_by_whoever_leads(cl
         return [i for (i,) in cluster.request(0, "POST", "/sql", document=question)[1]["rows"]]
 
     asyncio.run(put_back())
-    assert rows() == ["0", "1", "2"], "it has not departed, so it might be joining"
+    assert rows() == ["0", "1", "2"], "a controller that has not departed might be joining"
     cluster.configure([0, 1], departed=["2"])
 
     cluster.wait(lambda: rows() == ["0", "1"], "its row is gone, and no other")
 
 
 @pytest.mark.parametrize("count", [2, pytest.param(3, marks=pytest.mark.long)])
-def test_a_leader_that_departed_and_lives_is_deposed_and_removed(cluster, count):
-    """Its unit was removed by force while its agent was down: it hears of no configuration any more."""
+def test_departed_leader_that_still_runs_is_deposed_and_removed(cluster, count):
+    """Its unit was removed by force while its agent was down, so it gets no newer configuration."""
     cluster.form(count)
     gone = cluster.leader(0)
     stay = [n for n in range(count) if n != gone]
@@ -204,7 +204,7 @@ def test_a_leader_that_departed_and_lives_is_deposed_and_removed(cluster, count)
 
 
 @pytest.mark.long
-def test_a_leader_whose_file_stays_old_lets_one_lead_that_knows_who_joins(cluster):
+def test_leader_with_outdated_conf_hands_over_so_new_member_joins(cluster):
     """The agent of the leader's unit is down, so that no newer configuration is written there."""
     cluster.constants["dbaccessor.member.leader.duties._OUTDATED_SECONDS"] = 1.0
     cluster.form(3)
@@ -297,13 +297,13 @@ def test_an_address_that_cannot_be_bound_is_shown_and_does_not_stop_the_node(clu
     cluster.wait(lambda: not cluster.status(0)["waits"], "and it goes when the address is good")
 
 
-def test_controllers_that_all_stop_at_once_wait_for_nobody(three):
+def test_controllers_stopping_together_do_not_wait_for_each_other(three):
     for n in range(3):
         three.signal(n, signal.SIGTERM)
     three.wait(lambda: not any(three.alive(n) for n in range(3)), "all have ended", 15)
 
     late = [n for n in range(3) if "handover: too-late" in (three.root / f"{n}.log").read_text()]
-    assert late == [], "nobody waits for the limit"
+    assert late == [], "no controller may wait for the time limit"
     three.start(0, 1, 2)
     three.wait(lambda: three.serving(0, 1, 2), "all serve again", 30)
 

@@ -62,7 +62,7 @@ def test_a_lone_controller_whose_directory_was_moved_continues_with_every_row(cl
 
 
 @pytest.mark.long
-def test_a_member_with_an_older_log_and_one_with_the_newest_continue_without_the_copy(cluster):
+def test_members_with_old_and_newest_log_continue_without_the_copy(cluster):
     cluster.form(3)
     insert(cluster, range(3), range(5))
     cluster.kill(0)
@@ -78,7 +78,7 @@ def test_a_member_with_an_older_log_and_one_with_the_newest_continue_without_the
 
 
 @pytest.mark.long
-def test_a_lone_controller_continues_and_its_old_copy_does_not_end_the_cluster_that_grew_from_it(cluster):
+def test_old_copy_does_not_end_the_cluster_grown_from_it(cluster):
     cluster.form(1)
     insert(cluster, [0], [1])
     assert cluster.terminate(0) == 0
@@ -104,7 +104,7 @@ def test_a_lone_controller_continues_and_its_old_copy_does_not_end_the_cluster_t
 
 
 @pytest.mark.long
-def test_a_copy_that_is_damaged_as_well_names_the_command_that_keeps_its_rows(cluster):
+def test_damaged_copy_names_the_command_that_keeps_its_rows(cluster):
     cluster.form(1)
     insert(cluster, [0], range(10))
     assert cluster.terminate(0) == 0
@@ -123,7 +123,7 @@ def test_a_copy_that_is_damaged_as_well_names_the_command_that_keeps_its_rows(cl
 
 
 @pytest.mark.long
-def test_copies_whose_third_member_is_gone_wait_and_the_command_that_status_names_continues(cluster):
+def test_copies_without_third_member_wait_for_hactl_recover(cluster):
     cluster.form(3)
     insert(cluster, range(3), range(10))
     cluster.kill(0, 1, 2)

@@ -75,7 +75,7 @@ def prepare(cluster: Cluster, n: int, numbers: Iterable[int], fresh: Iterable[in
 
 
 @runs(SOME[0])
-def test_a_lone_controller_serves_every_row_that_is_left_or_names_the_command_for_it(tmp_path, cells, count):
+def test_damaged_lone_controller_serves_remaining_rows_or_names_the_remedy(tmp_path, cells, count):
     with Cluster(tmp_path) as cluster:
         cluster.form(1)
         insert(cluster, [0], range(count))
@@ -121,7 +121,7 @@ def _serve(cluster: Cluster, what: str) -> None:
 
 
 @runs(SOME[1])
-def test_one_of_three_is_a_member_again_by_itself_and_has_every_row(tmp_path, cells, count):
+def test_damaged_member_of_three_rejoins_with_every_row(tmp_path, cells, count):
     with Cluster(tmp_path) as cluster:
         cluster.form(3)
         insert(cluster, range(3), range(count))

@@ -1,4 +1,4 @@
-"""Databases are created, used beside each other and deleted, on real nodes."""
+"""Databases are created, used concurrently and deleted, on real nodes."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def test_databases_are_created_listed_and_deleted_and_come_back_empty(cluster: C
     on_one(cluster, play)
 
 
-def test_a_database_that_is_known_to_be_complete_is_not_opened_to_create_it_again(cluster: Cluster):
+def test_create_database_does_not_reopen_a_complete_database(cluster: Cluster):
     async def play(accessor: DbAccessor) -> None:
         databases = accessor._running.databases
         await accessor.create_database("m", [FIRST])
@@ -81,7 +81,7 @@ def test_a_database_that_is_known_to_be_complete_is_not_opened_to_create_it_agai
     on_one(cluster, play)
 
 
-def test_who_waits_for_another_call_on_the_same_database_waits_no_longer_than_its_deadline(cluster: Cluster):
+def test_call_waiting_on_the_same_database_ends_at_its_deadline(cluster: Cluster):
     async def play(accessor: DbAccessor) -> None:
         making = asyncio.create_task(accessor.create_database("m", [FIRST]))
         await asyncio.sleep(0)
@@ -112,7 +112,7 @@ def test_a_database_that_is_made_or_deleted_leaves_no_connection_behind(cluster:
     on_one(cluster, play)
 
 
-def test_what_an_interrupted_deletion_left_is_gone_before_the_name_is_used_again(cluster: Cluster):
+def test_interrupted_deletion_is_completed_before_the_name_is_reused(cluster: Cluster):
     async def play(accessor: DbAccessor) -> None:
         await accessor.create_database("m", [FIRST])
         await insert(accessor, "m", 1)
@@ -130,7 +130,7 @@ def test_what_an_interrupted_deletion_left_is_gone_before_the_name_is_used_again
 @pytest.mark.parametrize(
     "name", ["controller", "", ":memory:", "../x", "A", "x" * 64, "-x", "a\0b", "m-wal", "m-journal"]
 )
-def test_names_that_are_none_are_refused(cluster: Cluster, name: str):
+def test_invalid_database_names_are_refused(cluster: Cluster, name: str):
     async def play(accessor: DbAccessor) -> None:
         for operation in (accessor.create_database, accessor.delete_database):
             with pytest.raises(errors.Refused):
@@ -140,7 +140,7 @@ def test_names_that_are_none_are_refused(cluster: Cluster, name: str):
 
 
 def test_a_deletion_that_was_interrupted_is_completed_by_the_next(cluster: Cluster):
-    """Its caller is killed with the row gone, and the content left."""
+    """The caller is killed after the row is deleted, and before the content is."""
 
     async def play(accessor: DbAccessor) -> None:
         await accessor.create_database("m", [FIRST])
@@ -166,7 +166,7 @@ def test_a_deletion_that_was_interrupted_is_completed_by_the_next(cluster: Clust
     on_one(cluster, play)
 
 
-def test_who_completes_a_deletion_takes_nothing_of_a_database_that_is_made_meanwhile(cluster: Cluster):
+def test_completing_a_deletion_spares_a_database_recreated_meanwhile(cluster: Cluster):
     async def play(accessor: DbAccessor) -> None:
         async def made_by_somebody_else() -> None:
             await accessor.create_database("m", [FIRST])
@@ -184,7 +184,7 @@ def test_who_completes_a_deletion_takes_nothing_of_a_database_that_is_made_meanw
 
 
 @pytest.mark.long
-def test_deleting_a_large_database_costs_the_leader_nothing(cluster: Cluster):
+def test_deleting_a_large_database_causes_no_leader_change(cluster: Cluster):
     large = Patch(1, "0001-large.sql", ("CREATE TABLE large (n INTEGER NOT NULL PRIMARY KEY, pad BLOB)",))
 
     async def changes_of_leader() -> int:
@@ -228,7 +228,7 @@ def test_a_long_transaction_in_one_database_blocks_no_other(cluster: Cluster):
     on_one(cluster, play)
 
 
-def test_a_database_is_made_only_while_what_it_is_for_is_there(cluster: Cluster):
+def test_database_is_created_only_if_provided_check_passes(cluster: Cluster):
     async def play(accessor: DbAccessor) -> None:
         namespaces = OnHandles(accessor.database)
 

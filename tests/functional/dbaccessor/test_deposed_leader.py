@@ -1,4 +1,4 @@
-"""What a leader gave up with its leadership is in nobody's database, also not in its own when it leads again."""
+"""A deposed leader's uncommitted writes are in no member's database, not even in its own after it is re-elected."""
 
 from __future__ import annotations
 
@@ -87,8 +87,8 @@ async def lose_leadership_with(cluster: Cluster, statement: str) -> tuple[int, l
 
 
 @pytest.mark.parametrize(("thousands", "deleted"), [(3, 1200), pytest.param(4, 3900, marks=pytest.mark.long)])
-def test_what_a_leader_gave_up_is_not_there_when_it_leads_again(cluster: Cluster, thousands: int, deleted: int):
-    """With three thousand rows the database would be malformed by then, with four only wrong."""
+def test_deposed_leader_has_no_uncommitted_rows_after_reelection(cluster: Cluster, thousands: int, deleted: int):
+    """Without the repair, three thousand rows would make the database malformed, and four would only make it wrong."""
     cluster.form(3)
     asyncio.run(retry.run_idempotent(lambda: fill(cluster, thousands), time.monotonic() + 60))
     cluster.wait(lambda: len({last_index(cluster, n) for n in range(3)}) == 1, "all have it")

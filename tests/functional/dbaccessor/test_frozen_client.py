@@ -1,4 +1,4 @@
-"""A member or a client that stands still in the middle of a transaction: the others go on, and lose nothing."""
+"""A member or a client freezes in the middle of a transaction: the others continue, and lose nothing."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def members(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Member]]:
                 member.close()
 
 
-def test_a_member_that_is_frozen_in_a_transaction_keeps_no_writer_out_for_longer_than_a_moment(members: list[Member]):
+def test_member_frozen_in_a_transaction_blocks_writers_only_briefly(members: list[Member]):
     first, second, third = members
     assert third.asked("hold") == "holds"
     freezing.freeze(third.process)
@@ -67,7 +67,7 @@ def test_a_member_that_is_frozen_in_a_transaction_keeps_no_writer_out_for_longer
     assert third.answer().startswith("NotReady: nothing was committed")
 
 
-def test_the_leader_s_program_that_blocks_its_event_loop_in_a_transaction_lets_others_write(members: list[Member]):
+def test_blocked_event_loop_in_leader_transaction_lets_others_write(members: list[Member]):
     first, second, third = members
     assert first.asked("block") == "holds"
 
@@ -77,7 +77,7 @@ def test_the_leader_s_program_that_blocks_its_event_loop_in_a_transaction_lets_o
     assert "the event loop of this process stood still for" in first.answer()
 
 
-def test_a_transaction_that_only_takes_long_is_left_to_its_end_though_others_wait(members: list[Member]):
+def test_slow_transaction_commits_although_other_writers_wait(members: list[Member]):
     first, second, third = members
     for busy in (first, third):
         assert busy.asked("hold") == "holds"

@@ -1,4 +1,4 @@
-"""A full disk takes one node out, and the others, the operator and the margin are told so."""
+"""A full disk takes one node out of service, and the other members, the status and the margin show it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ STORY = Path(__file__).parents[2] / "support" / "fulldisk_story.py"
 
 
 @pytest.mark.slow
-def test_a_leader_whose_disk_is_full_gives_way_and_comes_back_by_itself_when_there_is_room(tmp_path: Path):
+def test_leader_with_full_disk_steps_down_and_returns_with_space(tmp_path: Path):
     command = ["unshare", "--mount", sys.executable, str(STORY), str(tmp_path)]
 
     done = subprocess.run(command, capture_output=True, text=True, timeout=110, check=False)
@@ -23,7 +23,7 @@ def test_a_leader_whose_disk_is_full_gives_way_and_comes_back_by_itself_when_the
 @pytest.mark.parametrize(
     "free", [(24 << 10,), pytest.param((0, 4 << 10, 12 << 10, 40 << 10, 60 << 10), marks=pytest.mark.long)]
 )
-def test_a_repair_that_finds_no_room_leaves_everything_as_it_was(tmp_path: Path, free: tuple[int, ...]):
+def test_repair_on_a_full_disk_changes_nothing(tmp_path: Path, free: tuple[int, ...]):
     story = STORY.with_name("fullrepair_story.py")
     command = ["unshare", "--mount", sys.executable, str(story), str(tmp_path), *map(str, free)]
 
@@ -33,7 +33,7 @@ def test_a_repair_that_finds_no_room_leaves_everything_as_it_was(tmp_path: Path,
 
 
 @pytest.mark.parametrize("count", [1, pytest.param(3, marks=pytest.mark.long)])
-def test_a_node_that_starts_on_a_full_disk_keeps_its_data_and_serves_once_there_is_room(tmp_path: Path, count: int):
+def test_node_started_on_full_disk_keeps_data_and_serves_later(tmp_path: Path, count: int):
     story = STORY.with_name("fullstart_story.py")
     command = ["unshare", "--mount", sys.executable, str(story), str(tmp_path), str(count)]
 

@@ -1,4 +1,4 @@
-"""When a quorum is gone for good: who goes on alone, who waits, and who stays out."""
+"""After a quorum is lost for good: which member goes on alone, which waits, and which stays out."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ BLOCKS = (91, 92, 93)
 
 
 @pytest.mark.long
-def test_the_last_one_of_three_goes_on_alone_and_those_left_behind_stay_out(cluster):
+def test_last_survivor_goes_on_alone_and_old_members_stay_out(cluster):
     cluster.form(3)
     write(cluster, 0, 1, 2, value=1)
     tag = cluster.status(0)["cluster"]["epoch"]["tag"]
@@ -55,8 +55,8 @@ def test_the_last_one_of_three_goes_on_alone_and_those_left_behind_stay_out(clus
 
 
 @pytest.mark.long
-def test_two_voters_of_an_epoch_that_was_ended_make_no_quorum_among_themselves(cluster):
-    """The third went on in epoch 2, told its charm, and is gone: what it acknowledged must not be passed over."""
+def test_two_voters_of_a_superseded_epoch_form_no_quorum(cluster):
+    """The third voter began epoch 2, reported it to its charm, and is gone. Its writes must not be ignored."""
     cluster.form(3)
     cluster.kill(0, 1, 2)
     cluster.configure(range(3), **{"db-epoch": 2})
@@ -90,8 +90,8 @@ def stays_out(cluster: Cluster, n: int, why: str) -> None:
 
 
 @pytest.mark.long
-def test_a_survivor_that_is_a_spare_waits_and_names_the_tool(cluster):
-    """Its log has nothing: alone, it would serve an empty database."""
+def test_surviving_spare_waits_and_names_hactl_recover(cluster):
+    """A spare's log is empty: alone, it would serve an empty database."""
     cluster.form(7)  # Three voters, three stand-bys and a spare.
     # A spare hears of the roles from the leader, in its own time.
     cluster.wait(lambda: cluster.status(6)["cluster"]["may-lose"] == 1, "the spare knows what may be lost")
@@ -127,8 +127,8 @@ def advice(newest: dict[str, Any], voters: Iterable[int]) -> dict[str, Any]:
 
 
 @pytest.mark.long
-def test_a_survivor_that_became_a_voter_when_nobody_was_left_to_tell_goes_on(cluster):
-    """The charm knows the voters of before; the survivor's log is newer than that."""
+def test_survivor_with_log_newer_than_published_goes_on_alone(cluster):
+    """The charm knows only the earlier voters. The survivor's log is newer than that report."""
     cluster.form(3)
     write(cluster, 0, 1, 2, value=0)
     before = told(cluster, 0, voters=3)
@@ -142,8 +142,8 @@ def test_a_survivor_that_became_a_voter_when_nobody_was_left_to_tell_goes_on(clu
     assert read(cluster, 0) == [0, 1, 2, 3]
 
 
-def test_a_survivor_whose_log_is_behind_waits_and_names_the_tool(cluster):
-    """The newest index that the members told the charm is later than where its log ends."""
+def test_survivor_with_outdated_log_waits_and_names_hactl_recover(cluster):
+    """The survivor's log ends before the newest index that the members reported to the charm."""
     cluster.form(3)
     write(cluster, 0, 1, 2, value=0)
     leader = cluster.leader(0)
@@ -174,8 +174,8 @@ def insist(cluster: Cluster, n: int, value: int) -> None:
 
 
 @pytest.mark.long
-def test_after_two_kills_at_once_the_last_one_writes_within_five_seconds_of_the_file(tmp_path):
-    """In the median of three clusters. The file comes at once, so that the whole hold is in it."""
+def test_survivor_of_two_kills_writes_within_five_seconds(tmp_path):
+    """The median of three clusters counts. controller.conf changes at once, so the time includes the whole hold."""
     with contextlib.ExitStack() as stack:
         roots = [tmp_path / name for name in "abc"]
         made = [stack.enter_context(Cluster(root, block, tls=True)) for root, block in zip(roots, BLOCKS, strict=True)]
@@ -223,7 +223,7 @@ def test_two_fresh_controllers_in_place_of_two_dead_ones_heal_the_cluster(cluste
 
 
 @pytest.mark.long
-def test_a_fresh_one_that_was_not_added_before_the_quorum_went_does_not_hold_up_the_survivor(cluster):
+def test_unjoined_new_controller_does_not_block_the_survivor(cluster):
     cluster.form(3)
     write(cluster, 0, 1, 2, value=1)
     cluster.configure(range(4), told=[3])  # The leader's does not name it yet, and refuses it.
@@ -244,7 +244,7 @@ HOLD_SECONDS = timing.for_latency(timing.LATENCY_DEFAULT_MS).hold_seconds
 
 @pytest.mark.long
 @pytest.mark.parametrize("pauses", [1, pytest.param(5, marks=pytest.mark.long)])
-def test_a_paused_survivor_does_not_count_its_own_pauses_as_the_others_silence(cluster, pauses):
+def test_paused_survivor_does_not_count_pauses_as_peer_silence(cluster, pauses):
     cluster.form(3)
     cluster.signal(0, signal.SIGSTOP)
     cluster.wait(lambda: cluster.leader(1) in (1, 2), "the others go on")
@@ -266,7 +266,7 @@ def test_a_paused_survivor_does_not_count_its_own_pauses_as_the_others_silence(c
 
 
 @pytest.mark.long
-def test_a_majority_left_behind_stays_out_even_if_the_survivor_it_knew_is_gone(cluster):
+def test_outdated_majority_stays_out_after_the_survivor_is_gone(cluster):
     cluster.form(3)
     cluster.kill(1, 2)
     cluster.configure([0], departed=["1", "2"])

@@ -1,4 +1,4 @@
-"""Controllers whose data libdqlite cannot send, played with limits of some bytes instead of hundreds of megabytes."""
+"""Controllers whose data is too large for libdqlite to send. The tests lower the limits to a few bytes."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_a_joining_controller_copies_the_leaders_data_before_its_node_starts(clu
 
 
 @pytest.mark.long
-def test_a_member_that_the_leader_cannot_send_its_log_to_joins_anew_with_a_copy(cluster: Cluster):
+def test_member_with_unsendable_log_rejoins_with_a_copy(cluster: Cluster):
     cluster.constants[LEAST] = 1
     cluster.form(3)
     write(cluster, 0, 1, 2, value=7)

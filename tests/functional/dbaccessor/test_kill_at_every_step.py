@@ -1,4 +1,4 @@
-"""SIGKILL at every durable step of the changes that take several: the next start ends in a healthy state."""
+"""SIGKILL at every durable step of a multi-step change: the next start ends in a healthy state."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ def bootstrap_and_be_killed(cluster: Cluster, step: int) -> bool:
     return True
 
 
-def test_a_bootstrap_killed_at_every_other_step_founds_the_one_cluster_at_the_next_start(tmp_path: Path):
+def test_bootstrap_killed_at_even_steps_founds_one_cluster_on_restart(tmp_path: Path):
     assert at_steps(tmp_path, bootstrap_and_be_killed, (2, 4, 6)) == [True] * 3
 
 
 @pytest.mark.long
-def test_a_bootstrap_killed_at_any_step_founds_the_one_cluster_at_the_next_start(tmp_path: Path):
+def test_bootstrap_killed_at_any_step_founds_one_cluster_on_restart(tmp_path: Path):
     assert enumerate_steps(tmp_path, bootstrap_and_be_killed) > 6, "the steps of a bootstrap were counted"
 
 
@@ -85,10 +85,10 @@ def test_going_on_alone_killed_at_any_step_ends_alone_in_one_new_epoch(tmp_path:
     assert enumerate_steps(tmp_path, go_on_alone_and_be_killed) > 4, "the steps of going on alone were counted"
 
 
-def test_going_on_alone_that_the_library_refuses_to_complete_says_why_and_is_tried_again_by_a_new_process(
+def test_going_on_alone_refused_by_libdqlite_is_reported_and_retried(
     cluster: Cluster,
 ):
-    """Killed behind its point of no return, with a log that cannot be read for a while."""
+    """The process is killed after the point of no return, and its log is unreadable for a while."""
     cluster.constants["dbaccessor.member.executor._NEW_PROCESS_SECONDS"] = 1.0
     cluster.form(1)
     cluster.kill(0)
@@ -117,7 +117,7 @@ def test_going_on_alone_that_the_library_refuses_to_complete_says_why_and_is_tri
 
 
 @pytest.mark.long
-def test_a_leave_killed_at_any_step_can_be_said_again_at_the_next_start(tmp_path: Path):
+def test_leave_killed_at_any_step_can_be_repeated_after_restart(tmp_path: Path):
     def run(cluster: Cluster, step: int) -> bool:
         cluster.form(2)
         assert cluster.terminate(1) == 0
@@ -134,7 +134,7 @@ def test_a_leave_killed_at_any_step_can_be_said_again_at_the_next_start(tmp_path
         cluster.wait(lambda: cluster.serving(0) and cluster.roles(0) == {0: "voter"}, "one voter", 60)
         return True
 
-    assert enumerate_steps(tmp_path, run) > 2, "the steps of a goodbye were counted"
+    assert enumerate_steps(tmp_path, run) > 2, "the steps of a leave were counted"
 
 
 def leaves(cluster: Cluster, n: int) -> bool:

@@ -24,7 +24,7 @@ def agree(cluster: Cluster) -> set[int | None]:
 
 
 @pytest.mark.long
-def test_controllers_with_the_released_and_the_new_default_keep_one_leader(cluster: Cluster):
+def test_mixed_latency_defaults_keep_one_leader(cluster: Cluster):
     cluster.settings["network-latency-ms"] = RELEASED_MS
     cluster.form(3)
     cluster.configure(range(3))

@@ -17,7 +17,7 @@ def put_into_term(directory: Path, term: int) -> None:
         (directory / f"metadata{2 - later % 2}").write_bytes(content)
 
 
-def test_two_voters_elect_the_one_with_the_newest_log_though_the_other_is_in_a_later_term(cluster: Cluster):
+def test_voter_with_newest_log_wins_despite_its_older_term(cluster: Cluster):
     cluster.form(3)
     cluster.settled(3)
     behind, ahead = (n for n in range(3) if n != cluster.leader(0))

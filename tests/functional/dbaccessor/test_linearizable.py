@@ -1,4 +1,4 @@
-"""A leader that was paused and deposed answers from old data. Nobody who reads here ever gets it (C14)."""
+"""A leader that was paused and deposed still has old data. No linearizable read ever returns it."""
 
 from __future__ import annotations
 
@@ -212,7 +212,7 @@ def test_clusters_of_other_sizes_read_and_write(cluster: Cluster, count: int):
     asyncio.run(play())
 
 
-def test_the_survivor_of_two_voters_answers_nobody_until_the_other_is_back(cluster: Cluster):
+def test_survivor_of_two_voters_serves_no_read_without_quorum(cluster: Cluster):
     cluster.form(2)
 
     async def play() -> None:
@@ -242,7 +242,7 @@ def find_no_old_answer(cluster: Cluster, count: int, ask: Callable[[Database], A
 
 
 @pytest.mark.long
-def test_no_answer_of_five_is_older_than_what_was_committed_before_it(cluster: Cluster):
+def test_five_members_serve_no_stale_read(cluster: Cluster):
     cluster.form(5)
 
     find_no_old_answer(cluster, 5, reading_in_a_transaction, late=False)
@@ -258,16 +258,14 @@ def test_no_answer_of_five_is_older_than_what_was_committed_before_it(cluster: C
         pytest.param(False, reading_in_a_transaction, marks=pytest.mark.long),
     ],
 )
-def test_no_answer_is_older_than_what_was_committed_before_it(
-    three: Cluster, late: bool, ask: Callable[[Database], Awaitable[int]]
-):
+def test_three_members_serve_no_stale_read(three: Cluster, late: bool, ask: Callable[[Database], Awaitable[int]]):
     find_no_old_answer(three, 3, ask, late)
 
 
 # Put early, a question seldom gets an old value.
 @pytest.mark.parametrize("late", [pytest.param(False, marks=pytest.mark.long), True])
-def test_without_the_confirmation_the_same_trials_end_in_old_values(three: Cluster, late: bool):
-    """The mode that says so in its name; and the proof that the test above would notice."""
+def test_unconfirmed_reads_return_stale_values(three: Cluster, late: bool):
+    """The mode's name warns of stale values. This also proves that the test above would detect them."""
 
     def one_is_old(found: list[tuple[int, int]]) -> bool:
         return any(answer < truth for answer, truth in found)
@@ -315,9 +313,12 @@ async def vouched(round_: Round | None) -> bool:
 
 
 @pytest.mark.long
-def test_a_leader_deposed_between_the_question_and_the_read_serves_only_readers_that_began_before(three: Cluster):
-    """The first reader's voters vouched before it was frozen, so either value is right. Nobody may profit who comes
-    after the write was acknowledged, though questions and connections are shared."""
+def test_leader_deposed_after_confirmation_serves_only_earlier_readers(three: Cluster):
+    """The voters confirmed the first reader's leader before it was frozen, so either value is right.
+
+    A reader that begins after the write was acknowledged must see it, although confirmations and connections are
+    shared.
+    """
 
     async def one_trial(trial: int) -> tuple[int, int, int] | None:
         await asyncio.to_thread(three.settled, 3, steady_seconds=STEADY_SECONDS)
@@ -366,8 +367,8 @@ def test_a_leader_deposed_between_the_question_and_the_read_serves_only_readers_
     raise AssertionError("the voters hardly ever vouched for the leader beside the read")
 
 
-def test_a_frozen_leader_costs_a_caller_its_patience_and_not_its_deadline(three: Cluster):
-    """Its connections stay open and answer nothing; the others have elected another long before."""
+def test_caller_abandons_a_frozen_leader_before_its_deadline(three: Cluster):
+    """The frozen leader's connections stay open and silent, long after the others have elected a new leader."""
     three.settled(3, steady_seconds=STEADY_SECONDS)
 
     async def play() -> None:

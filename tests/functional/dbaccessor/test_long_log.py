@@ -1,4 +1,4 @@
-"""Readers that never pause: the leader's write-ahead log grows, leadership moves, and nobody's node is aborted."""
+"""Readers that never pause: the leader's write-ahead log grows, leadership moves, and no node aborts."""
 
 from __future__ import annotations
 
@@ -77,9 +77,7 @@ async def come_anew(cluster: Cluster, *numbers: int) -> None:
         pytest.param(1, "restart", walwatch.HUGE_FRAMES, marks=pytest.mark.long),
     ],
 )
-def test_readers_that_never_pause_cost_a_change_of_leader_and_no_controller(
-    cluster: Cluster, count: int, how: str, length: int
-):
+def test_constant_readers_cause_a_leader_change_but_no_abort(cluster: Cluster, count: int, how: str, length: int):
     everybody = range(count)
     cluster.constants["dbaccessor.dqlite.workarounds.walwatch.LONG_FRAMES"] = min(length, walwatch.LONG_FRAMES)
     # A new log is looked for so often; until then it grows.

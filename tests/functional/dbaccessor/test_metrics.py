@@ -1,4 +1,4 @@
-"""What a running controller tells of itself on control.socket: the metrics page and the engine's report."""
+"""The metrics page and the engine report of a running controller, on control.socket."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def report(cluster: Cluster, n: int) -> dict[str, object]:
     return document
 
 
-def test_metrics_and_report_follow_a_cluster_from_its_beginning_to_a_change_of_leader(cluster: Cluster):
+def test_metrics_and_report_follow_bootstrap_and_leader_change(cluster: Cluster):
     cluster.start(0)
     cluster.wait(lambda: cluster.state(0) == "waiting", "a controller without a configuration waits")
     before = metrics(cluster, 0)
@@ -93,7 +93,7 @@ def test_a_refused_configuration_shows_in_the_metrics(cluster: Cluster):
     assert metrics(cluster, 0)["ha_controller_conf_generation",] == 1
 
 
-def test_callers_that_are_turned_away_are_counted_by_the_reason(cluster: Cluster):
+def test_rejected_connections_are_counted_by_reason(cluster: Cluster):
     cluster.form(1)
     hello = preamble.encode(preamble.Hello(purpose="client", cluster_uuid="another", controller_id="9"))
     for _ in range(3):

@@ -1,4 +1,4 @@
-"""A changed address is another listener, not another membership: of one, of all at once, with a quorum or without."""
+"""An address change needs a new listener but no membership change: for one member or all, with or without a quorum."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def test_writes_go_on_while_controllers_move(cluster: Cluster, moved: tuple[int,
 
 
 @pytest.mark.long
-def test_two_that_swap_their_addresses_go_on(cluster: Cluster):
+def test_two_controllers_swap_their_addresses_and_keep_serving(cluster: Cluster):
     cluster.form(3)
     write(cluster, 0, 1, 2, value=0)
 
@@ -89,7 +89,7 @@ def test_two_that_swap_their_addresses_go_on(cluster: Cluster):
 
 @pytest.mark.long
 @pytest.mark.parametrize("count", [pytest.param(2, marks=pytest.mark.long), 3])
-def test_a_renumbered_subnet_found_after_a_power_cut(cluster: Cluster, count: int):
+def test_cluster_resumes_on_a_renumbered_subnet_after_power_cut(cluster: Cluster, count: int):
     cluster.form(count)
     everybody = range(count)
     write(cluster, *everybody, value=0)
@@ -108,7 +108,7 @@ def test_a_renumbered_subnet_found_after_a_power_cut(cluster: Cluster, count: in
 
 
 @pytest.mark.long
-def test_moving_without_a_quorum_gives_the_quorum_back_and_reconfigures_nothing(cluster: Cluster):
+def test_readdress_restores_a_lost_quorum_without_reconfiguration(cluster: Cluster):
     cluster.form(3)
     write(cluster, 0, 1, 2, value=0)
     cluster.kill(1, 2)

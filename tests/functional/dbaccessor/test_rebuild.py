@@ -29,7 +29,7 @@ def not_startable(cluster: Cluster, *numbers: int) -> Iterator[None]:
         yield
 
 
-def test_a_living_quorum_is_never_rebuilt_over(cluster: Cluster):
+def test_rebuild_is_refused_while_there_is_a_quorum(cluster: Cluster):
     cluster.form(3)
 
     for n in range(3):
@@ -47,7 +47,7 @@ def test_a_living_quorum_is_never_rebuilt_over(cluster: Cluster):
 
 
 @pytest.mark.long
-def test_a_lost_quorum_of_five_is_rebuilt_on_a_word_and_the_living_join_again(cluster: Cluster):
+def test_rebuild_restores_quorum_of_five_and_survivors_rejoin(cluster: Cluster):
     cluster.form(5)
     for value in range(5):
         write(cluster, *range(5), value=value)
@@ -76,7 +76,7 @@ def test_a_lost_quorum_of_five_is_rebuilt_on_a_word_and_the_living_join_again(cl
     assert read(cluster, *range(5)) == list(range(6))
 
 
-def test_of_two_voters_the_one_left_is_rebuilt_once_the_other_is_said_to_be_off(cluster: Cluster):
+def test_rebuild_on_one_of_two_voters_needs_force(cluster: Cluster):
     cluster.form(2)
     write(cluster, 0, 1, value=0)
     cluster.kill(0)
@@ -94,7 +94,7 @@ def test_of_two_voters_the_one_left_is_rebuilt_once_the_other_is_said_to_be_off(
 
 
 @pytest.mark.long
-def test_what_only_members_without_a_running_node_hold_is_never_given_up(cluster: Cluster):
+def test_rebuild_is_refused_if_stopped_nodes_hold_newer_data(cluster: Cluster):
     cluster.form(3)
     write(cluster, 0, 1, 2, value=1)
     cluster.kill(0)
@@ -119,7 +119,7 @@ def test_what_only_members_without_a_running_node_hold_is_never_given_up(cluster
 
 
 @pytest.mark.long
-def test_a_member_without_a_running_node_that_holds_nothing_newer_does_not_stand_in_the_way(cluster: Cluster):
+def test_stopped_node_without_newer_data_does_not_block_rebuild(cluster: Cluster):
     cluster.form(3)
     write(cluster, 0, 1, 2, value=1)
     cluster.kill(1)

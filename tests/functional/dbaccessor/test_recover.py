@@ -47,7 +47,7 @@ def identity(directory: Path) -> dict:
     return json.loads((directory / "identity.json").read_text())
 
 
-def test_three_killed_one_wiped_the_newest_is_recovered_and_grows_again(cluster):
+def test_recover_picks_the_newest_log_and_the_cluster_regrows(cluster):
     cluster.form(3)
     insert(cluster, range(3), range(20))
     cluster.kill(0, 1, 2)
@@ -80,7 +80,7 @@ def test_three_killed_one_wiped_the_newest_is_recovered_and_grows_again(cluster)
 
 
 @pytest.mark.long
-def test_a_log_with_one_very_large_entry_is_whole_and_tells_its_end(cluster):
+def test_recover_reads_last_index_of_log_with_large_entry(cluster):
     cluster.form(1)
     insert(cluster, [0], [1])
     data = cluster.state_dir(0) / "dqlite"
@@ -109,7 +109,7 @@ def test_a_log_with_one_very_large_entry_is_whole_and_tells_its_end(cluster):
 
 
 @pytest.mark.long
-def test_recovering_the_one_behind_says_what_is_lost_and_loses_no_more(cluster):
+def test_recover_from_an_older_log_reports_what_is_lost(cluster):
     cluster.form(3)
     insert(cluster, range(3), range(5))
     behind = next(n for n in range(3) if n != cluster.leader(0))
@@ -135,7 +135,9 @@ def test_recovering_the_one_behind_says_what_is_lost_and_loses_no_more(cluster):
     done = hactl("recover", *directories, "--use", directories[0], "--apply")
     assert done.returncode == 0, done.stderr
     assert f"{loss['entries']} entries" in done.stdout
-    assert "local-provider= keeps them" in " ".join(done.stdout.split()), "machines that only the lost data knew"
+    assert "local-provider= keeps them" in " ".join(done.stdout.split()), (
+        "the output must explain machines that only the lost data knew"
+    )
     cluster.start(behind)
     cluster.wait(lambda: cluster.serving(behind), "it serves")
     assert rows(cluster, [behind]) == list(range(5))
@@ -158,7 +160,7 @@ def test_data_without_an_identity_stays_in_place_and_is_recovered(cluster):
     assert "stop it first" in running.stderr
 
     cluster.terminate(0)
-    assert hactl("recover", aside).returncode == 1, "where to is not clear"
+    assert hactl("recover", aside).returncode == 1, "the target directory is ambiguous"
     done = hactl("recover", aside, "--into", cluster.state_dir(0), "--apply")
     assert done.returncode == 0, done.stdout + done.stderr
     cluster.start(0)
@@ -167,8 +169,8 @@ def test_data_without_an_identity_stays_in_place_and_is_recovered(cluster):
 
 
 @pytest.mark.long
-def test_two_epochs_of_one_number_wait_for_a_person_and_the_one_not_named_yields(cluster):
-    """decide: "the members are in rival epochs: decide which data counts, with hactl recover"."""
+def test_rival_epochs_wait_until_recover_chooses_one(cluster):
+    """Both wait with the reason "the members are in rival epochs: decide which data counts, with hactl recover"."""
     cluster.form(2)
     insert(cluster, range(2), range(3))
     cluster.kill(0, 1)
@@ -201,7 +203,7 @@ def test_two_epochs_of_one_number_wait_for_a_person_and_the_one_not_named_yields
 
 
 @pytest.mark.parametrize("tls", [pytest.param(False, marks=pytest.mark.long), True], ids=["plain", "tls"])
-def test_a_cluster_that_lives_is_not_ended_by_a_member_that_is_stopped(tmp_path: Path, tls: bool):
+def test_recover_on_stopped_member_does_not_end_a_live_cluster(tmp_path: Path, tls: bool):
     with Cluster(tmp_path, tls=tls) as cluster:
         _a_stopped_member_of_a_living_cluster(cluster)
 
@@ -222,7 +224,7 @@ def _a_stopped_member_of_a_living_cluster(cluster: Cluster) -> None:
     assert cluster.epoch(0) == 1
 
 
-def test_a_running_controller_is_never_touched(cluster):
+def test_recover_refuses_a_running_controller(cluster):
     cluster.form(1)
     cluster.signal(0, signal.SIGSTOP)
 
@@ -255,7 +257,7 @@ def test_a_recovery_killed_at_any_step_is_completed_or_undone_by_the_next_start(
 
 
 @pytest.mark.long
-def test_a_second_run_goes_on_where_a_killed_one_stopped(cluster):
+def test_second_recover_resumes_a_killed_one(cluster):
     cluster.form(1)
     insert(cluster, [0], range(3))
     cluster.kill(0)

@@ -1,4 +1,4 @@
-"""What released versions stored opens whole: state directories and a backup of each format in tests/golden."""
+"""Data of released versions is read completely: the state directories and a backup of each format in tests/golden."""
 
 from __future__ import annotations
 

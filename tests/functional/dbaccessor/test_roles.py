@@ -1,4 +1,4 @@
-"""The roles in real clusters: who gets a vote, who keeps it, and which members count as sound."""
+"""Roles in real clusters: which members become voters, stay voters, and count as healthy."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def voters(cluster, n):
     return {number for number, role in cluster.roles(n).items() if role == "voter"}
 
 
-def test_a_change_of_leader_does_not_make_sound_members_look_astray(cluster: Cluster):
+def test_leader_change_reports_no_problem_for_healthy_members(cluster: Cluster):
     cluster.form(3)
     old, problems = cluster.leader(0), set()
 
@@ -43,7 +43,7 @@ def test_a_change_of_leader_does_not_make_sound_members_look_astray(cluster: Clu
     assert problems == {""}
 
 
-def test_two_of_three_serve_although_one_was_down_for_long_before_the_other_failed(cluster: Cluster):
+def test_two_of_three_serve_after_long_outage_and_second_failure(cluster: Cluster):
     cluster.form(3)
     stays = cluster.leader(0)
     first, second = {0, 1, 2} - {stays}
@@ -63,7 +63,7 @@ def test_two_of_three_serve_although_one_was_down_for_long_before_the_other_fail
     assert cluster.epoch(stays) == 1
 
 
-def test_voters_spread_over_zones_and_are_replaced_when_they_stop_die_or_cannot_write(cluster: Cluster):
+def test_voters_spread_over_zones_and_failed_voters_are_replaced(cluster: Cluster):
     zones = "aaabc"
     cluster.form(3)
     for n, zone in enumerate(zones):
@@ -117,7 +117,7 @@ print("told")
 
 
 @pytest.mark.long
-def test_a_member_that_only_small_packets_reach_is_named_and_leaves_no_margin(tmp_path):
+def test_member_losing_large_packets_is_reported_and_leaves_no_margin(tmp_path):
     assert ownnetwork.tell(SMALL_PACKETS_ONLY, tmp_path) == "told\n"
 
 
@@ -145,7 +145,7 @@ async def change_roles_as_fast_as_it_goes(cluster: Cluster, count: int, seconds:
 
 @pytest.mark.long
 @pytest.mark.timeout(180)
-def test_roles_end_at_their_target_although_a_client_changed_them_meanwhile(cluster: Cluster):
+def test_roles_converge_despite_changes_by_a_client(cluster: Cluster):
     cluster.form(1)
     cluster.configure(range(5))
     cluster.start(1, 2, 3, 4)
@@ -170,7 +170,7 @@ async def write_rows(cluster: Cluster, n: int, count: int) -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(240)
-def test_a_voter_that_has_missed_many_writes_elects_a_leader_with_the_other_follower(cluster: Cluster):
+def test_lagging_voter_and_other_follower_elect_a_leader(cluster: Cluster):
     cluster.form(3)
     leader = cluster.leader(0)
     assert leader is not None
@@ -219,8 +219,8 @@ async def make_a_voter_that_does_not_hear_of_it(cluster: Cluster) -> int:
     raise AssertionError("the promotion never missed the member")
 
 
-def test_of_two_voters_one_that_never_heard_of_it_does_not_stop_the_other_for_good(cluster: Cluster):
-    """It votes for nobody, and a majority of two takes both."""
+def test_voter_unaware_of_its_promotion_does_not_block_the_cluster(cluster: Cluster):
+    """The unaware voter grants no vote, and a majority of two needs both."""
     # The role manager acts only after a join, so that it does not undo the demotion.
     manager = "dbaccessor.dqlite.roles.manager"
     cluster.constants = {f"{manager}._CHECK_SECONDS": 1e6, f"{manager}._BRISK_SECONDS": 30}

@@ -1,4 +1,4 @@
-"""Schema patches on real nodes: in order, once, and only where every controller can live with them."""
+"""Schema patches on real nodes: applied in order, once, and only if every controller's version allows them."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def cluster(tmp_path: Path):
         yield made
 
 
-def test_a_patch_that_fails_leaves_nothing_of_itself_and_is_tried_again(cluster: Cluster):
+def test_failed_patch_is_rolled_back_and_retried(cluster: Cluster):
     broken = Patch(2, "0002-broken.sql", ("CREATE TABLE half (a)", "CREATE TABLE parent (a)"))
 
     async def play(accessor: DbAccessor) -> None:
@@ -35,7 +35,7 @@ def test_a_patch_that_fails_leaves_nothing_of_itself_and_is_tried_again(cluster:
     on_one(cluster, play)
 
 
-def test_a_table_is_made_anew_and_the_rows_that_refer_to_it_stay(cluster: Cluster):
+def test_patch_that_rebuilds_a_table_keeps_referring_rows(cluster: Cluster):
     """SQLite's own way to change a column: new table, copy, drop, rename. Foreign keys would delete or blank them."""
     tables = """CREATE TABLE customer (id INTEGER PRIMARY KEY, credit TEXT);
     CREATE TABLE purchase (id INTEGER PRIMARY KEY, customer INTEGER REFERENCES customer (id) ON DELETE CASCADE);
@@ -76,7 +76,7 @@ def test_a_table_is_made_anew_and_the_rows_that_refer_to_it_stay(cluster: Cluste
     on_one(cluster, play)
 
 
-def test_a_patch_whose_text_was_changed_after_it_ran_is_named(cluster: Cluster):
+def test_patch_edited_after_it_ran_is_refused(cluster: Cluster):
     changed = Patch(1, FIRST.name, (FIRST.statements[0].replace("b TEXT", "c TEXT"),))
     commented = Patch(1, FIRST.name, (f"-- A table.\n{FIRST.statements[0]}",))
 
@@ -96,7 +96,7 @@ def test_a_patch_whose_text_was_changed_after_it_ran_is_named(cluster: Cluster):
     on_one(cluster, play)
 
 
-def test_a_patch_whose_number_was_used_before_is_an_error_and_not_passed_over(cluster: Cluster):
+def test_duplicate_patch_number_raises_value_error(cluster: Cluster):
     again = Patch(1, "0001-again.sql", ("CREATE TABLE again (a)",))
 
     async def play(accessor: DbAccessor) -> None:
@@ -108,7 +108,7 @@ def test_a_patch_whose_number_was_used_before_is_an_error_and_not_passed_over(cl
     on_one(cluster, play)
 
 
-def test_a_contracting_patch_waits_until_every_controller_is_of_the_new_version(cluster: Cluster):
+def test_contracting_patch_waits_until_all_controllers_are_upgraded(cluster: Cluster):
     """Another controller has reported version 1: the patch that it could not read waits; at 2 it runs."""
 
     async def other(accessor: DbAccessor, version: int) -> None:
@@ -145,7 +145,7 @@ def test_a_contracting_patch_waits_until_every_controller_is_of_the_new_version(
     asyncio.run(older())
 
 
-def test_a_controller_of_an_old_version_that_comes_while_a_patch_is_about_to_run_is_refused(cluster: Cluster):
+def test_old_controller_joining_just_before_a_patch_is_refused(cluster: Cluster):
     """The versions are read in one database and the patch runs in another: no transaction spans both."""
 
     async def play(accessor: DbAccessor) -> None:
@@ -198,12 +198,12 @@ def test_patches_come_from_files_in_order(tmp_path: Path):
         "DROP TABLE b; -- needs version 3",
     ],
 )
-def test_a_needed_version_that_would_be_overlooked_is_an_error(text: str):
+def test_needs_version_after_the_first_line_raises_value_error(text: str):
     with pytest.raises(ValueError, match=r"0002-b\.sql: .* counts only as the very first line"):
         schema.parse("0002-b.sql", text)
 
 
-def test_a_needed_version_counts_however_the_first_line_ends():
+def test_needs_version_is_parsed_with_any_line_ending():
     for text in ("-- needs version 3", "-- needs version 3\r\nDROP TABLE b;\r\n", "--needs version 3 \n"):
         assert schema.parse("0002-b.sql", text).needs == 3
     assert schema.parse("0002-b.sql", "INSERT INTO t VALUES ('-- needs version 3')").needs == 0
@@ -233,7 +233,7 @@ def test_a_patch_is_split_where_sqlite_ends_a_statement(cluster: Cluster):
     on_one(cluster, play)
 
 
-def test_two_programs_number_their_patches_apart_in_one_database(cluster: Cluster):
+def test_two_ledgers_number_their_patches_separately_in_one_database(cluster: Cluster):
     mine = Patch(1, "0001-mine.sql", ("CREATE TABLE mine (a INTEGER)",))
     later = Patch(2, "0002-later.sql", ("DROP TABLE mine",), needs=2)
 
@@ -264,8 +264,8 @@ def test_two_programs_number_their_patches_apart_in_one_database(cluster: Cluste
     on_one(cluster, play)
 
 
-def test_who_is_of_an_older_version_than_the_database_needs_is_told_so(cluster: Cluster):
-    """As one unit that was refreshed backwards: it may not write its row, so it never serves."""
+def test_controller_older_than_the_database_asks_for_a_refresh(cluster: Cluster):
+    """Like a unit that was refreshed to an older version: it may not write its row, so it never serves."""
 
     async def need_more(accessor: DbAccessor) -> None:
         async def write(tx: Transaction) -> None:

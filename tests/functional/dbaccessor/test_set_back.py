@@ -18,7 +18,7 @@ def whole(cluster: Cluster) -> bool:
 
 
 @pytest.mark.parametrize("returns", ["the leader", "a follower"])
-def test_a_member_that_returns_to_two_that_were_set_back_gets_their_rows(cluster: Cluster, returns: str):
+def test_returning_member_takes_the_rows_of_two_set_back_members(cluster: Cluster, returns: str):
     cluster.form(3)
     insert(cluster, range(3), [1])
     leader = cluster.leader(0)
@@ -53,7 +53,7 @@ def test_a_member_that_returns_to_two_that_were_set_back_gets_their_rows(cluster
 
 
 @pytest.mark.parametrize("frozen", ["the leader", "a follower"])
-def test_a_member_that_was_frozen_while_two_were_set_back_gets_their_rows(cluster: Cluster, frozen: str):
+def test_frozen_member_takes_the_rows_of_two_set_back_members(cluster: Cluster, frozen: str):
     """The two elect a leader in a term that the third one knows already. Raft alone would mix the logs."""
     cluster.form(3)
     insert(cluster, range(3), [1])
@@ -83,7 +83,7 @@ def test_a_member_that_was_frozen_while_two_were_set_back_gets_their_rows(cluste
         assert rows(cluster, range(3)) == list(range(1, 20)), f"controller {n} leads"
 
 
-def test_a_founder_that_was_set_back_to_the_day_when_it_was_alone_joins_the_others(cluster: Cluster):
+def test_founder_set_back_to_single_member_state_rejoins(cluster: Cluster):
     cluster.form(1)
     cluster.snapshot(0)
     cluster.configure(range(3))
@@ -97,5 +97,5 @@ def test_a_founder_that_was_set_back_to_the_day_when_it_was_alone_joins_the_othe
     cluster.start(0)
 
     cluster.wait(lambda: whole(cluster), "it has its vote again")
-    assert "its log names no other voter" in (cluster.root / "0.log").read_text(), "it never led alone"
+    assert "its log names no other voter" in (cluster.root / "0.log").read_text(), "the founder must never lead alone"
     assert rows(cluster, range(3)) == [1, 2, 3]

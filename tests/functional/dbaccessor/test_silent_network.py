@@ -1,5 +1,4 @@
-"""What raft says stops arriving, and nobody is told: its connection ends soon, so that the next one is there when the
-network is back."""
+"""Raft messages stop arriving without an error. The connection ends soon, so that a new one can replace it."""
 
 from __future__ import annotations
 

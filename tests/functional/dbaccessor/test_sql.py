@@ -1,4 +1,4 @@
-"""hactl sql against running controllers: what it reads, what it writes only when told, and how it is given up."""
+"""`hactl sql` against running controllers: reads, writes only when they are allowed, and interrupted queries."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ class Terminal:
         return seen + words
 
 
-def test_the_shell_reads_writes_only_when_told_and_says_what_it_does(cluster):
+def test_sql_shell_reads_and_writes_only_when_allowed(cluster):
     cluster.form(1)
     insert(cluster, [0], range(5))
 
@@ -105,7 +105,7 @@ def test_the_shell_reads_writes_only_when_told_and_says_what_it_does(cluster):
     assert (wrong.returncode, "no such column" in wrong.stderr) == (1, True)
 
 
-def test_without_a_quorum_a_short_deadline_is_no_quorum_too(cluster):
+def test_sql_with_short_timeout_and_no_quorum_exits_4(cluster):
     cluster.form(2)
     cluster.kill(1)
 
@@ -118,7 +118,7 @@ def test_without_a_quorum_a_short_deadline_is_no_quorum_too(cluster):
         assert time.monotonic() - began < 5
 
 
-def test_a_long_query_is_given_up_and_the_node_lives(cluster):
+def test_long_query_times_out_and_the_node_survives(cluster):
     cluster.form(1)
     insert(cluster, [0], [1])
     long = "WITH RECURSIVE c(n) AS (VALUES (1) UNION ALL SELECT n + 1 FROM c LIMIT 3000000) SELECT count(*) FROM c"
@@ -132,7 +132,7 @@ def test_a_long_query_is_given_up_and_the_node_lives(cluster):
 
 
 @queries_on_threads
-def test_control_c_gives_a_query_up_and_the_node_interrupts_it(cluster):
+def test_control_c_interrupts_the_query_on_the_node(cluster):
     cluster.form(1)
     insert(cluster, [0], [1])
     here = ("--namespace", "t", "--unlisted", "--timeout", "600")
@@ -154,7 +154,7 @@ def test_control_c_gives_a_query_up_and_the_node_interrupts_it(cluster):
 
 
 @queries_on_threads
-def test_the_node_interrupts_the_queries_that_a_client_on_another_machine_has_given_up(cluster):
+def test_node_interrupts_queries_abandoned_by_a_remote_client(cluster):
     cluster.form(1)
     insert(cluster, [0], [1])
 
@@ -176,7 +176,7 @@ def test_the_node_interrupts_the_queries_that_a_client_on_another_machine_has_gi
 
 @pytest.mark.long
 @queries_on_threads
-def test_a_write_without_an_end_holds_up_no_stop(cluster):
+def test_endless_write_does_not_block_the_stop(cluster):
     cluster.constants["dbaccessor.member.ownnode.OwnNode.stop.limit_seconds"] = 1.0
     cluster.form(1)
     insert(cluster, [0], [1])

@@ -1,4 +1,4 @@
-"""A leader that is killed is succeeded long before raft would ask for votes by itself."""
+"""A killed leader has a successor long before raft's own election timeout."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def kill_the_leader(cluster: Cluster) -> tuple[int, float]:
 
 @pytest.mark.timeout(240)
 def test_a_killed_leader_is_succeeded_before_raft_can_notice(cluster: Cluster):
-    """Also where the connections between the others are of before one of them was restarted."""
+    """This also holds if the other members' connections date from before a restart of one of them."""
     for _ in range(2):
         late, seconds = kill_the_leader(cluster)
         assert seconds < RAFT_SECONDS

@@ -1,4 +1,4 @@
-"""What passes on its way into real nodes is understood to the last byte, whatever they say to each other."""
+"""The term tracker parses every byte of the raft traffic that real nodes receive."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def followed(cluster: Cluster, term: int) -> list[int]:
 
 
 @pytest.mark.long
-def test_everybody_tells_of_the_leader_s_term_through_elections_restarts_joins_and_large_entries(cluster: Cluster):
+def test_all_nodes_report_the_leader_term_through_elections_and_joins(cluster: Cluster):
     cluster.form(3)
 
     async def play() -> None:
@@ -109,8 +109,8 @@ def test_everybody_tells_of_the_leader_s_term_through_elections_restarts_joins_a
 
 
 @pytest.mark.long
-def test_a_snapshot_that_a_late_one_needs_is_understood_as_well(tmp_path: Path):
-    """The library keeps some 8,000 entries; whoever needs older ones is sent everything."""
+def test_terms_are_tracked_through_a_snapshot_transfer(tmp_path: Path):
+    """libdqlite keeps about 8,000 entries. A member that needs older ones is sent a snapshot."""
     with Cluster(tmp_path, 83) as cluster:
         cluster.form(2)
         asyncio.run(write(cluster, 0, 1, rows=10_000))
@@ -118,6 +118,6 @@ def test_a_snapshot_that_a_late_one_needs_is_understood_as_well(tmp_path: Path):
         cluster.start(2)
         cluster.wait(lambda: cluster.role_counts(0) == (3, 0, 0), "the third is a voter", 60)
         snapshots = [p for p in (cluster.state_dir(2) / "dqlite").iterdir() if p.name.startswith("snapshot")]
-        assert snapshots, "it was not sent a snapshot"
+        assert snapshots, "the late member was sent no snapshot"
         asyncio.run(write(cluster, 0, 1, 2))
         asyncio.run(all_tell_of(cluster, 0, 1, 2))

@@ -1,4 +1,4 @@
-"""Whole controllers under TLS: certificates that come late, change under load, or are somebody else's."""
+"""Whole controllers under TLS: certificates that come late, change under load, or belong to another controller."""
 
 from __future__ import annotations
 
@@ -102,7 +102,7 @@ def test_the_leader_is_killed_and_the_writes_go_on(cluster: Cluster):
     assert writer.lost() == set()
 
 
-def test_without_a_certificate_it_waits_and_goes_on_when_one_comes(cluster: Cluster):
+def test_controller_waits_until_its_certificate_arrives(cluster: Cluster):
     cluster.configure([0])
     folder = cluster.state_dir(0) / certfiles.DIRECTORY
     for file in folder.iterdir():
@@ -120,7 +120,7 @@ def test_without_a_certificate_it_waits_and_goes_on_when_one_comes(cluster: Clus
     assert certificate_wait(cluster, 0) == ""
 
 
-def test_the_certificate_of_another_controller_is_waited_over_and_named(cluster: Cluster):
+def test_certificate_of_another_controller_is_reported_and_not_used(cluster: Cluster):
     cluster.form(1)
     cluster.configure([0, 1])
     assert cluster.authority is not None
@@ -149,7 +149,7 @@ def test_a_controller_of_another_authority_stays_out_and_both_sides_say_why(clus
     cluster.wait(lambda: not cluster.status(1)["waits"], "nothing is wrong any more")
 
 
-def test_a_peer_in_clear_gets_nothing_but_the_word_that_it_needs_tls(cluster: Cluster):
+def test_plaintext_peer_gets_only_a_requires_tls_error(cluster: Cluster):
     cluster.form(1)
     with socket.create_connection((cluster.address(0), PORT), timeout=5) as stream:
         stream.sendall(b"HAC1" + (200).to_bytes(4, "little"))
@@ -214,8 +214,8 @@ def test_an_answer_of_megabytes_comes_through_whole(cluster: Cluster):
 
 
 @pytest.mark.long
-def test_one_left_behind_with_a_retired_certificate_still_learns_that_it_is(cluster: Cluster):
-    """Its authority is gone and it is not let in, and yet it must not go on in the old epoch with the old majority."""
+def test_outdated_member_with_retired_certificate_learns_the_new_epoch(cluster: Cluster):
+    """Its authority is retired and peers refuse it. It still must not continue the old epoch."""
     cluster.form(3)
     assert cluster.authority is not None
     cluster.kill(1, 2)
@@ -234,7 +234,7 @@ def test_one_left_behind_with_a_retired_certificate_still_learns_that_it_is(clus
 
 
 @pytest.mark.long
-def test_a_controller_with_a_retired_certificate_cannot_stop_the_others_with_a_newer_epoch(cluster):
+def test_newer_epoch_from_a_retired_certificate_is_ignored(cluster):
     cluster.form(3)
     cluster.kill(1, 2)
     cluster.configure([0], departed=["1", "2"])
@@ -263,7 +263,7 @@ async def as_member(cluster: Cluster, n: int, leader: str) -> Connection:
     return connection
 
 
-def test_what_a_removed_controller_has_open_is_closed_within_seconds(cluster: Cluster):
+def test_connections_of_a_removed_controller_close_within_seconds(cluster: Cluster):
     cluster.form(3)
     cluster.terminate(2)
     cluster.wait(lambda: cluster.leader(0) in (0, 1), "one of the others leads")
@@ -288,8 +288,8 @@ def test_what_a_removed_controller_has_open_is_closed_within_seconds(cluster: Cl
 
 
 @pytest.mark.parametrize("how", ["reading", "writing", "bidding farewell"])
-def test_a_connection_that_is_reset_takes_no_other_of_its_thread_with_it(tmp_path: Path, how: str):
-    """Python 3.13 on OpenSSL 3.5 reports the failure of one for every other that has nothing to read just then."""
+def test_reset_tls_connection_breaks_no_other_in_its_thread(tmp_path: Path, how: str):
+    """Python 3.13 on OpenSSL 3.5 reports one connection's failure on every other one that has nothing to read."""
     contexts = Keyring(TestAuthority().write(tmp_path, "0"), "0").current()
 
     async def pair() -> tuple[Stream, Stream]:

@@ -1,4 +1,4 @@
-"""The DB-API on one real member. Where sqlite3 can be the judge, it is."""
+"""The DB-API on one real member, compared with sqlite3 where possible."""
 
 import asyncio
 import contextlib

@@ -27,7 +27,7 @@ def keys(members):
     return {key for (key,) in members.connect().execute("SELECT key FROM t")}
 
 
-def test_only_all_members_together_found_a_cluster_and_a_lost_disk_founds_none(members):
+def test_founding_needs_all_members_and_a_lost_disk_founds_nothing(members):
     members.start(0, 1, start_seconds=1)
     members.wait_until_it_says(0, f"founds the cluster only when all others answer: {members.addresses[2]} port")
     members.wait_until_it_says(1, "no member of cluster embedded answers yet")

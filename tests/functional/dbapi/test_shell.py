@@ -32,7 +32,7 @@ def dump(path):
         return sorted(line.replace("(0)", "") for line in database.iterdump())
 
 
-def test_status_names_the_members_or_says_that_none_runs(run, alone, directory, tmp_path):
+def test_status_lists_members_or_reports_that_none_runs(run, alone, directory, tmp_path):
     assert f"{alone.addresses[0]}:17666  answers, leader, here" in run("status", directory)
     assert json.loads(run("status", directory, "--format", "json"))["cluster"]["health"] == "healthy"
     assert "no member answers in" in run("status", tmp_path, status=5)

@@ -48,7 +48,7 @@ def test_committed_changes_come_in_order_and_a_new_watch_resumes(play):
     play(story)
 
 
-def test_names_and_keys_of_any_kind_stay_as_they_are(play):
+def test_watch_preserves_unusual_table_names_and_keys(play):
     async def story(db):
         name = 'it\'s a "t"'
         await db.execute(f'CREATE TABLE {quoted(name)} (a, "b c", PRIMARY KEY ("b c", a)) WITHOUT ROWID')
@@ -62,7 +62,7 @@ def test_names_and_keys_of_any_kind_stay_as_they_are(play):
     play(story)
 
 
-def test_a_watch_that_fell_behind_the_log_is_told(play, monkeypatch):
+def test_watch_behind_the_log_raises_changes_missed(play, monkeypatch):
     monkeypatch.setattr(watch, "KEPT", 5)
 
     async def story(db):
@@ -78,7 +78,7 @@ def test_a_watch_that_fell_behind_the_log_is_told(play, monkeypatch):
 
 
 @pytest.mark.parametrize("watched_again", [False, True])
-def test_a_watch_is_told_when_a_migration_has_rebuilt_its_table(play, watched_again):
+def test_watch_of_a_rebuilt_table_raises_changes_missed(play, watched_again):
     async def story(db):
         changes = db.watch("job")
         await changes.start()
@@ -96,7 +96,7 @@ def test_a_watch_is_told_when_a_migration_has_rebuilt_its_table(play, watched_ag
     play(story)
 
 
-def test_a_position_of_another_history_is_noticed(play):
+def test_position_from_another_history_raises_changes_missed(play):
     async def story(db):
         number, _ = (await db.watch("job").start()).split("-")
 

@@ -13,7 +13,7 @@ from dbaccessor.dqlite import node
 from dqlitenodes import InProcess, Processes, until
 
 
-def test_the_leader_removes_members_and_at_last_itself_stays(nodes: InProcess):
+def test_leader_removes_all_other_members_and_still_writes(nodes: InProcess):
     async def play() -> None:
         await nodes.grow(3)
         await nodes.wait_for_roles(3, 0)
@@ -52,7 +52,7 @@ def test_leadership_is_transferred_to_the_voter_that_was_named(nodes: InProcess)
     asyncio.run(play())
 
 
-def test_writes_go_on_after_the_leader_was_killed_and_nothing_acknowledged_is_lost(three: Processes):
+def test_killed_leader_loses_no_acknowledged_write(three: Processes):
     async def play() -> None:
         await three.grow()
         await three.wait_for_roles(3, 0)
@@ -105,7 +105,7 @@ def test_a_frozen_leader_makes_requests_end_at_their_deadline(three: Processes):
     asyncio.run(play())
 
 
-def test_a_lost_quorum_is_indefinite_for_what_was_on_its_way(nodes: InProcess):
+def test_lost_quorum_raises_indefinite_for_requests_in_flight(nodes: InProcess):
     async def play() -> None:
         await nodes.grow(2)
         await nodes.wait_for_roles(2, 0)

@@ -1,4 +1,4 @@
-"""What the voters of a real cluster say of a leader, without the leader's own word."""
+"""The voters of a real cluster confirm a leader, independently of the leader's own answer."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a real node answers, and what this client never lets it be asked."""
+"""The answers of a real node, and the requests that the client refuses to send."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def test_an_answer_of_many_parts_is_one_result(nodes: InProcess):
     on_one_node(nodes, play)
 
 
-def test_a_failure_behind_rows_is_told_by_its_own_code_and_no_row_is_seen(nodes: InProcess):
+def test_error_after_rows_keeps_its_code_and_returns_no_row(nodes: InProcess):
     async def play(connection: Connection) -> None:
         # The first row is fine, the second overflows: the failure's body begins with the column and the first row.
         for prefix in ("1", "1, 2, 3, 4, 5", "'busy'"):
@@ -70,7 +70,7 @@ def test_a_failure_behind_rows_is_told_by_its_own_code_and_no_row_is_seen(nodes:
     on_one_node(nodes, play)
 
 
-def test_what_could_kill_the_node_is_refused_before_a_byte_is_sent(nodes: InProcess):
+def test_dangerous_statement_is_refused_before_it_is_sent(nodes: InProcess):
     async def play(connection: Connection) -> None:
         await connection.execute("CREATE TABLE t(a INTEGER PRIMARY KEY, b)")
         written: list[bytes] = []
@@ -100,7 +100,7 @@ def test_what_could_kill_the_node_is_refused_before_a_byte_is_sent(nodes: InProc
 
 
 @pytest.mark.parametrize("patience", [0.0, 0.001, 0.01, 0.1])
-def test_a_node_survives_that_its_clients_leave_in_the_middle_of_an_answer(nodes: InProcess, patience: float):
+def test_node_survives_clients_that_disconnect_during_an_answer(nodes: InProcess, patience: float):
     """Closing the socket there would leave a lock behind, and the stop of the node would abort this process."""
 
     async def all_closed() -> bool:
@@ -168,7 +168,7 @@ def test_a_closed_connection_rolls_its_transaction_back(nodes: InProcess):
     on_one_node(nodes, play)
 
 
-def test_a_second_writer_is_busy_and_that_is_not_ready(nodes: InProcess):
+def test_second_writer_gets_busy_as_not_ready(nodes: InProcess):
     async def play(connection: Connection) -> None:
         await connection.execute("BEGIN IMMEDIATE")
         async with nodes.connect(0) as other:
@@ -191,8 +191,8 @@ def test_a_second_writer_is_busy_and_that_is_not_ready(nodes: InProcess):
     ],
     ids=["returning", "boolean"],
 )
-def test_the_defects_that_the_check_guards_against_are_still_there(three: Processes, statements: tuple[str, ...]):
-    """Sends what `Connection` refuses, as bytes. When this fails, the engine was mended: the check may be relaxed."""
+def test_libdqlite_still_aborts_on_the_refused_requests(three: Processes, statements: tuple[str, ...]):
+    """Sends the bytes that `Connection` refuses. If this fails, libdqlite was fixed and the check may be relaxed."""
 
     async def play() -> None:
         three.ids = {0: three.ids[0]}

@@ -1,4 +1,4 @@
-"""The transaction API on real clusters: what is committed, what is retried, what is left open to doubt."""
+"""The transaction API on real clusters: commits, retries, and indefinite outcomes."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ async def content(database: Database) -> list[object]:
     return [value for (value,) in (await database.read("SELECT b FROM t ORDER BY b")).rows]
 
 
-def test_a_transaction_lasts_when_its_block_ends_and_leaves_nothing_when_it_raises(nodes: InProcess):
+def test_transaction_commits_on_exit_and_rolls_back_on_error(nodes: InProcess):
     async def fail(transaction: Transaction) -> None:
         await transaction.execute("INSERT INTO t(b) VALUES(?)", ("two",))
         raise ZeroDivisionError
@@ -52,7 +52,7 @@ def test_a_transaction_lasts_when_its_block_ends_and_leaves_nothing_when_it_rais
     on_one_node(nodes, play)
 
 
-def test_only_a_statement_that_changes_rows_tells_of_any(nodes: InProcess):
+def test_rows_affected_is_zero_unless_a_statement_changes_rows(nodes: InProcess):
     counted: dict[str, int] = {}
     told = {
         "INSERT INTO t(b) VALUES('x'), ('y'), ('z')": 3,
@@ -99,7 +99,7 @@ def test_no_statement_runs_after_sqlite_has_rolled_the_transaction_back(nodes: I
     on_one_node(nodes, play)
 
 
-def test_what_is_refused_before_it_is_sent_leaves_the_transaction_as_it_was(nodes: InProcess):
+def test_statement_refused_before_sending_leaves_the_transaction_open(nodes: InProcess):
     async def play(database: Database) -> None:
         async with database.transaction() as transaction:
             await transaction.execute("INSERT INTO t(b) VALUES('x')")
@@ -111,7 +111,7 @@ def test_what_is_refused_before_it_is_sent_leaves_the_transaction_as_it_was(node
     on_one_node(nodes, play)
 
 
-def test_a_deferred_constraint_is_refused_at_the_end_and_the_database_goes_on(nodes: InProcess):
+def test_deferred_constraint_fails_at_commit_and_database_stays_usable(nodes: InProcess):
     async def play(database: Database) -> None:
         async with database.transaction() as transaction:
             await transaction.execute("CREATE TABLE child(p INTEGER REFERENCES t(a) DEFERRABLE INITIALLY DEFERRED)")
@@ -124,7 +124,7 @@ def test_a_deferred_constraint_is_refused_at_the_end_and_the_database_goes_on(no
     on_one_node(nodes, play)
 
 
-def test_a_block_that_waits_for_something_else_keeps_no_writer_out_beyond_its_deadline(nodes: InProcess):
+def test_idle_transaction_releases_the_write_lock_at_its_deadline(nodes: InProcess):
     async def play(database: Database) -> None:
         other = Database(nodes, "data")
         begun, goes_on = asyncio.Event(), asyncio.Event()
@@ -176,7 +176,7 @@ def test_many_tasks_and_two_accessors_share_one_database(nodes: InProcess):
     on_one_node(nodes, play)
 
 
-def test_a_cancelled_transaction_leaves_nothing_and_blocks_nobody(nodes: InProcess):
+def test_cancelled_transaction_rolls_back_and_releases_the_lock(nodes: InProcess):
     async def play(database: Database) -> None:
         begun = asyncio.Event()
 
@@ -198,7 +198,7 @@ def test_a_cancelled_transaction_leaves_nothing_and_blocks_nobody(nodes: InProce
     on_one_node(nodes, play)
 
 
-def test_nobody_leads_is_not_ready_at_the_deadline(nodes: InProcess):
+def test_no_leader_raises_not_ready_at_the_deadline(nodes: InProcess):
     async def play() -> None:
         await asyncio.to_thread(nodes.start, 0)  # An empty directory under a random id: no cluster at all.
         database = Database(nodes, "data")
@@ -310,7 +310,7 @@ def test_a_commit_without_an_answer_is_indefinite_and_is_not_tried_again(three: 
     asyncio.run(play())
 
 
-def test_a_leader_that_dies_before_the_commit_did_nothing_and_run_begins_again(three: Processes):
+def test_leader_death_before_commit_is_not_ready_and_run_retries(three: Processes):
     async def play() -> None:
         await three.grow()
         await three.wait_for_roles(3, 0)

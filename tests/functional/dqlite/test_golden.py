@@ -1,4 +1,4 @@
-"""The stored bytes are still what a real node says."""
+"""A real node still answers with the stored bytes."""
 
 from __future__ import annotations
 

@@ -38,7 +38,7 @@ async def create(database: Database) -> None:
     await database.run(tables, deadline_seconds=30)
 
 
-def test_one_wrong_request_spoils_it_for_nobody_else(nodes: InProcess):
+def test_bad_request_fails_no_other_request_of_its_batch(nodes: InProcess):
     async def play() -> None:
         await asyncio.to_thread(nodes.found)
         database = Database(nodes, "data")
@@ -56,8 +56,8 @@ def test_one_wrong_request_spoils_it_for_nobody_else(nodes: InProcess):
     asyncio.run(play())
 
 
-def test_one_that_breaks_a_deferred_constraint_spoils_it_for_nobody_else(nodes: InProcess):
-    """Of such a constraint only COMMIT tells, and it leaves the transaction open."""
+def test_deferred_constraint_violation_fails_no_other_request(nodes: InProcess):
+    """Only COMMIT reports a deferred constraint, and it leaves the transaction open."""
 
     async def tables(tx: Transaction) -> None:
         await tx.execute("CREATE TABLE parent (name TEXT NOT NULL PRIMARY KEY)")
@@ -87,7 +87,7 @@ def test_one_that_breaks_a_deferred_constraint_spoils_it_for_nobody_else(nodes: 
     asyncio.run(play())
 
 
-def test_a_transaction_beside_makes_batches_wait_and_none_of_them_half_done(nodes: InProcess):
+def test_batches_wait_for_an_open_transaction_and_stay_atomic(nodes: InProcess):
     async def play() -> None:
         await asyncio.to_thread(nodes.found)
         database, other = Database(nodes, "data"), Database(nodes, "data")
@@ -107,7 +107,7 @@ def test_a_transaction_beside_makes_batches_wait_and_none_of_them_half_done(node
     asyncio.run(play())
 
 
-def test_a_batch_that_gives_up_while_it_waits_for_the_lock_does_not_keep_the_lock(three: Processes):
+def test_batch_that_times_out_waiting_releases_the_lock(three: Processes):
     async def play() -> None:
         three.ids = {0: three.ids[0]}
         await three.grow()
@@ -129,7 +129,7 @@ def test_a_batch_that_gives_up_while_it_waits_for_the_lock_does_not_keep_the_loc
 
 
 @pytest.mark.parametrize("deaths", [1, pytest.param(10, marks=pytest.mark.long)])
-def test_leaders_die_under_three_committers_and_every_outcome_is_true(three: Processes, deaths: int):
+def test_group_commit_outcomes_are_correct_while_leaders_die(three: Processes, deaths: int):
     async def play() -> None:
         await three.grow()
         await three.wait_for_roles(3, 0)

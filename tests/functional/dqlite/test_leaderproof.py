@@ -14,7 +14,7 @@ from dqlitenodes import DEADLINE_SECONDS, Processes
 LATENCY_MS = 200
 
 
-def test_neither_a_follower_nor_a_leader_without_a_quorum_gives_the_proof(three: Processes):
+def test_leader_proof_needs_a_leader_with_a_quorum(three: Processes):
     async def play() -> None:
         three.latency_ms = LATENCY_MS
         await three.grow()

@@ -40,7 +40,7 @@ def rows(path: Path) -> list[tuple[object, ...]]:
         return database.execute("SELECT count(*), max(n) FROM t").fetchall()
 
 
-def test_a_copied_log_has_every_database_as_it_was_when_the_mark_was_set(tmp_path: Path):
+def test_copied_log_has_every_database_as_of_the_mark(tmp_path: Path):
     """One database grows, one shrinks, and one is new: two begin in the snapshot."""
     cluster = InProcess(tmp_path)
     cluster.make(0)

@@ -1,4 +1,4 @@
-"""A write-ahead log of more than two parts of an index: the library alone does not survive it."""
+"""A write-ahead log that needs more than two parts of the wal-index: libdqlite survives it only with walguard."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ async def led_on(three: Processes, length: int) -> None:
 
 @pytest.mark.long
 @wal_index_in_files
-def test_a_leader_whose_log_is_longer_than_four_parts_of_an_index_goes_on(three: Processes):
+def test_leader_survives_a_wal_longer_than_four_index_parts(three: Processes):
     async def story() -> None:
         await three.grow()
         for attempt in range(5):
@@ -121,8 +121,8 @@ def test_a_leader_whose_log_is_longer_than_four_parts_of_an_index_goes_on(three:
     asyncio.run(story())
 
 
-def test_one_transaction_may_be_longer_than_that_while_somebody_reads(nodes: InProcess):
-    """80 MiB at once, and readers that come anew all the time."""
+def test_transaction_of_80_mib_commits_beside_constant_readers(nodes: InProcess):
+    """One transaction writes 80 MiB while new readers connect all the time."""
     answers = []
 
     async def read_on() -> None:
@@ -162,11 +162,11 @@ def test_one_transaction_may_be_longer_than_that_while_somebody_reads(nodes: InP
 
     asyncio.run(story())
 
-    assert set(answers) == {0, 80}, "readers came before it and after it"
+    assert set(answers) == {0, 80}, "readers must run before and after the commit"
 
 
-def test_other_connections_of_the_process_are_as_they_were(tmp_path: Path):
-    """Every connection is looked at when it is opened, Python's own too; those are SQLite's business alone."""
+def test_walguard_leaves_other_sqlite_connections_alone(tmp_path: Path):
+    """The guard sees every connection that is opened, Python's own too. It must leave those to SQLite."""
     assert native.load().proven
     with closing(sqlite3.connect(tmp_path / "own")) as one, closing(sqlite3.connect(tmp_path / "own")) as other:
         one.execute("PRAGMA journal_mode = WAL")
@@ -182,8 +182,8 @@ def test_other_connections_of_the_process_are_as_they_were(tmp_path: Path):
 
 @pytest.mark.long
 @wal_index_in_files
-def test_the_library_alone_does_not_survive_it(tmp_path: Path):
-    """So that the day it does is noticed: walguard.py is there because of this."""
+def test_libdqlite_without_walguard_aborts_on_a_long_wal(tmp_path: Path):
+    """walguard.py exists because of this abort. The test fails once libdqlite is fixed."""
     three = Processes(tmp_path, 3, guarded=False)
 
     async def story() -> tuple[int, int | None]:

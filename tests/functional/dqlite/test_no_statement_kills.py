@@ -1,4 +1,4 @@
-"""C15: whatever a caller sends through the API, no node dies of it, and nobody else waits for it."""
+"""No statement that a caller sends through the API kills a node or blocks other callers."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ HOSTILE = [
 ]
 
 
-def test_none_of_these_ends_a_node_or_a_leadership(three: Processes):
+def test_hostile_statements_end_no_node_and_no_leadership(three: Processes):
     async def play() -> None:
         await three.grow()
         await three.wait_for_roles(3, 0)
@@ -107,7 +107,7 @@ ENDLESS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 
 
 @queries_on_threads
 @pytest.mark.parametrize("in_transaction", [False, True])
-def test_a_long_query_can_be_given_up_and_holds_nobody_up(three: Processes, in_transaction: bool):
+def test_abandoned_long_query_blocks_no_other_caller(three: Processes, in_transaction: bool):
     async def play() -> None:
         await three.grow()
         await three.wait_for_roles(3, 0)

@@ -48,7 +48,7 @@ def test_the_library_reads_a_new_log_as_one_entry_of_term_one(tmp_path: Path):
     assert disklog.last_entry_on_disk(tmp_path) == disklog.LastEntry(index=1, term=1)
 
 
-def test_an_empty_directory_under_a_random_id_founds_nothing_and_under_a_founding_id_it_does(nodes: InProcess):
+def test_empty_directory_founds_a_cluster_only_under_a_founding_id(nodes: InProcess):
     nodes.ids = {0: node.new_id(), 1: 1}
     nodes.start(0)
     nodes.start(1)
@@ -162,7 +162,7 @@ def test_an_address_that_is_taken_is_not_ready(nodes: InProcess):
     assert asyncio.run(nodes.wait_for_leader()) == 0
 
 
-def test_a_node_is_not_started_with_the_last_descriptors_and_starts_once_there_are_more(nodes: InProcess):
+def test_node_start_waits_for_enough_free_file_descriptors(nodes: InProcess):
     """The library would leave its address taken, and no later start in this process could succeed."""
     nodes.found(0)
     nodes.stop(0)
@@ -186,9 +186,7 @@ def test_a_node_is_not_started_with_the_last_descriptors_and_starts_once_there_a
     nodes.start(0)
 
 
-def test_an_unexpected_error_in_the_connect_function_is_logged_and_goes_no_further(
-    nodes: InProcess, caplog: pytest.LogCaptureFixture
-):
+def test_error_in_connect_function_is_logged_and_contained(nodes: InProcess, caplog: pytest.LogCaptureFixture):
     def broken(name: str) -> int:
         raise ZeroDivisionError(name)
 

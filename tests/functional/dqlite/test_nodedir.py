@@ -1,4 +1,4 @@
-"""What nodedir reads from files, against what the library itself says of them."""
+"""The log as it is read from a node's files, compared with the answers of libdqlite."""
 
 from __future__ import annotations
 
@@ -21,9 +21,7 @@ AT_ONCE = 50
 
 
 @pytest.mark.parametrize("writes", [0, 1, 100, WRITES])
-def test_the_last_index_beside_a_running_node_is_the_one_that_the_library_tells_after_the_stop(
-    nodes: InProcess, writes: int
-):
+def test_last_entry_on_disk_of_running_node_matches_libdqlite(nodes: InProcess, writes: int):
     directory = nodes.directory(0)
 
     async def play() -> disklog.LastEntry:
@@ -67,9 +65,7 @@ def test_the_last_index_beside_a_running_node_is_the_one_that_the_library_tells_
         assert membership.names(directory) == (nodes.name(0),)
 
 
-def test_a_directory_copied_from_under_a_running_node_reads_the_same_as_the_library_reads_it(
-    nodes: InProcess, tmp_path: Path
-):
+def test_last_entry_of_a_live_directory_copy_matches_libdqlite(nodes: InProcess, tmp_path: Path):
     copies = [tmp_path / f"copy-{number}" for number in range(5)]
 
     async def play() -> None:
@@ -92,7 +88,7 @@ def test_a_directory_copied_from_under_a_running_node_reads_the_same_as_the_libr
     assert read[0] < read[-1]
 
 
-def test_a_follower_has_what_was_acknowledged_by_all(nodes: InProcess):
+def test_follower_logs_on_disk_hold_all_acknowledged_entries(nodes: InProcess):
     async def play() -> None:
         await nodes.grow(3)
         await nodes.wait_for_roles(3, 0)

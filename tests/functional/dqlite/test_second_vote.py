@@ -49,7 +49,7 @@ async def hand_over(nodes: Processes, leader: int, target: int) -> None:
             await connection.transfer(nodes.ids[target])
 
 
-def test_during_a_handover_a_node_votes_twice_in_a_term_unless_candidates_have_aliases(three: Processes):
+def test_node_votes_twice_during_handover_unless_candidates_have_aliases(three: Processes):
     async def play() -> None:
         three.latency_ms = LATENCY_MS
         await three.grow()

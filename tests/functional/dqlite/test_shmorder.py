@@ -1,4 +1,4 @@
-"""The guard of long logs is called for every connection of the process: what it must not disturb."""
+"""walguard is called for every connection of the process, and must not disturb the unrelated ones."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""SQL that libdqlite takes only with the client's help, and the ways to get at rows."""
+"""SQL that libdqlite accepts only with the client's help, and the ways to fetch rows."""
 
 import asyncio
 import contextlib
@@ -68,7 +68,7 @@ def test_returning_is_refused_where_nothing_may_be_written(play):
 
 
 @pytest.mark.parametrize("patience", [0.001, 0.02, 0.1])
-def test_a_caller_that_leaves_in_the_middle_of_returning_commits_nothing_and_keeps_no_lock(play, patience):
+def test_caller_cancelled_during_returning_commits_nothing_and_releases_the_lock(play, patience):
     many = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 30000)"
 
     async def write(tx):
@@ -92,7 +92,7 @@ def test_parameters_have_names_or_numbers(play):
     play(story)
 
 
-def test_a_transaction_goes_on_after_an_error_and_after_a_savepoint_is_taken_back(play):
+def test_transaction_continues_after_an_error_and_a_savepoint_rollback(play):
     async def story(db):
         async with db.transaction() as tx:
             await tx.execute("INSERT INTO t (name) VALUES ('a')")

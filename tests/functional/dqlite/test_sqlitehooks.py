@@ -115,7 +115,7 @@ def test_a_transaction_that_is_too_large_is_refused_and_never_reaches_the_log(li
     play(limited, story)
 
 
-def test_of_a_batch_that_is_too_large_only_the_request_that_is_too_large_fails(limited: InProcess):
+def test_oversized_batch_fails_only_its_oversized_request(limited: InProcess):
     async def story(database: Database) -> None:
         committer = database.group_commit(SIZED_ROWS)
 
@@ -174,7 +174,7 @@ def test_an_interrupt_reaches_a_query_that_begins_later_and_no_other_connection(
     asyncio.run(story())
 
 
-def test_a_node_without_the_hooks_answers_a_reader_all_the_same(tmp_path: Path):
+def test_node_without_sqlite_hooks_still_answers_reads(tmp_path: Path):
     """As a leader of an earlier version does, during a refresh."""
 
     async def story(cluster: Processes) -> None:

@@ -1,4 +1,4 @@
-"""What a real node makes of what is said to it in another member's name."""
+"""How a real node reacts to raft messages that are sent in another member's name."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ async def lose_all_but_one(nodes: Processes) -> tuple[int, int, int]:
     return late, other, left
 
 
-def test_a_node_that_is_to_lead_asks_for_votes_until_it_is_talked_out_of_it(three: Processes):
+def test_lead_now_starts_elections_until_a_losing_vote_request(three: Processes):
     async def play() -> None:
         late, other, left = await lose_all_but_one(three)
         first, last = term(three, left), disklog.last_entry_on_disk(three.directory(left))
@@ -73,7 +73,7 @@ def test_a_node_that_is_to_lead_asks_for_votes_until_it_is_talked_out_of_it(thre
     asyncio.run(play())
 
 
-def test_a_node_that_follows_another_one_or_has_another_log_does_not_listen(three: Processes):
+def test_lead_now_with_wrong_leader_or_log_is_ignored(three: Processes):
     async def play() -> None:
         late, other, left = await lose_all_but_one(three)
         first, last = term(three, left), disklog.last_entry_on_disk(three.directory(left))
@@ -90,7 +90,7 @@ def test_a_node_that_follows_another_one_or_has_another_log_does_not_listen(thre
     asyncio.run(play())
 
 
-def test_a_node_that_has_lost_the_file_with_its_vote_does_not_vote_again_in_that_term(three: Processes):
+def test_node_with_lost_vote_file_does_not_vote_twice(three: Processes):
     def newest(index: int) -> tuple[int, int, int, str]:
         files = [three.directory(index) / name for name in ("metadata1", "metadata2")]
         return max((*struct.unpack("<4Q", f.read_bytes())[1:], f.name) for f in files if f.exists())
@@ -114,6 +114,6 @@ def test_a_node_that_has_lost_the_file_with_its_vote_does_not_vote_again_in_that
         three.start(left)
 
         assert await asked_for_a_vote(left, late, 100) not in (0, three.ids[late])
-        assert await asked_for_a_vote(left, late, 101) == three.ids[late], "and in the next term it votes"
+        assert await asked_for_a_vote(left, late, 101) == three.ids[late], "the node must vote in the next term"
 
     asyncio.run(play())

@@ -1,7 +1,8 @@
-"""The holder's host is cut off by DROP, both ways or one, from the hosts of all other controllers.
+"""The holder's host is cut off by DROP, both ways or one way, from the hosts of all other controllers.
 
-In a network of the test's own, with two wall clocks an hour off in opposite directions: tests/support/leasecuts.py
-tells how it is judged. A seed chooses one of the ways. `-m long` has all of them, five managers, and all other faults.
+The test has its own network, and two wall clocks that are an hour off in opposite directions.
+tests/support/leasecuts.py describes the checks. A seed chooses the direction of the cut. `-m long` runs all directions,
+five managers, and all other faults.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ def play(folder: Path, plan: dict[str, Any]) -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", SEEDS)
-def test_one_acts_at_a_time_and_another_soon_when_the_holder_is_cut_off(tmp_path: Path, seed: int):
+def test_lease_moves_without_overlap_when_holder_is_cut_off(tmp_path: Path, seed: int):
     play(tmp_path, {**TWO, "faults": [random.Random(seed).choice(WAYS)]})
 
 
@@ -46,5 +47,7 @@ def test_one_acts_at_a_time_and_another_soon_when_the_holder_is_cut_off(tmp_path
 @pytest.mark.timeout(850)
 @pytest.mark.parametrize("seconds", [2.0, 5.0, 15.0])
 @pytest.mark.parametrize("plan", [TWO, FIVE], ids=["two managers", "five managers"])
-def test_the_same_at_every_duration_under_every_fault(tmp_path: Path, plan: dict[str, Any], seconds: float):
+def test_lease_moves_without_overlap_under_every_fault_and_duration(
+    tmp_path: Path, plan: dict[str, Any], seconds: float
+):
     play(tmp_path, {**plan, "seconds": seconds, "faults": [*WAYS, *OTHERS]})

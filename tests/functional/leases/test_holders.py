@@ -1,7 +1,7 @@
-"""Holders as processes of their own on a real Dqlite cluster: killed, paused, stopped, with their leader killed too.
+"""Holders in separate processes on a real Dqlite cluster: killed, paused or stopped, also together with the leader.
 
-After every story: the acts in the order of their moments, and those written through fences in the order of their
-commits, have tokens that only rise.
+Each test ends with one check: tokens never fall, neither over the acts in time order nor over the fenced writes in
+commit order.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def bound(holders: Holders, since: float, until: float, seconds: float) -> float
 @pytest.mark.parametrize(
     ("count", "seconds"), [(2, PROMISED), pytest.param(5, PROMISED, marks=pytest.mark.long), (3, 2.0)]
 )
-def test_after_kill_nine_another_acts_within_the_duration_and_a_second(three: Processes, count: int, seconds: float):
+def test_killed_holder_is_replaced_within_duration_plus_a_second(three: Processes, count: int, seconds: float):
     def story(holders: Holders) -> None:
         first = holder(holders)
         time.sleep(0.3 * seconds)  # It has renewed its lease by then.
@@ -60,7 +60,7 @@ def test_after_kill_nine_another_acts_within_the_duration_and_a_second(three: Pr
     play(three, count, story, seconds)
 
 
-def test_after_a_clean_stop_another_acts_in_less_than_a_second(three: Processes, seconds: float):
+def test_cleanly_stopped_holder_is_replaced_within_a_second(three: Processes, seconds: float):
     def story(holders: Holders) -> None:
         first = holder(holders)
         told = time.monotonic()
@@ -73,7 +73,7 @@ def test_after_a_clean_stop_another_acts_in_less_than_a_second(three: Processes,
     play(three, 3, story, seconds)
 
 
-def test_a_holder_that_was_paused_past_its_duration_acts_no_more_and_cannot_commit(three: Processes, seconds: float):
+def test_holder_paused_past_its_duration_cannot_act_or_commit(three: Processes, seconds: float):
     def story(holders: Holders) -> None:
         first = holder(holders)
         paused = time.monotonic()
@@ -144,7 +144,7 @@ def test_the_leader_dies_while_leases_are_claimed_and_renewed(three: Processes, 
 
 
 @pytest.mark.parametrize("deaths", [1, pytest.param(5, marks=pytest.mark.long)])
-def test_nobody_loses_a_lease_to_a_leader_that_dies(three: Processes, deaths: int):
+def test_leader_death_costs_no_holder_its_lease(three: Processes, deaths: int):
     def story(holders: Holders) -> None:
         first = holders.acts()[-1]
         for _ in range(deaths):
@@ -161,7 +161,7 @@ def test_nobody_loses_a_lease_to_a_leader_that_dies(three: Processes, deaths: in
 
 
 @pytest.mark.long
-def test_an_hour_on_the_wall_clock_changes_nothing(three: Processes, seconds: float):
+def test_wall_clock_offset_of_an_hour_does_not_affect_leases(three: Processes, seconds: float):
     def story(holders: Holders) -> None:
         # One an hour ahead, one an hour behind, while a third holds; then the third is gone.
         first = holder(holders)
@@ -180,7 +180,7 @@ def test_an_hour_on_the_wall_clock_changes_nothing(three: Processes, seconds: fl
 
 
 @pytest.mark.long
-def test_the_wall_clock_jumps_an_hour_under_the_holder_and_under_who_waits(three: Processes, seconds: float):
+def test_wall_clock_jump_affects_neither_holder_nor_waiter(three: Processes, seconds: float):
     def story(holders: Holders) -> None:
         began = holders.acts()[-1]
         first = holder(holders)
@@ -206,7 +206,7 @@ def test_the_wall_clock_jumps_an_hour_under_the_holder_and_under_who_waits(three
     play(three, 3, story, seconds)
 
 
-def test_all_holders_start_anew_at_once(three: Processes, seconds: float):
+def test_lease_is_claimed_again_after_all_holders_restart(three: Processes, seconds: float):
     def story(holders: Holders) -> None:
         killed = time.monotonic()
         for n in range(3):

@@ -1,6 +1,6 @@
-"""Claim, extend, revoke and wait, in any order from five managers at once, while the database's leader dies under them.
+"""Five managers claim, extend, revoke and wait in any order, while the database's leader dies.
 
-Every holding is written down with the moments between which its check passed. Those of one lease never meet.
+Each holding is recorded with the interval in which its check passed. The intervals of one lease never overlap.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class History:
             holdings.sort(key=lambda holding: holding.token)
             for before, after in itertools.pairwise(holdings):
                 assert before.token < after.token, f"{key}: {before.token} was given out twice"
-                assert before.until <= after.since, f"{key}: {before} meets {after}"
+                assert before.until <= after.since, f"{key}: {before} overlaps {after}"
 
 
 class Caller:
@@ -106,7 +106,7 @@ class Caller:
 
 @pytest.mark.long
 @pytest.mark.parametrize("deaths", [1, pytest.param(5, marks=pytest.mark.long)])
-def test_holdings_of_one_lease_never_meet_while_leaders_die(three: Processes, deaths: int):
+def test_holdings_of_one_lease_never_overlap_while_leaders_die(three: Processes, deaths: int):
     async def play() -> None:
         await three.grow()
         await three.wait_for_roles(3, 0)

@@ -1,4 +1,4 @@
-"""The table of leases on real Dqlite: the contract, and what the fence's statements do there."""
+"""The lease table on real Dqlite: the store's contract, and the fence's statements."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from embedded import OnHandles
 KEY = Key("singular-controller", "m", "m")
 
 
-def test_the_real_table_keeps_the_contract(nodes: InProcess):
+def test_lease_store_on_dqlite_keeps_the_contract(nodes: InProcess):
     async def play() -> None:
         await asyncio.to_thread(nodes.found)
         databases = {name: Database(nodes, name) for name in ("controller", store.DATABASE)}

@@ -1,4 +1,4 @@
-"""The charm's actions: what each answers, what it leaves alone, and what it says where it fails."""
+"""The charm's actions: their results, the state that they leave unchanged, and their failure messages."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def test_get_cluster_changes_no_status_no_file_and_no_bag(machine: Machine):
 
 
 @pytest.mark.parametrize("name", ["get-cluster", "switchover", "pre-refresh-check"])
-def test_a_silent_controllerd_fails_the_action_with_what_to_do(machine: Machine, name: str):
+def test_get_cluster_fails_with_a_remedy_if_controllerd_is_silent(machine: Machine, name: str):
     given = state(relation(FOUNDED, OWN), "10.0.0.4/24")
 
     def reason() -> str:
@@ -98,7 +98,7 @@ def test_a_switchover_hands_leadership_from_this_unit_to_another(machine: Machin
         (2, "0", None, "with two controllers, both must run"),
     ],
 )
-def test_a_switchover_that_would_do_harm_is_refused(
+def test_unsafe_switchover_is_refused(
     machine: Machine, members: int, leader: str | None, silent: int | None, reason: str
 ):
     machine.controllerd.serve(members=members, leader=leader)
@@ -111,7 +111,7 @@ def test_a_switchover_that_would_do_harm_is_refused(
     assert "POST /switchover" not in machine.controllerd.requests
 
 
-def test_the_check_before_a_refresh_names_everything_that_is_in_the_way(machine: Machine):
+def test_pre_refresh_check_lists_every_obstacle(machine: Machine):
     machine.controllerd.serve(members=3)
     machine.controllerd.status["cluster"]["members"][2]["answers"] = False
     machine.units(0, 1, 2)
@@ -136,7 +136,7 @@ def test_the_check_before_a_refresh_names_everything_that_is_in_the_way(machine:
     }
 
 
-def test_certificates_are_rotated_by_the_leader_and_once_at_a_time(machine: Machine):
+def test_rotate_certificates_runs_on_leader_one_at_a_time(machine: Machine):
     rotate = machine.context.on.action("rotate-certificates")
     machine.units(0, 1)
     given = dataclasses.replace(
@@ -174,7 +174,7 @@ def test_a_refused_rebuild_fails_the_action_with_the_reason(machine: Machine):
     assert machine.controllerd.asked_to_rebuild == [{"force": False}]
 
 
-def test_a_registration_is_in_a_file_for_root_and_not_in_what_the_action_returns(machine: Machine):
+def test_registration_goes_to_a_root_only_file_not_the_results(machine: Machine):
     with machine.controllerd:
         machine.run(machine.context.on.action("get-client-config"), state(relation(FOUNDED, OWN), "10.0.0.4/24"))
 
@@ -221,7 +221,7 @@ def test_each_user_has_a_registration_file_of_their_own(machine: Machine, user: 
     ("members", "silent", "careful"),
     [(1, 0, "this costs the quorum"), (3, 1, "this costs the quorum"), (3, 0, "stopping one more"), (5, 0, "")],
 )
-def test_stop_service_says_when_it_costs_the_quorum(machine: Machine, members: int, silent: int, careful: str):
+def test_stop_service_warns_when_it_costs_the_quorum(machine: Machine, members: int, silent: int, careful: str):
     machine.controllerd.serve(members=members)
     machine.controllerd.status["cluster"]["members"][-1]["answers"] = not silent
 

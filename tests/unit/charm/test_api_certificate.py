@@ -81,7 +81,7 @@ def story(machine: Machine) -> Story:
     return Story(machine)
 
 
-def test_the_certificate_is_used_once_it_is_linked_and_goes_with_the_relation(story: Story):
+def test_external_certificate_is_used_once_linked_and_removed_with_relation(story: Story):
     waiting = story.hooks()
     assert "the API uses its own certificate: company has not issued one yet; see `juju status company`" in waiting
     assert story.names == {ADDRESS, "203.0.113.4"}
@@ -108,7 +108,7 @@ def test_the_certificate_is_used_once_it_is_linked_and_goes_with_the_relation(st
     assert not [p.name for p in story.machine.tls.iterdir() if p.name.startswith("api")], "no key is left"
 
 
-def test_new_addresses_and_a_near_end_need_a_new_certificate_and_the_old_one_serves_meanwhile(story: Story):
+def test_new_address_or_near_expiry_requests_a_new_certificate(story: Story):
     story.hooks()
     story.sign()
     first, asked = story.served(), story.request
@@ -123,7 +123,7 @@ def test_new_addresses_and_a_near_end_need_a_new_certificate_and_the_old_one_ser
     story.sign(begins=NOW - 61 * DAY)
     second = story.served()
     assert second not in (None, first)
-    assert story.request != asked, "two thirds of its time are over"
+    assert story.request != asked, "two thirds of the certificate's lifetime are over"
 
     assert "certificate" not in story.sign()
     assert story.served() not in (None, second)
@@ -135,7 +135,7 @@ def test_an_expired_certificate_is_named(story: Story):
     assert "own certificate: the one that company has issued expired at" in story.sign(begins=NOW - 91 * DAY)
 
 
-def test_a_certificate_that_was_revoked_or_taken_back_is_not_used_any_more(story: Story):
+def test_revoked_or_withdrawn_certificate_is_no_longer_served(story: Story):
     story.hooks()
     entry = COMPANY.sign(story.request)
     story.publish(certificates=[entry])
@@ -196,7 +196,7 @@ def test_a_new_authority_of_the_cluster_links_the_certificate_again(story: Story
     assert after.certificate + pki.chain[0] in (story.machine.tls / certfiles.API).read_text()
 
 
-def test_the_answers_of_the_interface_s_own_library_are_read():
+def test_answers_recorded_from_the_interface_library_are_parsed():
     recorded = json.loads(RECORDED.read_text())
     signed, refused = recorded["requests"]
 
@@ -218,7 +218,7 @@ def test_without_controllerd_there_is_no_request_yet(machine: Machine):
     assert "certificate_signing_requests" not in asked.local_unit_data
 
 
-def test_the_root_that_an_intermediate_does_not_send_comes_from_an_option(story: Story):
+def test_missing_root_certificate_comes_from_api_root_ca(story: Story):
     vault = CompanyCA("vault", above=COMPANY)
     story.hooks()
     entry = vault.sign(story.request) | {"ca": pem(vault.certificate), "chain": None}

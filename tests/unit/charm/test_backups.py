@@ -1,4 +1,4 @@
-"""Backups of a unit: on request, on schedule, and how `juju status` tells of them. hactl is a small program here."""
+"""Backups of a unit: on request, on schedule, and in `juju status`. A small program stands in for hactl."""
 
 from __future__ import annotations
 
@@ -46,14 +46,14 @@ def status_of(machine: Machine, **config: str | int) -> str:
         return machine.run(machine.context.on.config_changed(), given).unit_status.message
 
 
-def test_a_name_says_everything_that_a_list_needs():
+def test_backup_name_encodes_time_cluster_unit_and_schedule():
     name = names.parse(names.new(NIGHT, UUID, "controller/12", scheduled=True))
 
     assert name == names.Name("20261221T033000Z-4f1c9a2e-12-scheduled.tar", NIGHT, "4f1c9a2e", 12, scheduled=True)
 
 
 @pytest.mark.parametrize("text", ["ha.tar", "20269921T033000Z-4f1c9a2e-1.tar", "/x/20261221T033000Z-4f1c9a2e-1.tar"])
-def test_another_file_has_no_such_name(text: str):
+def test_parse_returns_none_for_other_file_names(text: str):
     assert names.parse(text) is None
 
 
@@ -79,7 +79,7 @@ def test_a_backup_is_made_listed_and_offered_for_a_restore(unit: Machine):
         run(unit, "restore-backup", file="20261221T033000Z-4f1c9a2e-1.tar")
 
 
-def test_the_next_backup_deletes_what_an_interrupted_one_has_left(unit: Machine):
+def test_next_backup_deletes_leftovers_of_an_interrupted_one(unit: Machine):
     (paths.BACKUPS / ".check-x1").mkdir(parents=True)
     for name in (f".{names.new(NIGHT, UUID, 'control/0', scheduled=True)}.0a1b2c3d", ".check-x1/db", ".mine.tar.old"):
         (paths.BACKUPS / name).touch()
@@ -92,7 +92,7 @@ def test_the_next_backup_deletes_what_an_interrupted_one_has_left(unit: Machine)
     assert lastbackup.note().startswith("last backup ")
 
 
-def test_a_long_list_fits_into_an_argument_of_action_set_and_begins_with_the_newest(unit: Machine):
+def test_long_backup_list_is_truncated_to_the_newest(unit: Machine):
     paths.BACKUPS.mkdir()
     for hour in range(1200):
         newest = names.new(NIGHT + datetime.timedelta(hours=hour), UUID, "control/0", scheduled=True)
@@ -111,7 +111,7 @@ def test_a_backup_that_fails_gives_hactl_s_reason(unit: Machine):
         run(unit, "create-backup")
 
 
-def test_the_leader_makes_the_scheduled_backup_and_keeps_as_many_as_asked_for(unit: Machine):
+def test_leader_makes_scheduled_backups_and_expires_old_ones(unit: Machine):
     paths.BACKUPS.mkdir()
     old = [names.new(NIGHT.replace(year=2020, day=day), "u-1", "control/0", scheduled=True) for day in (1, 2, 3)]
     for name in old:
@@ -125,7 +125,7 @@ def test_the_leader_makes_the_scheduled_backup_and_keeps_as_many_as_asked_for(un
     assert "; last backup 20" in status_of(unit)
 
 
-def test_a_unit_that_does_not_lead_makes_none_and_tells_of_none(unit: Machine, monkeypatch: pytest.MonkeyPatch):
+def test_follower_makes_and_reports_no_scheduled_backup(unit: Machine, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(scheduled, "POLL_SECONDS", 0.0)
     with unit.controllerd:
         scheduled.main("control/0", 2)
@@ -136,7 +136,7 @@ def test_a_unit_that_does_not_lead_makes_none_and_tells_of_none(unit: Machine, m
     assert "backup" not in status_of(unit)
 
 
-def test_a_unit_that_becomes_the_leader_while_it_looks_makes_the_backup(unit: Machine):
+def test_unit_that_becomes_leader_while_polling_makes_the_backup(unit: Machine):
     unit.controllerd.status = {"state": "waiting"}
     unit.controllerd.serves_after = 2
 
@@ -144,7 +144,7 @@ def test_a_unit_that_becomes_the_leader_while_it_looks_makes_the_backup(unit: Ma
         assert scheduled.leads(20)
 
 
-def test_without_a_leader_nothing_is_backed_up_and_the_status_says_so(unit: Machine, monkeypatch: pytest.MonkeyPatch):
+def test_scheduled_backup_without_a_leader_fails_and_shows_in_status(unit: Machine, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(scheduled, "POLL_SECONDS", 0.0)
     with pytest.raises(Failure, match="no leader"):
         scheduled.leads(0)
@@ -156,7 +156,7 @@ def test_without_a_leader_nothing_is_backed_up_and_the_status_says_so(unit: Mach
     assert status.endswith("the cluster has no leader")
 
 
-def test_the_timer_follows_the_option(unit: Machine):
+def test_backup_timer_follows_the_schedule_option(unit: Machine):
     timer = paths.UNIT_FILE.with_name("ha-controller-backup.timer")
     service = timer.with_suffix(".service")
 
@@ -198,7 +198,7 @@ def test_the_next_backup_is_due_at_the_next_time_of_the_schedule(calendar: str, 
     assert duetimes.next_time(calendar, NIGHT) == expected
 
 
-def test_a_complete_backup_is_noted_for_the_metrics_and_an_incomplete_one_is_not(unit: Machine):
+def test_only_complete_backups_are_recorded_for_metrics(unit: Machine):
     status_of(unit, **{"backup-schedule": "hourly"})
     begin = backuptimes.read(paths.STATE_DIR)
     assert (begin.last, begin.due is not None) == (None, True)

@@ -1,4 +1,4 @@
-"""Flow 1, hop 1: which address of the binding Dqlite may use."""
+"""The choice of Dqlite's bind address among the addresses of the binding."""
 
 import ipaddress
 import itertools
@@ -69,7 +69,7 @@ PUBLIC = Candidate("8.8.8.8", "eth2", "8.8.8.0/24")
         ("", Scope.UNKNOWN),
     ],
 )
-def test_scope_of_an_address_is_juju_s(address: str, scope: Scope):
+def test_scope_of_an_address_matches_juju(address: str, scope: Scope):
     assert bindaddress.scope_of(address) is scope
 
 
@@ -79,14 +79,14 @@ def test_one_local_cloud_address_among_others_is_unique():
     assert choice == Unique("10.0.0.4", frozenset({"10.0.0.4"}))
 
 
-def test_no_address_at_all_is_missing_and_says_that_it_waits():
+def test_no_address_is_missing_with_a_waiting_reason():
     choice = bindaddress.choose([Candidate("")])
 
     assert choice == Missing()
     assert "no address on the db-cluster binding yet" in choice.reason
 
 
-def test_addresses_none_of_them_local_cloud_name_each_with_its_reason_and_the_remedy():
+def test_none_local_names_each_address_its_reason_and_the_remedy():
     choice = bindaddress.choose([PUBLIC, Candidate("fe80::1", "eth0", "fe80::/64"), Candidate("node.example", "eth3")])
 
     assert isinstance(choice, NoneLocal)
@@ -96,7 +96,7 @@ def test_addresses_none_of_them_local_cloud_name_each_with_its_reason_and_the_re
     )
 
 
-def test_two_local_addresses_are_ambiguous_and_name_interface_subnet_and_the_remedy():
+def test_two_local_addresses_are_ambiguous_and_name_the_remedy():
     choice = bindaddress.choose([ETH1, PUBLIC, ETH0])
 
     assert isinstance(choice, Ambiguous)
@@ -108,7 +108,7 @@ def test_two_local_addresses_are_ambiguous_and_name_interface_subnet_and_the_rem
     )
 
 
-def test_two_addresses_in_one_subnet_are_cured_by_no_bind_so_one_must_be_removed():
+def test_two_addresses_in_one_subnet_suggest_no_bind():
     choice = bindaddress.choose([ETH0, Candidate("10.0.0.5", "eth0", "10.0.0.0/24")])
 
     assert isinstance(choice, Ambiguous)
@@ -116,7 +116,7 @@ def test_two_addresses_in_one_subnet_are_cured_by_no_bind_so_one_must_be_removed
     assert "juju bind" not in choice.reason("control")
 
 
-def test_two_in_one_subnet_and_one_in_another_can_be_cured_by_a_bind_to_the_other():
+def test_single_address_in_another_subnet_suggests_a_bind():
     choice = bindaddress.choose([ETH0, Candidate("10.0.0.5", "eth0", "10.0.0.0/24"), ETH1])
 
     assert isinstance(choice, Ambiguous)
@@ -163,7 +163,7 @@ def test_order_and_repetition_of_the_reply_do_not_matter():
 
 
 @given(st.lists(st.ip_addresses() | st.ip_addresses(network="10.0.0.0/30") | st.ip_addresses(network="fc00::/126")))
-def test_whatever_is_chosen_is_a_local_cloud_address_of_the_binding(addresses: list[object]):
+def test_choose_returns_only_local_cloud_addresses_of_the_binding(addresses: list[object]):
     texts = [str(a) for a in addresses]
 
     choice = bindaddress.choose(map(Candidate, texts))
@@ -195,7 +195,7 @@ def test_nothing_is_shared_while_there_is_no_unique_address(choice: bindaddress.
     assert bindaddress.share(choice, "") == ""
 
 
-def test_a_second_network_card_takes_no_shared_address_away():
+def test_shared_address_stays_when_a_second_interface_appears():
     both = bindaddress.choose([ETH0, ETH1])
 
     assert bindaddress.share(both, "10.0.9.4") == "10.0.9.4"
@@ -206,7 +206,7 @@ def test_a_shared_address_stays_when_the_network_is_away_for_a_moment(choice: bi
     assert bindaddress.share(choice, "10.0.0.4") == "10.0.0.4"
 
 
-def test_an_ipv6_address_that_is_shared_and_present_stays_when_an_ipv4_one_appears():
+def test_shared_ipv6_address_stays_when_ipv4_appears():
     choice = bindaddress.choose([Candidate("fd00::4", "eth0", "fd00::/64"), ETH0], "fd00::4")
 
     assert bindaddress.share(choice, "fd00::4") == "fd00::4"

@@ -1,4 +1,4 @@
-"""Flow 1 for TLS in whole hooks: the authority in its secret, and what is put in place on a unit."""
+"""TLS in whole hooks: the authority in its secret, and the files that a unit installs."""
 
 import dataclasses
 import datetime
@@ -55,7 +55,7 @@ def secret_of(out: testing.State) -> signing.Authority:
     return signing.Authority.parse(dict(content))
 
 
-def test_the_leader_makes_the_authority_once_and_signs_for_everybody(machine: Machine):
+def test_leader_creates_the_authority_once_and_signs_for_all_units(machine: Machine):
     out = lead(machine, 0, 1, 2)
 
     pki = app_bag(out).pki
@@ -69,7 +69,7 @@ def test_the_leader_makes_the_authority_once_and_signs_for_everybody(machine: Ma
     assert secret_of(again) == secret_of(out)
 
 
-def test_nothing_is_put_in_place_before_it_was_read_back(machine: Machine):
+def test_certificate_is_installed_only_after_it_was_read_back(machine: Machine):
     out = lead(machine, 0)
     assert not (machine.tls / "cert.pem").exists()
     assert machine.asked_for_hooks == 1
@@ -91,7 +91,7 @@ def test_a_hook_that_fails_leaves_neither_authority_nor_certificate_behind(machi
     assert not (machine.tls / "cert.pem").exists()
 
 
-def test_a_new_leader_goes_on_with_the_authority_that_there_is(machine: Machine):
+def test_new_leader_keeps_the_existing_authority(machine: Machine):
     machine.units(0, 1, 2)
     asking = UnitBag("2", "10.0.0.6", request=applicant().request)
     given = state(relation(FOUNDED, OWN, unit1=UnitBag("1", "10.0.0.5"), unit2=asking), "10.0.0.4/24")
@@ -115,7 +115,7 @@ def test_a_follower_never_asks_for_the_secret(machine: Machine):
     assert own_bag(out).certificate == certificates.digest(PAPERS.issued["0"].certificate)
 
 
-def test_a_lost_unit_ends_in_a_new_authority_that_everybody_uses(machine: Machine):
+def test_lost_unit_makes_all_units_use_a_new_authority(machine: Machine):
     given = state(relation(FOUNDED, OWN), "10.0.0.4/24")
     machine.units(0)
     out = machine.run(machine.context.on.config_changed(), dataclasses.replace(given, secrets={SECRET}))
@@ -149,7 +149,7 @@ def test_a_renewed_certificate_is_put_in_place_without_waiting_for_the_node(
     assert waited == []
 
 
-def test_a_revision_that_nobody_follows_any_more_is_removed(machine: Machine):
+def test_untracked_secret_revision_is_removed(machine: Machine):
     fresh = signing.succeed(AUTHORITY, NOW, 8).dump()
     replaced = testing.Secret(AUTHORITY.dump(), latest_content=fresh, label=certificatesecret.LABEL, owner="app")
     other = testing.Secret(AUTHORITY.dump(), latest_content=fresh, label="somebody-else-s", owner="app")
@@ -161,7 +161,7 @@ def test_a_revision_that_nobody_follows_any_more_is_removed(machine: Machine):
     assert machine.context.removed_secret_revisions == [2]
 
 
-def test_a_former_leader_lets_go_of_the_revision_that_it_read(machine: Machine):
+def test_former_leader_tracks_the_newest_secret_revision(machine: Machine):
     fresh = signing.succeed(AUTHORITY, NOW, 8).dump()
     # Without an owner: ops.testing believes that no unit of the owner is ever told.
     replaced = testing.Secret(AUTHORITY.dump(), latest_content=fresh, label=certificatesecret.LABEL)
@@ -174,7 +174,7 @@ def test_a_former_leader_lets_go_of_the_revision_that_it_read(machine: Machine):
         assert [s.tracked_content for s in out.secrets] == [followed]
 
 
-def test_one_that_leaves_is_not_waited_for(machine: Machine):
+def test_dying_unit_does_not_replace_the_authority_yet(machine: Machine):
     machine.units(0, dying=(1,))
     given = state(relation(FOUNDED, OWN, unit1=UnitBag("1", "10.0.0.5")), "10.0.0.4/24")
 
@@ -183,7 +183,7 @@ def test_one_that_leaves_is_not_waited_for(machine: Machine):
     assert app_bag(out).pki.trusted == PAPERS.trusted  # It still is a member: nothing is replaced yet.
 
 
-def test_a_unit_waits_visibly_while_nobody_has_signed_for_it(machine: Machine):
+def test_unit_waits_until_the_leader_signs_its_certificate(machine: Machine):
     unsigned = dataclasses.replace(FOUNDED, pki=PublishedCertificates())
 
     out = machine.run(machine.context.on.start(), state(relation(unsigned, OWN), "10.0.0.4/24", leader=False))
@@ -192,7 +192,7 @@ def test_a_unit_waits_visibly_while_nobody_has_signed_for_it(machine: Machine):
     assert own_bag(out).request == REQUEST
 
 
-def test_what_was_published_for_another_key_is_not_used(machine: Machine):
+def test_certificate_published_for_another_key_is_not_used(machine: Machine):
     machine.keep_key(key := signing.new_key(), signing.request(key))
 
     out = machine.run(machine.context.on.start(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
@@ -202,7 +202,7 @@ def test_what_was_published_for_another_key_is_not_used(machine: Machine):
 
 
 @pytest.mark.parametrize("damage", ["", "garbage", KEY[: len(KEY) // 2]])
-def test_a_damaged_key_is_made_anew_and_asked_for_anew(machine: Machine, damage: str):
+def test_damaged_key_is_replaced_with_a_new_request(machine: Machine, damage: str):
     (machine.tls / "key.pem").write_text(damage)
 
     out = machine.run(machine.context.on.update_status(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
@@ -212,7 +212,7 @@ def test_a_damaged_key_is_made_anew_and_asked_for_anew(machine: Machine, damage:
     assert fits(request, (machine.tls / "key.pem").read_text())
 
 
-def test_a_key_made_by_a_hook_that_was_killed_before_its_request_is_kept(machine: Machine):
+def test_key_from_a_killed_hook_is_kept_and_requested(machine: Machine):
     (machine.tls / "key.pem").write_text(other := signing.new_key())
 
     out = machine.run(machine.context.on.update_status(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
@@ -221,7 +221,7 @@ def test_a_key_made_by_a_hook_that_was_killed_before_its_request_is_kept(machine
     assert fits(own_bag(out).request, other)
 
 
-def test_certificates_that_do_not_fit_replace_nothing(machine: Machine):
+def test_mismatched_certificates_replace_no_file(machine: Machine):
     machine.run(machine.context.on.start(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
     before = {file.name: file.read_bytes() for file in machine.tls.iterdir()}
     foreign = dataclasses.replace(
@@ -239,7 +239,7 @@ def test_certificates_that_do_not_fit_replace_nothing(machine: Machine):
 @pytest.mark.parametrize(
     ("signed", "said"), [(datetime.timedelta(days=3), "is not valid before"), (-2 * YEAR, "expired at")]
 )
-def test_certificates_that_are_not_valid_now_replace_nothing_and_are_not_said_to_be_in_use(
+def test_currently_invalid_certificates_are_not_installed_or_reported_in_use(
     machine: Machine, signed: datetime.timedelta, said: str
 ):
     out = machine.run(machine.context.on.start(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
@@ -254,7 +254,7 @@ def test_certificates_that_are_not_valid_now_replace_nothing_and_are_not_said_to
     assert said in out.unit_status.message
 
 
-def test_only_root_may_read_what_lies_there(machine: Machine):
+def test_tls_files_are_readable_only_by_root(machine: Machine):
     machine.run(machine.context.on.start(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
 
     for file in ("cert.pem", "ca.pem", "retired.pem", "key.pem"):
@@ -277,7 +277,7 @@ def test_no_key_is_in_any_databag_log_or_status(machine: Machine, caplog: pytest
     assert "PRIVATE KEY" not in told
 
 
-def test_the_key_goes_with_the_unit(machine: Machine):
+def test_private_key_is_deleted_when_the_unit_is_removed(machine: Machine):
     machine.run(machine.context.on.start(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
 
     machine.run(machine.context.on.remove(), state(None))
@@ -285,7 +285,7 @@ def test_the_key_goes_with_the_unit(machine: Machine):
     assert not any("key.pem" in path for path in machine.content())
 
 
-def test_a_leader_whose_clock_is_wrong_says_so_and_signs_nothing(machine: Machine, monkeypatch: pytest.MonkeyPatch):
+def test_leader_with_wrong_clock_reports_it_and_signs_nothing(machine: Machine, monkeypatch: pytest.MonkeyPatch):
     class Past(datetime.datetime):
         @classmethod
         def now(cls, tz=None):

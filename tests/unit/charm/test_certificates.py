@@ -1,4 +1,4 @@
-"""Flow 1 for TLS: what is signed for whom, and when an authority is replaced. Pure."""
+"""The pure rules for certificates: which ones are signed for which controller, and when the authority is replaced."""
 
 import dataclasses
 import datetime
@@ -21,7 +21,7 @@ def use(pki: PublishedCertificates, units: dict[str, CertificateRequest]) -> dic
 # Signing.
 
 
-def test_a_certificate_names_the_controller_that_the_map_says_and_not_what_the_request_claims():
+def test_certificate_names_controller_from_the_map_not_the_request():
     key = signing._load_key(signing.new_key())
     claims = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(certfiles.uri("1"))])
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "controller-1")])
@@ -44,7 +44,7 @@ def test_a_certificate_names_the_controller_that_the_map_says_and_not_what_the_r
 
 
 @pytest.mark.parametrize("garbage", ["garbage", REQUEST[: len(REQUEST) // 2], REQUEST.replace("M", "N")])
-def test_a_request_that_makes_no_sense_is_named_and_holds_up_nobody_else(garbage):
+def test_invalid_request_is_reported_and_others_are_signed(garbage):
     pki, _, problems = issue(PublishedCertificates(), None, {"0": CertificateRequest(garbage), "1": applicant()})
 
     assert set(pki.issued) == {"1"}
@@ -64,7 +64,7 @@ def test_a_request_with_a_key_of_another_kind_is_refused():
         signing.sign(AUTHORITY, text, "0", NOW)
 
 
-def test_what_was_signed_stays_until_its_request_changes():
+def test_issued_certificate_stays_until_its_request_changes():
     units = {"0": applicant(), "1": applicant()}
     pki, authority, _ = issue(PublishedCertificates(), None, units)
     assert certificates.due(pki, units, (), NOW) == []
@@ -78,7 +78,7 @@ def test_what_was_signed_stays_until_its_request_changes():
     assert same == authority
 
 
-def test_a_certificate_is_renewed_a_third_of_its_time_before_its_end():
+def test_certificate_is_renewed_with_a_third_of_its_lifetime_left():
     units = {"0": applicant()}
     pki, authority, _ = issue(PublishedCertificates(), None, units)
     early, late = NOW + datetime.timedelta(days=200), NOW + datetime.timedelta(days=250)
@@ -91,12 +91,12 @@ def test_a_certificate_is_renewed_a_third_of_its_time_before_its_end():
     assert signing.ends(after.issued["0"].certificate) > NOW + 1.5 * YEAR
 
 
-def test_a_clock_behind_the_authority_s_making_signs_nothing():
+def test_clock_before_authority_creation_raises_bad_clock():
     with pytest.raises(signing.BadClock, match="before the authority was made"):
         signing.sign(AUTHORITY, REQUEST, "0", NOW - YEAR)
 
 
-def test_an_authority_that_replaces_another_is_good_at_once_however_far_ahead_the_clock_of_its_maker_is():
+def test_successor_authority_is_valid_at_once_despite_a_fast_clock():
     ahead = NOW + datetime.timedelta(days=3)
 
     new = signing.succeed(AUTHORITY, ahead, 8)
@@ -106,7 +106,7 @@ def test_an_authority_that_replaces_another_is_good_at_once_however_far_ahead_th
     assert signing.sign(new, REQUEST, "0", NOW)  # With the clock mended, another unit.
 
 
-def test_so_is_one_that_takes_over_because_the_secret_is_gone():
+def test_authority_replacing_a_lost_secret_is_valid_at_once():
     units = {"0": applicant()}
     pki, _, _ = issue(PublishedCertificates(), None, units)
 
@@ -148,7 +148,7 @@ class TestRotation:
         assert len(after.chain) == 1
         assert certificates.due(after, units, ("1",), NOW) == []
 
-    def test_the_old_one_is_retired_when_every_unit_uses_the_new_one_and_not_before(self):
+    def test_old_authority_is_retired_once_all_units_use_the_new(self):
         units = {"0": applicant(), "2": applicant()}
         before, old, _ = issue(PublishedCertificates(), None, {**units, "1": applicant()})
         after, new, _ = issue(before, old, units, ("1",))
@@ -162,7 +162,7 @@ class TestRotation:
         assert settled.retired == (old.certificate,)
         assert certificates.settle(settled, use(after, units)) == settled
 
-    def test_one_that_departs_in_the_middle_of_it_makes_yet_another_one(self):
+    def test_departure_during_rotation_creates_another_authority(self):
         units = {str(n): applicant() for n in range(3)}
         one, first, _ = issue(PublishedCertificates(), None, units)
         del units["2"]
@@ -175,7 +175,7 @@ class TestRotation:
         assert settled.trusted == (third.certificate,)
         assert settled.retired == (second.certificate, first.certificate)
 
-    def test_one_that_was_leaving_while_another_was_signed_for_is_not_forgotten(self):
+    def test_departure_rotates_authority_although_another_unit_was_signed_meanwhile(self):
         units = {str(n): applicant() for n in range(3)}
         before, old, _ = issue(PublishedCertificates(), None, units)
         del units["2"]
@@ -191,7 +191,7 @@ class TestRotation:
         assert set(after.issued) == set(units)
         assert certificates.due(after, units, ("2",), NOW) == []
 
-    def test_authorities_of_long_ago_are_forgotten(self):
+    def test_retired_authorities_are_capped_at_max_authorities(self):
         units = {"0": applicant()}
         pki, authority, _ = issue(PublishedCertificates(), None, units)
         for n in range(1, 2 * certificates.MAX_AUTHORITIES):
@@ -201,7 +201,7 @@ class TestRotation:
 
         assert len(pki.retired) == len(pki.chain) == certificates.MAX_AUTHORITIES
 
-    def test_a_secret_that_is_ahead_of_the_papers_is_the_truth(self):
+    def test_authority_in_secret_wins_over_older_published_certificates(self):
         units = {"0": applicant()}
         pki, old, _ = issue(PublishedCertificates(), None, units)
         ahead = signing.succeed(old, NOW, 8)
@@ -222,7 +222,7 @@ class TestRotation:
         assert {i.authority for i in after.issued.values()} == {new.id}
 
 
-def test_papers_come_back_as_they_were_published():
+def test_published_certificates_survive_dump_and_parse():
     assert PublishedCertificates.parse(PAPERS.dump()) == PAPERS
     assert PublishedCertificates.parse("") == PublishedCertificates()
     assert PublishedCertificates().dump() == ""

@@ -1,4 +1,4 @@
-"""Flow 1, first half: from an address to a file, what one hook publishes, renders and says on the way."""
+"""From a bind address to controller.conf: the databags, the file and the status that one hook produces."""
 
 import dataclasses
 import json
@@ -36,7 +36,7 @@ def test_the_leader_shares_its_unique_address_and_publishes_the_map(machine: Mac
     assert app_bag(out).bootstrap_controller == "0"
 
 
-def test_a_founder_is_rendered_only_in_a_later_hook_than_the_one_that_named_it(machine: Machine):
+def test_founder_is_rendered_only_in_the_hook_after_its_naming(machine: Machine):
     first = machine.run(machine.context.on.config_changed(), state(relation(), "10.0.0.4/24"))
     assert not machine.conf.exists()
     assert machine.asked_for_hooks == 1
@@ -55,7 +55,7 @@ def test_a_founder_named_by_a_hook_that_failed_is_never_acted_on(machine: Machin
     assert not machine.conf.exists()  # so none may have been rendered.
 
 
-def test_a_follower_renders_what_is_published_and_says_so(machine: Machine):
+def test_follower_renders_the_published_map_and_reports_it(machine: Machine):
     out = machine.run(machine.context.on.config_changed(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
 
     metrics = conf.MetricsEndpoint(17667, ("127.0.0.1",))
@@ -80,7 +80,7 @@ def test_the_leader_renders_a_changed_map_in_the_same_hook(machine: Machine):
     assert on_disk(machine).generation == app_bag(out).generation == 5
 
 
-def test_the_controller_id_once_given_stays_whatever_the_unit_s_number_is(machine: Machine):
+def test_assigned_controller_id_is_independent_of_the_unit_number(machine: Machine):
     out = machine.run(machine.context.on.config_changed(), state(relation(own=UnitBag("9", "10.0.0.4")), "10.0.0.4/24"))
 
     assert app_bag(out).addresses == {"9": "10.0.0.4"}
@@ -98,7 +98,7 @@ def test_a_unit_bag_that_was_lost_takes_its_id_from_the_disk(machine: Machine):
     assert own_bag(out).controller_id == "9"
 
 
-def test_the_file_says_the_newest_voters_and_the_latency_without_a_new_generation(machine: Machine):
+def test_conf_updates_voters_and_latency_without_a_new_generation(machine: Machine):
     newest = {
         "cluster-uuid": "u-1",
         "epoch": {"number": 1, "tag": "9f"},
@@ -147,7 +147,7 @@ def test_a_refresh_closes_the_dqlite_port_that_earlier_versions_opened(machine: 
 # What the operator is told about addresses.
 
 
-def test_two_addresses_block_name_both_and_the_remedy(machine: Machine):
+def test_two_addresses_block_and_status_names_both_and_the_remedy(machine: Machine):
     out = machine.run(machine.context.on.config_changed(), state(relation(), "10.0.0.4/24", "10.0.9.4/24"))
 
     assert out.unit_status == ops.BlockedStatus(
@@ -158,7 +158,7 @@ def test_two_addresses_block_name_both_and_the_remedy(machine: Machine):
     assert app_bag(out).unresolved == ("0",)
 
 
-def test_it_unblocks_by_itself_when_the_binding_is_narrowed(machine: Machine):
+def test_unit_unblocks_when_the_binding_is_narrowed(machine: Machine):
     blocked = machine.run(machine.context.on.config_changed(), state(relation(), "10.0.0.4/24", "10.0.9.4/24"))
     bound = dataclasses.replace(blocked, networks=state(None, "10.0.9.4/24").networks)
 
@@ -170,22 +170,20 @@ def test_it_unblocks_by_itself_when_the_binding_is_narrowed(machine: Machine):
     assert not isinstance(second.unit_status, ops.BlockedStatus)
 
 
-def test_addresses_but_none_local_cloud_block(machine: Machine):
+def test_unit_without_a_local_cloud_address_is_blocked(machine: Machine):
     out = machine.run(machine.context.on.config_changed(), state(relation(), "8.8.8.8/24"))
 
     assert isinstance(out.unit_status, ops.BlockedStatus)
     assert "8.8.8.8 (eth0, 8.8.8.0/24): public" in out.unit_status.message
 
 
-def test_no_address_at_all_waits(machine: Machine):
+def test_unit_without_any_address_waits(machine: Machine):
     out = machine.run(machine.context.on.config_changed(), state(relation()))
 
     assert out.unit_status == ops.WaitingStatus("no address on the db-cluster binding yet")
 
 
-def test_a_failing_network_get_waits_with_juju_s_own_words_and_keeps_the_shared_address(
-    machine: Machine, monkeypatch: pytest.MonkeyPatch
-):
+def test_failing_network_get_waits_and_keeps_the_shared_address(machine: Machine, monkeypatch: pytest.MonkeyPatch):
     def fail(*_: object) -> None:
         raise ops.ModelError("ERROR no network config found for binding")
 
@@ -210,7 +208,7 @@ def test_a_second_network_card_does_not_block_a_unit_that_shares_its_address(mac
     assert app_bag(out).addresses == FOUNDED.addresses
 
 
-def test_a_changed_address_of_a_member_is_shared_and_its_old_one_given_up(machine: Machine):
+def test_changed_address_of_a_member_replaces_the_shared_one(machine: Machine):
     (machine.state_dir / "identity.json").write_text('{"cluster-uuid": "u-1", "schema": 1}')
 
     out = machine.run(machine.context.on.config_changed(), state(relation(FOUNDED, OWN), "10.0.9.4/24", leader=False))
@@ -232,7 +230,7 @@ def test_the_leader_publishes_and_renders_its_own_changed_address(machine: Machi
 
 
 @pytest.mark.parametrize("latency", [4, 1001, -1])
-def test_a_latency_out_of_range_blocks_names_the_option_and_keeps_the_one_in_force(machine: Machine, latency: int):
+def test_latency_out_of_range_blocks_and_keeps_the_current_value(machine: Machine, latency: int):
     good = state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False, config={"network-latency-ms": 50})
     machine.run(machine.context.on.config_changed(), good)
     bad = dataclasses.replace(good, config={"network-latency-ms": latency})
@@ -247,7 +245,7 @@ def test_a_latency_out_of_range_blocks_names_the_option_and_keeps_the_one_in_for
 # Trouble in the bags and on the disk.
 
 
-def test_a_file_ahead_of_what_is_published_stays_and_is_told_to_the_leader(machine: Machine):
+def test_conf_ahead_of_the_published_generation_stays_and_is_reported(machine: Machine):
     ahead = dataclasses.replace(FOUNDED, generation=7, addresses={"0": "10.0.0.4"})
     machine.run(machine.context.on.config_changed(), state(relation(ahead, OWN), "10.0.0.4/24", leader=False))
 
@@ -293,7 +291,7 @@ def test_a_leader_that_cannot_read_the_app_bag_does_not_overwrite_it(machine: Ma
     assert relation_of(out).local_app_data == newer
 
 
-def test_a_unit_whose_id_departed_is_told_so(machine: Machine):
+def test_unit_with_a_departed_id_is_blocked(machine: Machine):
     gone = dataclasses.replace(FOUNDED, addresses={"1": "10.0.0.5"}, departed=("0",))
 
     out = machine.run(machine.context.on.update_status(), state(relation(gone, OWN), "10.0.0.4/24", leader=False))

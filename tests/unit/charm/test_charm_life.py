@@ -70,7 +70,7 @@ def test_after_a_reboot_the_start_hook_lets_the_node_start_and_waits_for_it(
         out = machine.run(machine.context.on.start(), given)
 
     assert paths.START_PERMIT.exists()
-    assert machine.systemd.calls == [], "it runs since the boot"
+    assert machine.systemd.calls == [], "the service has run since the boot"
     assert out.unit_status == ops.ActiveStatus("leader, 1/1 nodes")
 
 
@@ -86,9 +86,7 @@ def test_a_refresh_restarts_the_service_when_its_code_changed(machine: Machine):
 
 
 @pytest.mark.parametrize("fails", ["daemon-reload", "set_ports"])
-def test_the_restart_after_a_refresh_outlives_a_hook_that_fails_half_way(
-    machine: Machine, monkeypatch: pytest.MonkeyPatch, fails: str
-):
+def test_pending_restart_survives_a_failed_hook(machine: Machine, monkeypatch: pytest.MonkeyPatch, fails: str):
     given = state(relation(), "10.0.0.4/24")
     machine.run(machine.context.on.start(), given)
     (machine.charm_dir / "lib" / "controller" / "daemon.py").write_text("version = 2\n")
@@ -135,7 +133,7 @@ def refreshed(machine: Machine, number: int) -> tuple[testing.State, testing.Sta
     return served, machine.run(machine.context.on.upgrade_charm(), served)
 
 
-def test_of_three_units_that_are_refreshed_at_the_same_moment_one_restarts(monkeypatch: pytest.MonkeyPatch):
+def test_only_one_of_three_refreshed_units_restarts_first(monkeypatch: pytest.MonkeyPatch):
     calls: list[list[str]] = []
     said: list[str] = []
     for number in range(3):
@@ -151,7 +149,7 @@ def test_of_three_units_that_are_refreshed_at_the_same_moment_one_restarts(monke
     assert said[1:] == [f"waiting: restart pending: {APP}/0 first, for at most 10 minutes"] * 2
 
 
-def test_the_turn_comes_with_the_bag_of_the_unit_before(machine: Machine):
+def test_unit_restarts_once_the_previous_unit_serves(machine: Machine):
     with machine.controllerd:
         _, out = refreshed(machine, 1)
         assert machine.systemd.calls == ["daemon-reload"]
@@ -173,7 +171,7 @@ def first_serves(out: testing.State, **config: str | int) -> testing.State:
     return dataclasses.replace(given, config=dict(config))
 
 
-def test_a_refresh_that_pauses_goes_on_when_an_operator_says_so(machine: Machine):
+def test_paused_refresh_continues_after_resume_refresh(machine: Machine):
     with machine.controllerd:
         _, out = refreshed(machine, 1)
         given = first_serves(out, **{"pause-after-unit-refresh": "first"})
@@ -185,7 +183,7 @@ def test_a_refresh_that_pauses_goes_on_when_an_operator_says_so(machine: Machine
         assert paused.unit_status == ops.BlockedStatus(
             f"restart pending: paused after {APP}/0; to go on: juju run {APP}/1 resume-refresh"
         )
-        assert (workload.due_seconds() or 0) < 60, "a pause is no reason to do without the margin after it"
+        assert (workload.due_seconds() or 0) < 60, "a pause must not use up the wait for the margin"
         assert RESTART not in machine.systemd.calls
 
         after = machine.run(machine.context.on.action("resume-refresh"), paused)
@@ -196,7 +194,7 @@ def test_a_refresh_that_pauses_goes_on_when_an_operator_says_so(machine: Machine
 
 
 @pytest.mark.parametrize("pause", ["first", "none"])
-def test_hours_of_waiting_without_a_limit_do_not_use_up_the_wait_for_a_missing_voter(machine, monkeypatch, pause):
+def test_unlimited_wait_does_not_consume_the_missing_voter_deadline(machine, monkeypatch, pause):
     monkeypatch.setattr(restarts, "PATIENCE_SECONDS", 0.0)
     on = machine.context.on
     with machine.controllerd:
@@ -218,7 +216,7 @@ def test_hours_of_waiting_without_a_limit_do_not_use_up_the_wait_for_a_missing_v
         assert RESTART in machine.systemd.calls, "the count has begun, and ten minutes are over on this clock"
 
 
-def test_a_process_that_ended_early_runs_the_new_code_and_the_refresh_pauses_all_the_same(machine: Machine):
+def test_refresh_pauses_although_a_process_restarted_early(machine: Machine):
     with machine.controllerd:
         _, out = refreshed(machine, 1)
         machine.controllerd.status["code"] = own_bag(out).code
@@ -233,7 +231,7 @@ def test_a_process_that_ended_early_runs_the_new_code_and_the_refresh_pauses_all
     assert RESTART not in machine.systemd.calls
 
 
-def test_the_action_says_when_it_is_another_unit_s_turn(machine: Machine):
+def test_resume_refresh_fails_when_it_is_another_units_turn(machine: Machine):
     with machine.controllerd:
         _, out = refreshed(machine, 1)
         with pytest.raises(testing.ActionFailed, match="has not restarted yet: this unit's status says why"):
@@ -242,7 +240,7 @@ def test_the_action_says_when_it_is_another_unit_s_turn(machine: Machine):
     assert RESTART not in machine.systemd.calls
 
 
-def test_a_unit_that_still_runs_the_old_code_does_not_restart_when_the_refresh_is_taken_back(machine: Machine):
+def test_reverted_refresh_does_not_restart_a_unit_on_old_code(machine: Machine):
     module = machine.charm_dir / "lib" / "controller" / "daemon.py"
     before = module.read_text()
     with machine.controllerd:
@@ -258,7 +256,7 @@ def test_a_unit_that_still_runs_the_old_code_does_not_restart_when_the_refresh_i
     assert after.unit_status == ops.ActiveStatus("voter, 3/3 nodes")
 
 
-def test_the_turn_comes_by_itself_when_the_unit_before_says_nothing_for_too_long(machine: Machine):
+def test_unit_restarts_at_deadline_if_previous_unit_is_silent(machine: Machine):
     with machine.controllerd:
         _, out = refreshed(machine, 1)
         long_ago = time.time() - restarts.DEADLINE_SECONDS
@@ -269,7 +267,7 @@ def test_the_turn_comes_by_itself_when_the_unit_before_says_nothing_for_too_long
 
 
 @pytest.mark.parametrize("dying", [(0,), ()], ids=["leaving", "removed"])
-def test_a_unit_that_leaves_is_not_waited_for(machine: Machine, dying: tuple[int, ...]):
+def test_restart_does_not_wait_for_a_leaving_unit(machine: Machine, dying: tuple[int, ...]):
     with machine.controllerd:
         _, out = refreshed(machine, 1)
         machine.units(1, 2, dying=dying)
@@ -278,7 +276,7 @@ def test_a_unit_that_leaves_is_not_waited_for(machine: Machine, dying: tuple[int
     assert machine.systemd.calls.count("restart ha-controller.service") == 1
 
 
-def test_a_controllerd_that_does_not_run_starts_with_the_new_code_at_once(machine: Machine):
+def test_stopped_controllerd_starts_with_new_code_at_once(machine: Machine):
     with machine.controllerd:
         _, out = refreshed(machine, 1)
         machine.systemd.running = False
@@ -289,7 +287,7 @@ def test_a_controllerd_that_does_not_run_starts_with_the_new_code_at_once(machin
 
 
 @pytest.mark.parametrize(("answers", "restarts_done"), [(5, 1), (0, 0)], ids=["elected", "never elected"])
-def test_a_hook_sees_an_election_out_and_does_not_take_it_for_a_lost_quorum(
+def test_refresh_hook_waits_out_an_election_before_restarting(
     machine: Machine, monkeypatch: pytest.MonkeyPatch, answers: int, restarts_done: int
 ):
     monkeypatch.setattr(restarts, "UNWELL_SECONDS", 60.0)
@@ -307,7 +305,9 @@ def test_a_hook_sees_an_election_out_and_does_not_take_it_for_a_lost_quorum(
     assert machine.systemd.calls.count("restart ha-controller.service") == restarts_done
     assert machine.controllerd.requests.count("GET /status") >= 5
     pending = ops.WaitingStatus("restart pending: no leader")
-    assert pending in machine.context.unit_status_history or not answers, "the hook says so while it waits"
+    assert pending in machine.context.unit_status_history or not answers, (
+        "the status must show the pending restart while the hook waits"
+    )
     assert (out.unit_status == pending) is not bool(answers)
 
 
@@ -321,7 +321,7 @@ def test_a_refresh_restarts_nothing_when_the_code_is_the_same(machine: Machine):
     assert machine.systemd.calls == []
 
 
-def test_a_service_that_does_not_start_blocks_and_takes_the_hook_s_writes_not_down(machine: Machine):
+def test_failed_service_start_blocks_and_keeps_the_databag_writes(machine: Machine):
     machine.systemd.refuses = True
 
     out = machine.run(machine.context.on.start(), state(relation(), "10.0.0.4/24"))
@@ -331,7 +331,7 @@ def test_a_service_that_does_not_start_blocks_and_takes_the_hook_s_writes_not_do
     assert own_bag(out).address == "10.0.0.4"
 
 
-def test_the_reader_is_nudged_once_when_the_file_changed_and_not_when_it_did_not(machine: Machine):
+def test_reload_is_posted_only_when_the_conf_changed(machine: Machine):
     machine.controllerd.serve()
     given = state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False)
 
@@ -342,9 +342,7 @@ def test_the_reader_is_nudged_once_when_the_file_changed_and_not_when_it_did_not
     assert machine.controllerd.requests.count("POST /reload") == 1
 
 
-def test_after_a_nudge_the_hook_waits_for_the_node_and_publishes_what_it_became(
-    machine: Machine, monkeypatch: pytest.MonkeyPatch
-):
+def test_hook_waits_after_reload_and_publishes_the_db_state(machine: Machine, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("controlsocket.SERVING_TIMEOUT_SECONDS", 5.0)
     machine.controllerd.serves_after = 3
 
@@ -357,7 +355,7 @@ def test_after_a_nudge_the_hook_waits_for_the_node_and_publishes_what_it_became(
     assert json.loads(own_bag(out).db_state) == machine.controllerd.db_state
 
 
-def test_a_unit_that_its_conf_does_not_name_waits_for_nothing(machine: Machine, monkeypatch: pytest.MonkeyPatch):
+def test_hook_does_not_wait_if_conf_omits_the_unit(machine: Machine, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("controlsocket.SERVING_TIMEOUT_SECONDS", 60.0)
     others = dataclasses.replace(FOUNDED, addresses={"1": "10.0.0.5"})
 
@@ -380,7 +378,7 @@ def test_a_departing_unit_publishes_and_renders_nothing_not_even_as_leader(machi
     assert out.unit_status == ops.MaintenanceStatus("leaving the cluster")
 
 
-def test_a_departing_unit_lets_controllerd_ask_for_no_more_hooks(machine: Machine):
+def test_departing_unit_posts_unit_leaves_to_controllerd(machine: Machine):
     machine.units(1, dying=(0,))
     with machine.controllerd:
         machine.controllerd.serve()
@@ -390,7 +388,7 @@ def test_a_departing_unit_lets_controllerd_ask_for_no_more_hooks(machine: Machin
 
 
 @pytest.mark.parametrize("member", [True, False])
-def test_a_member_that_was_rebooted_on_its_way_out_runs_until_it_has_said_goodbye(machine: Machine, member: bool):
+def test_departing_member_runs_after_reboot_until_it_has_left(machine: Machine, member: bool):
     given = state(relation(FOUNDED, OWN), "10.0.0.4/24")
     machine.run(machine.context.on.start(), given)
     if member:
@@ -413,7 +411,7 @@ def test_a_member_that_was_rebooted_on_its_way_out_runs_until_it_has_said_goodby
     assert machine.controllerd.requests[-1] == "POST /leave"
 
 
-def test_a_unit_that_hears_of_its_own_departure_first_publishes_nothing(machine: Machine):
+def test_unit_seeing_its_own_relation_departed_publishes_nothing(machine: Machine):
     machine.be_unit(1)
     machine.units(0, 1)  # Goal-state may be older than the event.
     peers = relation(FOUNDED, unit0=UnitBag("0", "10.0.0.9"))
@@ -450,7 +448,7 @@ def test_stop_leaves_the_cluster_and_then_stops_the_service(machine: Machine):
     assert (machine.context.unit_status_history[-1], out.unit_status) == (leaving, stopped)
 
 
-def test_stop_goes_on_when_nobody_answers(machine: Machine):
+def test_stop_continues_when_controllerd_does_not_answer(machine: Machine):
     machine.run(machine.context.on.start(), state(relation(), "10.0.0.4/24"))
 
     machine.run(machine.context.on.stop(), state(None))
@@ -498,7 +496,7 @@ def test_without_a_leader_the_unit_is_not_active(machine: Machine):
     assert isinstance(out.unit_status, ops.WaitingStatus)
 
 
-def test_the_leader_sums_the_cluster_up_for_the_application(machine: Machine):
+def test_leader_sets_the_app_status_from_the_cluster(machine: Machine):
     machine.controllerd.serve(members=3)
 
     with machine.controllerd:
@@ -547,7 +545,7 @@ def test_replaying_a_hook_changes_no_file_and_no_databag(machine: Machine, name:
 
 
 @pytest.mark.parametrize("leader", [True, False])
-def test_controllerd_is_told_what_juju_status_shows_of_it(machine: Machine, leader: bool):
+def test_hook_posts_the_shown_status_to_controllerd(machine: Machine, leader: bool):
     machine.controllerd.serve(members=3)
 
     with machine.controllerd:
@@ -560,7 +558,7 @@ def test_controllerd_is_told_what_juju_status_shows_of_it(machine: Machine, lead
     assert ("cluster" in told) is leader
 
 
-def test_a_frozen_controllerd_finds_a_message_when_it_goes_on(machine: Machine, monkeypatch: pytest.MonkeyPatch):
+def test_hook_posts_shown_even_to_a_frozen_controllerd(machine: Machine, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(controlsocket, "_ANSWER_SECONDS", 0.05)
     monkeypatch.setattr(controlsocket, "_MESSAGE_SECONDS", 0.05)
     with socket.socket(socket.AF_UNIX) as frozen:
@@ -581,8 +579,8 @@ def test_a_frozen_controllerd_finds_a_message_when_it_goes_on(machine: Machine, 
 
 
 @pytest.mark.parametrize(("here", "published"), [(1, '["0"]'), (2, "")])
-def test_the_first_member_that_answers_publishes_which_do_not(machine: Machine, here: int, published: str):
-    """It makes Juju run a hook on their units. Nothing else would, if controllerd is frozen there."""
+def test_first_answering_member_publishes_the_silent_members(machine: Machine, here: int, published: str):
+    """The databag change makes Juju run a hook on the silent units. A frozen controllerd cannot ask for one."""
     machine.controllerd.serve(members=3, leader="1", here=here)
     silent = machine.controllerd.status["cluster"]["members"][0]  # type: ignore[index]
     silent["answers"] = False

@@ -1,4 +1,4 @@
-"""Flow 1, hop 3: what stands in controller.conf, and that it is never torn."""
+"""The content of controller.conf, and its atomic replacement."""
 
 import os
 import stat
@@ -71,11 +71,11 @@ def test_every_text_is_quoted_so_that_an_id_stays_text():
         extra=st.dictionaries(_id.map(lambda key: f"x-{key}"), _text | st.integers() | st.lists(_text), max_size=3),
     )
 )
-def test_what_was_rendered_comes_back_from_its_reader(view: conf.ControllerConf):
+def test_rendered_conf_parses_back_to_the_same_view(view: conf.ControllerConf):
     assert conf.parse(controllerconf.render(view)) == view
 
 
-def test_a_view_that_its_reader_would_refuse_is_not_rendered(tmp_path: Path):
+def test_invalid_view_raises_not_rendered_and_keeps_the_file(tmp_path: Path):
     controllerconf.write(VIEW, tmp_path)
     before = (tmp_path / conf.FILE_NAME).read_text()
     twice = msgspec.structs.replace(VIEW, generation=5, db_bind_addresses={"0": "10.6.6.6", "3": "10.6.6.6"})
@@ -116,9 +116,7 @@ def test_unknown_keys_pass_through(tmp_path: Path):
         ({"controller_id": "9"}, "controller-id changed"),
     ],
 )
-def test_what_its_reader_would_refuse_after_the_old_file_is_not_written(
-    tmp_path: Path, change: dict[str, Any], problem: str
-):
+def test_invalid_successor_of_the_old_conf_is_not_written(tmp_path: Path, change: dict[str, Any], problem: str):
     controllerconf.write(VIEW, tmp_path)
 
     with pytest.raises(controllerconf.NotRendered, match=problem):
@@ -146,7 +144,7 @@ def test_writing_the_same_again_changes_nothing(tmp_path: Path):
     assert (before.st_ino, before.st_mtime_ns) == (after.st_ino, after.st_mtime_ns)
 
 
-def test_only_root_may_read_it_whatever_the_umask_or_the_old_mode(tmp_path: Path):
+def test_conf_has_mode_0600_regardless_of_umask_and_old_mode(tmp_path: Path):
     (tmp_path / conf.FILE_NAME).write_text("old")
     (tmp_path / conf.FILE_NAME).chmod(0o644)
     previous = os.umask(0o022)

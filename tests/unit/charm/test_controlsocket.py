@@ -1,4 +1,4 @@
-"""Flow 1, hop 3, the answer's way: what the charm makes of controllerd's answers, over the real sockets."""
+"""How the charm reads controllerd's answers, over the real sockets."""
 
 import json
 import socket
@@ -12,7 +12,7 @@ from controller.control.failure import InDoubt
 from rawsocket import TORN, rawsocket
 
 
-def test_a_controllerd_that_is_not_there_is_none(machine: Machine):
+def test_status_and_db_state_are_none_without_controllerd(machine: Machine):
     assert controlsocket.status(machine.state_dir) is None
     assert controlsocket.db_state(machine.state_dir) is None
 
@@ -31,7 +31,7 @@ def test_the_status_is_read_and_kept_whole(machine: Machine):
     assert [m.controller_id for m in status.cluster.members] == ["0", "1", "2"]
 
 
-def test_a_status_that_makes_no_sense_is_none(machine: Machine):
+def test_malformed_status_is_none(machine: Machine):
     machine.controllerd.status = {"state": 7}
 
     with machine.controllerd:
@@ -42,7 +42,7 @@ def test_a_status_that_makes_no_sense_is_none(machine: Machine):
     ("state", "leader", "serves"),
     [("serving", "0", True), ("serving", None, False), ("joining", "0", False), ("reconfiguring", "0", False)],
 )
-def test_a_node_serves_when_it_says_so_and_has_a_leader(machine: Machine, state: str, leader: str | None, serves: bool):
+def test_serves_needs_the_serving_state_and_a_leader(machine: Machine, state: str, leader: str | None, serves: bool):
     machine.controllerd.serve(leader=leader)
     machine.controllerd.status["state"] = state
 
@@ -53,7 +53,7 @@ def test_a_node_serves_when_it_says_so_and_has_a_leader(machine: Machine, state:
     assert status.serves is serves
 
 
-def test_the_db_state_is_handed_on_as_it_is_and_a_node_outside_has_none(machine: Machine):
+def test_db_state_is_passed_through_and_none_for_non_members(machine: Machine):
     with machine.controllerd:
         assert controlsocket.db_state(machine.state_dir) is None
         machine.controllerd.serve()
@@ -74,7 +74,7 @@ def test_waiting_ends_as_soon_as_the_node_serves(machine: Machine):
     assert machine.controllerd.requests.count("GET /status") == 3
 
 
-def test_waiting_ends_at_its_deadline_with_what_was_seen_last(machine: Machine):
+def test_wait_until_serving_returns_the_last_status_at_its_deadline(machine: Machine):
     with machine.controllerd:
         status = controlsocket.wait_until_serving(machine.state_dir, 0.3)
 
@@ -124,7 +124,7 @@ def test_no_hook_waits_until_a_member_lets_a_new_node_join(machine: Machine, mon
         ((200, []), "may not have left the cluster: outcome unknown"),
     ],
 )
-def test_what_came_of_leaving_is_one_sentence(machine: Machine, answer: tuple[int, dict[str, object]], said: str):
+def test_leave_returns_its_outcome_in_one_sentence(machine: Machine, answer: tuple[int, dict[str, object]], said: str):
     machine.controllerd.leave = answer
 
     with machine.controllerd:
@@ -134,14 +134,14 @@ def test_what_came_of_leaving_is_one_sentence(machine: Machine, answer: tuple[in
     assert has_left == said.startswith("left")
 
 
-def test_what_a_controllerd_that_is_killed_meanwhile_had_done_is_not_known(machine: Machine):
+def test_torn_answer_to_leave_or_rebuild_is_in_doubt(machine: Machine):
     with rawsocket(machine.state_dir / "control.socket", lambda _: TORN):
         assert controlsocket.leave(machine.state_dir)[1].startswith("may not have left the cluster: ")
         with pytest.raises(InDoubt):
             controllerd.command(machine.state_dir, "/rebuild", {}, 5)
 
 
-def test_leaving_without_a_controllerd_says_so(machine: Machine):
+def test_leave_without_controllerd_reports_that_it_did_not_leave(machine: Machine):
     assert controlsocket.leave(machine.state_dir)[1].startswith(
         "did not leave the cluster: there is no controller on this machine"
     )

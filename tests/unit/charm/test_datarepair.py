@@ -1,4 +1,4 @@
-"""The actions restore-backup and recover-cluster: what hactl is asked for, and what the operator reads."""
+"""The actions restore-backup and recover-cluster: the arguments for hactl, and the results for the operator."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def run(machine: Machine, action: str, **params: object) -> dict[str, Any]:
     return dict(machine.context.action_results or {})
 
 
-def test_a_restore_first_says_what_is_lost_and_which_command_does_it(machine: Machine, hactl: Hactl, tmp_path: Path):
+def test_restore_dry_run_reports_losses_and_the_apply_command(machine: Machine, hactl: Hactl, tmp_path: Path):
     file = tmp_path / "ha.tar"
     file.touch()
     hactl.answers({"archive": ARCHIVE})
@@ -77,7 +77,7 @@ def test_a_restore_first_says_what_is_lost_and_which_command_does_it(machine: Ma
     assert not machine.systemd.running, "a dry run starts and stops nothing"
 
 
-def test_a_restore_is_done_when_the_unit_is_named(machine: Machine, hactl: Hactl, tmp_path: Path):
+def test_restore_runs_when_apply_names_the_unit(machine: Machine, hactl: Hactl, tmp_path: Path):
     file = tmp_path / "ha.tar"
     file.touch()
     hactl.answers({"rows": {"controller": 3, "prod": 4}}, remark="hactl: prod: 4 rows so far\n")
@@ -89,27 +89,25 @@ def test_a_restore_is_done_when_the_unit_is_named(machine: Machine, hactl: Hactl
     assert results["old-data"] == str(machine.state_dir / "aside")
     assert machine.context.action_logs == ["prod: 4 rows so far"]
     replacing = ops.MaintenanceStatus("replacing the cluster's data")
-    assert replacing in machine.context.unit_status_history, "juju status says so meanwhile"
+    assert replacing in machine.context.unit_status_history, "juju status must show the restore while it runs"
 
 
 @pytest.mark.parametrize("action", ["restore-backup", "recover-cluster"])
 @pytest.mark.parametrize("apply", ["true", "control/1"])
-def test_of_several_units_that_are_asked_at_once_only_the_named_one_does_it(
-    machine: Machine, hactl: Hactl, action: str, apply: str
-):
-    """Each of them would begin an epoch of the same number, and none of these clusters would yield."""
+def test_apply_must_name_the_unit_that_runs_the_action(machine: Machine, hactl: Hactl, action: str, apply: str):
+    """If several units applied it, each would begin an epoch of the same number, and no cluster would yield."""
     with pytest.raises(testing.ActionFailed, match="say apply=control/0"):
         run(machine, action, apply=apply, **({"file": "/x"} if action == "restore-backup" else {}))
 
     assert hactl.calls == []
 
 
-def test_a_backup_that_is_not_on_the_unit_has_to_be_copied_there(machine: Machine, hactl: Hactl):
+def test_restore_fails_if_the_backup_is_not_on_the_unit(machine: Machine, hactl: Hactl):
     with pytest.raises(testing.ActionFailed, match=r"control/0 has no file /nowhere\.tar.*juju scp"):
         run(machine, "restore-backup", file="/nowhere.tar")
 
 
-def test_after_a_restore_on_a_held_unit_the_next_step_is_to_start_it(machine: Machine, hactl: Hactl, tmp_path: Path):
+def test_restore_on_a_held_unit_suggests_start_service(machine: Machine, hactl: Hactl, tmp_path: Path):
     (tmp_path / "ha.tar").touch()
     hold.hold(machine.state_dir)
     hactl.answers({"rows": {}})
@@ -120,7 +118,7 @@ def test_after_a_restore_on_a_held_unit_the_next_step_is_to_start_it(machine: Ma
     assert not machine.systemd.running
 
 
-def test_a_recovery_says_which_data_it_takes_and_what_it_does_not_know(machine: Machine, hactl: Hactl):
+def test_recover_dry_run_reports_chosen_data_and_unknowns(machine: Machine, hactl: Hactl):
     hactl.answers(PLAN)
 
     results = run(machine, "recover-cluster", from_="/old /new", salvage=True)
@@ -134,7 +132,7 @@ def test_a_recovery_says_which_data_it_takes_and_what_it_does_not_know(machine: 
     }
 
 
-def test_a_recovery_that_would_be_refused_says_why_and_is_not_proposed(machine: Machine, hactl: Hactl):
+def test_recover_dry_run_with_warnings_suggests_no_next_step(machine: Machine, hactl: Hactl):
     hactl.answers({**PLAN, "warnings": ["controller 2 has a newer log: or say --force"], "needs-force": True})
 
     results = run(machine, "recover-cluster")
@@ -143,7 +141,7 @@ def test_a_recovery_that_would_be_refused_says_why_and_is_not_proposed(machine: 
     assert "next" not in results
 
 
-def test_a_directory_that_looks_like_an_option_is_a_directory(machine: Machine, hactl: Hactl):
+def test_directory_named_like_an_option_is_passed_as_a_directory(machine: Machine, hactl: Hactl):
     hactl.answers(PLAN)
 
     run(machine, "recover-cluster", from_="--apply /new")
@@ -151,7 +149,7 @@ def test_a_directory_that_looks_like_an_option_is_a_directory(machine: Machine, 
     assert hactl.calls == [f"recover --into {machine.state_dir} --format json -- --apply /new"]
 
 
-def test_a_recovery_takes_the_unit_s_own_data_unless_told(machine: Machine, hactl: Hactl):
+def test_recover_defaults_to_the_units_own_data(machine: Machine, hactl: Hactl):
     hactl.answers(PLAN)
 
     assert run(machine, "recover-cluster", apply="control/0")["done"].startswith("go on with the data in /new")
@@ -160,7 +158,7 @@ def test_a_recovery_takes_the_unit_s_own_data_unless_told(machine: Machine, hact
 
 
 @pytest.mark.parametrize("told", ["refusal", "remark"])
-def test_a_refusal_is_passed_on_in_the_words_of_the_action(machine: Machine, hactl: Hactl, told: str):
+def test_hactl_refusal_is_reworded_with_action_parameters(machine: Machine, hactl: Hactl, told: str):
     reason = "it is damaged: give --salvage to go on"
     hactl.answers({"refusal": reason} if told == "refusal" else {}, remark=f"hactl: {reason}\n", code=1)
 

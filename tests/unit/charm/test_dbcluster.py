@@ -1,4 +1,4 @@
-"""Flow 1, hop 2: what stands in the databags, and what is made of nonsense in them."""
+"""The content of the db-cluster databags, and the handling of malformed values."""
 
 import dataclasses
 import json
@@ -51,11 +51,11 @@ def consistent(bag: AppBag) -> AppBag:
         management_space=st.sampled_from([None, SPACE, ManagementSpace("blue")]),
     ).map(consistent)
 )
-def test_an_app_bag_that_was_dumped_comes_back(bag: AppBag):
+def test_app_bag_survives_dump_and_parse(bag: AppBag):
     assert AppBag.parse(bag.dump()) == bag
 
 
-def test_a_unit_bag_that_was_dumped_comes_back():
+def test_unit_bag_survives_dump_and_parse():
     bag = UnitBag(
         "0", "10.0.0.4", rendered=3, digest="ab", cluster_uuid="u-1", db_state=STATE, code="c1", serves_with="c0"
     )
@@ -65,7 +65,7 @@ def test_a_unit_bag_that_was_dumped_comes_back():
         assert UnitBag.parse(UnitBag("0", management=said).dump()).management == said
 
 
-def test_the_keys_and_forms_of_the_app_bag_are_the_contract_s():
+def test_app_bag_dump_has_the_documented_keys_and_formats():
     bag = AppBag(4, "u-1", "0", True, {"10": "10.0.0.4", "2": "10.0.0.5"}, ("3",), ("1",), {"2": "c/2"}, STATE)
     bag = dataclasses.replace(bag, management_space=SPACE)
 
@@ -105,7 +105,7 @@ def test_an_empty_bag_is_generation_zero():
         ("schema", "x"),
     ],
 )
-def test_a_key_of_a_peer_that_makes_no_sense_is_as_if_absent(key: str, value: str):
+def test_malformed_unit_bag_key_is_ignored(key: str, value: str):
     assert UnitBag.parse({key: value}) == UnitBag()
 
 
@@ -114,7 +114,7 @@ def test_a_mapped_address_of_a_peer_is_unwrapped():
 
 
 @pytest.mark.parametrize("text", ["", "no json", "[]", '{"cluster-uuid": ""}', STATE.replace("u-1", ""), "7"])
-def test_what_is_no_db_state_is_none(text: str):
+def test_db_state_parse_returns_none_for_invalid_text(text: str):
     assert DbState.parse(text) is None
 
 
@@ -136,13 +136,13 @@ def test_an_app_bag_that_is_no_json_is_refused(key: str):
         AppBag.parse({key: "{"})
 
 
-def test_without_a_space_the_digest_is_that_of_a_version_that_knows_of_none():
+def test_digest_without_a_space_matches_older_versions():
     old = ["u-1", "0", True, {"0": "10.0.0.4"}, [], []]
 
     assert AppBag(4, "u-1", "0", True, {"0": "10.0.0.4"}).digest() == sha256(json.dumps(old).encode()).hexdigest()[:16]
 
 
-def test_the_conf_of_a_controller_carries_what_the_bag_says_and_what_is_its_own():
+def test_conf_combines_the_app_bag_with_unit_settings():
     bag = AppBag(4, "u-1", "0", True, {"0": "10.0.0.4"}, ("3",), ("1",), {"0": "c/0"}, STATE)
 
     conf = bag.conf("3", network_latency_ms=50, extra={"later": 1})
@@ -153,7 +153,7 @@ def test_the_conf_of_a_controller_carries_what_the_bag_says_and_what_is_its_own(
     assert (conf.bootstrapped, conf.db_voters, conf.db_last_index) == (True, ("0", "3"), 17)
 
 
-def test_the_digest_covers_what_the_generation_numbers_and_nothing_else():
+def test_digest_covers_only_fields_that_change_the_generation():
     bag = AppBag(4, "u-1", "0", False, {"0": "10.0.0.4"})
 
     same = [

@@ -63,7 +63,7 @@ def test_the_unit_waits_for_the_leader_unit_while_no_member_is_leaving(new: Mach
     assert out.unit_status.name == "waiting"
 
 
-def test_the_unit_keeps_its_address_when_the_others_are_gone_and_no_new_map_is_published(new: Machine):
+def test_provisional_address_stays_until_a_new_map_is_published(new: Machine):
     out = new.settle(new.context.on.config_changed(), follower())
     before = certificate(new)
     new.units(2, 3)
@@ -73,7 +73,7 @@ def test_the_unit_keeps_its_address_when_the_others_are_gone_and_no_new_map_is_p
     assert (on_disk(new).own_address, certificate(new)) == ("10.0.0.6", before)
 
 
-def test_what_a_leader_unit_publishes_replaces_both(new: Machine):
+def test_published_address_and_certificate_replace_the_provisional_ones(new: Machine):
     out = new.settle(new.context.on.config_changed(), follower())
     clock = datetime.datetime.now(datetime.UTC)
     pki, _, _ = certificates.issue(FOUNDED.pki, AUTHORITY, {"2": certificates.CertificateRequest(REQUEST)}, (), clock)

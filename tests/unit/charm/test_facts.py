@@ -1,4 +1,4 @@
-"""Flow 1, hop 2: reading Juju's and the machine's facts, through the real hook commands' forms."""
+"""Reading the facts of Juju and the machine, in the formats of the real hook commands."""
 
 import json
 import os
@@ -27,7 +27,7 @@ def tools(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_goal_state_tells_those_that_stay_from_those_that_leave(tools: Path):
+def test_goal_state_separates_staying_from_leaving_units(tools: Path):
     units = {
         "control/0": {"status": "active", "since": "2026-01-01 00:00:00Z"},
         "control/1": {"status": "dying", "since": "2026-01-01 00:00:00Z"},
@@ -48,7 +48,7 @@ def test_a_goal_state_that_fails_is_unknown_not_empty(tools: Path, caplog: pytes
     assert "ERROR no goal" in caplog.text
 
 
-def test_a_reply_that_ops_cannot_read_is_waited_for_not_a_failed_hook(machine: Machine):
+def test_unreadable_network_get_reply_waits_instead_of_failing_the_hook(machine: Machine):
     # ops refuses a subnet with host bits set. Juju has sent such ones.
     odd = testing.Network(
         "db-cluster",
@@ -64,7 +64,7 @@ def test_a_reply_that_ops_cannot_read_is_waited_for_not_a_failed_hook(machine: M
     assert "network-get failed: 10.0.0.4/24 has host bits set" in out.unit_status.message
 
 
-def test_interfaces_without_an_address_or_a_subnet_are_no_trouble(machine: Machine):
+def test_interfaces_without_an_address_or_subnet_are_tolerated(machine: Machine):
     bare = testing.Network(
         "db-cluster",
         bind_addresses=[
@@ -107,7 +107,7 @@ def test_the_peer_databags_are_left_alone_during_install(machine: Machine):
     ("text", "uuid"),
     [('{"cluster-uuid": "u-1", "schema": 1}', "u-1"), ("{}", ""), ('{"cluster-uuid": 3}', ""), ("{torn", ""), ("", "")],
 )
-def test_the_disk_s_cluster_is_read_and_a_damaged_identity_is_none(machine: Machine, text: str, uuid: str):
+def test_cluster_uuid_is_read_from_disk_unless_identity_is_damaged(machine: Machine, text: str, uuid: str):
     (machine.state_dir / "identity.json").write_text(text)
 
     out = machine.run(
@@ -117,7 +117,7 @@ def test_the_disk_s_cluster_is_read_and_a_damaged_identity_is_none(machine: Mach
     assert relation_of(out).local_unit_data.get("cluster-uuid", "") == uuid
 
 
-def test_a_cluster_that_the_disk_showed_once_is_not_forgotten_when_it_cannot_be_read(machine: Machine):
+def test_published_cluster_uuid_stays_when_identity_is_unreadable(machine: Machine):
     given = state(
         testing.PeerRelation("db-cluster", local_unit_data={"cluster-uuid": "u-1", "agent-id": "0"}), leader=False
     )

@@ -1,4 +1,4 @@
-"""Flow 1, hop 2: Juju keeps what a hook wrote before it failed, if controllerd had asked for that hook."""
+"""Half-written databags: Juju keeps the writes of a failed hook if controllerd asked for that hook."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def halves(old: AppBag, new: AppBag) -> Iterator[AppBag]:
 
 
 @pytest.mark.parametrize(("old", "bags"), CHANGES.values(), ids=CHANGES)
-def test_the_next_hook_of_the_leader_completes_what_was_half_written(old: AppBag, bags: list[UnitBag]):
+def test_next_leader_hook_completes_a_half_written_bag(old: AppBag, bags: list[UnitBag]):
     new = lead(old, *bags)
 
     assert new != old
@@ -91,7 +91,7 @@ def test_each_bag_is_written_in_one_piece(machine: Machine, monkeypatch: pytest.
 
 
 @pytest.mark.parametrize("kept", ["the application's", "the unit's"])
-def test_of_two_bags_either_one_may_have_been_written(machine: Machine, kept: str):
+def test_founding_completes_when_only_one_bag_was_written(machine: Machine, kept: str):
     before = relation(None, None)
     whole = machine.run(machine.context.on.config_changed(), state(before, "10.0.0.4/24"))
     (after,) = whole.relations

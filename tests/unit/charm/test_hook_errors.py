@@ -1,4 +1,4 @@
-"""A full disk, and a secret that Juju refuses: the hook ends well, the status names them, and a later hook goes on."""
+"""A full disk, and a secret that Juju refuses: the hook succeeds, and the status names the fault."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def broken_disk(monkeypatch: pytest.MonkeyPatch, number: int, folder: Path) -> N
     monkeypatch.setattr(files, "replace", write)
 
 
-def test_on_a_full_disk_the_unit_names_it_and_the_next_hook_goes_on(
+def test_full_disk_blocks_the_unit_until_a_later_hook(
     machine: Machine, given: testing.State, monkeypatch: pytest.MonkeyPatch
 ):
     with monkeypatch.context() as now:
@@ -58,7 +58,7 @@ def test_on_a_full_disk_the_unit_names_it_and_the_next_hook_goes_on(
 
         assert out.unit_status == ops.BlockedStatus(FULL.format(machine.state_dir))
         assert not machine.conf.exists()
-        assert own_bag(out).address == "10.0.0.4", "what needs no disk is done"
+        assert own_bag(out).address == "10.0.0.4", "the work that needs no disk must be done"
         assert app_bag(out).addresses == {"0": "10.0.0.4", "1": "10.0.0.5"}
 
     machine.run(machine.context.on.update_status(), out)
@@ -85,7 +85,7 @@ def test_another_error_still_fails_the_hook(machine: Machine, given: testing.Sta
         machine.run(machine.context.on.config_changed(), given)
 
 
-def test_a_file_of_an_action_that_does_not_fit_on_the_disk_fails_the_action_alone(
+def test_full_disk_during_an_action_fails_only_the_action(
     machine: Machine, given: testing.State, monkeypatch: pytest.MonkeyPatch
 ):
     def full(*_, **__):
@@ -108,7 +108,7 @@ def test_a_file_of_an_action_that_does_not_fit_on_the_disk_fails_the_action_alon
         ("actions/get-cluster", sqlite3.SQLITE_FULL, False),
     ],
 )
-def test_where_ops_itself_has_no_room_the_unit_says_so(
+def test_full_disk_inside_ops_sets_a_blocked_status(
     monkeypatch: pytest.MonkeyPatch, path: str, code: int, ends_well: bool
 ):
     def full(_: object) -> None:
@@ -147,7 +147,7 @@ def test_a_storage_hook_reaches_ops_only_if_juju_has_mounted_the_storage(monkeyp
 # The secret.
 
 
-def test_a_secret_that_the_leader_may_not_change_is_named_and_the_hook_ends_well(machine: Machine):
+def test_unwritable_secret_blocks_without_failing_the_hook(machine: Machine):
     """It can be read and belongs to another unit or application."""
     unreadable = testing.Secret({"other": "content"}, label=certificatesecret.LABEL)
     unsigned = dataclasses.replace(FOUNDED, pki=certificates.PublishedCertificates())
@@ -162,7 +162,7 @@ def test_a_secret_that_the_leader_may_not_change_is_named_and_the_hook_ends_well
     assert machine.conf.exists(), "everything else is done"
 
 
-def test_a_unit_that_leads_no_longer_leaves_the_old_revision_of_the_secret(machine: Machine):
+def test_former_leader_does_not_remove_the_old_secret_revision(machine: Machine):
     secret = testing.Secret(AUTHORITY.dump(), label=certificatesecret.LABEL, owner="app")
     given = dataclasses.replace(state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False), secrets={secret})
 

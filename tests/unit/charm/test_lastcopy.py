@@ -108,7 +108,7 @@ def test_a_staying_unit_counts_under_its_published_controller_id():
         ),
     ],
 )
-def test_the_status_says_why_the_unit_stays_and_how_to_go_on(seen: lastcopy.View, level: str, reason: str):
+def test_holding_status_gives_the_reason_and_the_remedy(seen: lastcopy.View, level: str, reason: str):
     status = lastcopy.holding(seen)
 
     assert (status.name, status.message) == (level, f"may hold the last copy of the data: {reason}; {FORCE}")
@@ -136,7 +136,7 @@ def test_stop_fails_at_its_deadline_and_leaves_controllerd_running(machine: Mach
     assert "POST /leave" not in machine.controllerd.requests
 
 
-def test_stop_fails_if_the_node_cannot_leave_and_the_leaving_voters_are_a_quorum(machine: Machine, last: testing.State):
+def test_stop_fails_if_leave_fails_and_leaving_voters_hold_quorum(machine: Machine, last: testing.State):
     machine.units(2, dying=(0, 1))
     machine.controllerd.serve(members=3)
     machine.controllerd.leave = (200, {"left": False, "reason": "busy"})
@@ -190,7 +190,7 @@ def test_relation_broken_waits_too_because_juju_4_may_not_wait_for_stop(machine:
     assert machine.systemd.running
 
 
-def test_after_relation_broken_has_let_the_unit_go_no_later_hook_waits(machine: Machine, last: testing.State):
+def test_no_later_hook_waits_once_relation_broken_released_the_unit(machine: Machine, last: testing.State):
     """Without the app bag, the hook stop could not tell that the other voters have the data."""
     given = with_relation(last, local_app_data=relation(published("012")).local_app_data)
     machine.units(1, 2, dying=(0,))

@@ -1,4 +1,4 @@
-"""Flow 1, hop 1: the option juju-mgmt-space and its binding, from one unit's subnets to controller.conf."""
+"""The option juju-mgmt-space and its binding, from one unit's subnets to controller.conf."""
 
 from __future__ import annotations
 
@@ -23,20 +23,20 @@ PEER = UnitBag("1", "10.0.0.5")
 # What the option and the binding say.
 
 
-def test_the_subnets_are_those_of_the_binding_s_addresses_sorted_and_once():
+def test_subnets_of_the_binding_are_sorted_and_unique():
     others = [Candidate("fd00::4", "eth1", "fd00::/64"), Candidate("10.1.0.5", "eth1", "10.1.0.0/24")]
 
     assert managementspace.find("mgmt", APP, [*others, INSIDE]) == SpaceRequest("mgmt", ("10.1.0.0/24", "fd00::/64"))
     assert managementspace.find("mgmt", APP, [INSIDE, *others]) == SpaceRequest("mgmt", ("10.1.0.0/24", "fd00::/64"))
 
 
-def test_what_no_other_machine_can_dial_makes_no_subnet():
+def test_undialable_addresses_add_no_subnet():
     request = managementspace.find("mgmt", APP, [INSIDE, Candidate("127.0.0.1", "lo", "127.0.0.0/8")])
 
     assert request == SpaceRequest("mgmt", ("10.1.0.0/24",))
 
 
-def test_a_binding_that_nobody_set_is_told_by_the_subnets_that_it_shares_with_the_cluster():
+def test_management_binding_on_the_db_cluster_subnets_gets_a_note():
     beside = Candidate("10.0.0.4", "eth0", "10.0.0.0/24")
 
     assert managementspace.find("mgnt", APP, [beside], "", [beside]).note == (
@@ -53,7 +53,7 @@ def test_a_bridge_of_containers_makes_no_subnet():
     assert managementspace.find("mgmt", APP, [INSIDE, bridge]) == SpaceRequest("mgmt", ("10.1.0.0/24",))
 
 
-def test_a_binding_with_nothing_usable_blocks_naming_each_and_the_bind():
+def test_binding_without_usable_address_blocks_and_suggests_juju_bind():
     request = managementspace.find("mgmt", APP, [Candidate("fe80::1", "eth0", "fe80::/64"), Candidate("10.1.0.4")])
 
     assert request.subnets == ()
@@ -62,7 +62,7 @@ def test_a_binding_with_nothing_usable_blocks_naming_each_and_the_bind():
 
 
 @pytest.mark.parametrize("failure", ["network-get failed: no devices in space", ""])
-def test_a_unit_without_an_answer_waits_says_so_and_guesses_nothing(failure: str):
+def test_failed_network_get_waits_and_requests_no_subnet(failure: str):
     request = managementspace.find("mgmt", APP, [], failure)
 
     assert (request.subnets, request.blocked) == ((), "")
@@ -98,7 +98,7 @@ def test_a_unit_shares_its_subnets_and_the_leader_merges_them_under_the_name(mac
     assert not [call for call in machine.systemd.calls if call.startswith("restart")]
 
 
-def test_nothing_is_published_before_every_unit_has_said_what_it_has(machine: Machine):
+def test_space_is_published_only_after_every_unit_reports_subnets(machine: Machine):
     machine.units(0, 1)
 
     out = machine.run(machine.context.on.config_changed(), given("mgmt", "10.1.0.4/24"))
@@ -107,7 +107,7 @@ def test_nothing_is_published_before_every_unit_has_said_what_it_has(machine: Ma
     assert (app_bag(out).management_space, app_bag(out).generation) == (None, FOUNDED.generation)
 
 
-def test_a_unit_that_is_not_there_yet_leaves_the_space_as_it_is(machine: Machine):
+def test_missing_unit_leaves_the_published_space_unchanged(machine: Machine):
     machine.units(0, 1, 2)
     app = dataclasses.replace(FOUNDED, management_space=ManagementSpace("old", ("10.9.0.0/24",)))
     peer = dataclasses.replace(PEER, management=())
@@ -130,7 +130,7 @@ def test_an_unset_option_takes_the_space_away_at_once(machine: Machine):
     assert "management-space" not in machine.conf.read_text()
 
 
-def test_a_follower_renders_the_space_and_a_digest_that_counts_it(machine: Machine):
+def test_follower_renders_the_space_and_includes_it_in_the_digest(machine: Machine):
     app = dataclasses.replace(FOUNDED, management_space=ManagementSpace("mgmt", ("10.1.0.0/24",)))
 
     out = machine.run(machine.context.on.config_changed(), given("mgmt", "10.1.0.4/24", app=app, leader=False))
@@ -139,7 +139,7 @@ def test_a_follower_renders_the_space_and_a_digest_that_counts_it(machine: Machi
     assert own_bag(out).digest == app.digest() != FOUNDED.digest()
 
 
-def test_a_bad_name_blocks_and_what_is_in_force_stays(machine: Machine):
+def test_invalid_space_name_blocks_and_keeps_the_current_space(machine: Machine):
     machine.units(0, 1)
     app = dataclasses.replace(FOUNDED, management_space=ManagementSpace("mgmt", ("10.1.0.0/24",)))
     own = dataclasses.replace(OWN, management=("10.1.0.0/24",))
@@ -158,12 +158,12 @@ def test_a_unit_outside_of_the_space_says_so_in_its_status(machine: Machine):
     with machine.controllerd:
         out = machine.run(machine.context.on.config_changed(), given("mgmt", leader=False))
 
-    assert own_bag(out).management == (), "it has said that it has none"
+    assert own_bag(out).management == (), "the unit must report that it has no subnet"
     assert isinstance(out.unit_status, ops.WaitingStatus)
     assert out.unit_status.message.startswith("juju-mgmt-space is mgmt: no address on the management binding")
 
 
-def test_the_application_s_status_names_a_space_without_a_binding_of_its_own(machine: Machine):
+def test_app_status_notes_a_space_without_its_own_binding(machine: Machine):
     machine.controllerd.serve()
 
     with machine.controllerd:

@@ -1,4 +1,4 @@
-"""Flow 1, first half, several units: any order of hooks, failures and departures keeps what contract C1 promises."""
+"""Several units keep the invariants of the address map under any order of hooks, failures and departures."""
 
 import itertools
 
@@ -279,7 +279,7 @@ class Units(RuleBasedStateMachine):
         return numbers[n % len(numbers)]
 
 
-def test_a_replaced_unit_ends_in_an_authority_that_never_signed_for_it():
+def test_replacing_a_unit_retires_the_authority_that_signed_for_it():
     units = Units()
     units.deploy(3, 0)
     for _ in range(3):

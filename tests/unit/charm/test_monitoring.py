@@ -35,7 +35,7 @@ def test_without_a_relation_only_the_machine_itself_can_read_the_metrics(machine
     assert {port.port for port in out.opened_ports} == {17070}
 
 
-def test_prometheus_is_told_where_each_unit_is_and_finds_the_port_open_until_it_leaves(machine: Machine):
+def test_scrape_relation_publishes_targets_and_opens_the_port_until_broken(machine: Machine):
     out = machine.run(machine.context.on.relation_joined(SCRAPE), related(SCRAPE))
 
     assert on_disk(machine).metrics == MetricsEndpoint(17667, ("127.0.0.1", "10.9.0.4"))
@@ -61,7 +61,7 @@ def test_prometheus_is_told_where_each_unit_is_and_finds_the_port_open_until_it_
     assert 17667 not in {port.port for port in ended.opened_ports}
 
 
-def test_an_agent_on_the_machine_gets_the_job_the_rules_and_the_dashboard(machine: Machine):
+def test_cos_agent_gets_the_job_rules_and_dashboard(machine: Machine):
     out = machine.run(machine.context.on.relation_joined(AGENT), related(AGENT))
 
     (there,) = out.get_relations("cos-agent")
@@ -84,7 +84,7 @@ def test_with_port_0_nothing_is_served_or_scraped(machine: Machine):
 
 
 @pytest.mark.parametrize("bad", [70000, 17666])
-def test_a_port_that_cannot_be_leaves_the_one_in_force(machine: Machine, bad: int):
+def test_invalid_metrics_port_keeps_the_current_one(machine: Machine, bad: int):
     machine.run(machine.context.on.config_changed(), related(config={"metrics-port": 9100}))
 
     out = machine.run(machine.context.on.config_changed(), related(config={"metrics-port": bad}))

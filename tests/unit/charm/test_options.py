@@ -1,4 +1,4 @@
-"""The charm's options: what is in force, what is said of a bad value, and when a change takes effect."""
+"""The charm's options: the values in force, the messages for bad values, and when a change takes effect."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ def read(**given: object) -> Options:
     )
 
 
-def test_no_options_are_the_defaults():
+def test_unset_options_take_their_defaults():
     assert read() == Options()
 
 
 @pytest.mark.parametrize(("space", "rule"), [("Mgmt", "lower case"), ("a--b", "single hyphens"), ("alpha", "alpha")])
-def test_a_space_that_cannot_be_leaves_the_one_in_force_and_names_the_rule(space: str, rule: str):
+def test_invalid_space_keeps_the_current_one_and_names_the_rule(space: str, rule: str):
     found = read(juju_mgmt_space=space)
 
     assert found.space is None
@@ -81,7 +81,7 @@ def test_a_change_that_needs_a_restart_waits_for_its_turn(machine: Machine, chan
     assert not any(call.startswith("restart") for call in machine.systemd.calls)
 
 
-def test_ports_are_those_with_which_the_cluster_was_founded(machine: Machine):
+def test_ports_cannot_change_after_the_cluster_is_founded(machine: Machine):
     chosen = {"dqlite-port": 7001, "api-port": 7002}
     founding = state(relation(), "10.0.0.4/24", config=chosen)
     out = machine.run(machine.context.on.start(), founding)
@@ -114,14 +114,14 @@ def test_a_cluster_of_an_earlier_version_has_the_default_ports():
     assert AppBag.parse({"generation": "4"}).ports == Ports(17666, 17070)
 
 
-def test_an_unknown_pause_is_named_and_a_refresh_pauses_after_each_unit_until_it_is_corrected():
+def test_unknown_pause_value_is_reported_and_treated_as_all():
     found = read(pause_after_unit_refresh="second")
 
     assert found.pause == "all"
     assert found.problems == ("option pause-after-unit-refresh is second: set it to none, first or all",)
 
 
-def test_both_ports_at_one_number_are_refused():
+def test_equal_dqlite_and_api_ports_are_refused():
     assert "both 7001" in read(dqlite_port=7001, api_port=7001).problems[0]
 
 
@@ -137,13 +137,13 @@ def test_both_ports_at_one_number_are_refused():
         ("api_hostnames", "API.example.com., b.example.com ", "api.example.com,b.example.com"),
     ],
 )
-def test_a_spelling_with_one_meaning_is_accepted(option: str, typed: str, meant: str):
+def test_unambiguous_option_spelling_is_accepted(option: str, typed: str, meant: str):
     assert read(**{option: typed}) == read(**{option: meant}) != Options()
     assert read(**{option: typed}).problems == ()
 
 
 @pytest.mark.parametrize("typed", ["https://api.example.com", "api.example.com:17070", "ä.example.com", "a..b", "."])
-def test_what_is_no_host_name_is_named_and_the_request_stays(typed: str):
+def test_invalid_api_hostnames_are_reported_and_ignored(typed: str):
     found = read(api_hostnames=typed)
 
     assert found.hostnames is None

@@ -1,4 +1,4 @@
-"""Flow 1, hop 1: addresses that do not identify one machine are never chosen, and never keep a unit from choosing."""
+"""Addresses that do not identify one machine are never chosen, and never keep a unit from choosing."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def seen(candidate: Candidate, *links: dict, routes: str = "") -> Candidate:
     ],
     ids=["no port", "a container", "a virtual machine"],
 )
-def test_a_bridge_that_leads_only_to_guests_has_the_same_address_everywhere(ports: list[object]):
+def test_guest_only_bridge_address_is_marked_everywhere(ports: list[object]):
     bridge = dataclasses.replace(CARD, interface="br0")
 
     assert seen(bridge, link("br0", CARD.address, kind="bridge"), *ports).everywhere
@@ -62,31 +62,31 @@ def test_a_bridge_that_leads_only_to_guests_has_the_same_address_everywhere(port
 @pytest.mark.parametrize(
     "port", [link("eth0", master="br0"), link("bond0", kind="bond", master="br0"), link("x", kind="vlan", master="br0")]
 )
-def test_the_bridge_of_a_network_card_is_the_machine_s_own_whatever_its_name(port: object):
+def test_bridge_over_a_network_card_is_usable_under_any_name(port: object):
     bridge = dataclasses.replace(CARD, interface="virbr5")
 
     assert seen(bridge, link("virbr5", CARD.address, kind="bridge"), port | {"master": "virbr5"}) == bridge
 
 
-def test_a_bridge_with_a_gateway_behind_it_is_the_machine_s_own_although_the_machine_is_a_container():
+def test_bridge_with_a_gateway_is_usable_inside_a_container():
     bridge = dataclasses.replace(CARD, interface="br0")
     links = link("br0", CARD.address, kind="bridge"), link("eth0", kind="veth", master="br0")
 
     assert seen(bridge, *links, routes=GATEWAY) == bridge
 
 
-def test_the_address_of_a_virtual_router_s_interface_is_that_of_several_machines():
+def test_virtual_router_address_is_marked_everywhere():
     assert seen(CARD, link("vrrp.51", CARD.address, kind="macvlan", mac="00:00:5e:00:01:33")).everywhere
 
 
 @pytest.mark.parametrize("flag", ["secondary", "temporary", "deprecated", "tentative", "dadfailed"])
-def test_a_flag_of_the_kernel_is_the_reason_why_an_address_may_go(flag: str):
+def test_kernel_flag_marks_an_address_as_passing(flag: str):
     card = Candidate("fd00::4") if flag == "temporary" else CARD
 
     assert seen(card, link("eth0", f"{card.address} {flag}")).passing == flag
 
 
-def test_an_address_on_an_interface_that_is_down_leads_nowhere():
+def test_address_on_a_down_interface_is_marked_as_passing():
     assert seen(CARD, link("eth0", CARD.address, up=False)).passing == "down"
 
 
@@ -97,12 +97,12 @@ def test_an_ordinary_address_is_left_as_it_is():
 @pytest.mark.parametrize(
     "name", ["docker0", "lxdbr0", "virbr0", "br-0a1b2c3d4e5f", "cni0", "flannel.1", "fan-252", "kube-ipvs0"]
 )
-def test_without_the_kernel_s_word_a_well_known_name_decides(name: str):
+def test_well_known_bridge_name_decides_without_kernel_data(name: str):
     assert OwnAddresses().mark(dataclasses.replace(CARD, interface=name)).everywhere
 
 
 @pytest.mark.parametrize("name", ["eth0", "br0", "br-eth0", "bond0", "wg0"])
-def test_other_names_say_nothing(name: str):
+def test_other_interface_names_are_not_marked_everywhere(name: str):
     assert not OwnAddresses().mark(dataclasses.replace(CARD, interface=name)).everywhere
 
 
@@ -132,11 +132,11 @@ NO_GOOD = {
 
 
 @pytest.mark.parametrize("other", NO_GOOD.values(), ids=NO_GOOD)
-def test_an_address_that_identifies_no_machine_does_not_compete_with_one_that_does(other: Candidate):
+def test_choose_prefers_an_address_that_identifies_the_machine(other: Candidate):
     assert bindaddress.choose([other, CARD]).address == CARD.address
 
 
-def test_a_temporary_address_does_not_compete_with_the_lasting_one_beside_it():
+def test_choose_prefers_a_permanent_address_to_a_temporary_one():
     lasting = Candidate("fd00::4", "eth0", "fd00::/64")
     temporary = Candidate("fd00::3", "eth0", "fd00::/64", passing="temporary")
     from_dhcp = Candidate("fd00::2", "eth0", "fd00::2/128")
@@ -144,26 +144,28 @@ def test_a_temporary_address_does_not_compete_with_the_lasting_one_beside_it():
     assert bindaddress.choose([temporary, lasting, from_dhcp]).address == "fd00::4"
 
 
-def test_a_cloud_that_gives_each_machine_a_subnet_of_one_address_is_fine():
+def test_address_in_a_slash_32_subnet_is_usable():
     assert bindaddress.choose([Candidate("10.128.0.2", "ens4", "10.128.0.2/32")]).address == "10.128.0.2"
 
 
-def test_a_bridge_s_address_is_not_used_although_there_is_no_other_and_the_status_says_why():
+def test_bridge_address_is_rejected_even_as_the_only_candidate():
     choice = bindaddress.choose([NO_GOOD["bridge"], Candidate("8.8.8.8", "eth0", "8.8.8.0/24")])
 
     assert isinstance(choice, NoneLocal)
     assert "10.1.0.1 (docker0, 10.1.0.0/24): on a bridge" in choice.reason("control")
 
 
-def test_an_address_that_another_unit_has_too_is_left_to_it():
+def test_choose_avoids_an_address_that_another_unit_has():
     nat = Candidate("10.0.2.15", "eth0", "10.0.2.0/24")
 
     assert bindaddress.choose([nat, CARD], elsewhere={"10.0.2.15"}).address == CARD.address
     assert bindaddress.choose([nat, CARD], "10.0.2.15", {"10.0.2.15"}).address == CARD.address
-    assert bindaddress.choose([nat], elsewhere={"10.0.2.15"}).address == "10.0.2.15", "it may have moved here"
+    assert bindaddress.choose([nat], elsewhere={"10.0.2.15"}).address == "10.0.2.15", (
+        "the address may have moved to this unit"
+    )
 
 
-def test_a_shared_address_stays_when_a_second_one_appears_and_goes_when_it_is_no_longer_there():
+def test_shared_address_is_kept_until_it_disappears():
     assert bindaddress.choose([CARD, ELSEWHERE], CARD.address) == Unique(
         CARD.address, frozenset({CARD.address, ELSEWHERE.address})
     )
@@ -182,7 +184,7 @@ def test_a_bind_is_suggested_only_if_a_subnet_holds_a_single_candidate():
 # Through one hook.
 
 
-def test_units_that_compare_their_addresses_drop_the_one_that_all_have(machine: Machine):
+def test_units_drop_an_address_that_all_of_them_have(machine: Machine):
     """Every virtual machine of VirtualBox and QEMU has 10.0.2.15 on its first card."""
     machine.units(0, 1)
     peer = UnitBag("1", "", candidates=("10.0.2.15", "192.168.56.11"))
@@ -194,7 +196,7 @@ def test_units_that_compare_their_addresses_drop_the_one_that_all_have(machine: 
     assert own_bag(out).candidates == ("10.0.2.15", "192.168.56.10")
 
 
-def test_the_addresses_of_a_removed_unit_say_nothing(machine: Machine):
+def test_addresses_of_a_removed_unit_are_ignored(machine: Machine):
     machine.units(0)
     peer = UnitBag("1", "10.0.0.4")
 
@@ -205,7 +207,7 @@ def test_the_addresses_of_a_removed_unit_say_nothing(machine: Machine):
     assert isinstance(out.unit_status, ops.BlockedStatus)
 
 
-def test_a_unit_whose_only_address_another_one_has_too_says_so(machine: Machine):
+def test_unit_waits_if_another_unit_has_its_only_address(machine: Machine):
     machine.units(0, 1)
     app = dataclasses.replace(FOUNDED, addresses={"1": "10.0.0.4"}, unresolved=("0",))
     given = state(relation(app, None, unit1=UnitBag("1", "10.0.0.4")), "10.0.0.4/24")

@@ -58,7 +58,7 @@ def test_charmcraft_accepts_the_project(project: "PlatformCharm"):
     assert project.title == "HA Controller"
 
 
-def test_charmcraft_s_model_of_metadata_accepts_what_juju_reads():
+def test_charmcraft_metadata_model_accepts_the_metadata():
     from charmcraft.models.metadata import CharmMetadataLegacy
 
     metadata = CharmMetadataLegacy.unmarshal(yaml.safe_load((ROOT / "metadata.yaml").read_text()))
@@ -66,7 +66,7 @@ def test_charmcraft_s_model_of_metadata_accepts_what_juju_reads():
     assert metadata.peers == {"db-cluster": {"interface": "db-cluster", "optional": True}}
 
 
-def test_charmhub_s_listing_review_finds_what_it_looks_for(project: "PlatformCharm"):
+def test_charm_has_the_fields_that_charmhub_review_requires(project: "PlatformCharm"):
     """It wants the addresses of docs, issues and source too, which the publisher adds."""
     assert all((project.name, project.title, project.summary, project.description))
     for file in ("actions", "config"):
@@ -130,7 +130,7 @@ def test_only_dqlite_and_libuv_are_staged_never_a_libc(project: "PlatformCharm")
         assert all(p.startswith("usr/lib/*/") for p in part[step])
 
 
-def test_the_staged_libdqlite_is_one_that_the_tests_passed_on(project: "PlatformCharm"):
+def test_staged_libdqlite_is_a_proven_version(project: "PlatformCharm"):
     from dbaccessor.dqlite import native
 
     assert project.parts["dqlite"]["source-tag"].removeprefix("v") in native.PROVEN
@@ -144,7 +144,7 @@ def test_every_action_has_a_description_and_refuses_unknown_parameters():
         assert action["additionalProperties"] is False
 
 
-def test_the_option_s_default_and_range_are_the_code_s():
+def test_latency_option_default_and_range_match_the_code():
     option = yaml.safe_load((ROOT / "config.yaml").read_text())["options"][options.LATENCY]
 
     assert option["default"] == options.LATENCY_DEFAULT == timing.LATENCY_DEFAULT_MS
@@ -152,14 +152,14 @@ def test_the_option_s_default_and_range_are_the_code_s():
     assert f"{options.LATENCY_RANGE[0]} to {options.LATENCY_RANGE[-1]}" in option["description"]
 
 
-def test_the_management_binding_and_option_are_the_ones_the_charm_uses():
+def test_management_binding_and_option_match_the_code():
     option = yaml.safe_load((ROOT / "config.yaml").read_text())["options"][managementspace.OPTION]
 
     assert (option["type"], option["default"]) == ("string", "")
     assert list(yaml.safe_load((ROOT / "metadata.yaml").read_text())["extra-bindings"]) == [managementspace.BINDING]
 
 
-def test_the_metadata_has_no_endpoint_or_resource_that_the_last_release_lacks():
+def test_metadata_adds_no_endpoint_or_resource_since_the_last_release():
     """Juju 4.0 refuses `juju refresh --path` to a charm with a new endpoint. A new resource needs `--resource`."""
     metadata = yaml.safe_load((ROOT / "metadata.yaml").read_text())
     names = {name for key in ("peers", "requires", "provides", "extra-bindings") for name in metadata[key]}
@@ -176,7 +176,7 @@ def test_the_metadata_has_no_endpoint_or_resource_that_the_last_release_lacks():
     assert "resources" not in metadata
 
 
-def test_the_interface_of_the_peers_is_the_one_the_charm_uses():
+def test_peer_endpoint_in_metadata_matches_the_code():
     peers = yaml.safe_load((ROOT / "metadata.yaml").read_text())["peers"]
 
     assert list(peers) == [dbcluster.ENDPOINT]
@@ -239,9 +239,7 @@ def primed(project: "PlatformCharm", root: Path, folder: Path) -> dict[str, byte
     return {str(p.relative_to(prime)): p.read_bytes() for p in prime.rglob("*") if p.is_file()}
 
 
-def test_the_assembled_charm_is_the_tree_that_charmcraft_s_recipe_makes(
-    packed: Path, project: "PlatformCharm", tmp_path: Path
-):
+def test_assembled_charm_matches_the_charmcraft_recipe(packed: Path, project: "PlatformCharm", tmp_path: Path):
     with zipfile.ZipFile(packed) as archive:
         files = {name: archive.read(name) for name in archive.namelist()}
     built_elsewhere = ("venv/", "usr/", "manifest.yaml")
@@ -252,7 +250,7 @@ def test_the_assembled_charm_is_the_tree_that_charmcraft_s_recipe_makes(
     assert {"licenses/libdqlite.txt", "licenses/libuv.txt", "icon.svg"} <= expected.keys()
 
 
-def test_the_assembled_charm_holds_the_libraries_and_says_who_made_it(packed: Path):
+def test_assembled_charm_holds_the_libraries_and_a_manifest(packed: Path):
     with zipfile.ZipFile(packed) as archive:
         names = set(archive.namelist())
         manifest = yaml.safe_load(archive.read("manifest.yaml"))
@@ -262,7 +260,7 @@ def test_the_assembled_charm_holds_the_libraries_and_says_who_made_it(packed: Pa
     assert manifest["assembled-by"] == "scripts/pack"
 
 
-def test_the_assembled_charm_holds_no_libc_no_cache_no_tests_and_no_test_tools(packed: Path):
+def test_assembled_charm_excludes_libc_caches_tests_and_test_tools(packed: Path):
     with zipfile.ZipFile(packed) as archive:
         names = archive.namelist()
 

@@ -1,4 +1,4 @@
-"""Flow 1, hop 2 to 3: units are removed, in the order in which Juju 3 and Juju 4 tell of it."""
+"""Units are removed, with the events in the order of Juju 3 and of Juju 4."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def lead(app: AppBag, *bags: UnitBag, dying: tuple[str, ...] = (), unseen: tuple
 # All units were removed, and others came after them.
 
 
-def test_units_that_find_only_the_databag_of_a_cluster_that_is_gone_found_a_new_one():
+def test_units_with_only_a_stale_app_bag_found_a_new_cluster():
     proposal = lead(OLD, NEW, UnitBag("6", "10.0.0.10"))
 
     assert (proposal.app.cluster_uuid, proposal.app.bootstrap_controller) == ("u-2", "5")
@@ -84,7 +84,7 @@ def test_the_old_cluster_is_kept_while_a_unit_may_hold_its_data(proposal: topolo
     assert (proposal.app.cluster_uuid, proposal.app.bootstrapped) == ("u-1", True)
 
 
-def test_a_unit_that_waited_for_the_old_cluster_founds_one_when_it_has_seen_that_all_others_are_gone():
+def test_waiting_unit_founds_a_cluster_once_all_members_have_departed():
     waited = dataclasses.replace(NEW, rendered=5, digest="x")
     beside = dataclasses.replace(OLD, generation=5, units={"1": "control/1", "5": "control/5"}, departed=("0",))
 
@@ -101,7 +101,7 @@ def test_a_unit_that_waited_for_the_old_cluster_founds_one_when_it_has_seen_that
     [(0, 1, True), (7, 1, True), (8, 1, False), (0, 2, False)],
     ids=["at once", "after a week", "later", "after a restore"],
 )
-def test_the_application_says_that_its_cluster_began_empty(machine: Machine, days: int, epoch: int, is_shown: bool):
+def test_app_status_notes_that_the_cluster_began_empty(machine: Machine, days: int, epoch: int, is_shown: bool):
     ended = datetime.datetime.now(datetime.UTC).date() - datetime.timedelta(days=days)
     app = dataclasses.replace(FOUNDED, previous=PreviousCluster("1a2b3c4d-0000", ended))
     machine.controllerd.serve()
@@ -117,7 +117,7 @@ def test_the_application_says_that_its_cluster_began_empty(machine: Machine, day
 # One unit after the other.
 
 
-def test_a_removed_unit_that_stays_in_the_relation_has_departed_and_keeps_no_other_out(machine: Machine):
+def test_removed_unit_still_in_the_relation_counts_as_departed(machine: Machine):
     machine.units(0, 2)
     now = state(relation(FOUNDED, OWN, unit1=UnitBag("1", "10.0.0.5"), unit2=UnitBag("2", "10.0.0.6")), "10.0.0.4/24")
 
@@ -127,7 +127,7 @@ def test_a_removed_unit_that_stays_in_the_relation_has_departed_and_keeps_no_oth
     assert app_bag(out).departed == ("1",)
 
 
-def test_an_id_that_departed_does_not_come_back_with_the_bag_that_juju_kept(machine: Machine):
+def test_stale_unit_bag_does_not_revive_a_departed_id(machine: Machine):
     machine.units(0)
     app = dataclasses.replace(FOUNDED, addresses={"0": "10.0.0.4"}, units={"0": "control/0"}, departed=("1",))
 
@@ -147,7 +147,7 @@ def model() -> Iterator[Model]:
     model.close()
 
 
-def test_a_deployment_that_was_scaled_to_zero_starts_anew_with_ids_of_its_own(model: Model):
+def test_deployment_scaled_to_zero_starts_anew_with_new_ids(model: Model):
     def settle(*numbers: int) -> None:
         for number in numbers * 5:
             for peer in range(model.next_number):

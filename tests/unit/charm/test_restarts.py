@@ -1,4 +1,4 @@
-"""Whose turn it is to restart after a refresh: every case of the rule, and that no two units find it theirs."""
+"""The restart order after a refresh: every case of the rule, and never two units at once."""
 
 import dataclasses
 import itertools
@@ -64,7 +64,7 @@ def view(
     ],
 )
 @pytest.mark.parametrize("after", [SERVES, BEHIND, SILENT, HAS_IT])
-def test_the_turn_is_this_unit_s_when_those_before_it_serve_with_the_new_code(
+def test_unit_restarts_when_earlier_units_serve_the_new_code(
     before: UnitBag, due_seconds: float, waits: bool, after: UnitBag
 ):
     decision = decide(view(before, after, seen=status(), due_seconds=due_seconds))
@@ -74,7 +74,7 @@ def test_the_turn_is_this_unit_s_when_those_before_it_serve_with_the_new_code(
     assert decision == (wait if waits else Restart("it is its turn"))
 
 
-def test_the_first_in_the_order_of_numbers_is_named():
+def test_restart_order_is_by_unit_number():
     assert decide(view(*[BEHIND] * 10, own=10, seen=status("v" * 11, here=10))) == Wait(f"c/0 {FOR_SOME_TIME}")
     decision = decide(view(SERVES, SERVES, *[BEHIND] * 8, own=10, seen=status("v" * 11, here=10)))
     assert decision == Wait(f"c/2 {FOR_SOME_TIME}")
@@ -122,7 +122,7 @@ def test_a_member_is_stopped_only_when_the_others_keep_the_quorum(seen: Status, 
     assert lacking in late.reason
 
 
-def test_who_is_before_comes_before_the_margin_even_after_the_deadline():
+def test_unit_waits_for_earlier_units_even_after_the_deadline():
     decision = decide(view(HAS_IT, seen=status(silent="0", leader="2"), due_seconds=LATE))
 
     assert decision == Wait("c/0 first", unlimited=True)
@@ -140,12 +140,12 @@ def test_who_is_before_comes_before_the_margin_even_after_the_deadline():
     ],
     ids=["no cluster", "no member", "alone"],
 )
-def test_a_unit_that_nobody_counts_on_restarts_at_once(seen: Status):
+def test_unit_not_needed_for_quorum_restarts_at_once(seen: Status):
     assert isinstance(decide(view(own=0 if seen == status("v", here=0) else 1, seen=seen)), Restart)
 
 
 @pytest.mark.parametrize("seen", [None, status(leader=None)], ids=["silent", "without a quorum"])
-def test_what_is_unwell_for_longer_than_an_election_is_restarted_out_of_turn(seen: Status | None):
+def test_unit_unwell_longer_than_an_election_restarts_out_of_turn(seen: Status | None):
     first = decide(view(BEHIND, seen=seen, unwell_seconds=UNWELL_SECONDS - 1))
     later = decide(view(BEHIND, seen=seen, unwell_seconds=UNWELL_SECONDS))
 
@@ -192,7 +192,7 @@ def test_only_resume_refresh_ends_a_pause_and_no_deadline(second: UnitBag, pause
     assert decide(dataclasses.replace(third, pause=pause)) == decision
 
 
-def test_a_unit_pauses_only_when_those_before_it_serve_and_never_restarts_by_itself():
+def test_pause_begins_only_after_earlier_units_serve():
     paused = dataclasses.replace(view(HAS_IT, seen=status()), pause="first")
     assert decide(paused) == Wait("c/0 first", unlimited=True)
     assert decide(dataclasses.replace(paused, resumes=True)) == Wait("c/0 first", unlimited=True)
@@ -211,7 +211,7 @@ def test_with_pauses_only_the_first_unit_restarts_out_of_turn(own: int):
 
 
 @pytest.mark.parametrize("bags", list(itertools.product([SERVES, BEHIND, SILENT, HAS_IT], repeat=4)))
-def test_at_most_one_of_those_that_have_not_restarted_finds_its_turn(bags: tuple[UnitBag, ...]):
+def test_at_most_one_pending_unit_may_restart(bags: tuple[UnitBag, ...]):
     waiting = [n for n, bag in enumerate(bags) if bag != SERVES]
 
     turns = [

@@ -50,7 +50,7 @@ def parse(environment=None, **changes: str) -> s3settings.Access:
         ({"attributes": '["encrypted"]'}, "its attributes are no list of HEADER=VALUE"),
     ],
 )
-def test_what_is_missing_or_wrong_in_the_relation_is_named(changes: dict[str, str], reason: str):
+def test_missing_or_invalid_s3_settings_are_reported(changes: dict[str, str], reason: str):
     with pytest.raises(ValueError, match=reason):
         parse(**changes)
 
@@ -59,7 +59,7 @@ def test_what_is_missing_or_wrong_in_the_relation_is_named(changes: dict[str, st
     "endpoint",
     ["s3.example.com", "HTTPS://s3.example.com/\n", "https://s3.example.com/backups", "backups.s3.example.com"],
 )
-def test_an_endpoint_with_one_meaning_is_accepted(endpoint: str):
+def test_unambiguous_endpoint_spelling_is_accepted(endpoint: str):
     assert parse(endpoint=endpoint).endpoint == "https://s3.example.com"
 
 
@@ -78,7 +78,7 @@ def test_a_path_has_no_empty_parts():
     ],
 )
 @pytest.mark.parametrize("prefix", ["JUJU_CHARM_", ""])
-def test_the_proxy_is_the_models(endpoint: str, no_proxy: str, proxy: str, prefix: str):
+def test_s3_proxy_comes_from_the_model_settings(endpoint: str, no_proxy: str, proxy: str, prefix: str):
     environment = {f"{prefix}HTTP_PROXY": "plain", f"{prefix}HTTPS_PROXY": "secure", f"{prefix}NO_PROXY": no_proxy}
 
     assert parse(environment, endpoint=endpoint).proxy == proxy
@@ -99,7 +99,7 @@ def with_bucket(given: dict[str, str], *secrets: testing.Secret) -> testing.Stat
     return dataclasses.replace(state(own, "10.0.0.4/24"), relations={own, bucket}, secrets={SECRET, *secrets})
 
 
-def test_keys_from_a_secret_go_to_a_file_for_root_only_and_vanish_with_the_relation(machine: Machine):
+def test_s3_keys_are_root_only_and_deleted_with_the_relation(machine: Machine):
     secret = testing.Secret(KEYS)
     given = with_bucket({"bucket": "backups", "endpoint": GIVEN["endpoint"], "secret-extra": secret.id}, secret)
     machine.controllerd.serve()
@@ -146,7 +146,7 @@ def test_a_backup_that_does_not_reach_its_bucket_has_failed(machine: Machine, ba
     assert backuptimes.read(paths.STATE_DIR).last is None
 
 
-def test_a_bucket_that_has_failed_is_tried_again_but_not_by_every_hook(machine: Machine, monkeypatch):
+def test_failed_bucket_is_retried_but_not_in_every_hook(machine: Machine, monkeypatch):
     answers = ["it is down", ""]
     monkeypatch.setattr(s3relation, "_try_out", lambda *_: answers.pop(0))
     machine.controllerd.serve()
@@ -181,7 +181,7 @@ class FaultyS3(http.server.BaseHTTPRequestHandler):
         pass
 
 
-def test_an_upload_has_its_attributes_is_repeated_and_is_verified(tmp_path: Path):
+def test_upload_applies_attributes_retries_and_verifies(tmp_path: Path):
     (tmp_path / "file").write_text("saved")
     attributes = json.dumps(["X-Amz-Server-Side-Encryption=aws:kms", "x-amz-meta-owner: ops"])
     with s3server.serving(FaultyS3) as server:
@@ -198,7 +198,7 @@ def test_an_upload_has_its_attributes_is_repeated_and_is_verified(tmp_path: Path
         pass
 
 
-def test_a_backup_goes_through_a_proxy_under_tls_is_fetched_on_another_unit_and_expires(
+def test_backup_is_uploaded_through_tls_proxy_fetched_and_expired(
     machine: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     machine.controllerd.serve()

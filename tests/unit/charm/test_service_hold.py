@@ -1,4 +1,4 @@
-"""An operator stops a unit's controllerd, and it stays stopped until she starts it again."""
+"""An operator stops a unit's controllerd, and it stays stopped until the operator starts it again."""
 
 from __future__ import annotations
 
@@ -25,9 +25,7 @@ def stopped(machine: Machine) -> testing.State:
     return machine.run(machine.context.on.action("stop-service"), served)
 
 
-def test_a_stopped_service_is_started_by_no_hook_and_its_status_names_the_command(
-    machine: Machine, stopped: testing.State
-):
+def test_no_hook_starts_a_held_service(machine: Machine, stopped: testing.State):
     out = stopped
     for event in ("config_changed", "start", "update_status", "upgrade_charm"):
         assert (machine.systemd.running, out.unit_status, out.app_status) == (False, HELD, HELD)
@@ -36,7 +34,7 @@ def test_a_stopped_service_is_started_by_no_hook_and_its_status_names_the_comman
     assert not machine.systemd.running
 
 
-def test_a_refresh_of_the_others_waits_for_a_held_unit_for_some_time_only(machine: Machine, stopped: testing.State):
+def test_refresh_waits_only_a_limited_time_for_a_held_unit(machine: Machine, stopped: testing.State):
     held = own_bag(stopped)
     machine.controllerd.serve()
     with machine.controllerd:
@@ -46,7 +44,7 @@ def test_a_refresh_of_the_others_waits_for_a_held_unit_for_some_time_only(machin
     assert own_bag(out).code
 
 
-def test_a_refresh_while_the_service_is_held_is_made_up_for_when_it_starts(machine: Machine, stopped: testing.State):
+def test_refresh_during_a_hold_takes_effect_on_start(machine: Machine, stopped: testing.State):
     (machine.charm_dir / "lib" / "controller" / "daemon.py").write_text("version = 2\n")
     out = machine.run(machine.context.on.upgrade_charm(), stopped)
     assert workload.due_seconds() is not None
@@ -56,7 +54,7 @@ def test_a_refresh_while_the_service_is_held_is_made_up_for_when_it_starts(machi
     assert (machine.systemd.running, workload.due_seconds()) == (True, None)
 
 
-def test_start_service_starts_it_and_the_next_hooks_go_on_as_before(machine: Machine, stopped: testing.State):
+def test_start_service_ends_the_hold(machine: Machine, stopped: testing.State):
     machine.controllerd.serve()
     with machine.controllerd:
         out = machine.run(machine.context.on.action("start-service"), stopped)
@@ -65,7 +63,7 @@ def test_start_service_starts_it_and_the_next_hooks_go_on_as_before(machine: Mac
     assert (machine.systemd.running, out.unit_status) == (True, ops.ActiveStatus("leader, 1/1 nodes"))
 
 
-def test_a_hold_that_was_made_by_hand_stops_the_service_with_the_next_hook(machine: Machine):
+def test_manual_hold_stops_the_service_at_the_next_hook(machine: Machine):
     given = machine.run(machine.context.on.start(), state(relation(FOUNDED, OWN), "10.0.0.4/24"))
     (machine.state_dir / hold.FILE_NAME).touch()
 
@@ -83,13 +81,13 @@ def test_a_unit_that_leaves_while_it_is_held_is_not_started(machine: Machine, st
     assert not machine.systemd.running
 
 
-def test_systemd_does_not_start_what_is_held(machine: Machine):
+def test_systemd_does_not_start_a_held_service(machine: Machine):
     workload.install(machine.charm_dir, "control/0", Options())
 
     assert f"\nAssertPathExists=!{machine.state_dir / hold.FILE_NAME}\n" in paths.UNIT_FILE.read_text()
 
 
-def test_the_cluster_as_seen_from_a_held_unit_is_answered_with_the_command(machine: Machine, stopped: testing.State):
+def test_get_cluster_on_a_held_unit_suggests_start_service(machine: Machine, stopped: testing.State):
     with pytest.raises(testing.ActionFailed, match="juju run control/0 start-service"):
         machine.run(machine.context.on.action("get-cluster"), stopped)
 

@@ -49,8 +49,8 @@ def test_a_second_unit_changes_nothing_on_the_machine_and_names_the_first(taken:
     assert (taken.content(), taken.systemd.calls, taken.controllerd.requests) == (before, [], [])
 
 
-def test_the_leader_does_not_count_it_and_changes_the_map_as_if_it_were_not_there(taken: Machine):
-    """It may have been seen before it could say so: then it is in the map without an address."""
+def test_leader_leaves_the_second_unit_out_of_the_map(taken: Machine):
+    """The leader may have seen the second unit before it reported the conflict, and mapped it without an address."""
     seen = dataclasses.replace(FOUNDED, addresses={"0": "10.0.0.4"}, unresolved=("1",))
     taken.be_unit(0)
     taken.units(0, 1, 2)
@@ -63,7 +63,7 @@ def test_the_leader_does_not_count_it_and_changes_the_map_as_if_it_were_not_ther
     assert app.generation == FOUNDED.generation + 1
 
 
-def test_if_juju_makes_it_the_leader_it_leads_the_others(taken: Machine):
+def test_second_unit_as_leader_still_publishes_the_map(taken: Machine):
     taken.units(0, 1, 2)
     before = taken.content()
     peers = relation(FOUNDED, unit0=OWN, unit2=UnitBag("2", "10.0.0.6"))
@@ -74,7 +74,7 @@ def test_if_juju_makes_it_the_leader_it_leads_the_others(taken: Machine):
     assert (taken.content(), taken.systemd.calls, taken.controllerd.requests) == (before, [], [])
 
 
-def test_its_actions_do_not_reach_the_first_unit(taken: Machine):
+def test_actions_of_the_second_unit_do_not_reach_the_first(taken: Machine):
     for action in ("rebuild-cluster", "stop-service", "get-cluster"):
         with taken.controllerd, pytest.raises(testing.ActionFailed, match=f"{APP}/0 uses this machine"):
             taken.run(taken.context.on.action(action), second())
@@ -91,7 +91,7 @@ def test_a_unit_of_another_application_is_refused_too(taken: Machine):
     assert out.unit_status.message == f"{APP}/0 uses this machine: remove other/0, and add a unit on another machine"
 
 
-def test_the_first_unit_goes_on_as_if_nothing_had_happened(taken: Machine):
+def test_second_unit_does_not_affect_the_first(taken: Machine):
     taken.run(taken.context.on.start(), second())
     taken.be_unit(0)
 
@@ -113,7 +113,7 @@ def test_once_the_first_unit_is_removed_the_second_one_works(taken: Machine):
 
 
 @pytest.mark.parametrize("sign", ["Juju does not know it", "its charm is deleted"])
-def test_what_a_unit_left_that_was_removed_by_force_is_kept_aside(taken: Machine, sign: str):
+def test_data_of_a_force_removed_unit_is_kept_aside(taken: Machine, sign: str):
     """Juju ran no remove hook for it. Its controller id must not be used again."""
     if sign == "Juju does not know it":
         taken.units(1)

@@ -1,4 +1,4 @@
-"""Slips as people make them, in options and in the databags of other charms: no hook fails, and no key is shown."""
+"""Typical mistakes in options and in the databags of other charms: no hook fails, and no key is shown."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def with_slips(rng: random.Random, values: dict) -> dict:
 
 
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.long) for n in range(2, 20))])
-def test_no_slip_fails_a_hook_or_shows_a_key(machine: Machine, seed: int, monkeypatch: pytest.MonkeyPatch):
+def test_typos_fail_no_hook_and_show_no_key(machine: Machine, seed: int, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(s3.Bucket, "try_out", lambda *_: None)  # boto3 checks the settings, but sends nothing.
     rng, endpoints = random.Random(seed), (s3relation.ENDPOINT, "certificates", "metrics-endpoint", "cos-agent")
     given = state(relation(FOUNDED, OWN), "10.0.0.4/24")

@@ -60,7 +60,7 @@ def test_a_new_unit_keeps_its_state_directory_in_its_storage(new: Machine):
     assert new.state_dir.is_dir()
 
 
-def test_a_unit_that_has_data_on_its_machine_goes_on_there_and_says_so(machine: Machine):
+def test_unit_with_data_on_the_machine_stays_there_and_reports_it(machine: Machine):
     machine.run(machine.context.on.start(), state(relation(FOUNDED, OWN), "10.0.0.4/24"))
     folder(machine)
     machine.controllerd.serve()
@@ -105,9 +105,7 @@ def test_a_new_unit_continues_as_the_controller_whose_data_it_gets(new: Machine)
     ],
     ids=["it has departed", "its unit lives", "it has left"],
 )
-def test_a_new_unit_joins_anew_if_the_controller_of_the_data_is_gone_or_lives(
-    new: Machine, app: AppBag, state_of_node: str
-):
+def test_unit_joins_anew_if_storage_controller_departed_or_still_runs(new: Machine, app: AppBag, state_of_node: str):
     new.be_unit(5)
     leave_data(new, "1", state_of_node=state_of_node)
     new.units(0, 1, 5)
@@ -159,13 +157,13 @@ def test_a_new_application_names_the_storage_that_it_waits_for(new: Machine, sta
     assert wanted in out.unit_status.message
     assert f"data/{DATA.index}" not in out.unit_status.message.replace("data/90", "")
     assert on_disk(new).db_bind_addresses == {own_id: "10.0.0.9"}
-    assert "0" in on_disk(new).db_unresolved, "so the node does not go on alone"
+    assert "0" in on_disk(new).db_unresolved, "an unresolved member keeps the node from going on alone"
 
 
 @pytest.mark.parametrize(
     ("state_of_node", "tag", "is_shown"), [("member", "9f", False), ("left", "00", False), ("member", "00", True)]
 )
-def test_data_of_another_epoch_that_was_put_aside_is_shown_until_it_is_gone(new: Machine, state_of_node, tag, is_shown):
+def test_status_shows_set_aside_data_of_another_epoch_until_deleted(new: Machine, state_of_node, tag, is_shown):
     leave_data(new, "1", state_of_node=state_of_node, tag=tag)
     new.run(new.context.on.install(), with_storage(state(None)))
     app = dataclasses.replace(FOUNDED, units={}, addresses={}, departed=("1",))
@@ -180,7 +178,7 @@ def test_data_of_another_epoch_that_was_put_aside_is_shown_until_it_is_gone(new:
         assert isinstance(new.run(new.context.on.update_status(), out).unit_status, ops.ActiveStatus)
 
 
-def test_a_leaving_unit_leaves_its_data_in_the_storage_before_juju_takes_it(new: Machine):
+def test_leaving_unit_keeps_its_data_in_the_detached_storage(new: Machine):
     given = with_storage(state(relation(FOUNDED, OWN), "10.0.0.4/24"))
     new.run(new.context.on.install(), with_storage(state(None)))
     new.run(new.context.on.start(), given)
@@ -268,14 +266,14 @@ def test_a_unit_waits_for_a_storage_that_juju_lists_but_has_not_mounted(new: Mac
     assert out.unit_status == ops.WaitingStatus("this unit's storage (name: data) is not attached")
 
 
-def test_a_number_that_a_controller_brought_along_is_not_given_again():
+def test_assigned_id_skips_ids_in_use_or_departed():
     app = AppBag(units={"2": "new/0", "1": "new/1"}, departed=("3",))
 
     assert [assigned_id(f"new/{n}", app) for n in (0, 1, 2, 3, 4)] == ["0", "1", "1002", "1003", "4"]
 
 
 @pytest.mark.parametrize(("tag", "is_shown"), [("9f", False), ("00", True)])
-def test_data_that_controllerd_put_aside_is_noted_if_its_epoch_has_ended(machine: Machine, tag: str, is_shown: bool):
+def test_status_notes_set_aside_data_only_of_an_ended_epoch(machine: Machine, tag: str, is_shown: bool):
     old = machine.state_dir / "aside" / "dqlite-20260101T000000Z-superseded"
     old.mkdir(parents=True)
     (old / "identity.json").write_text(json.dumps({"cluster-uuid": "u-1", "epoch": {"number": 1, "tag": tag}}))

@@ -1,4 +1,4 @@
-"""Flow 1, hop 2 to 3: what the leader publishes, row by row of contract C1."""
+"""The app bag that the leader publishes, rule by rule."""
 
 import dataclasses
 import json
@@ -55,7 +55,7 @@ def told(bag: UnitBag, db_state: str) -> UnitBag:
 # The map is complete or unchanged.
 
 
-def test_a_whole_view_becomes_a_map_of_all_addresses():
+def test_complete_view_maps_all_addresses():
     app = propose(AppBag(), U0, U1).app
 
     assert app.addresses == {"0": "10.0.0.4", "1": "10.0.0.5"}
@@ -75,7 +75,7 @@ def test_a_peer_without_both_keys_is_unresolved_never_half_present(unready: Unit
     assert app.unresolved == ("2",)
 
 
-def test_an_id_is_the_one_its_unit_publishes_whatever_the_unit_s_number_is():
+def test_map_uses_the_published_id_not_the_unit_number():
     view = View(AppBag(), {"c/0": U0, "c/1": UnitBag("9", "10.0.0.5")}, Goal(frozenset({"c/0", "c/1"})))
 
     app = topology.propose(view, lambda: "u-new").app
@@ -91,7 +91,7 @@ def test_a_unit_that_is_not_in_the_relation_yet_leaves_the_map_unchanged():
     assert proposal.map_problem == "c/3 not in the relation yet"
 
 
-def test_a_fresh_leader_that_does_not_see_its_peers_yet_does_not_shrink_the_map():
+def test_new_leader_without_visible_peers_does_not_shrink_the_map():
     assert propose(FOUNDED, U1, alive=["c/0", "c/1"]).app == FOUNDED
 
 
@@ -117,11 +117,11 @@ def test_an_id_departs_when_goal_state_no_longer_names_its_unit():
     assert "departed: 1" in " ".join(proposal.reasons)
 
 
-def test_a_dying_unit_that_left_the_relation_stays_in_the_map_while_goal_state_names_it():
+def test_dying_unit_stays_in_map_while_goal_state_names_it():
     assert propose(FOUNDED, U0, dying=["c/1"]).app == FOUNDED
 
 
-def test_a_dying_unit_that_is_still_in_the_relation_keeps_nobody_out_and_stays_in_the_map():
+def test_dying_unit_stays_in_the_map_and_blocks_no_join():
     before = propose(FOUNDED, U0, U1, U2).app
 
     proposal = propose(before, U0, U1, U2, U3, alive=["c/0", "c/1", "c/3"], dying=["c/2"])
@@ -131,25 +131,25 @@ def test_a_dying_unit_that_is_still_in_the_relation_keeps_nobody_out_and_stays_i
     assert proposal.app.departed == ()
 
 
-def test_a_dying_unit_that_was_never_in_the_map_does_not_come_into_it():
+def test_dying_unit_is_not_added_to_the_map():
     assert propose(FOUNDED, U0, U1, U2, alive=["c/0", "c/1"], dying=["c/2"]).app == FOUNDED
 
 
-def test_a_living_unit_that_is_not_seen_holds_up_the_map_whoever_is_dying():
+def test_unseen_living_unit_blocks_the_map_despite_dying_units():
     proposal = propose(FOUNDED, U0, U1, alive=["c/0", "c/3"], dying=["c/1"])
 
     assert proposal.app == FOUNDED
     assert proposal.map_problem == "c/3 not in the relation yet"
 
 
-def test_a_unit_that_came_in_place_of_a_dying_one_may_have_its_address():
+def test_new_unit_may_take_the_address_of_a_dying_unit():
     app = propose(FOUNDED, U0, U1, UnitBag("2", U1.address), alive=["c/0", "c/2"], dying=["c/1"]).app
 
     assert app.addresses == {"0": U0.address, "2": U1.address}
     assert (app.unresolved, app.departed) == (("1",), ())
 
 
-def test_a_dying_unit_says_nothing_of_the_management_space():
+def test_dying_unit_adds_no_subnet_to_the_management_space():
     units = {"c/0": dataclasses.replace(U0, management=("10.0.0.0/24",)), "c/1": U1}
     view = View(FOUNDED, units, Goal(frozenset({"c/0"}), frozenset({"c/1"})), space="blue")
 
@@ -180,7 +180,7 @@ def test_two_units_may_swap_their_addresses():
     assert app.unresolved == ()
 
 
-def test_a_new_address_that_another_unit_has_still_is_taken_once_that_one_has_moved():
+def test_address_in_use_is_reassigned_after_its_owner_moves():
     moved = dataclasses.replace(U0, address=U1.address)
 
     first = propose(FOUNDED, moved, U1).app
@@ -190,7 +190,7 @@ def test_a_new_address_that_another_unit_has_still_is_taken_once_that_one_has_mo
     assert second.addresses == {"0": U1.address, "1": "10.0.0.9"}
 
 
-def test_a_remembered_address_that_another_unit_publishes_now_is_no_longer_that_of_the_first():
+def test_remembered_address_goes_to_the_unit_that_publishes_it():
     app = propose(FOUNDED, dataclasses.replace(U0, address=U1.address), UnitBag("1")).app
 
     assert app.addresses == {"0": U1.address}
@@ -221,7 +221,7 @@ def test_ids_are_ordered_by_number():
 # The generation.
 
 
-def test_nothing_new_changes_nothing():
+def test_unchanged_view_changes_nothing():
     proposal = propose(FOUNDED, U0, U1, rendered=Rendered(4, FOUNDED.digest()))
 
     assert proposal.app == FOUNDED
@@ -229,7 +229,7 @@ def test_nothing_new_changes_nothing():
 
 
 @pytest.mark.parametrize("where", ["peer", "disk"])
-def test_a_change_is_numbered_above_whatever_anybody_rendered(where: str):
+def test_new_generation_exceeds_every_rendered_generation(where: str):
     peer = dataclasses.replace(U0, rendered=9 if where == "peer" else 4, digest="x")
 
     app = propose(FOUNDED, peer, rendered=Rendered(9 if where == "disk" else 4, "x")).app
@@ -237,20 +237,20 @@ def test_a_change_is_numbered_above_whatever_anybody_rendered(where: str):
     assert app.generation == 10
 
 
-def test_a_generation_that_was_rendered_and_never_published_is_overtaken_although_nothing_else_is_new():
+def test_rendered_but_unpublished_generation_is_overtaken():
     app = propose(FOUNDED, U0, dataclasses.replace(U1, rendered=5, digest="x")).app
 
     assert app.generation == 6
     assert app.digest() == FOUNDED.digest()
 
 
-def test_one_number_rendered_with_other_content_is_overtaken():
+def test_generation_rendered_with_another_digest_is_overtaken():
     app = propose(FOUNDED, U0, dataclasses.replace(U1, rendered=4, digest="other")).app
 
     assert app.generation == 5
 
 
-def test_an_older_number_that_a_peer_still_has_is_no_reason_for_a_new_one():
+def test_older_rendered_generation_causes_no_new_generation():
     assert propose(FOUNDED, U0, dataclasses.replace(U1, rendered=3, digest="x")).app == FOUNDED
 
 
@@ -298,7 +298,7 @@ def test_a_departed_founder_is_replaced_with_a_new_cluster_uuid():
     assert not proposal.acts_on(FOUNDING)
 
 
-def test_a_departed_founder_is_not_replaced_while_a_unit_is_not_seen_that_may_show_its_cluster():
+def test_departed_founder_is_not_replaced_while_a_unit_is_unseen():
     left = dataclasses.replace(FOUNDING, addresses={"1": "10.0.0.5"}, units={"1": "c/1"}, departed=("0",))
 
     assert propose(left, U1, alive=["c/1", "c/2"]).app.cluster_uuid == "u-1"
@@ -355,7 +355,7 @@ def test_a_lost_cluster_uuid_is_taken_from_a_member_never_invented():
     assert app.bootstrap_controller == "1", "without a founder, no other controller would join"
 
 
-def test_no_member_is_given_up_while_its_storage_may_still_come():
+def test_no_member_departs_while_its_storage_may_still_come():
     has_old_data = dataclasses.replace(U2, cluster_uuid="u-1")
 
     waiting = propose(FOUNDED, has_old_data).app
@@ -368,7 +368,7 @@ def test_no_member_is_given_up_while_its_storage_may_still_come():
     assert propose(FOUNDED, U2).app.departed == ("0", "1"), "a unit without old data waits for no storage"
 
 
-def test_a_new_application_waits_for_the_members_of_its_storage_and_gives_their_ids_to_nobody():
+def test_new_application_waits_for_former_members_and_reserves_their_ids():
     old = UnitBag("2", "10.0.0.9", rendered=4, cluster_uuid="u-1", db_state=state("2"), former_members=("0", "1", "2"))
     # This unit has chosen its id before the leader published anything.
     units, goal = {"new/0": old, "new/1": U1}, Goal(frozenset({"new/0", "new/1"}))
@@ -382,13 +382,13 @@ def test_a_new_application_waits_for_the_members_of_its_storage_and_gives_their_
     assert topology.propose(View(waiting, units, goal), lambda: "u-new").app.departed == ("0", "1")
 
 
-def test_a_storage_with_former_members_keeps_nobody_in_a_cluster_that_serves():
+def test_former_members_of_a_storage_depart_from_a_serving_cluster():
     old = dataclasses.replace(U2, cluster_uuid="u-1", former_members=("0", "1", "2"))
 
     assert propose(FOUNDED, told(U0, state("0")), old).app.departed == ("1",)
 
 
-def test_a_lost_cluster_uuid_is_taken_from_a_disk_and_nobody_may_found_another():
+def test_lost_cluster_uuid_comes_from_disk_and_names_no_founder():
     lost = dataclasses.replace(FOUNDED, cluster_uuid="", bootstrapped=False, bootstrap_controller="")
 
     app = propose(lost, U0, dataclasses.replace(U1, cluster_uuid="u-1")).app
@@ -406,7 +406,7 @@ def test_a_db_state_of_another_cluster_does_not_rename_a_bootstrapped_one():
 # The newest known voters.
 
 
-def test_the_newest_db_state_is_the_one_of_the_highest_epoch_then_index():
+def test_newest_db_state_is_chosen_by_epoch_then_index():
     states = [state("0", epoch=1, index=90), state("1", epoch=2, index=20), state("2", epoch=2, index=30)]
 
     app = propose(FOUNDED, *(told(bag, text) for bag, text in zip((U0, U1, U2), states, strict=True))).app

@@ -1,4 +1,4 @@
-"""Flow 1, first half, several units: the stories that contract C1 was written for, told hook by hook."""
+"""Several units in scenarios of founding, leader change and removal, hook by hook."""
 
 from collections.abc import Iterator
 
@@ -39,7 +39,7 @@ def test_three_units_become_one_cluster_founded_by_the_first(model: Model):
     assert all(host.conf and host.conf.bootstrapped for host in model.hosts.values())
 
 
-def test_a_leader_whose_founding_hook_failed_and_who_lost_leadership_founded_nothing(model: Model):
+def test_failed_founding_hook_of_a_former_leader_founds_nothing(model: Model):
     round_of_hooks(model, 1, 2)  # They share their addresses; nobody leads yet.
     for peer in (1, 2):
         model.tell(0, peer)
@@ -51,7 +51,7 @@ def test_a_leader_whose_founding_hook_failed_and_who_lost_leadership_founded_not
     assert len(model.foundings) == 1
 
 
-def test_a_hook_that_fails_after_its_node_founded_the_cluster_founds_no_second_one(model: Model):
+def test_hook_failure_after_founding_founds_no_second_cluster(model: Model):
     round_of_hooks(model, 1, 2)
     round_of_hooks(model, 0)
 
@@ -63,7 +63,7 @@ def test_a_hook_that_fails_after_its_node_founded_the_cluster_founds_no_second_o
     assert {host.node.cluster for host in model.hosts.values()} == {model.foundings[0][1]}
 
 
-def test_a_leader_that_dies_between_a_peer_s_change_and_its_own_hook_is_made_up_for(model: Model):
+def test_next_leader_publishes_a_change_that_its_predecessor_missed(model: Model):
     settle(model)
     newcomer = model.add_unit()
     round_of_hooks(model, newcomer)
@@ -77,7 +77,7 @@ def test_a_leader_that_dies_between_a_peer_s_change_and_its_own_hook_is_made_up_
     assert {host.conf.generation for host in model.hosts.values() if host.conf} == {model.published[-1].generation}
 
 
-def test_a_generation_that_only_a_failed_leader_rendered_is_overtaken_by_its_successor(model: Model):
+def test_next_leader_overtakes_the_generation_of_a_failed_leader(model: Model):
     settle(model)
     model.force_remove(2)
     model.tell(0, 2)
@@ -95,7 +95,7 @@ def test_a_generation_that_only_a_failed_leader_rendered_is_overtaken_by_its_suc
     assert model.hosts[0].conf.generation == model.published[-1].generation
 
 
-def test_two_units_removed_by_force_at_once_leave_a_file_that_names_the_last_one_after_one_hook(model: Model):
+def test_one_hook_renders_two_forced_removals(model: Model):
     settle(model)
     model.force_remove(1)
     model.force_remove(2)
@@ -108,7 +108,7 @@ def test_two_units_removed_by_force_at_once_leave_a_file_that_names_the_last_one
     assert model.hosts[0].conf.departed == ("1", "2")
 
 
-def test_a_fresh_leader_that_was_told_of_nobody_yet_shrinks_nothing(model: Model):
+def test_new_leader_without_visible_peers_shrinks_nothing(model: Model):
     settle(model)
     newcomer = model.add_unit()
 
@@ -118,7 +118,7 @@ def test_a_fresh_leader_that_was_told_of_nobody_yet_shrinks_nothing(model: Model
     assert set(model.published[-1].addresses) == {"0", "1", "2"}
 
 
-def test_a_founder_removed_before_it_founded_is_replaced_with_another_cluster_uuid(model: Model):
+def test_founder_removed_before_founding_is_replaced_with_new_uuid(model: Model):
     round_of_hooks(model, 1, 2)
     round_of_hooks(model, 0)
     named = model.published[-1]

@@ -1,4 +1,4 @@
-"""Flow 1, seen from outside: which line the operator reads."""
+"""The status lines and action results that the operator reads."""
 
 import msgspec
 import ops
@@ -40,7 +40,7 @@ LEADER, BLOCKED = Line("active", "leader, 3/3 nodes"), Line("blocked", "no quoru
         (Status(state="starting"), ops.WaitingStatus("controllerd is starting")),
     ],
 )
-def test_a_unit_shows_what_controllerd_says_of_itself(status: Status | None, shown: ops.StatusBase):
+def test_of_node_shows_the_node_status_from_controllerd(status: Status | None, shown: ops.StatusBase):
     assert unitstatus.of_node(status) == shown
 
 
@@ -53,13 +53,11 @@ def test_a_unit_shows_what_controllerd_says_of_itself(status: Status | None, sho
         (said(BLOCKED), "c/3 leaving", ops.BlockedStatus(f"{BLOCKED.text}; c/3 leaving")),
     ],
 )
-def test_the_application_shows_what_controllerd_says_of_the_cluster(
-    status: Status | None, notes: str, shown: ops.StatusBase
-):
+def test_of_cluster_shows_the_cluster_status_from_controllerd(status: Status | None, notes: str, shown: ops.StatusBase):
     assert unitstatus.of_cluster(status, notes) == shown
 
 
-def test_results_of_the_action_are_flat_text_under_keys_that_juju_accepts():
+def test_action_results_are_flat_text_with_valid_juju_keys():
     serving = replaced(SERVING, cluster=replaced(HEALTHY, epoch=Epoch(2, "9f")), conf=Conf(generation=4), raw="{}")
 
     results = unitstatus.action_results(replaced(serving, address_notes=("controller 2 …", "controller 3 …")))
@@ -70,7 +68,7 @@ def test_results_of_the_action_are_flat_text_under_keys_that_juju_accepts():
     assert results["address-notes"] == "controller 2 …; controller 3 …"
 
 
-def test_results_without_a_cluster_say_why():
+def test_action_results_without_a_cluster_give_the_reason():
     results = unitstatus.action_results(Status(state="waiting", reason="no address yet"))
 
     assert (results["health"], results["members"], results["reason"]) == ("down", "0", "no address yet")

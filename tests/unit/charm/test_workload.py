@@ -1,4 +1,4 @@
-"""controllerd as a service: what stands in its unit file, when it is restarted, what removal leaves."""
+"""controllerd as a service: its unit file, when it is restarted, and what a removal leaves."""
 
 import configparser
 import os
@@ -43,7 +43,7 @@ def test_the_service_runs_controllerd_with_the_charm_s_own_python_and_code(machi
     assert "LD_LIBRARY_PATH" not in variables  # A source tree brings no library along.
 
 
-def test_the_service_comes_back_at_once_and_for_ever_and_at_boot(machine: Machine):
+def test_service_always_restarts_and_starts_at_boot(machine: Machine):
     workload.install(machine.charm_dir, UNIT, Options())
 
     parsed = service(machine)
@@ -53,20 +53,20 @@ def test_the_service_comes_back_at_once_and_for_ever_and_at_boot(machine: Machin
     assert parsed["Install"]["WantedBy"] == "multi-user.target"
 
 
-def test_a_refresh_lets_the_service_of_an_earlier_version_start_at_boot_and_a_removal_ends_that(machine: Machine):
+def test_refresh_enables_the_service_at_boot_and_remove_disables_it(machine: Machine):
     workload.install(machine.charm_dir, UNIT, Options())
     link = paths.UNIT_FILE.parent / "multi-user.target.wants" / workload.SERVICE
     link.unlink()
     paths.UNIT_FILE.write_text(paths.UNIT_FILE.read_text().partition("[Install]")[0])
 
-    assert workload.install(machine.charm_dir, UNIT, Options()), "it must be restarted"
+    assert workload.install(machine.charm_dir, UNIT, Options()), "the service must be restarted"
     assert link.readlink() == paths.UNIT_FILE
 
     workload.remove()
     assert not link.is_symlink()
 
 
-def test_the_service_has_time_to_hand_over_and_only_its_main_process_is_asked_to(machine: Machine):
+def test_service_stop_allows_handover_and_signals_only_the_main_process(machine: Machine):
     workload.install(machine.charm_dir, UNIT, Options())
 
     parsed = service(machine)
@@ -74,7 +74,7 @@ def test_the_service_has_time_to_hand_over_and_only_its_main_process_is_asked_to
     assert int(parsed["Service"]["LimitNOFILE"]) >= 65536
 
 
-def test_heartbeats_come_before_other_work_on_the_machine(machine: Machine):
+def test_service_has_raised_cpu_priority(machine: Machine):
     workload.install(machine.charm_dir, UNIT, Options())
 
     parsed = service(machine)
@@ -136,9 +136,7 @@ def test_a_restart_stays_due_until_it_was_done(machine: Machine):
     assert not workload.install(machine.charm_dir, UNIT, Options())
 
 
-def test_that_a_restart_is_due_is_written_down_before_the_unit_file_changes(
-    machine: Machine, monkeypatch: pytest.MonkeyPatch
-):
+def test_restart_due_is_written_before_the_unit_file(machine: Machine, monkeypatch: pytest.MonkeyPatch):
     workload.install(machine.charm_dir, UNIT, Options())
     (machine.charm_dir / "lib" / "controller" / "daemon.py").write_text("version = 2\n")
     written: list[str] = []
@@ -156,7 +154,7 @@ def test_that_a_restart_is_due_is_written_down_before_the_unit_file_changes(
 
 
 @pytest.mark.parametrize("change", ["module", "new module", "schema", "library"])
-def test_the_service_must_be_restarted_when_what_it_runs_changed(machine: Machine, change: str):
+def test_changed_service_code_requires_a_restart(machine: Machine, change: str):
     workload.install(machine.charm_dir, UNIT, Options())
     lib = machine.charm_dir / "lib" / "controller"
 
@@ -175,7 +173,7 @@ def test_the_service_must_be_restarted_when_what_it_runs_changed(machine: Machin
     assert workload.install(machine.charm_dir, UNIT, Options())
 
 
-def test_what_the_service_does_not_run_is_no_reason_to_restart_it(machine: Machine):
+def test_change_outside_the_service_code_requires_no_restart(machine: Machine):
     workload.install(machine.charm_dir, UNIT, Options())
     (machine.charm_dir / "README.md").write_text("new")
     (machine.charm_dir / "lib" / "controller" / "daemon.cpython-311.pyc").write_text("")
@@ -228,7 +226,7 @@ def real_asking(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_a_hook_is_asked_for_outside_of_this_hook_s_context(real_asking: Path, monkeypatch: pytest.MonkeyPatch):
+def test_hook_request_runs_outside_the_current_hook_context(real_asking: Path, monkeypatch: pytest.MonkeyPatch):
     told = real_asking / "told"
     os.mkfifo(told)
     program = real_asking / "juju-exec"
@@ -241,7 +239,7 @@ def test_a_hook_is_asked_for_outside_of_this_hook_s_context(real_asking: Path, m
     assert told.read_text() == "context= -u control/0 JUJU_DISPATCH_PATH=hooks/db-state-changed /charm/dispatch\n"
 
 
-def test_where_there_is_no_juju_exec_the_hook_goes_on(monkeypatch: pytest.MonkeyPatch, tmp_path: Path):
+def test_missing_juju_exec_does_not_fail_the_hook(monkeypatch: pytest.MonkeyPatch, tmp_path: Path):
     monkeypatch.setenv("PATH", str(tmp_path))
 
     workload.ask_for_hook(Path("/charm"), UNIT)
