@@ -71,12 +71,10 @@ def operator(three_units: Client, tmp_path: Path) -> Operator:
 
 @pytest.mark.slow
 @pytest.mark.timeout(280)
-def test_a_unit_is_held_through_a_reboot_and_joins_the_others_in_what_was_restored(
-    three_units: Client, operator: Operator
-):
+def test_stop_service_survives_reboot_and_unit_rejoins_after_restore(three_units: Client, operator: Operator):
     client = three_units
     operator.terminal.add_ssh_key()
-    operator.terminal.type(*commands("backup", "Keep it elsewhere"))
+    operator.terminal.type(*commands("backup", "Download a backup"))
     operator.write(UNITS[0], 2)
 
     operator.run(UNITS[2], "stop-service")
@@ -88,7 +86,7 @@ def test_a_unit_is_held_through_a_reboot_and_joins_the_others_in_what_was_restor
     assert operator.message(UNITS[2]).startswith("maintenance: controllerd is stopped on purpose")
 
     # The other two have a leader. Their data yields to the backup.
-    *plan, restore = commands("restore", "Restore")
+    *plan, restore = commands("backup", "Restore")
     said = operator.terminal.type(*plan)
     assert operator.has(UNITS[1], 1, 2), "a dry run changes nothing"
     (proposed,) = (line.split()[1:] for line in said.splitlines() if line.startswith("next: "))
@@ -101,7 +99,7 @@ def test_a_unit_is_held_through_a_reboot_and_joins_the_others_in_what_was_restor
 
 @pytest.mark.long
 @pytest.mark.timeout(280)
-def test_two_stopped_units_join_the_one_that_was_recovered_without_them(operator: Operator):
+def test_stopped_units_rejoin_after_recover_cluster(operator: Operator):
     for unit in UNITS[1:]:
         operator.run(unit, "stop-service")
     assert "go on with the data in" in operator.run(UNITS[0], "recover-cluster")["would-do"]
@@ -117,15 +115,13 @@ def test_two_stopped_units_join_the_one_that_was_recovered_without_them(operator
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
-def test_the_commands_of_the_pages_restore_and_recover_three_times_out_of_three(
-    three_units: Client, operator: Operator
-):
+def test_documented_restore_and_recover_commands_work_repeatedly(three_units: Client, operator: Operator):
     terminal = operator.terminal
     terminal.add_ssh_key()
     for n in range(3):
-        terminal.type(*commands("backup", "Keep it elsewhere"))
+        terminal.type(*commands("backup", "Download a backup"))
         operator.write(UNITS[0], 10 + n)
-        terminal.type(*commands("restore", "Restore"))
+        terminal.type(*commands("backup", "Restore"))
         operator.wait_for_three_voters()
         assert all(operator.has(unit, *range(1, 2 + n)) for unit in UNITS)
 
@@ -133,7 +129,7 @@ def test_the_commands_of_the_pages_restore_and_recover_three_times_out_of_three(
         operator.write(UNITS[0], 2 + n)
         three_units.call("pause", unit=UNITS[2])
         terminal.type(*commands("recover", "Compare the data of several units"))
-        terminal.type(*commands("recover", "On a unit"))
+        terminal.type(*commands("recover", "Recover on a unit"))
         assert operator.has(UNITS[0], *range(1, 3 + n))
         terminal.type("rm ha.tar 1.tar", f"juju run {UNITS[1]} start-service", f"juju ssh {UNITS[0]} rm -r /root/1")
         three_units.call("resume", unit=UNITS[2])

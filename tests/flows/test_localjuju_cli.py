@@ -47,7 +47,7 @@ def copy_files(terminal):
     assert "7 not found" in terminal.type("! juju scp 7:x . 2>&1")
 
 
-def test_a_session_by_hand(juju, tmp_path):
+def test_cli_verbs_give_jujus_output_and_exit_codes(juju, tmp_path):
     assert juju("status", code=1).startswith("ERROR no run in ")
 
     juju("bootstrap", "--preload", "ops")
@@ -92,7 +92,7 @@ def test_a_session_by_hand(juju, tmp_path):
     assert "controller/" not in juju("status")
 
 
-def test_deploy_starts_a_run_by_itself_and_refuses_a_path_without_a_charm_with_its_reason(juju, tmp_path):
+def test_deploy_bootstraps_and_refuses_a_path_without_a_charm(juju, tmp_path):
     (tmp_path / "empty").mkdir()
 
     assert "neither charmcraft.yaml nor metadata.yaml" in juju("deploy", str(tmp_path / "empty"), code=1)
@@ -101,7 +101,7 @@ def test_deploy_starts_a_run_by_itself_and_refuses_a_path_without_a_charm_with_i
 
 
 @pytest.mark.long
-def test_a_killed_command_line_harms_nothing(juju):
+def test_run_survives_a_killed_cli(juju):
     juju("bootstrap")
     command = [sys.executable, "-m", "localjuju.cli", "--home", str(juju.client.home.path), "debug-log", "--tail"]
     with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.DEVNULL) as tail:
@@ -112,7 +112,7 @@ def test_a_killed_command_line_harms_nothing(juju):
     assert "active" in juju("status")
 
 
-def test_the_script_explains_itself():
+def test_script_prints_help():
     done = subprocess.run([ROOT / "scripts/localjuju", "--help"], capture_output=True, text=True, timeout=100)
 
     assert done.returncode == 0

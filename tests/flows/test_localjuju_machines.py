@@ -26,7 +26,7 @@ def test_a_unit_is_in_the_goal_state_before_it_has_a_machine(tmp_path):
         assert run.workload(1)[0] == "active"
 
 
-def test_a_machine_goes_with_its_unit_but_only_by_force(tmp_path):
+def test_remove_machine_with_a_unit_needs_force(tmp_path):
     with pulserun.pulse_run(tmp_path) as run:
         terminal = Terminal(run.client, tmp_path)
         run.deploy(2)

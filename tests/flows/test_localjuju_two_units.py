@@ -1,4 +1,4 @@
-"""What a charm and a person find on the hosts of two units, which the tests share: each leaves them as they were."""
+"""The hosts of two units, as a charm and an operator see them. The tests share the units, and must restore them."""
 
 import concurrent.futures
 import os
@@ -31,7 +31,7 @@ def run(two_units):
     return two_units
 
 
-def test_a_run_has_namespaces_of_its_own_for_itself_and_for_each_unit(run):
+def test_run_and_each_unit_have_separate_namespaces(run):
     spaces = pulserun.namespaces_of(run.client)
 
     # Net, pid, uts and ipc: of the run, and of two units. The other tests' checks would be empty without them.
@@ -54,7 +54,7 @@ def test_a_second_bootstrap_is_refused_and_harms_nothing(run):
     assert len(run.client.units("controller")) == 2
 
 
-def test_a_killed_exec_takes_its_command_along(run):
+def test_killing_exec_kills_its_command(run):
     line = run.client.on_unit("controller/0", ["sleep", "4711"])
     with subprocess.Popen(line) as runner:
         seen = lambda: "sleep 4711" in run.exec(0, "ps", "axo", "args")  # noqa: E731
@@ -66,7 +66,7 @@ def test_a_killed_exec_takes_its_command_along(run):
     pulserun.until(lambda: not seen(), 10, "the command to be gone")
 
 
-def test_the_environment_of_a_hook_is_jujus_and_nothing_of_ours_leaks(run):
+def test_hook_environment_has_only_jujus_variables(run):
     environment = next(h for h in run.hooks(0) if h["hook"].endswith("joined"))["environment"]
 
     assert "JUJU_OF_OURS" not in environment
@@ -84,7 +84,7 @@ def test_the_environment_of_a_hook_is_jujus_and_nothing_of_ours_leaks(run):
     assert {k: environment.get(k) for k in expected} == expected
 
 
-def test_a_failed_hook_writes_nothing_is_shown_and_is_retried(run):
+def test_failed_hook_discards_writes_shows_in_status_and_is_retried(run):
     follower = 1 - int(run.leader().partition("/")[2])
 
     run.client.call("config", app="controller", changes={"greeting": "hi", "fail-hook": "config-changed"})
@@ -100,7 +100,7 @@ def test_a_failed_hook_writes_nothing_is_shown_and_is_retried(run):
     assert run.bags(follower)["unit"]["greeting"] == "hi"
 
 
-def test_juju_exec_runs_in_a_context_of_its_unit_one_at_a_time_with_the_hooks(run):
+def test_juju_exec_has_a_hook_context_and_is_serialised_with_hooks(run):
     unit = run.leader()
     number = int(unit.partition("/")[2])
     run.hold(number, "update-status")
@@ -124,7 +124,7 @@ def test_juju_exec_runs_in_a_context_of_its_unit_one_at_a_time_with_the_hooks(ru
     assert run.bags(number)["unit"]["note"] == "yes", "what it wrote stays, whatever its exit status is"
 
 
-def test_hook_commands_answer_only_to_the_hook_that_runs(run):
+def test_hook_commands_work_only_in_the_running_hook(run):
     tools = "/var/lib/juju/tools/unit-controller-0"
 
     stale = run.client.exec("controller/0", ["env", "JUJU_CONTEXT_ID=old", f"{tools}/config-get"])
@@ -153,7 +153,7 @@ def test_actions_return_results_failures_and_reasons(run):
             act(action, **params)
 
 
-def test_the_machine_is_read_only_to_a_unit_and_its_own_folders_are_its_own(run):
+def test_unit_has_a_read_only_root_and_private_folders(run):
     script = """
         for f in /usr/bin /boot /var/cache /var/lib/dpkg; do
             [ ! -d $f ] || ! touch $f/localjuju-probe 2>/dev/null || echo "$f is writable"
@@ -256,7 +256,7 @@ def _service(run, number, properties="MainPID,NRestarts,ActiveState,FreezerState
     return dict(line.split("=", 1) for line in lines)
 
 
-def test_an_action_whose_host_goes_down_fails_with_that_reason_and_a_waiting_one_runs_after_the_boot(run):
+def test_host_going_down_fails_running_action_and_queued_action_runs_after_boot(run):
     def act(action):
         return run.client.call("run", unit="controller/0", action=action, wait_seconds=50, deadline_seconds=55)
 
@@ -274,7 +274,7 @@ def _doing(status):
     return status["applications"]["controller"]["units"]["controller/0"]["juju-status"].get("message", "")
 
 
-def test_a_power_cut_brings_start_and_keeps_the_data(run):
+def test_power_cut_runs_start_hook_and_keeps_data(run):
     run.exec(0, "sh", "-c", "echo kept > /var/lib/pulse/data; echo gone > /run/data")
     since = [len(run.told(n)) for n in (0, 1)]
     boots = [_boot_id(run, n) for n in (0, 1)]

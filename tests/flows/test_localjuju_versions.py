@@ -26,11 +26,11 @@ def test_an_unknown_version_is_refused(tmp_path):
 
 
 @pytest.mark.parametrize(("options", "number"), [((), "3.6.26"), (("--juju-version", "4.0"), "4.0.12")])
-def test_as_juju_starts_the_version_that_was_asked_for(tmp_path, options, number):
+def test_as_juju_starts_the_requested_juju_version(tmp_path, options, number):
     assert as_juju(tmp_path, *options, "--", "juju", "version").stdout.startswith(f"{number}-")
 
 
-def test_a_run_of_juju_4_0_says_so_and_mounts_storage_by_uuid(tmp_path):
+def test_juju_4_0_reports_its_version_and_mounts_storage_by_uuid(tmp_path):
     (tmp_path / "idle/src").mkdir(parents=True)
     (tmp_path / "idle/src/charm.py").touch()
     (tmp_path / "idle/charmcraft.yaml").write_text(METADATA)
@@ -56,7 +56,7 @@ def test_a_run_of_juju_4_0_says_so_and_mounts_storage_by_uuid(tmp_path):
         assert terminal.type(f"juju exec -u idle/1 'cat {second}/file'") == "kept\n"
 
 
-def test_juju_4_0_opens_its_machines_only_while_the_model_has_a_key(tmp_path):
+def test_juju_4_0_ssh_needs_a_key_in_the_model(tmp_path):
     with pulserun.pulse_run(tmp_path, juju_version="4.0") as run:
         terminal = Terminal(run.client, tmp_path)
         run.deploy()

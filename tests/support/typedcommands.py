@@ -11,7 +11,7 @@ from pathlib import Path
 from localjuju.client import Client
 
 ROOT = Path(__file__).parents[2]
-_BLOCK = re.compile(r"```\n(.*?)```", re.DOTALL)
+_BLOCK = re.compile(r"^```\w*\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 
 
 def commands(page: str, heading: str, number: int = 0) -> list[str]:
