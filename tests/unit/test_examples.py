@@ -26,7 +26,7 @@ def examples(pages: list[Path]) -> list[object]:
 
 
 @pytest.mark.parametrize("program", examples(RELEASED))
-def test_a_released_example_finds_all_that_it_imports_and_names(program: str, monkeypatch: pytest.MonkeyPatch):
+def test_released_example_still_imports(program: str, monkeypatch: pytest.MonkeyPatch):
     """What the programs do is in tests/functional; here nothing is run that would need a controller."""
     monkeypatch.setattr(asyncio, "run", lambda coroutine: coroutine.close())
 
@@ -34,7 +34,7 @@ def test_a_released_example_finds_all_that_it_imports_and_names(program: str, mo
 
 
 @pytest.mark.long
-def test_mypy_accepts_every_example_under_its_strictest_rules(tmp_path: Path):
+def test_every_example_passes_mypy_strict(tmp_path: Path):
     files = []
     for number, parameter in enumerate(examples(TODAY)):
         if "def test_" in parameter.values[0]:

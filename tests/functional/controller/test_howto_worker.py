@@ -1,4 +1,4 @@
-"""The package of docs/how-to/write-a-worker.md is installed and runs as it stands there, once and never twice."""
+"""The package of docs/how-to/write-a-worker.md runs unchanged, on one controller at a time."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def census(cluster: Cluster, n: int, database: str) -> list[list[str]]:
     return answer["rows"] if status == 200 else []
 
 
-def test_the_worker_of_the_page_runs_once_and_goes_on_elsewhere(cluster: Cluster, package: Path):
+def test_census_worker_runs_on_one_controller_and_fails_over(cluster: Cluster, package: Path):
     cluster.paths.append(package)
     cluster.constants["controller.leases.timing.DURATION_SECONDS"] = 3.0
     cluster.settings["network-latency-ms"] = 30
@@ -61,7 +61,7 @@ def test_the_worker_of_the_page_runs_once_and_goes_on_elsewhere(cluster: Cluster
     told = census(cluster, 0, database)
     assert len({holder for holder, _ in told}) == 2
     tokens = [tuple(map(int, token.split("."))) for _, token in told]
-    assert tokens == sorted(tokens), "nobody wrote under an older token than one that was written under"
+    assert tokens == sorted(tokens), "a write used an older token than an earlier write"
     for n in range(3):
         report = json.loads(hactl.run(cluster.state_dir(n), "engine", "--format", "json").stdout)
         manager = report["manifolds"]["model-worker-manager"]["report"]

@@ -1,4 +1,4 @@
-"""The examples of docs/how-to/embed-*.md run as they stand there, and live through what the pages promise."""
+"""The examples of docs/how-to/embed-dbaccessor.md run unchanged, and survive what the page promises."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from dbaccessor import ownconf
 from dbaccessor.dqlite import native
 
 ROOT = Path(__file__).parents[3]
-PAGES = "\n".join(page.read_text() for page in sorted((ROOT / "docs" / "how-to").glob("embed-*.md")))
+PAGE = (ROOT / "docs" / "how-to" / "embed-dbaccessor.md").read_text()
 # The page as it was first released. Programs that were written by it run with every later version.
 RELEASED = (ROOT / "tests" / "golden" / "released-docs" / "embed-dbaccessor.md").read_text()
 ENVIRONMENT = preloaded.environment()
@@ -43,7 +43,7 @@ class Inventory:
         self.runner = ["programfile"]
         self.running: dict[int, preloaded.Process] = {}
         self._all: list[preloaded.Process] = []
-        self.write_programs(PAGES)
+        self.write_programs(PAGE)
 
     def write_programs(self, text: str) -> None:
         for name, program in programs(text).items():
@@ -85,7 +85,7 @@ class Inventory:
 
     def certify(self) -> list[str]:
         """Run the page's commands that make certificates. Return them."""
-        commands = re.findall(r"^ *(python -m dbaccessor.authority (?:found|sign) .*)", PAGES, re.MULTILINE)
+        commands = re.findall(r"^ *(python -m dbaccessor.authority (?:found|sign) .*)", PAGE, re.MULTILINE)
         for command in commands:
             here = command.replace("/tmp/inventory", str(self.folder)).replace("~/inventory-ca", f"{self.folder}/ca")
             done = preloaded.Run("dbaccessor.authority", here.split()[3:], ENVIRONMENT).end(SECONDS)
@@ -156,7 +156,7 @@ def inventory(tmp_path: Path) -> Iterator[Inventory]:
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_the_page_s_service_is_founded_once_grows_and_outlives_restarts_and_losses(inventory: Inventory):
+def test_inventory_founds_once_grows_and_survives_restarts_and_losses(inventory: Inventory):
     three, four = range(3), range(4)
     inventory.start([0], three, "--found")
     inventory.start([1, 2], three)
@@ -203,9 +203,7 @@ def test_the_programs_of_the_first_released_page_still_run(inventory: Inventory)
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_a_signal_ends_the_page_s_service_in_order_though_nobody_presses_enter(
-    inventory: Inventory, number: signal.Signals
-):
+def test_signal_stops_inventory_cleanly_while_it_waits_for_input(inventory: Inventory, number: signal.Signals):
     inventory.start([0], [0], "--found")
     inventory.counts([0])
     process = inventory.running.pop(0)
@@ -216,7 +214,7 @@ def test_a_signal_ends_the_page_s_service_in_order_though_nobody_presses_enter(
     assert ended == (0, ""), "a service manager would call this a failure"
 
 
-def test_when_the_node_ends_for_good_so_does_the_page_s_service_and_the_next_process_serves(inventory: Inventory):
+def test_ends_on_error_exits_inventory_and_a_new_process_serves(inventory: Inventory):
     end = inventory.folder / "end"
     inventory.runner = ["endingnode", str(end), "programfile"]
     inventory.start([0], [0], "--found")
@@ -243,8 +241,8 @@ def visit(url: str) -> int:
 
 
 @pytest.mark.parametrize("server", ["uvicorn", "gunicorn"])
-def test_when_the_node_ends_for_good_so_does_its_web_server_and_the_next_process_serves(tmp_path: Path, server: str):
-    (tmp_path / "web.py").write_text(programs(PAGES)["web.py"])
+def test_ends_on_error_exits_the_web_server_and_a_new_process_serves(tmp_path: Path, server: str):
+    (tmp_path / "web.py").write_text(programs(PAGE)["web.py"])
     address = f"127.84.{os.getpid() % 250}.10"
     ownconf.write(tmp_path / "0", "0", {"0": address}, cluster="web-1", found=True, tls="off")
     words = {
@@ -307,7 +305,7 @@ def test_a_member_departs_and_its_number_is_free_for_another_machine(inventory: 
 
 
 @pytest.mark.slow
-def test_under_the_page_s_certificates_members_meet_are_asked_from_outside_and_the_last_one_goes_on(
+def test_tls_cluster_forms_serves_outside_connector_and_last_member_goes_on_alone(
     inventory: Inventory,
 ):
     commands = inventory.certify()

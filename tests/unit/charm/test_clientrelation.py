@@ -75,7 +75,7 @@ def test_the_next_hook_updates_the_addresses_and_leaves_the_user(machine: Machin
     assert len(machine.controllerd.changed_users) == 1
 
 
-def test_applications_of_equal_names_have_different_users_and_lose_them_one_by_one(machine: Machine):
+def test_applications_with_the_same_name_get_and_lose_separate_users(machine: Machine):
     out = machine.run(machine.context.on.relation_created(BLOG), related(BLOG, OTHER))
     first, second = bag(out, BLOG), bag(out, OTHER)
     assert users(machine) == {first["user"], second["user"]}
@@ -157,7 +157,7 @@ def test_a_cluster_without_a_leader_delays_the_hook_by_nothing(machine: Machine)
     assert "GET /users" not in machine.controllerd.requests
 
 
-def test_controllerd_learns_what_the_applications_know(machine: Machine):
+def test_shown_has_the_clients_digest_only_while_a_relation_exists(machine: Machine):
     out = machine.run(machine.context.on.relation_created(BLOG), related(BLOG))
     assert machine.controllerd.shown[-1]["clients"] == "d1"
 
@@ -205,7 +205,7 @@ def test_an_application_waits_until_controllerd_can_answer(machine: Machine, cod
         ("é/../;", "application-7-"),
     ],
 )
-def test_a_name_is_valid_whatever_the_application_is_called(application: str, begins: str):
+def test_new_name_is_valid_for_any_application_name(application: str, begins: str):
     name = clientrelation.new_name(application, 7)
 
     assert name.startswith(begins)
@@ -213,7 +213,10 @@ def test_a_name_is_valid_whatever_the_application_is_called(application: str, be
 
 
 def test_the_guide_shows_the_charm_that_the_flow_deploys():
-    charm, guide = ROOT / "tests/support/charms/modelcount", ROOT / "docs/how-to/relate-an-application.md"
+    charm, guide = ROOT / "tests/support/charms/modelcount", ROOT / "docs/how-to/use-the-api.md"
+
+    # The deployed charm imports the client's names from their modules, and the guide from `controller.api`.
+    imports = re.compile(r"^from controller\.api\b.*\n", re.MULTILINE)
 
     for name in ("charmcraft.yaml", "src/charm.py"):
-        assert f"\n{(charm / name).read_text()}```\n" in guide.read_text()
+        assert imports.sub("", f"\n{(charm / name).read_text()}```\n") in imports.sub("", guide.read_text())

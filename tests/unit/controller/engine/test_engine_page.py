@@ -1,4 +1,4 @@
-"""The tables of docs/reference/workers.md are the tables that run; the skeleton of explanation/engine.md sweeps."""
+"""docs/reference/workers.md lists the real manifolds, and the example of docs/explanation/engine.md runs."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ WORKERS = (DOCS / "reference" / "workers.md").read_text()
 UUID = "00000000-0000-4000-8000-000000000001"
 
 
-def of_the_page(heading: str) -> dict[str, set[str]]:
+def documented_inputs(heading: str) -> dict[str, set[str]]:
     """The inputs of each manifold in the table of the page that begins with this heading."""
     (table,) = re.findall(rf"^\| {heading} \|.*\n\|---.*\n((?:\|.*\n)+)", WORKERS, re.MULTILINE)
     rows = [[cell.strip() for cell in row.strip("|").split("|")] for row in table.splitlines()]
     return {name.strip("`"): set(re.findall(r"`([^`]+)`", needs)) for name, _, needs in rows}
 
 
-def that_run(table: Manifolds) -> dict[str, set[str]]:
+def actual_inputs(table: Manifolds) -> dict[str, set[str]]:
     return {name: set(manifold.inputs) for name, manifold in table.items()}
 
 
@@ -41,8 +41,9 @@ def test_the_page_lists_every_manifold_of_the_controller_with_its_inputs():
     )
 
     table = manifolds.controller_manifolds(any_, any_, any_, any_, any_, lambda _: None)
+    operating = manifolds.operating_manifolds(any_, "", any_, any_, lambda: None)
 
-    assert of_the_page("manifold") == that_run(table)
+    assert documented_inputs("manifold") == actual_inputs({**table, **operating})
 
 
 def test_the_page_lists_every_manifold_of_a_model_with_its_inputs():
@@ -52,7 +53,7 @@ def test_the_page_lists_every_manifold_of_a_model_with_its_inputs():
 
     table = modelmanifolds.model_manifolds(watch, any_, leases, any_, any_, any_)
 
-    assert of_the_page("manifold of a model") == that_run(table)
+    assert documented_inputs("manifold of a model") == actual_inputs(table)
 
 
 class Held(Singular):
@@ -62,7 +63,7 @@ class Held(Singular):
         self.responsibility = Responsibility(Key("n", "m", "m"), Token(0, 1), "0", "i", lambda: 0.0)
 
 
-def test_the_skeleton_of_the_page_runs_and_reports_what_it_swept():
+def test_sweeper_example_deletes_rows_and_reports_their_count():
     (source,) = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
     skeleton: dict[str, Any] = {}
     exec(source, skeleton)
