@@ -156,6 +156,8 @@ class Bench:
         self.note("single writer, p50 ms before one peer is frozen", normal["p50_ms"])
         self.note("single writer, p50 ms while one peer is frozen", frozen["p50_ms"])
         cluster.settle(leader)
+        # Without the leader, no write commits until the thawed voter has caught up. That is not the time of a failover.
+        self.note("a thawed voter catches up, s", cluster.catch_up(leader))
 
     def cut_off(self) -> None:
         """Measure a writer while a peer runs, but all its packets are dropped. Its connections report no error."""

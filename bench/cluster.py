@@ -155,6 +155,15 @@ class Cluster:
                 raise BenchError(f"not all members became voters within {seconds:g} s")
             time.sleep(0.2)
 
+    def catch_up(self, leader: int, seconds: float = 120) -> float:
+        """Wait until every member has the leader's whole log, and return how long that took."""
+        began = time.monotonic()
+        while self.status(leader)["lag"]:
+            if time.monotonic() > began + seconds:
+                raise BenchError(f"not all members caught up within {seconds:g} s")
+            time.sleep(0.1)
+        return round(time.monotonic() - began, 2)
+
     def state_dir(self, n: int) -> Path:
         return self._folder / str(n)
 

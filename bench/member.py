@@ -55,7 +55,7 @@ class Member:
     async def status(self, **_: Any) -> dict[str, Any]:
         cluster = self._accessor.status()["cluster"]
         roles = {m["controller-id"]: m["role"] for m in cluster["members"]}
-        return {"leader": cluster["leader"], "roles": roles}
+        return {"leader": cluster["leader"], "roles": roles, "lag": max(m["lag"] or 0 for m in cluster["members"])}
 
     async def single(self, seconds: float, **_: Any) -> dict[str, Any]:
         """Write one row at a time, with one writer."""
