@@ -1,7 +1,7 @@
 """agentd, the agent of one machine: it stays connected to a controller, and stores the controllers' addresses.
 
 agentd is not a controller and does not use Dqlite. Its two workers are in `lib/controller/api/agent/`, and
-docs/reference/agent-conf.md describes the files in its state directory. Without an agent.conf, it waits for one.
+docs/reference/files.md describes the files in its state directory. Without an agent.conf, it waits for one.
 
 agentd runs in the foreground under a service manager, logs to stderr, and ends with
 

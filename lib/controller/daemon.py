@@ -145,7 +145,7 @@ class Daemon:
         self._engine.end()
 
     def report(self) -> dict[str, Any]:
-        """Return the engine's report and the state of each plugin (docs/reference/engine-report.md)."""
+        """Return the engine's report and the state of each plugin (docs/reference/control-socket.md)."""
         return {**self._engine.report(), "plugins": self._plugins.report()}
 
     async def _leave(self) -> Outcome:

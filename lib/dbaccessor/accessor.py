@@ -192,7 +192,7 @@ class DbAccessor:
         """Make this node the only member, and return what was done. Call this only if the quorum is lost for good.
 
         With `force` you confirm that the nodes that do not answer are off. Raises Refused, with the reason and the
-        remedy. See docs/how-to/rebuild-cluster.md.
+        remedy. See docs/how-to/recover.md.
         """
         outcome = await self._running.commands.rebuild(force)
         if not outcome.done:
@@ -200,7 +200,7 @@ class DbAccessor:
         return outcome.reason
 
     def status(self) -> dict[str, Any]:
-        """Return the node's part of the status document (docs/reference/status.md)."""
+        """Return the node's part of the status document (docs/reference/control-socket.md)."""
         return self._running.status()
 
     def describe(self) -> Status:

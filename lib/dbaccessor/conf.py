@@ -1,7 +1,7 @@
 """Parses and checks controller.conf, and returns a frozen ControllerConf.
 
-This module defines the file's format (see `docs/flows/1-bind-address.md`). The charm and the worker of dbaccessor both
-read this file with `parse`, so they always understand it in the same way.
+This module defines the file's format (see `docs/explanation/controller-ha.md`). The charm and the worker of dbaccessor
+both read this file with `parse`, so they always understand it in the same way.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `db_voters`, `db_epoch`, `db_last_index` and `db_last_term` are advisory keys: they can only forbid a node to
       start or to go on alone. They contain the newest report that any member gave to its charm: the voters and the
       epoch of the cluster, and the end of the reporting member's log (0: unknown). See
-      `docs/decisions/8-two-advisory-keys.md`.
+      `docs/contribute/decisions.md`.
     - `generation` rises when one of the values in `covered()` changes. It stays the same when only other keys change:
       the advisory keys, `leaving`, `units`, and the keys of this controller alone (`controller_id`, the ports, the
       latency, `lease_seconds`, `tls`, `application`, `metrics`, `provisional_address`, `failure_domain`).

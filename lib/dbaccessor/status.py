@@ -1,7 +1,7 @@
 """The status document, the answer to `GET /status`: controllerd writes it, hactl and the charm read it.
 
-docs/reference/status.md describes the keys. The writer can be older or newer than a reader. So a reader ignores unknown
-keys, and most keys may be missing.
+docs/reference/control-socket.md describes the keys. The writer can be older or newer than a reader. So a reader ignores
+unknown keys, and most keys may be missing.
 """
 
 from __future__ import annotations

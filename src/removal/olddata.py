@@ -97,9 +97,9 @@ def status(facts: Facts, node: Status | None) -> ops.StatusBase | None:
     if not wanted or (is_member and (cluster is None or cluster.health != "no-quorum")):
         return None
     attach = f"juju add-unit {facts.unit.rpartition('/')[0]} --attach-storage {' or '.join(wanted)}"
-    word = f"juju run {facts.unit} rebuild-cluster force=true" if is_member else f"hactl recover, from {_ASIDE}/"
+    override = f"juju run {facts.unit} rebuild-cluster force=true" if is_member else f"hactl recover, from {_ASIDE}/"
     return ops.BlockedStatus(
-        f"its storage {'may be' if is_member else 'is'} outdated: {attach}; if that is lost: {word}"
+        f"its storage {'may be' if is_member else 'is'} outdated: {attach}; if that is lost: {override}"
     )
 
 

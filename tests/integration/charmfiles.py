@@ -30,7 +30,7 @@ def released(packed: Path, folder: Path, commit: str) -> Path:
 
 
 def model_count(packed: Path, folder: Path) -> Path:
-    """Return the charm of docs/how-to/relate-an-application.md."""
+    """Return the charm of docs/how-to/use-the-api.md."""
     return _support_charm(packed, folder, "modelcount")
 
 

@@ -1,4 +1,4 @@
-"""docs/how-to/storage.md: the data is in the storage `data`, wherever Juju mounts it, and outlives its unit."""
+"""docs/how-to/deploy.md: the data is in the storage `data`, wherever Juju mounts it, and outlives its unit."""
 
 import json
 

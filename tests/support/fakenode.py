@@ -105,7 +105,7 @@ class FakeNode:
         self.silent_nodes: set[str] = set()
         self.others: dict[str, FakeNode] = {}
         self.script = script
-        self.word: Callable[[], object] | None = None
+        self.report: Callable[[], object] | None = None
         self.terms_asked = self.asked_who_leads = 0
         self.asked: list[Asked] = []
         self.connections: list[Connection] = []
@@ -148,7 +148,7 @@ class FakeNode:
         return await self.others[name].connect()
 
     async def to_terms(self, name: str, *, deadline: float) -> FakeTerms:
-        if name not in self.others or self.others[name].word is None:
+        if name not in self.others or self.others[name].report is None:
             raise errors.NotReady(f"{name} tells no terms")
         return FakeTerms(self.others[name])
 
@@ -215,7 +215,7 @@ class FakeTerms:
         if self.closed:
             return False
         self._node.terms_asked += 1
-        word = self._node.word() if self._node.word is not None else END
+        word = self._node.report() if self._node.report is not None else END
         if isinstance(word, TermReport):
             asyncio.get_running_loop().call_soon(told, word)
         else:

@@ -75,8 +75,8 @@ def noting(node: FakeNode, rest: list[FakeNode]) -> list[str]:
     node.script = note(node.script, lambda asked: words.get(asked.type) or asked.text or "still?")
     for other in rest:
         other.script = note(other.script, lambda asked: "voter")
-        if other.word is not None:
-            other.word = lambda said=other.word: order.append("terms") or said()  # type: ignore[func-returns-value,misc]
+        if other.report is not None:
+            other.report = lambda said=other.report: order.append("terms") or said()  # type: ignore[func-returns-value,misc]
     return order
 
 

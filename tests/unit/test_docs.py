@@ -15,7 +15,6 @@ from dbaccessor.tls import certfiles
 
 ROOT = Path(__file__).parents[2]
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
-FLOWS = sorted((ROOT / "docs" / "flows").glob("*.md"))
 
 # `src/charm.py` in backticks is a promise. A bare `charm.py` may be any file of that name.
 _FILE = re.compile(r"`((?:src|lib|localjuju|scripts|tests|docs|demo)/[\w./-]+|[\w-]+\.(?:py|toml|ini|yaml|txt))`")
@@ -23,17 +22,19 @@ _LINK = re.compile(r"\]\((?!https?://|#)([^)#\s]+)")
 _SECTION_LINK = re.compile(r"\]\((?!https?://)([^)#\s]*)#([^)\s]+)\)")
 
 
-def test_there_are_pages_to_check():
-    assert FLOWS
-    assert ROOT / "README.md" in PAGES
+def test_the_manual_stays_short():
+    manual = [page.read_text() for page in PAGES if page.parent != ROOT]
+
+    assert 30 < len(manual) <= 50
+    assert sum(len(re.findall(r"\S*\w\S*", text)) for text in manual) <= 45_000
 
 
-@pytest.mark.parametrize("page", FLOWS, ids=lambda page: page.name)
-def test_a_flow_page_names_files_and_they_exist(page: Path):
-    named = set(_FILE.findall(page.read_text()))
+def test_the_readme_and_the_site_open_with_the_same_two_programs():
+    readme, home = (
+        re.findall(r"```.*?```", (ROOT / page).read_text(), re.DOTALL) for page in ("README.md", "docs/README.md")
+    )
 
-    assert named, "a flow page that names no file explains nothing"
-    assert missing(named) == []
+    assert readme[:2] == home
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
@@ -93,3 +94,15 @@ def test_the_reference_of_files_names_every_file_under_the_state_directory():
 
     assert [name for name in sorted(files | folders) if f"`{name}`" not in text] == []
     assert f"`{store.ASIDE}/" in text
+
+
+def test_the_pages_that_code_and_messages_name_exist():
+    trees = ("src", "lib", "localjuju", "demo", "bench", "scripts", "terraform", ".github")
+    sources = [*ROOT.glob("*.yaml"), ROOT / "tox.ini", *(path for tree in trees for path in (ROOT / tree).rglob("*"))]
+    texts = (
+        path.read_text()
+        for path in sources
+        if path.is_file() and path.suffix != ".pyc" and ".egg-info" not in str(path)
+    )
+
+    assert missing({name for text in texts for name in re.findall(r"docs/[\w/-]+\.md", text)}) == []

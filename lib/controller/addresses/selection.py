@@ -1,7 +1,7 @@
 """Computes the lists for agents and for clients from the addresses that controllers reported. Pure.
 
-docs/flows/3-api-addresses.md says which addresses each list has, and in which order. The lists have loopback addresses
-only if all nodes bind loopback addresses, because then the cluster runs on one machine.
+docs/explanation/controller-ha.md says which addresses each list has, and in which order. The lists have loopback
+addresses only if all nodes bind loopback addresses, because then the cluster runs on one machine.
 """
 
 from __future__ import annotations

@@ -37,7 +37,7 @@ class AddressSetter(Poller):
         self._default_port = default_port
         self._found = Selection({}, {})
         self._changes = 0
-        # What the query `addressrows.ALL` returned the last time that both lists were up to date.
+        # What the query `tables.ALL` returned the last time that both lists were up to date.
         self._settled: Sequence[object] = ()
 
     async def poll(self) -> bool:

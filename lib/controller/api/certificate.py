@@ -2,7 +2,7 @@
 
 Agents and clients, ours and Juju's, send the server name `juju-apiserver` in the TLS handshake. They get the
 certificate that the cluster's own authority has signed. All other clients get the certificate of an outside authority,
-if the operator has set one (docs/explanation/external-certificate.md). Clients show no certificate: they log in with a
+if the operator has set one (docs/how-to/certificates.md). Clients show no certificate: they log in with a
 secret.
 """
 

@@ -128,7 +128,7 @@ class Connection:
     ) -> _T:
         """Send one request, and return its result as `kind`. Without a deadline, wait as long as the connection lives.
 
-        Raises RPCError, Over, TooLate, and BadMessage if the result is not of this kind.
+        Raises RPCError, ConnectionEnded, TooLate, and BadMessage if the result is not of this kind.
         """
         if self.over is not None:
             raise ConnectionEnded(self.over)
@@ -156,8 +156,8 @@ class Connection:
     async def watch(self, type: str, version: int, request: str) -> Callable[[], Coroutine[Any, Any, messages.Nothing]]:
         """Create a notify watcher, and return a function that waits for its next change.
 
-        The returned function raises Over when the connection ends. The watcher reports only later changes, so read the
-        current state after this call.
+        The returned function raises ConnectionEnded when the connection ends. The watcher reports only later changes,
+        so read the current state after this call.
         """
         made = await self.call(type, version, request, None, messages.NotifyWatchResult)
         if made.error is not None:
@@ -170,7 +170,7 @@ class Connection:
         return self.over or "it was closed"
 
     async def close(self) -> None:
-        """Close the connection within two seconds. Requests under way raise Over."""
+        """Close the connection within two seconds. Requests under way raise ConnectionEnded."""
         self._end("it was closed")
         self._reader.cancel()
         with contextlib.suppress(asyncio.CancelledError):

@@ -87,7 +87,7 @@ class NodeRoutes:
         return {request: with_errors(handler) for request, handler in handlers.items()}
 
     async def status(self) -> dict[str, Any]:
-        """Return the status document of docs/reference/status.md."""
+        """Return the status document of docs/reference/control-socket.md."""
         notes = list(self._address_notes())
         status = self._worker.status()
         lines = msgspec.to_builtins(headline.of(status))
@@ -98,7 +98,7 @@ class NodeRoutes:
         return {key: plain_document(value) for key, value in document.items()}
 
     async def report(self) -> dict[str, Any]:
-        """Return the engine's report (docs/reference/engine-report.md)."""
+        """Return the engine's report (docs/reference/control-socket.md)."""
         return self._report()
 
     async def metrics(self) -> tuple[str, bytes]:

@@ -1,7 +1,7 @@
 """Starts and stops instances for a model's machines. Only the responsible controller runs it.
 
 When another controller becomes responsible, this controller's writes to the database fail (`controller.leases.fence`).
-Its last requests may still reach the provider. docs/explanation/machines.md says why they do no harm, and why the new
+Its last requests may still reach the provider. docs/explanation/engine.md says why they do no harm, and why the new
 responsible controller may repeat them.
 """
 

@@ -1,6 +1,6 @@
 """The states of a machine, and the changes that each state allows. Pure.
 
-docs/explanation/machines.md says what each state means. Each function returns the machine after one change, and raises
+docs/explanation/engine.md says what each state means. Each function returns the machine after one change, and raises
 NotNow if the machine's state does not allow that change.
 
 Before the provisioner asks a provider to start a machine, it writes the provider's name into the machine's row. From

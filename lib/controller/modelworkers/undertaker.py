@@ -10,7 +10,7 @@ responsible controller:
 
 The deletion of the database needs no fence. A dead model's database is never created again
 (`controller.models.store.require_database`), so a late deletion by an earlier undertaker does no harm.
-docs/decisions/14-a-namespace-has-an-incarnation.md explains what happens if a creation overlaps the deletion.
+docs/contribute/decisions.md explains what happens if a creation overlaps the deletion.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ from dbaccessor import decoding, transports
 from dbaccessor.plaintext import MAX_REASON_CHARACTERS, plain
 from dbaccessor.text import pem
 
-# Python in the image of new instances. It has the packages that agentd needs (docs/reference/localjuju-cloud.md).
+# Python in the image of new instances. It has the packages that agentd needs (docs/contribute/localjuju.md).
 PYTHON = "/var/lib/cloud/python3"
 
 # The timeouts of requests. After a timeout, an instance keeps starting, and a repeated request waits for it.

@@ -49,10 +49,10 @@ class Poll:
         for voter in self._voters:
             try:
                 if self._asked:
-                    word = TermReport(
+                    report = TermReport(
                         *raftterms.ANSWER.unpack(dialing.read_exactly(voter.stream, raftterms.ANSWER.size))
                     )
-                    if word.newest <= self._term:
+                    if report.newest <= self._term:
                         confirmed.add(voter.name)
             except (OSError, EOFError):
                 voter.stream.close()  # Its late answer must never count for another read.

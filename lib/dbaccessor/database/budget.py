@@ -4,7 +4,7 @@ A connection serves only one database, and the leader accepts only 384 clients (
 of databases are used within a few seconds, their idle connections would take all these places. And if they all dialled
 at once, most of their TLS handshakes would end after the timeout.
 
-The databases `controller` and `leases` are not part of the crowd, so their connections never wait for other databases.
+The databases `controller` and `leases` are not in this budget, so their connections never wait for other databases.
 """
 
 from __future__ import annotations

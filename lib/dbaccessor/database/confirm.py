@@ -70,7 +70,7 @@ class Confirmer:
         # The connections to the other voters. A `Follower` asks a voter which leader it follows, and a `Voter` asks a
         # voter for its terms.
         self._followers: dict[str, Follower] = {}
-        self._informants: dict[str, Voter] = {}
+        self._term_servers: dict[str, Voter] = {}
         # Called with the result of each confirmation: "beside" if the voters confirmed a read while it ran, "after" if
         # they confirmed it afterwards, and "unconfirmed" if they did not confirm it.
         self._on_round = on_round
@@ -87,14 +87,14 @@ class Confirmer:
         """Return a Round in which a voter confirms the read if it has seen no term after `known`, the leader's term."""
         leader, own, now = self._leader, self._connector.own_name, asyncio.get_running_loop().time()
 
-        def judge(word: TermReport) -> bool:
-            if word.led > self._led and leader == self._leader and word.leader == dqlite_id_of(leader):
-                self._led = word.led  # For later reads. This read is still judged by `known`.
+        def judge(report: TermReport) -> bool:
+            if report.led > self._led and leader == self._leader and report.leader == dqlite_id_of(leader):
+                self._led = report.led  # For later reads. This read is still judged by `known`.
                 self._publish()
-            return known > 0 and word.newest <= known
+            return known > 0 and report.newest <= known
 
         # This controller's own node comes first, because it needs no network. Voters that answered late come last.
-        order = sorted(self._informants.values(), key=lambda v: (v.late_until > now, v.name != own, v.name))
+        order = sorted(self._term_servers.values(), key=lambda v: (v.late_until > now, v.name != own, v.name))
         return Round(order, voters_needed(self._voters, leader), judge)
 
     async def is_confirmed(self, round_: Round | None, connection: Connection, members: tuple[Member, ...]) -> bool:
@@ -207,11 +207,11 @@ class Confirmer:
         self._publish()
         others = voters - {leader}
         self._keep_only(others)
-        for name in others - self._informants.keys():
-            self._informants[name] = Voter(name, self._connector)
+        for name in others - self._term_servers.keys():
+            self._term_servers[name] = Voter(name, self._connector)
 
     def _keep_only(self, names: frozenset[str]) -> None:
-        for known in (self._followers, self._informants):
+        for known in (self._followers, self._term_servers):
             for gone in known.keys() - names:
                 known.pop(gone).close()
 

@@ -231,7 +231,7 @@ class MemberConnector(Connector):
         if name != self.own_name:
             return await super().to_terms(name, deadline=deadline)
         terms = self._terms()
-        if terms is None or terms.word is None or terms.dqlite_id != dqlite_id_of(name):
+        if terms is None or terms.report is None or terms.dqlite_id != dqlite_id_of(name):
             raise errors.NotReady("the local node's terms are not known")
         return OwnTerms(terms, self._terms)
 

@@ -117,7 +117,7 @@ class Request:
             space.success += 1
             space.succeeded.observe(seconds)
         else:
-            space.errors[next(word for word, kinds in _ERRORS.items() if isinstance(error, kinds))] += 1
+            space.errors[next(label for label, kinds in _ERRORS.items() if isinstance(error, kinds))] += 1
             space.failed.observe(seconds)
 
 
@@ -135,8 +135,8 @@ def families(namespaces: Mapping[str, Namespace]) -> Iterator[Metric]:
     for namespace, space in namespaces.items():
         for result, taken in (("success", space.succeeded), ("error", space.failed)):
             durations.add_metric([namespace, result], taken.buckets(), taken.seconds)
-        for word, count in space.errors.items():
-            ended.add_metric([namespace, word], count)
+        for label, count in space.errors.items():
+            ended.add_metric([namespace, label], count)
     yield durations
     yield ended
 

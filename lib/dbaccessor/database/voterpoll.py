@@ -108,10 +108,10 @@ class Round:
             for timer in timers:
                 timer.cancel()
 
-    def record(self, voter: Voter, word: TermReport | None) -> None:
-        """Record one voter's answer. `word` is None if the voter could not be reached, or did not answer."""
+    def record(self, voter: Voter, report: TermReport | None) -> None:
+        """Record one voter's answer. `report` is None if the voter could not be reached, or did not answer."""
         self._asked.discard(voter)
-        if word is not None and self._judge(word):
+        if report is not None and self._judge(report):
             self.confirmed_by.add(voter.name)
         else:
             self._ask_others()
@@ -165,13 +165,13 @@ class Voter:
         if self._link is None or not self._link.ask(self._on_report, deadline_seconds=_QUESTION_SECONDS):
             self._on_report(None)
 
-    def _on_report(self, word: TermReport | None) -> None:
-        if word is None and self._loop.time() >= self._open_from:
+    def _on_report(self, report: TermReport | None) -> None:
+        if report is None and self._loop.time() >= self._open_from:
             self._open_from = self._loop.time() + _PAUSE_SECONDS
             self._opening = self._loop.create_task(self._open())
         asked, self._asked = self._asked, []
         for round_ in asked:
-            round_.record(self, word)
+            round_.record(self, report)
         if self._waiting:
             self._send()
 

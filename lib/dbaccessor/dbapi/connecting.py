@@ -36,7 +36,7 @@ def connect(
 
     With `directory`, `address` and `members`, this machine is a member: the first call starts it, waits until the
     cluster serves, and creates the database. With only `directory`, or only `members`, this process is a client.
-    docs/reference/dbapi.md describes the other arguments.
+    docs/reference/database.md describes the other arguments.
     """
     try:
         cluster = clusters.get(settings.parse(directory, address, members, **options))

@@ -23,7 +23,7 @@ _MAKE_SECRET = "make one with `python -m dbaccessor.authority found DIR`, and co
 
 
 class Options(TypedDict, total=False):
-    """docs/reference/dbapi.md describes them."""
+    """docs/reference/database.md describes them."""
 
     secret: Location | None
     tls: Location | None

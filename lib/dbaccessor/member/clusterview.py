@@ -49,8 +49,8 @@ class ClusterView:
             return ""
         if self.probe.leader or self.own_role == "voter":
             return self.probe.leader
-        word = self.leader_answer
-        return word.name if word is not None and self._is_in(word) else ""
+        answer = self.leader_answer
+        return answer.name if answer is not None and self._is_in(answer) else ""
 
     @property
     def leading(self) -> bool:

@@ -1,8 +1,8 @@
 """Makes a leader prove that the cluster does not need this node, before this node gives up its data or its id.
 
-A node's word that it leads proves nothing: a leader that was paused and replaced says so too, with an old log. A commit
-does. If it succeeds while this node is stopped, the leader has every committed entry, and so has a majority of the
-voters without this node.
+A node's claim that it leads proves nothing: a leader that was paused and replaced says so too, with an old log. A
+commit does. If it succeeds while this node is stopped, the leader has every committed entry, and so has a majority of
+the voters without this node.
 """
 
 from __future__ import annotations

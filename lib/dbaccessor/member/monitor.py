@@ -107,7 +107,7 @@ class Monitor:
         cluster = self.identity or self.roster.conf
         end = self._log_end.of(self.identity, running=False)
         known = {k.name for k in members.known if not k.dropped} | {m.name for m in cluster_view.members}
-        word = cluster_view.leader_answer
+        answer = cluster_view.leader_answer
         is_removed = time.monotonic() - self._removed_since >= self.presence.dialer.timing.hold_seconds
         running = situation.Running(
             cluster_view.own_role,
@@ -115,7 +115,7 @@ class Monitor:
             self.own.silent_seconds,
             self._log_end.of(self.identity, running=True).last,
             answers=self.own.probe is not None,
-            removed_by=word.name if word is not None and is_removed else "",
+            removed_by=answer.name if answer is not None and is_removed else "",
             co_voter=cluster_view.co_voter,
             out_of_reach=self.own.terms is not None and self.own.terms.out_of_reach,
         )

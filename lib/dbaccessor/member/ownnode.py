@@ -60,7 +60,7 @@ class OwnNode:
         # While this voter knows no leader: the time that began, and the count of leaders' messages at that time.
         self._ignoring: tuple[float, int] | None = None
         # True if the node has to restart from its log: raft has stopped in it, or it has lost leadership without the
-        # hooks that keep a dropped transaction out of its databases (decision 20).
+        # hooks that keep a dropped transaction out of its databases (docs/contribute/workarounds.md).
         self.deposed = False
 
     @property

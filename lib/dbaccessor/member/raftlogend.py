@@ -60,7 +60,7 @@ class LogEnd:
     ) -> None:
         """Find the log's end after `hold_seconds` without a leader. Do not start the node meanwhile. Raises OSError.
 
-        `silent_seconds`: how long the node has had no leader, None if it is stopped. `closed`: see `raftlog.read`.
+        `silent_seconds`: how long the node has had no leader, None if it is stopped. `closed`: see `disklog.read`.
         """
         running = silent_seconds is not None
         if (identity, running) != self._of:

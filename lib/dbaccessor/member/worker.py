@@ -363,7 +363,10 @@ class Worker:
         return self._own.stuck
 
     def status(self) -> dict[str, Any]:
-        """Return the worker's part of the status document (docs/reference/status.md). Call it on the worker's loop."""
+        """Return the worker's part of the status document (docs/reference/control-socket.md).
+
+        Call it on the worker's loop.
+        """
         return self._document.build()
 
     def report(self) -> dict[str, Any]:

@@ -19,7 +19,7 @@ _RETIRED = "the authority that signed the certificate of"
 class Refusal(NamedTuple):
     """Says why a caller is refused: in one word for the metrics, and in a sentence."""
 
-    word: str
+    label: str
     reason: str
 
 

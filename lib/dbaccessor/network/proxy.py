@@ -292,12 +292,12 @@ class Proxy:
         await stream.write(preamble.encode(msgspec.structs.replace(own, accepted=refusal is None, reason=reason)))
         if refusal is not None:
             caller = f"controller {hello.controller_id or '?'} ({hello.purpose})"
-            self._count_and_log(guest.ip, refusal.word, f"refused {caller}: {reason}")
+            self._count_and_log(guest.ip, refusal.label, f"refused {caller}: {reason}")
         return refusal is None, own.dqlite_id
 
-    def _count_and_log(self, ip: str, word: str, sentence: str) -> None:
-        """Count `word` in the metrics. Log each `sentence` at most once a minute per `ip`, to spare the disk."""
-        self._on_refused(word)
+    def _count_and_log(self, ip: str, label: str, sentence: str) -> None:
+        """Count `label` in the metrics. Log each `sentence` at most once a minute per `ip`, to spare the disk."""
+        self._on_refused(label)
         now = time.monotonic()
         if now - self._told.get((ip, sentence), float("-inf")) < _LOG_SECONDS:
             return

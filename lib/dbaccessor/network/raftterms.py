@@ -7,7 +7,7 @@ nothing that needs another node's acknowledgement. libdqlite itself does not rep
 wake-ups.
 
 Another process asks for the limit over a connection with the purpose "terms". Each byte from the client is a question.
-Each answer is the three numbers of a Word, as little-endian 64-bit integers.
+Each answer is the three numbers of a TermReport, as little-endian 64-bit integers.
 """
 
 from __future__ import annotations
@@ -49,13 +49,13 @@ class TermReport(NamedTuple):
 class Terms:
     """What raft's messages to one node say about terms. Create a new object before each start of the node.
 
-    The proxy's thread updates this object, and any thread may read `word`. `word` is None until `begin` is called. If
-    the node's files or its incoming messages cannot be parsed, it is None for good.
+    The proxy's thread updates this object, and any thread may read `report`. `report` is None until `begin` is called.
+    If the node's files or its incoming messages cannot be parsed, it is None for good.
     """
 
     def __init__(self, dqlite_id: int) -> None:
         self.dqlite_id = dqlite_id
-        self.word: TermReport | None = None
+        self.report: TermReport | None = None
         self._heard: TermReport | None = TermReport(0)
         self._begun = False
         self._followed_in = 0  # The newest term in which another node has followed this one.
@@ -71,27 +71,27 @@ class Terms:
         self._lock = threading.Lock()
 
     def begin(self, stored: int | None) -> None:
-        """Make `word` available. `stored` is the newest term in the node's files at its start, None if unknown."""
+        """Make `report` available. `stored` is the newest term in the node's files at its start, None if unknown."""
         with self._lock:
             self._begun = True
             if stored is None or self._heard is None:
                 self._heard = None
             else:
                 self._heard = self._heard._replace(newest=max(stored, self._heard.newest))
-            self.word = self._heard
+            self.report = self._heard
         if stored is None:
             log.warning("the node's files do not show its raft term; reads that ask this node need three round trips")
 
     def _record_term(self, sender: int, term: int, leads: bool) -> None:
-        word = self._heard
-        if word is None or (term <= word.newest and not (leads and term > word.led)):
+        report = self._heard
+        if report is None or (term <= report.newest and not (leads and term > report.led)):
             return
         with self._lock:
-            if (word := self._heard) is not None:
-                led = (sender, term) if leads and term > word.led else (word.leader, word.led)
-                self._heard = TermReport(max(term, word.newest), *led)
+            if (report := self._heard) is not None:
+                led = (sender, term) if leads and term > report.led else (report.leader, report.led)
+                self._heard = TermReport(max(term, report.newest), *led)
                 if self._begun:
-                    self.word = self._heard
+                    self.report = self._heard
 
     def _record_follower(self, term: int) -> None:
         if term > self._followed_in:
@@ -128,7 +128,7 @@ class Listener:
         except UnknownMessage as error:
             log.warning("cannot parse raft messages: %s; reads are confirmed in three round trips", error)
             with self._terms._lock:
-                self._terms._heard = self._terms.word = None
+                self._terms._heard = self._terms.report = None
 
     def end(self) -> bool:
         """Record that the connection has ended. Return whether it was the connection from the node's leader."""
@@ -190,10 +190,10 @@ class TermServer:
 
     def _send_answers(self, times: int) -> bool:
         """Answer this many questions. Return whether the connection may stay open."""
-        word = self.terms.word
-        if not times or word is None or self.current() is not self.terms:
+        report = self.terms.report
+        if not times or report is None or self.current() is not self.terms:
             return False
-        answers = ANSWER.pack(*word) * times
+        answers = ANSWER.pack(*report) * times
         try:
             # If the answers do not fit into the socket's buffer, the client has stopped reading: disconnect it.
             return self.stream.socket.send(answers) == len(answers)
@@ -252,12 +252,12 @@ class RemoteTerms(asyncio.BufferedProtocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self.close()
 
-    def _deliver(self, word: TermReport | None) -> None:
+    def _deliver(self, report: TermReport | None) -> None:
         if self._late is not None:
             self._late.cancel()
         on_answer, self._on_answer = self._on_answer, None
         if on_answer is not None:
-            on_answer(word)
+            on_answer(report)
 
 
 @dataclass(frozen=True)
@@ -268,10 +268,10 @@ class OwnTerms:
     current: Callable[[], Terms | None]
 
     def ask(self, on_answer: Callable[[TermReport | None], None], *, deadline_seconds: float) -> bool:
-        word = self.terms.word
-        if word is None or self.current() is not self.terms:
+        report = self.terms.report
+        if report is None or self.current() is not self.terms:
             return False
-        on_answer(word)
+        on_answer(report)
         return True
 
     def close(self) -> None:

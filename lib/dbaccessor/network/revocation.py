@@ -118,9 +118,9 @@ class Admitted:
                 continue
             refusal = admission.departure(guest.hello, own, guest.peer, self.departed())
             if refusal is not None:
-                self._end(task, guest, refusal.word, refusal.reason)
+                self._end(task, guest, refusal.label, refusal.reason)
 
-    def _end(self, task: asyncio.Task[None], guest: Accepted, word: str, reason: str) -> None:
+    def _end(self, task: asyncio.Task[None], guest: Accepted, label: str, reason: str) -> None:
         who = guest.peer if guest.peer is not None else f"controller {guest.hello.controller_id or '?'}"
-        self.count_and_log(guest.ip, word, f"ended a connection of {who} ({guest.hello.purpose}): {reason}")
+        self.count_and_log(guest.ip, label, f"ended a connection of {who} ({guest.hello.purpose}): {reason}")
         task.cancel()

@@ -50,7 +50,7 @@ def of_proven_library(dialer: Dialer, version: str) -> Succession | None:
 def log_end(terms: Terms) -> LastEntry | None:
     """Return where the node's log ends, if the connection from its leader has ended or is silent; else None."""
     leading = terms.leading
-    if leading is None or not (leading.ended or leading.silent) or leading.log_end is None or terms.word is None:
+    if leading is None or not (leading.ended or leading.silent) or leading.log_end is None or terms.report is None:
         return None
     return LastEntry(*leading.log_end)
 
@@ -92,24 +92,24 @@ class Succession:
 
     async def arrange(self, terms: Terms) -> None:
         """Start an election if the leader is lost and this node has the newest log. Takes under 2 election timeouts."""
-        timing, word, end = self.dialer.timing, terms.word, log_end(terms)
-        if word is None or end is None:
+        timing, report, end = self.dialer.timing, terms.report, log_end(terms)
+        if report is None or end is None:
             return
         try:
             with closing(LocalNode(terms.dqlite_id)) as node:
                 # Give up after the shortest election timeout: from then on, raft's own election is just as fast.
                 async with asyncio.timeout(timing.election_seconds / 2):
                     silent = terms.leading is not None and terms.leading.silent
-                    settled = await self._settle(node, word.leader, end, silent=silent)
+                    settled = await self._settle(node, report.leader, end, silent=silent)
                 if settled is None:
                     return
                 old, other = settled
                 log.warning("leader %s has ended or is silent; this node starts an election", old.name)
-                await self._ask_for_votes(node, old, requests.lead_now(word.led, end))
+                await self._ask_for_votes(node, old, requests.lead_now(report.led, end))
                 if not await self._is_led(node, timing.election_seconds):
                     log.warning("this node did not get a majority; it stops asking for votes")
                     # A lone candidate raises its term for ever, and would depose the others' leader on reconnecting.
-                    await node.send_as(other, requests.losing_vote_request(other.dqlite_id, word.led + _TERMS))
+                    await node.send_as(other, requests.losing_vote_request(other.dqlite_id, report.led + _TERMS))
         except (OSError, TimeoutError) as error:
             log.debug("the election is left to raft: %r", error)
 

@@ -2,7 +2,7 @@
 
 Each row has a random id, the *incarnation*, and the database contains a copy of this id. If the two ids differ, the
 content is left from a deleted database with the same name, and `create` deletes this content
-(docs/decisions/14-a-namespace-has-an-incarnation.md).
+(docs/contribute/decisions.md).
 """
 
 from __future__ import annotations

@@ -172,7 +172,7 @@ def _only(*certificates: x509.Certificate) -> x509.NameConstraints:
     dns = [name.value.removeprefix("*.") for name in names if isinstance(name, x509.DNSName)]
     uris = [_HOST.match(name.value) for name in names if isinstance(name, x509.UniformResourceIdentifier)]
     # A kind without a real name gets a reserved domain, which forbids all others. The URIs that name controllers have
-    # no host (`tlsfiles.uri`), so they never pass. Agents and clients expect `API_SERVER` from the cluster alone.
+    # no host (`certfiles.uri`), so they never pass. Agents and clients expect `API_SERVER` from the cluster alone.
     domains = [x509.DNSName(name) for name in _real(name for name in dns if name.lower() != certfiles.API_SERVER)]
     others: list[x509.GeneralName] = [x509.UniformResourceIdentifier(host) for host in _real(u[1] for u in uris if u)]
     others += map(x509.RFC822Name, _real(mails))

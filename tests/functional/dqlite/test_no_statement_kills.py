@@ -12,7 +12,7 @@ from dbaccessor.database.database import Database, Transaction
 from dqlitenodes import Processes
 from libraryversion import queries_on_threads
 
-# docs/explanation/dangerous-requests.md, and what else people write. Each is refused, or harmless.
+# docs/contribute/workarounds.md, and what else people write. Each is refused, or harmless.
 HOSTILE = [
     "INSERT INTO t(b) VALUES('x') RETURNING a",
     "UPDATE t SET b = 'y' RETURNING a, b",

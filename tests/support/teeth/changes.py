@@ -24,7 +24,7 @@ BIND_ADDRESS = (
         "a public address counts as one of the cloud",
         "controller.api.scopes:scope_of",
         "lambda address: Scope.LOCAL_CLOUD",
-        "tests/unit/charm/test_bindaddress.py::test_scope_of_an_address_is_juju_s",
+        "tests/unit/charm/test_bindaddress.py::test_scope_of_an_address_matches_juju",
     ),
     Change(
         "of two possible addresses the charm guesses one",
@@ -34,15 +34,13 @@ def changed(candidates):
     choice = original(candidates)
     return Unique(choice.candidates[0].address, choice.present) if isinstance(choice, Ambiguous) else choice
 """,
-        "tests/unit/charm/test_bindaddress.py"
-        "::test_two_local_addresses_are_ambiguous_and_name_interface_subnet_and_the_remedy",
+        "tests/unit/charm/test_bindaddress.py::test_two_local_addresses_are_ambiguous_and_name_the_remedy",
     ),
     Change(
         "a dying unit loses its address while its node still votes",
         "topology:_with_members",
         "lambda view, *rest: original(dataclasses.replace(view, goal=Goal(view.goal.alive)), *rest)",
-        "tests/unit/charm/test_topology.py"
-        "::test_a_dying_unit_that_is_still_in_the_relation_keeps_nobody_out_and_stays_in_the_map",
+        "tests/unit/charm/test_topology.py::test_dying_unit_stays_in_the_map_and_blocks_no_join",
     ),
     Change(
         "a unit without an address is not named as unresolved",
@@ -85,7 +83,7 @@ def changed(candidates):
         "after a refresh all units restart at the same time",
         "refresh.restarts:_before",
         "lambda view, cluster: None",
-        "tests/unit/charm/test_restarts.py::test_the_first_in_the_order_of_numbers_is_named",
+        "tests/unit/charm/test_restarts.py::test_restart_order_is_by_unit_number",
     ),
     Change(
         "a refresh goes through all units although it was to pause after the first",
@@ -97,7 +95,7 @@ def changed(candidates):
         "controllerd accepts a configuration of an earlier generation",
         "dbaccessor.conf:successor_problem",
         "lambda old, new: None",
-        "tests/unit/dbaccessor/test_conf.py::test_a_successor_must_not_go_back_nor_change_under_one_number",
+        "tests/unit/dbaccessor/test_conf.py::test_successor_must_not_lower_or_reuse_a_generation",
     ),
 )
 
@@ -106,39 +104,37 @@ CLUSTER = (
         "a second cluster is founded beside one that answers",
         "dbaccessor.policy.situation:View.holders",
         "property(lambda view: [])",
-        "tests/unit/dbaccessor/policy/test_decide.py"
-        "::test_a_cluster_that_somebody_already_holds_is_joined_even_if_the_configuration_says_otherwise",
+        "tests/unit/dbaccessor/policy/test_decide.py::test_existing_cluster_is_joined_even_if_not_marked_bootstrapped",
     ),
     Change(
         "a node goes on alone though the configuration names others",
         "dbaccessor.policy.goingalone:_configuration_names_others",
         "lambda view, conf: None",
-        "tests/unit/dbaccessor/policy/test_decide.py::test_one_missing_witness_means_waiting_with_its_reason",
+        "tests/unit/dbaccessor/policy/test_decide.py::test_each_missing_reconfigure_condition_waits_with_its_reason",
     ),
     Change(
         "a node goes on alone though another member may live",
         "dbaccessor.policy.goingalone:_members_not_silent",
         "lambda view, others: None",
-        "tests/unit/dbaccessor/policy/test_decide.py::test_one_missing_witness_means_waiting_with_its_reason",
+        "tests/unit/dbaccessor/policy/test_decide.py::test_each_missing_reconfigure_condition_waits_with_its_reason",
     ),
     Change(
         "a node goes on alone with an old log",
         "dbaccessor.policy.goingalone:_log_may_be_old",
         "lambda conf, identity, running: None",
-        "tests/unit/dbaccessor/policy/test_decide.py::test_one_missing_witness_means_waiting_with_its_reason",
+        "tests/unit/dbaccessor/policy/test_decide.py::test_each_missing_reconfigure_condition_waits_with_its_reason",
     ),
     Change(
         "data that a newer epoch has replaced is used again",
         "dbaccessor.policy.epochs:newer_epoch",
         "lambda view, identity: None",
-        "tests/unit/dbaccessor/policy/test_decide.py::test_a_newer_epoch_is_recorded_before_anything_else_running_or_not",
+        "tests/unit/dbaccessor/policy/test_decide.py::test_newer_epoch_of_a_peer_supersedes_running_or_not",
     ),
     Change(
         "two members that were removed by force wake up together and go on with old data",
         "dbaccessor.policy.afterreboot:wait",
         "lambda view, identity: None",
-        "tests/unit/dbaccessor/policy/test_afterreboot.py"
-        "::test_members_of_an_ended_epoch_never_elect_a_leader_while_the_one_that_ended_it_is_away",
+        "tests/unit/dbaccessor/policy/test_afterreboot.py::test_members_of_an_ended_epoch_never_elect_a_leader",
     ),
     Change(
         "a node of another epoch is let in",
@@ -149,7 +145,7 @@ def changed(hello, own, *rest):
 
     return original(msgspec.structs.replace(hello, epoch=own.epoch), own, *rest)
 """,
-        "tests/unit/dbaccessor/network/test_admission.py::test_a_refusal_has_one_word",
+        "tests/unit/dbaccessor/network/test_admission.py::test_each_refusal_has_a_keyword_and_a_matching_reason",
     ),
     Change(
         "a controller may call itself another than its certificate says",
@@ -162,7 +158,7 @@ def changed(hello, own, *rest):
         "a change of the data directory begins without its journal",
         "dbaccessor.state.store:Store.save_journal",
         "lambda self, journal: None",
-        "tests/unit/dbaccessor/recover/test_reconfigure.py::test_going_on_alone_takes_no_number_that_is_known_to_be_taken",
+        "tests/unit/dbaccessor/recover/test_reconfigure.py::test_go_on_alone_exceeds_db_epoch_of_the_configuration",
     ),
     Change(
         "the library drops a damaged part of the log by itself",
@@ -179,33 +175,31 @@ def changed(library, *rest):
         "a node votes on a copy of its data, which may lack what it acknowledged",
         "dbaccessor.state.store:Store.is_copied",
         "lambda self, identity: False",
-        "tests/unit/dbaccessor/state/test_store.py::test_a_copy_of_the_data_directory_is_told_from_the_original",
+        "tests/unit/dbaccessor/state/test_store.py::test_is_copied_detects_a_copy_of_the_data_directory",
     ),
     Change(
         "a copy goes on although another member has newer data",
         "dbaccessor.policy.copieddata:decide",
         "lambda view, conf, identity: Reconfigure((), 'it is a copy')",
-        "tests/unit/dbaccessor/policy/test_copieddata.py"
-        "::test_whatever_was_copied_when_no_acknowledged_entry_on_any_disk_is_lost",
+        "tests/unit/dbaccessor/policy/test_copieddata.py::test_no_combination_of_copies_loses_an_acknowledged_entry",
     ),
     Change(
         "the entries after a deleted segment get the numbers of the deleted ones",
         "dbaccessor.dqlite.raft.salvage:missing",
         "lambda closed_until, before: ''",
-        "tests/unit/dbaccessor/dqlite/test_salvage.py::test_of_a_damaged_log_everything_that_can_be_read_is_left",
+        "tests/unit/dbaccessor/dqlite/test_salvage.py::test_cut_keeps_every_readable_entry_of_a_damaged_log",
     ),
     Change(
         "a node is started on files on which the library aborts",
         "dbaccessor.dqlite.raft.disklog:metadata_damage",
         "lambda directory: ''",
-        "tests/unit/dbaccessor/dqlite/test_salvage.py"
-        "::test_a_node_is_not_started_on_what_libdqlite_does_not_survive_or_passes_over",
+        "tests/unit/dbaccessor/dqlite/test_salvage.py::test_hazard_names_damage_that_libdqlite_crashes_on_or_ignores",
     ),
     Change(
         "a node that has lost the file with its vote votes twice in one term",
         "dbaccessor.dqlite.raft.disklog:keep_one_vote",
         "lambda directory, dqlite_id: None",
-        "tests/unit/dbaccessor/dqlite/test_raftvote.py::test_a_node_that_may_have_lost_its_vote_has_voted_for_itself",
+        "tests/unit/dbaccessor/dqlite/test_raftvote.py::test_node_that_may_have_lost_its_vote_votes_for_itself",
     ),
     Change(
         "a leader that hands over votes twice in one term",
@@ -218,7 +212,7 @@ def changed(library, *rest):
         "dbaccessor.dqlite.raft.logcomparison:find",
         "lambda *place: (found := original(*place)) and Entry(found.index, found.term, found.begin, 0)",
         "tests/unit/dbaccessor/dqlite/test_logcomparison.py"
-        "::test_a_node_does_not_follow_a_leader_that_lacks_what_was_committed_here",
+        "::test_committed_entries_that_the_leader_lacks_are_a_contradiction",
     ),
     Change(
         "a member gives up its data on the word of a leader that was replaced",
@@ -227,28 +221,26 @@ def changed(library, *rest):
 async def changed(connector, leader, limit_seconds):
     return None
 """,
-        "tests/functional/dqlite/test_leaderproof.py"
-        "::test_neither_a_follower_nor_a_leader_without_a_quorum_gives_the_proof",
+        "tests/functional/dqlite/test_leaderproof.py::test_leader_proof_needs_a_leader_with_a_quorum",
     ),
     Change(
         "a salvage stops at the first damage, though a snapshot covers it",
         "dbaccessor.dqlite.raft.salvage:choose",
         "lambda snapshots, *segments: original([], *segments)",
-        "tests/unit/dbaccessor/dqlite/test_salvage.py::test_of_a_damaged_log_everything_that_can_be_read_is_left",
+        "tests/unit/dbaccessor/dqlite/test_salvage.py::test_cut_keeps_every_readable_entry_of_a_damaged_log",
     ),
     Change(
         "a member puts data aside that no leader has vouched for",
         "dbaccessor.policy.decide:_put_aside_once_led",
         "lambda view, reason, identity: PutAside(reason)",
-        "tests/unit/dbaccessor/policy/test_decide.py"
-        "::test_data_or_an_id_that_the_cluster_may_need_is_given_up_only_on_a_leaders_proof",
+        "tests/unit/dbaccessor/policy/test_decide.py::test_needed_data_or_id_is_given_up_only_with_a_leader",
     ),
     Change(
         "a dead voter loses its vote before it is replaced",
         "dbaccessor.dqlite.roles.changes:_drop_surplus",
         "lambda holders, wanted, *rest: original(holders, wanted - bool(_with_health(holders, Health.FAILED)), *rest)",
         "tests/unit/dbaccessor/dqlite/roles/test_changes.py"
-        "::test_no_change_costs_a_vote_or_the_quorum_and_only_a_sound_standby_gets_a_vote",
+        "::test_changes_keep_the_quorum_and_promote_only_sound_standbys",
     ),
     Change(
         "a voter that was down for long goes on alone with its old log",
@@ -261,7 +253,7 @@ async def changed(connector, leader, limit_seconds):
         "dbaccessor.dqlite.roles.health:HealthWatch.judge",
         "lambda self, s, now: original(self, Survey(s.leader_id, s.members, s.reports, None, s.timing), now)",
         "tests/unit/dbaccessor/dqlite/roles/test_health.py"
-        "::test_a_member_that_answers_but_acknowledges_nothing_new_lags",
+        "::test_member_that_answers_but_acknowledges_nothing_is_lagging",
     ),
     Change(
         "a cluster beside a rival epoch calls itself healthy",
@@ -274,7 +266,7 @@ async def changed(connector, leader, limit_seconds):
         "dbaccessor.member.leader.membership:removal_problem",
         "lambda members, leaving, alive: None",
         "tests/unit/dbaccessor/member/leader/test_membership.py"
-        "::test_over_all_small_clusters_no_removal_is_let_through_that_loses_the_quorum",
+        "::test_removal_problem_refuses_exactly_the_removals_that_lose_quorum",
     ),
     Change(
         "a controller that leaves does not tell the others",
@@ -283,7 +275,7 @@ async def changed(connector, leader, limit_seconds):
 async def changed(*_):
     return Outcome(True, "removed")
 """,
-        "tests/unit/dbaccessor/member/test_handover.py::test_a_goodbye_is_said_until_a_leader_has_removed_the_node",
+        "tests/unit/dbaccessor/member/test_handover.py::test_request_removal_retries_until_a_leader_removes_the_node",
     ),
     Change(
         "a damaged database of a backup is restored",
@@ -307,7 +299,7 @@ DATABASE = (
 async def changed(self, connection, members=None, *, deadline):
     return None
 """,
-        "tests/unit/dbaccessor/database/test_confirm.py::test_half_of_the_voters_must_name_the_leader_besides_itself",
+        "tests/unit/dbaccessor/database/test_confirm.py::test_read_needs_confirmation_by_half_of_the_other_voters",
     ),
     Change(
         "a read is believed though the voters asked beside it say nothing",
@@ -316,13 +308,13 @@ async def changed(self, connection, members=None, *, deadline):
 async def changed(self, round_, connection, members):
     return True
 """,
-        "tests/unit/dbaccessor/database/test_confirm_beside.py::test_what_a_voter_said_for_an_earlier_read_never_counts",
+        "tests/unit/dbaccessor/database/test_confirm_beside.py::test_term_report_for_an_earlier_read_never_counts",
     ),
     Change(
         "a blocking read is believed though the voters say nothing",
         "dbaccessor.blocking.voters:Poll.confirmed_by",
         "lambda self: original(self) | {voter.name for voter in self._voters}",
-        "tests/unit/dbaccessor/blocking/test_voters.py::test_a_late_answer_never_counts_for_the_next_read",
+        "tests/unit/dbaccessor/blocking/test_voters.py::test_late_answer_does_not_confirm_the_next_read",
     ),
     Change(
         "after SQLite has rolled back, the next statements commit one by one",
@@ -338,20 +330,19 @@ async def changed(dialer, member, address):
     answer = await original(dialer, member, address)
     return Answer(accepted=True) if isinstance(answer, str) else answer
 """,
-        "tests/functional/dbapi/test_members.py"
-        "::test_only_all_members_together_found_a_cluster_and_a_lost_disk_founds_none",
+        "tests/functional/dbapi/test_members.py::test_founding_needs_all_members_and_a_lost_disk_founds_nothing",
     ),
     Change(
         "a COMMIT in doubt is sent again: a row may be written twice",
         "dbaccessor.database.retry:until_done",
         "lambda attempt, deadline, given_up: run_idempotent(attempt, deadline)",
-        "tests/unit/dbaccessor/database/test_database.py::test_a_commit_in_doubt_is_indefinite_and_is_not_tried_again",
+        "tests/unit/dbaccessor/database/test_database.py::test_commit_in_doubt_raises_indefinite_without_a_retry",
     ),
     Change(
         "a retry says that nothing was done, though the attempt before it may have been committed",
         "dbaccessor.database.retry:Doubt.__exit__",
         "lambda self, *ending: None",
-        "tests/unit/dbaccessor/database/test_retry.py::test_an_attempt_that_did_nothing_ends_no_doubt_about_the_one_before",
+        "tests/unit/dbaccessor/database/test_retry.py::test_not_ready_after_indefinite_raises_indefinite",
     ),
     Change(
         "a forked child keeps the node's locks and port, so that the member cannot start again",
@@ -364,7 +355,7 @@ async def changed(dialer, member, address):
         "dbaccessor.network.revocation:Admitted._end_frozen_writers",
         "lambda self, limit_seconds: None",
         "tests/unit/dbaccessor/network/proxy/test_carrying.py"
-        "::test_a_client_that_falls_silent_with_the_write_lock_is_ended_once_another_one_waits_for_it",
+        "::test_silent_holder_of_the_write_lock_is_disconnected_for_a_waiter",
     ),
     Change(
         "a commit after a large partial rollback is acknowledged and lost",
@@ -383,7 +374,8 @@ async def changed(dialer, member, address):
         "SQLite's automatic checkpoint copies a transaction into the database before it is replicated",
         "dbaccessor.dqlite.workarounds.sqlitehooks:Hooks._before_commit",
         "lambda self, db: self._is_too_large(db)",
-        "tests/functional/dbaccessor/test_deposed_leader.py::test_what_a_leader_gave_up_is_not_there_when_it_leads_again",
+        "tests/functional/dbaccessor/test_deposed_leader.py"
+        "::test_deposed_leader_has_no_uncommitted_rows_after_reelection",
     ),
     Change(
         "queries that their callers have given up run on, until the node has no thread left",
@@ -392,15 +384,13 @@ async def changed(dialer, member, address):
 async def changed(self, *, deadline_seconds=None):
     return None
 """,
-        "tests/functional/dbaccessor/test_sql.py"
-        "::test_the_node_interrupts_the_queries_that_a_client_on_another_machine_has_given_up",
+        "tests/functional/dbaccessor/test_sql.py::test_node_interrupts_queries_abandoned_by_a_remote_client",
     ),
     Change(
         "a statement that kills nodes is let through",
         "dbaccessor.dqlite.statements:_read_known",
         'lambda sql: original(re.sub("(?i)returning.*", "", sql))',
-        "tests/unit/dbaccessor/dqlite/test_statements.py"
-        "::test_no_row_returning_write_that_sqlite_accepts_passes_as_a_plain_write",
+        "tests/unit/dbaccessor/dqlite/test_statements.py::test_write_with_returning_never_passes_as_a_plain_write",
     ),
 )
 
@@ -415,14 +405,13 @@ RESPONSIBILITY = (
         "a lease is taken before its duration has passed",
         "controller.leases.sightings:Sightings.free_at",
         "lambda self, key: self.unchanged_since(key) or 0.0",
-        "tests/unit/controller/leases/test_sightings.py::test_a_row_that_stays_may_be_taken_after_its_duration",
+        "tests/unit/controller/leases/test_sightings.py::test_unchanged_row_is_free_after_its_duration",
     ),
     Change(
         "a heartbeat that is answered late extends a lease that is over",
         "controller.leases.keeper:Keeper.end_if_over",
         "lambda self, held: False",
-        "tests/unit/controller/leases/test_manager.py"
-        "::test_a_heartbeat_whose_answer_is_read_after_a_pause_extends_nothing",
+        "tests/unit/controller/leases/test_manager.py::test_heartbeat_answer_read_after_a_pause_does_not_renew",
     ),
     Change(
         "a holder works until the very moment at which another may begin",
@@ -437,7 +426,7 @@ RESPONSIBILITY = (
 async def changed(self, why, seconds):
     return None
 """,
-        "tests/unit/controller/leases/test_manager.py::test_a_clean_stop_gives_the_lease_up_at_once",
+        "tests/unit/controller/leases/test_manager_release.py::test_a_clean_stop_gives_the_lease_up_at_once",
     ),
     Change(
         "a former holder can still write: no fence in its transaction",
@@ -446,7 +435,7 @@ async def changed(self, why, seconds):
 async def changed(self, tx):
     return None
 """,
-        "tests/unit/controller/leases/test_fence.py::test_a_former_holder_neither_writes_nor_reads_once_a_later_one_was_here",
+        "tests/unit/controller/leases/test_fence.py::test_former_holder_is_fenced_from_reads_and_writes",
     ),
 )
 
@@ -466,26 +455,25 @@ def changed(*facts):
         "a client does not begin with the address that was good last",
         "controller.api.client.client:_addresses",
         "lambda endpoints: original(endpoints)[::-1]",
-        "tests/unit/controller/api/test_client.py"
-        "::test_the_last_good_address_is_dialled_first_for_every_connection_whatever_is_published",
+        "tests/unit/controller/api/test_client.py::test_last_good_address_is_always_dialled_first",
     ),
     Change(
         "all agents dial the same controller first",
         "controller.api.agent.order:for_agent",
         "lambda controllers, dice, failed=(): original(controllers, random.Random(1), failed)",
-        "tests/unit/controller/api/test_order.py::test_each_of_three_controllers_gets_its_third_of_three_thousand_dials",
+        "tests/unit/controller/api/test_order.py::test_agent_dials_spread_evenly_over_controllers",
     ),
     Change(
         "a controller with more addresses gets more agents",
         "controller.api.agent.order:for_agent",
         "lambda controllers, dice, failed=(): original([[a] for group in controllers for a in group], dice, failed)",
-        "tests/unit/controller/api/test_order.py::test_each_of_three_controllers_gets_its_third_of_three_thousand_dials",
+        "tests/unit/controller/api/test_order.py::test_agent_dials_spread_evenly_over_controllers",
     ),
     Change(
         "an empty list leaves an agent without any address",
         "controller.api.agent.agentconf:with_servers",
         'lambda conf, groups: original(conf, groups) if groups else _changed(conf, {"apiaddresses": []})',
-        "tests/unit/controller/api/test_agentconf.py::test_no_address_at_all_is_refused",
+        "tests/unit/controller/api/test_agentconf.py::test_empty_addresses_or_authorities_are_refused",
     ),
     Change(
         "an agent forgets old addresses before a new one has answered",
@@ -500,7 +488,7 @@ async def changed(self, wanted, conf):
         "an agent goes back to a controller that was left behind",
         "controller.api.epoch:why_refused",
         'lambda known, offered: ""',
-        "tests/unit/controller/api/test_epoch.py::test_who_has_seen_a_newer_epoch_does_not_go_back",
+        "tests/unit/controller/api/test_epoch.py::test_only_a_newer_epoch_replaces_the_known_one",
     ),
     Change(
         "a client sends its password to a server with any certificate",
@@ -513,14 +501,14 @@ def changed(ca_cert):
     context.verify_mode = ssl.CERT_NONE
     return context
 """,
-        "tests/unit/controller/api/test_client.py::test_a_certificate_of_somebody_else_is_said_to_be_so_and_no_password_is_sent",
+        "tests/unit/controller/api/test_client.py::test_foreign_or_invalid_ca_cert_raises_untrusted",
     ),
     Change(
         "agents are shown a certificate that names no controller",
         "controller.api.certificate:ServerCertificate._choose",
         "lambda self, connection, server_name, context: original(self, connection, None, context)",
         "tests/unit/controller/api/test_certificate.py"
-        "::test_agents_and_jujus_clients_see_the_cluster_s_certificate_and_all_others_the_outside_one",
+        "::test_server_name_selects_the_cluster_or_the_outside_certificate",
     ),
     Change(
         "a program with a certificate of the company's authority passes for a controller",
@@ -532,13 +520,13 @@ def changed(ca_cert):
         "any password lets a user in",
         "controller.api.passwords:matches",
         "lambda password, kept: kept is not None",
-        "tests/unit/controller/api/test_passwords.py::test_only_the_password_itself_matches_and_no_two_hashes_are_alike",
+        "tests/unit/controller/api/test_passwords.py::test_hash_is_salted_and_matches_only_its_password",
     ),
     Change(
         "an open connection outlives the password that opened it",
         "controller.apiserver.session:Session.revoke",
         "lambda self: None",
-        "tests/unit/controller/apiserver/test_revocation.py::test_the_connections_of_one_whose_login_is_revoked_end_and_those_of_others_stay",
+        "tests/unit/controller/apiserver/test_revocation.py::test_revocation_ends_only_the_affected_connections",
     ),
     Change(
         "other controllers are not told that an agent's login was revoked",
@@ -550,8 +538,7 @@ def changed(ca_cert):
         "a crowd of handshakes blocks the event loop that renews the leases",
         "controller.apiserver.server:Server._until_turn",
         "lambda self, accepted: __import__('asyncio').sleep(0, 5.0)",
-        "tests/unit/controller/apiserver/test_server_hostile.py"
-        "::test_handshakes_that_begin_at_once_are_answered_one_a_turn",
+        "tests/unit/controller/apiserver/test_server_hostile.py::test_concurrent_handshakes_yield_to_the_event_loop",
     ),
     Change(
         "passwords can be guessed without any limit",

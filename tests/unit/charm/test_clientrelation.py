@@ -215,8 +215,5 @@ def test_new_name_is_valid_for_any_application_name(application: str, begins: st
 def test_the_guide_shows_the_charm_that_the_flow_deploys():
     charm, guide = ROOT / "tests/support/charms/modelcount", ROOT / "docs/how-to/use-the-api.md"
 
-    # The deployed charm imports the client's names from their modules, and the guide from `controller.api`.
-    imports = re.compile(r"^from controller\.api\b.*\n", re.MULTILINE)
-
     for name in ("charmcraft.yaml", "src/charm.py"):
-        assert imports.sub("", f"\n{(charm / name).read_text()}```\n") in imports.sub("", guide.read_text())
+        assert f"\n{(charm / name).read_text()}```\n" in guide.read_text()

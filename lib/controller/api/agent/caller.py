@@ -6,7 +6,7 @@ For each connection, the caller reads agent.conf, sorts the addresses (`controll
 in. When the connection ends, or agent.conf no longer lists the controller's address, the caller starts again. After a
 failure, the caller pauses before it starts again. Each further failure makes the pause longer.
 
-docs/reference/agent-conf.md says how the agent replaces its first password, and what the agent does if agent.conf was
+docs/reference/files.md says how the agent replaces its first password, and what the agent does if agent.conf was
 set back to an earlier state. The agent remembers the newest epoch that it has seen, and sends it with each login. It
 refuses a controller with an older epoch, because the cluster has gone on without that controller.
 """

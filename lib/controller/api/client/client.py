@@ -153,8 +153,8 @@ class Client:
     ) -> _T:
         """Send one request, and return its result as `kind`. If the connection has already ended, log in again first.
 
-        Raises RequestFailed, and the errors of `reconnect`. After Over or TooLate, the request may have taken effect.
-        Check that before you repeat the request.
+        Raises RequestFailed, and the errors of `reconnect`. After ConnectionEnded or TooLate, the request may have
+        taken effect. Check that before you repeat the request.
         """
         if self.connection.over is not None:
             await self.close()

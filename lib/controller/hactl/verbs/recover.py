@@ -128,7 +128,7 @@ def _print(plan: Plan, where: Target | None, format: Format, *, done: Identity |
 
 
 def document(plan: Plan, where: Target | None, done: Identity | None) -> dict[str, Any]:
-    """Return the plan as JSON data, in the form that docs/reference/hactl-recover.md describes."""
+    """Return the plan as JSON data, in the form that docs/reference/control-socket.md describes."""
     return {
         "schema": 1,
         "directories": [_entry(c, c is plan.chosen) for c in plan.candidates],

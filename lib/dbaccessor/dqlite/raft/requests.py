@@ -1,4 +1,4 @@
-"""Builds raft messages that the proxy sends to the local node. `raftmessages` describes their layout."""
+"""Builds raft messages that the proxy sends to the local node. `protocol` describes their layout."""
 
 from __future__ import annotations
 

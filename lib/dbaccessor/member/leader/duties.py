@@ -62,8 +62,8 @@ class LeaderDuties:
         identity, conf = view.identity, self.roster.conf
         if identity is None or conf is None or view.leader in ("", identity.name) or view.own_role != "voter":
             return
-        word, waiting = view.leader_answer, view.alive - {m.dqlite_id for m in view.members}
-        behind = word is not None and word.generation < conf.generation
+        answer, waiting = view.leader_answer, view.alive - {m.dqlite_id for m in view.members}
+        behind = answer is not None and answer.generation < conf.generation
         keeps_out = behind and any(i in conf.others and a.dqlite_id in waiting for i, a in view.answers.items())
         self._kept_out_since = min(self._kept_out_since, clock) if keeps_out else math.inf
         if controller_of(view.leader) in conf.departed:

@@ -66,7 +66,7 @@ class LocalLeader:
             for dqlite_id, answer in self.cluster_view().running.items()
         }
         terms = self.own.terms
-        progress = terms.progress if terms is not None and terms.word is not None else None
+        progress = terms.progress if terms is not None and terms.report is not None else None
         return Survey(leading.dqlite_id, leading.members, reports, progress, self.timing)
 
     async def poll(self) -> None:

@@ -1,7 +1,7 @@
 """Builds what the worker reports: the status document and the engine report.
 
-docs/reference/status.md describes the status document, which `hactl`, the charm and the tests read. The engine report
-uses Juju's names where Juju has one (docs/reference/engine-report.md).
+docs/reference/control-socket.md describes the status document, which `hactl`, the charm and the tests read. The engine
+report uses Juju's names where Juju has one (docs/reference/control-socket.md).
 """
 
 from __future__ import annotations

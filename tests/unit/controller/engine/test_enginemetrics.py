@@ -84,3 +84,12 @@ def test_known_backup_times_are_exported_and_documented():
     found = told(BackupTimes(made, made + datetime.timedelta(days=1)))
     documented = re.findall(r"^\| `(ha_controller_backup_\w+)`", PAGE.read_text(), re.MULTILINE)
     assert found == dict(zip(documented, (made.timestamp(), made.timestamp() + 86400), strict=True))
+
+
+def test_health_series_match_the_reference():
+    health = {"state": "started", "report": {"ready": True, "failing": 2, "models-without-holder": 1}}
+
+    found = collected({}, {"manifolds": {"health": health}})
+
+    documented = re.findall(r"^\| `(ha_controller_(?:workers|models)_\w+)`", PAGE.read_text(), re.MULTILINE)
+    assert [found[name,] for name in documented] == [2, 1]

@@ -62,7 +62,7 @@ def naming_these(node: FakeNode, voters: list[FakeNode], others: list[FakeNode] 
 
 def telling(nodes: list[FakeNode], word: object) -> None:
     for node in nodes:
-        node.word = (lambda: word) if word is not None else None
+        node.report = (lambda: word) if word is not None else None
 
 
 def denying(nodes: list[FakeNode]) -> None:
@@ -146,7 +146,7 @@ def test_term_report_for_an_earlier_read_never_counts():
 def test_voter_with_a_later_term_does_not_confirm():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
-        rest[0].word = lambda: TermReport(2)
+        rest[0].report = lambda: TermReport(2)
         order = noting(node, rest)
         await database.read(SQL)
         assert sorted(order) == sorted([*BESIDE, "terms"])
@@ -334,7 +334,7 @@ def test_late_term_report_about_the_previous_leader_is_ignored():
             def close(self) -> None:
                 pass
 
-        for voter in confirmer._informants.values():
+        for voter in confirmer._term_servers.values():
             voter._link = Slow()
         round_ = await asked(confirmer, old)
         node.name = "controller-9-9"
@@ -359,7 +359,7 @@ def test_term_reported_after_sending_does_not_confirm_that_read():
         round_ = await asked(confirmer, await node.connect())
         await round_.outcome(5)
         assert round_.confirmed_by == {rest[0].name}
-        round_.record(confirmer._informants[rest[1].name], TermReport(5, 7, 5))
+        round_.record(confirmer._term_servers[rest[1].name], TermReport(5, 7, 5))
         assert confirmer._led == 5
         assert round_.confirmed_by == {rest[0].name}
         confirmer.close()
@@ -393,7 +393,7 @@ def test_only_the_own_node_is_asked_if_it_confirms():
 def test_link_to_a_former_voter_is_closed():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
-        links = {name: voter._link for name, voter in database._confirmer._informants.items()}
+        links = {name: voter._link for name, voter in database._confirmer._term_servers.items()}
         fewer = naming_these(node, rest[1:], rest[:1])
         told = node.script
         node.script = lambda asked: fewer if asked.type == 16 else told(asked)
@@ -402,7 +402,7 @@ def test_link_to_a_former_voter_is_closed():
         gone = links[rest[0].name]
         assert isinstance(gone, FakeTerms)
         assert gone.closed
-        assert rest[0].name not in database._confirmer._informants
+        assert rest[0].name not in database._confirmer._term_servers
 
     hold(play, 4)
 
@@ -468,7 +468,7 @@ def test_a_read_is_sent_before_its_voters_are_asked(monkeypatch: pytest.MonkeyPa
         send = Channel.send
         monkeypatch.setattr(Channel, "send", lambda channel, data: order.append("sent") or send(channel, data))
         for other in rest:
-            other.word = lambda: order.append("asked") or TermReport(1, 7, 1)  # type: ignore[func-returns-value]
+            other.report = lambda: order.append("asked") or TermReport(1, 7, 1)  # type: ignore[func-returns-value]
         await database.read(SQL)
         assert order == ["sent", "asked"]
 
@@ -487,7 +487,7 @@ def test_a_voter_that_was_late_is_asked_last_for_a_while(monkeypatch: pytest.Mon
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         confirmer = await knowing(node)
         connection = await node.connect()
-        first = confirmer._informants[rest[0].name]
+        first = confirmer._term_servers[rest[0].name]
         first._link = Slow()
         node.own_name = first.name
         monkeypatch.setattr(voterpoll, "_PATIENCE_SECONDS", 0.001)

@@ -315,6 +315,8 @@ def test_exported_series_match_the_metrics_reference():
         "ha_controller_api_",
         "ha_controller_lease_",
         "ha_controller_machine",
+        "ha_controller_models_",
+        "ha_controller_workers_",
     )
     assert found == {name for name in documented if not name.startswith(above)}
 

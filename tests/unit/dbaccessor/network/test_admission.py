@@ -17,7 +17,7 @@ HELLO = Hello(purpose="raft", cluster_uuid="u", epoch=EPOCH, controller_id="1", 
 
 
 @pytest.mark.parametrize(
-    ("own", "hello", "word", "sentence"),
+    ("own", "hello", "label", "sentence"),
     [
         ({}, {"purpose": "batches"}, "purpose", "does not serve that purpose"),
         ({}, {"cluster_uuid": "other"}, "cluster", "of cluster u"),
@@ -30,13 +30,13 @@ HELLO = Hello(purpose="raft", cluster_uuid="u", epoch=EPOCH, controller_id="1", 
     ],
 )
 def test_each_refusal_has_a_keyword_and_a_matching_reason(
-    own: dict[str, object], hello: dict[str, object], word: str, sentence: str
+    own: dict[str, object], hello: dict[str, object], label: str, sentence: str
 ):
     facts = msgspec.structs.replace(OWN, **own)
     caller = msgspec.structs.replace(HELLO, **hello)
 
     refusal = admission.refusal(caller, facts)
-    assert refusal is not None and refusal.word == word
+    assert refusal is not None and refusal.label == label
     assert sentence in refusal.reason
 
 

@@ -16,11 +16,11 @@ def given(terms: Terms, sender: int, *said: bytes) -> TermReport | None:
     listener = Listener(terms, sender)
     for part in (opening(sender), *said):
         listener(memoryview(part))
-    return terms.word
+    return terms.report
 
 
 def test_term_report_starts_with_the_stored_term():
-    assert started(5).word == TermReport(5)
+    assert started(5).report == TermReport(5)
     assert given(started(5), 8, append_entries_result(4)) == TermReport(5)
 
 
@@ -58,7 +58,7 @@ def test_one_unparsable_connection_ends_all_term_reports():
 
 
 def test_unknown_stored_term_gives_no_term_report():
-    assert started(None).word is None
+    assert started(None).report is None
     assert given(started(None), 8, append_entries(3)) is None
 
 
@@ -78,11 +78,11 @@ def test_messages_before_begin_are_reported_after_it():
     terms = Terms(7)
     assert given(terms, 8, append_entries(3)) is None
     terms.begin(2)
-    assert terms.word == TermReport(3, 8, 3)
+    assert terms.report == TermReport(3, 8, 3)
 
 
 def test_unparsable_bytes_before_begin_end_all_term_reports():
     terms = Terms(7)
     given(terms, 8, b"\0" * 100)
     terms.begin(2)
-    assert terms.word is None
+    assert terms.report is None

@@ -6,10 +6,7 @@ from pathlib import Path
 
 import ops
 
-from controller.api.client.client import Client, ClientError
-from controller.api.client.entries import Account, Entry
-from controller.api.client.store import Store, StoreError
-from controller.api.messages import RequestFailed
+from controller.api import Account, Client, ClientError, Entry, RequestFailed, Store, StoreError
 
 NAME = "controller"
 
