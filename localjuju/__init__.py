@@ -2,8 +2,8 @@
 
 It is for development and trials, and is not part of the charm. These modules lead from a command to a hook:
 
-- `localjuju.cli` and `localjuju.client` send the command to the daemon. So does `localjuju.jujucommand`, the program
-  `juju` for tools that call it.
+- `localjuju.jujucommand` has Juju's commands, and `localjuju.cli` adds localjuju's own. Both send them to the daemon
+  through `localjuju.client`.
 - `localjuju.server.daemon` and `localjuju.server.verbs` carry it out, and change `localjuju.state.model`.
 - `localjuju.server.agent` runs the hooks of one unit. `localjuju.state.events` decides which hook is next.
 - `localjuju.server.hookrun` runs one hook in a process of its own.

@@ -1,5 +1,5 @@
-"""The program `juju`: offers localjuju with Juju's commands, options, output and exit statuses.
+"""Juju's commands for localjuju, with Juju's options, output and exit statuses.
 
-So tools that call `juju`, such as jubilant, work with localjuju unchanged. `localjuju as-juju` puts the program on
-PATH.
+`python -m localjuju.jujucommand` is the program `juju`, which `localjuju as-juju` puts on PATH for tools such as
+jubilant. The program `localjuju` (`localjuju.cli`) runs the same functions. `options.is_juju` lists the differences.
 """

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import argparse
 import sys
 from pathlib import Path
+from typing import Any
 
 from localjuju.client import Client, ClientError
 from localjuju.jujucommand import options
@@ -13,50 +15,66 @@ _PLACES = ("--base", "--channel", "--constraints", "--revision")
 
 
 def deploy(words: list[str]) -> None:
+    """Deploy a charm."""
     parser = options.Parser("deploy")
-    parser.add_argument("charm")
-    parser.add_argument("application", nargs="?", default="")
-    parser.add_argument("-n", "--num-units", type=int, default=1)
+    parser.add_argument("charm", help="the path of a source tree or a .charm file")
+    parser.add_argument("application", nargs="?", default="", help="by default, the charm's name")
+    _add_unit_options(parser)
     parser.add_argument("--bind", default="", help='"endpoint=space …"')
     parser.add_argument("--config", action="append", default=[], help="key=value")
     for option in _PLACES:
         parser.accept(option)
     parser.accept("--force", "--trust", value=False)
     parser.add_argument("--storage", action="append", default=[], help="NAME=POOL,SIZE")
-    parser.add_argument("--attach-storage", action="append", default=[])
-    parser.refuse("--to", "--resource", "--device", "--overlay")
+    parser.refuse("--resource", "--device", "--overlay")
     chosen = parser.parse_intermixed_args(words)
-    result = options.client(chosen.model).call(
-        "deploy",
-        path=_charm(chosen.charm),
-        name=chosen.application,
-        units=chosen.num_units,
-        bind=_bindings(chosen.bind.split()),
-        config=options.pairs(chosen.config),
-        storage=options.pairs(chosen.storage),
-        attach_storage=_listed(chosen.attach_storage),
-    )
-    print(f'Deploying "{result["application"]}" from local charm {chosen.charm}', file=sys.stderr)
+    settings = _new_units(chosen) | {"config": options.pairs(chosen.config), "storage": options.pairs(chosen.storage)}
+    juju = options.client(chosen.model)
+    if not options.is_juju() and not juju.home.is_locked():
+        print(f"no run yet: starting one in {juju.home.path}", file=sys.stderr)
+        juju.bootstrap()
+    path, bindings = _charm(chosen.charm), _bindings([chosen.bind])
+    result = juju.call("deploy", path=path, name=chosen.application, bind=bindings, **settings)
+    if options.is_juju():
+        print(f'Deploying "{result["application"]}" from local charm {chosen.charm}', file=sys.stderr)
+    else:
+        print(f"Deploying {result['application']}: {', '.join(result['units'])}", file=sys.stderr)
 
 
-def _listed(words: list[str]) -> list[str]:
-    """Return the names in options that may be repeated, and may name several by commas."""
-    return [name for word in words for name in word.split(",")]
+def _add_unit_options(parser: options.Parser) -> None:
+    parser.add_argument("-n", "--num-units", type=_positive, default=1)
+    parser.add_argument("--attach-storage", action="append", default=[], help="a detached storage, such as data/0")
+    extra = "a second address for each new unit, such as 10.88.0.5/24, or a subnet to pick one from"
+    parser.add_argument("--extra-address", action="append", default=[], metavar="CIDR", help=extra)
+    parser.refuse("--to")
+
+
+def _positive(text: str) -> int:
+    if not text.isdecimal() or int(text) < 1:
+        raise options.BadUsage("--num-units must be a positive integer")
+    return int(text)
+
+
+def _new_units(chosen: argparse.Namespace) -> dict[str, Any]:
+    """Return the daemon's parameters for the options of `_add_unit_options`."""
+    attach = options.listed(chosen.attach_storage)
+    return {"units": chosen.num_units, "attach_storage": attach, "extra_address": chosen.extra_address}
 
 
 def _charm(path: str) -> str:
-    if not path.startswith(("/", ".")):
+    if options.is_juju() and not path.startswith(("/", ".")):
         raise ClientError(f'localjuju has no Charmhub: give the path of a charm, such as "./{path}"')
     return str(Path(path).resolve())
 
 
 def _bindings(words: list[str]) -> dict[str, str]:
     """Return the spaces by endpoint. A word without `=` is the space of all others."""
-    split = [word.rpartition("=") for word in words]
+    split = [word.rpartition("=") for word in " ".join(words).split()]
     return {endpoint: space for endpoint, _, space in split}
 
 
 def refresh(words: list[str]) -> None:
+    """Replace an application's charm, then run upgrade-charm and config-changed."""
     parser = options.Parser("refresh")
     parser.add_argument("application")
     parser.add_argument("--path", required=True)
@@ -64,7 +82,8 @@ def refresh(words: list[str]) -> None:
     for option in _PLACES:
         parser.accept(option)
     parser.accept("--force", "--force-base", "--force-units", "--trust", value=False)
-    parser.add_argument("--storage", action="append", default=[], help="NAME=POOL,SIZE")
+    storage = "NAME=POOL,SIZE for new units, and for existing units only if NAME is new in this charm"
+    parser.add_argument("--storage", action="append", default=[], help=storage)
     parser.refuse("--resource", "--switch", "--bind")
     chosen = parser.parse_intermixed_args(words)
     juju = options.client(chosen.model)
@@ -74,18 +93,18 @@ def refresh(words: list[str]) -> None:
 
 
 def add_unit(words: list[str]) -> None:
+    """Add units, each on a new host."""
     parser = options.Parser("add-unit")
     parser.add_argument("application")
-    parser.add_argument("-n", "--num-units", type=int, default=1)
-    parser.add_argument("--attach-storage", action="append", default=[])
-    parser.refuse("--to")
+    _add_unit_options(parser)
     chosen = parser.parse_intermixed_args(words)
-    attach = _listed(chosen.attach_storage)
-    juju = options.client(chosen.model)
-    juju.call("add-unit", app=chosen.application, units=chosen.num_units, attach_storage=attach)
+    result = options.client(chosen.model).call("add-unit", app=chosen.application, **_new_units(chosen))
+    if not options.is_juju():
+        print(f"Adding {', '.join(result['units'])}", file=sys.stderr)
 
 
 def remove_unit(words: list[str]) -> None:
+    """Remove units after their last hooks."""
     parser = options.Parser("remove-unit")
     parser.add_argument("unit", nargs="+")
     _add_removal(parser, "--destroy-storage")
@@ -96,7 +115,7 @@ def remove_unit(words: list[str]) -> None:
             raise options.BadUsage(f'invalid unit name "{unit}"')
     juju = options.client(chosen.model)
     known = {unit for app in juju.status()["applications"].values() for unit in app["units"]}
-    if missing := [unit for unit in chosen.unit if unit not in known]:
+    if options.is_juju() and (missing := [unit for unit in chosen.unit if unit not in known]):
         raise ClientError("\n".join(f'removing unit {unit} failed: unit "{unit}" not found' for unit in missing))
     if _wants_removal(chosen, [f"will remove unit {unit}" for unit in chosen.unit], "unit removal"):
         how = {"force": chosen.force, "no_wait": chosen.no_wait, "destroy_storage": chosen.destroy_storage}
@@ -104,6 +123,7 @@ def remove_unit(words: list[str]) -> None:
 
 
 def remove_application(words: list[str]) -> None:
+    """Remove applications with all their units."""
     parser = options.Parser("remove-application")
     parser.add_argument("application", nargs="+")
     _add_removal(parser, "--destroy-storage")
@@ -121,6 +141,7 @@ def remove_application(words: list[str]) -> None:
 
 
 def remove_machine(words: list[str]) -> None:
+    """Remove machines with their units. Needs --force."""
     parser = options.Parser("remove-machine")
     parser.add_argument("machine", nargs="+")
     _add_removal(parser)
@@ -132,25 +153,29 @@ def remove_machine(words: list[str]) -> None:
 
 
 def _add_removal(parser: options.Parser, *more: str) -> None:
-    for option in (*more, "--no-prompt", "--force", "--no-wait", "--dry-run"):
+    parser.add_argument("--force", action="store_true", help="kill the hosts at once, without last hooks")
+    parser.add_argument("--no-wait", action="store_true", help="with --force: drop them from status and goal-state too")
+    for option in (*more, "--no-prompt", "--dry-run"):
         parser.add_argument(option, action="store_true")
 
 
-def _wants_removal(chosen: object, lines: list[str], what: str) -> bool:
+def _wants_removal(chosen: argparse.Namespace, lines: list[str], what: str) -> bool:
     """Say what will be removed, and ask unless --no-prompt is given. Raises ClientError if the answer is not yes."""
-    flags = vars(chosen)
-    if flags["no_wait"] and not flags["force"]:
+    if not options.is_juju() and not chosen.dry_run:
+        return True
+    if chosen.no_wait and not chosen.force:
         raise options.BadUsage("--no-wait without --force not valid")
-    asks = not flags["no_prompt"] and not flags["dry_run"]
+    asks = not chosen.no_prompt and not chosen.dry_run
     if asks:
         print("WARNING This command will perform the following actions:", file=sys.stderr)
     print(*lines, sep="\n")
     if asks:
         options.confirm("\nContinue [y/N]? ", what)
-    return not flags["dry_run"]
+    return not chosen.dry_run
 
 
 def config(words: list[str]) -> None:
+    """Show or set an application's options."""
     parser = options.Parser("config", formats=("yaml", "json"))
     parser.add_argument("application")
     parser.add_argument("settings", nargs="*", help="key=value to set, or one key to read")
@@ -158,8 +183,8 @@ def config(words: list[str]) -> None:
     parser.refuse("--file")
     chosen = parser.parse_intermixed_args(words)
     juju, app = options.client(chosen.model), chosen.application
-    resets = _listed(chosen.reset)
-    if resets or any("=" in word for word in chosen.settings):
+    resets = options.listed(chosen.reset)
+    if resets or len(chosen.settings) > 1 or any("=" in word for word in chosen.settings):
         juju.call("config", app=app, changes=options.pairs(chosen.settings), reset=resets)
         return
     shape = juju.call("config", app=app)
@@ -174,20 +199,23 @@ def config(words: list[str]) -> None:
 
 
 def bind(words: list[str]) -> None:
+    """Bind endpoints to spaces."""
     parser = options.Parser("bind")
     parser.add_argument("application")
     parser.add_argument("binding", nargs="+", help="endpoint=space")
-    parser.add_argument("--force", action="store_true")
+    parser.add_argument("--force", action="store_true", help="even if a unit has no address in the space")
     chosen = parser.parse_intermixed_args(words)
     bindings = _bindings(chosen.binding)
     options.client(chosen.model).call("bind", app=chosen.application, bindings=bindings, force=chosen.force)
 
 
 def expose(words: list[str]) -> None:
+    """Mark an application as exposed."""
     _expose("expose", words, exposed=True)
 
 
 def unexpose(words: list[str]) -> None:
+    """Mark an application as not exposed."""
     _expose("unexpose", words, exposed=False)
 
 
@@ -200,7 +228,7 @@ def _expose(command: str, words: list[str], *, exposed: bool) -> None:
 
 
 def trust(words: list[str]) -> None:
-    """Take it and do nothing: there are no credentials that a charm could ask for."""
+    """Do nothing: there are no credentials that a charm could ask for."""
     parser = options.Parser("trust")
     parser.add_argument("application")
     parser.accept("--remove", value=False)
@@ -210,13 +238,16 @@ def trust(words: list[str]) -> None:
 
 
 def resolved(words: list[str]) -> None:
+    """Retry a unit's failed hook now."""
     parser = options.Parser("resolved")
     parser.add_argument("unit", nargs="*")
     parser.add_argument("--all", action="store_true")
-    parser.add_argument("--no-retry", action="store_true")
+    parser.add_argument("--no-retry", action="store_true", help="mark the hook as done instead")
     chosen = parser.parse_intermixed_args(words)
+    if not chosen.unit and not chosen.all:
+        raise options.BadUsage("no unit specified")
     juju = options.client(chosen.model)
-    for unit in chosen.unit or (_in_error(juju) if chosen.all else []):
+    for unit in chosen.unit or _in_error(juju):
         juju.call("resolve", unit=unit, retry=not chosen.no_retry)
 
 

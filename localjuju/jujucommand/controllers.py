@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import platform
+from pathlib import Path
 
 from localjuju import versions
 from localjuju.client import Client, ClientError
@@ -11,19 +12,44 @@ from localjuju.models import CONTROLLER_NAME, USER, Models
 
 
 def bootstrap(words: list[str]) -> None:
+    """Start a run with an empty model."""
     parser = options.Parser("bootstrap", model=False)
-    parser.add_argument("cloud", nargs="?", default="localjuju")
+    parser.add_argument("cloud_name", nargs="?", help="no effect in localjuju")
     parser.add_argument("controller", nargs="?", default=CONTROLLER_NAME)
+    add_run_options(parser)
+    parser.add_argument("--die-with", type=int, default=0, metavar="PID", help="stop the run when this process exits")
+    parser.add_argument("--keep-logs", type=Path, metavar="DIR", help="copy the logs here when the run stops")
+    parser.add_argument("--update-status-interval", type=float, default=60.0, metavar="SECONDS")
+    parser.add_argument("--lease-seconds", type=float, default=3.0, help="how long a dead unit stays the leader unit")
     parser.accept("--no-switch", "--force", value=False)
     for option in ("--bootstrap-base", "--bootstrap-constraints", "--config", "--constraints", "--model-default"):
         parser.accept(option)
     chosen = parser.parse_intermixed_args(words)
     if chosen.controller != CONTROLLER_NAME:
         raise ClientError(f"localjuju has one controller, and its name is {CONTROLLER_NAME}")
-    Client().bootstrap()
+    Client().bootstrap(
+        die_with=chosen.die_with,
+        update_status_interval=chosen.update_status_interval,
+        lease_seconds=chosen.lease_seconds,
+        keep_logs=chosen.keep_logs,
+        preload=options.listed(chosen.preload),
+        cloud=chosen.cloud,
+        juju_version=chosen.juju_version or versions.DEFAULT.name,
+    )
+
+
+def add_run_options(parser: options.Parser) -> None:
+    """Add the options of a new run, which `bootstrap` and `as-juju` share."""
+    names = " or ".join(versions.BY_NAME)
+    parser.add_argument("--juju-version", default="", help=f"imitate Juju {names}; by default {versions.DEFAULT.name}")
+    parser.add_argument(
+        "--preload", action="append", default=[], help="packages, by commas, to import once for all hooks"
+    )
+    parser.add_argument("--cloud", default="", help="`lxd`: each unit's host is an LXD container with systemd")
 
 
 def destroy_controller(words: list[str]) -> None:
+    """Stop the controller, and remove its files."""
     parser = options.Parser("destroy-controller", model=False)
     parser.add_argument("controller")
     parser.add_argument("--no-prompt", action="store_true")
@@ -46,10 +72,12 @@ def destroy_controller(words: list[str]) -> None:
 
 
 def kill_controller(words: list[str]) -> None:
+    """Stop the controller with all its models."""
     destroy_controller(["--destroy-all-models", *words])
 
 
 def controllers(words: list[str]) -> None:
+    """List the controller, if it runs."""
     chosen = options.Parser("controllers", model=False, formats=("tabular", "json", "yaml")).parse_args(words)
     names = [CONTROLLER_NAME] if Client().home.is_locked() else []
     found = {name: {"current-model": options.current_model(), "user": USER} for name in names}
@@ -58,6 +86,7 @@ def controllers(words: list[str]) -> None:
 
 
 def whoami(words: list[str]) -> None:
+    """Show the controller, the model and the user."""
     chosen = options.Parser("whoami", model=False, formats=("tabular", "json", "yaml")).parse_args(words)
     if not Client().home.is_locked():
         raise ClientError("no controller: `juju bootstrap` starts one")
@@ -66,6 +95,7 @@ def whoami(words: list[str]) -> None:
 
 
 def version(words: list[str]) -> None:
+    """Show the version of Juju that is imitated."""
     parser = options.Parser("version", model=False, formats=("smart", "json", "yaml"))
     parser.add_argument("--all", action="store_true")
     chosen = parser.parse_args(words)

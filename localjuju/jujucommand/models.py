@@ -11,6 +11,7 @@ from localjuju.models import CONTROLLER, CONTROLLER_NAME, USER, Models
 
 
 def add_model(words: list[str]) -> None:
+    """Add a model with its own machines and network."""
     parser = options.Parser("add-model", model=False)
     parser.add_argument("name")
     parser.add_argument("cloud", nargs="?", help="no effect in localjuju")
@@ -30,6 +31,7 @@ def add_model(words: list[str]) -> None:
 
 
 def destroy_model(words: list[str]) -> None:
+    """Remove a model with its units."""
     parser = options.Parser("destroy-model", model=False)
     parser.add_argument("name")
     parser.add_argument("--no-prompt", action="store_true")
@@ -46,6 +48,7 @@ def destroy_model(words: list[str]) -> None:
 
 
 def models(words: list[str]) -> None:
+    """List the models."""
     parser = options.Parser("models", model=False, formats=("tabular", "json", "yaml"))
     parser.accept("-c", "--controller")
     parser.accept("--all", "--uuid", "--utc", value=False)
@@ -57,6 +60,7 @@ def models(words: list[str]) -> None:
 
 
 def show_model(words: list[str]) -> None:
+    """Show a model."""
     parser = options.Parser("show-model", formats=("yaml", "json"))
     parser.add_argument("name", nargs="?", default="")
     chosen = parser.parse_intermixed_args(words)
@@ -88,6 +92,7 @@ def _info(name: str) -> dict[str, Any]:
 
 
 def switch(words: list[str]) -> None:
+    """Show or choose the current model. Only the program `juju` remembers the choice."""
     parser = options.Parser("switch", model=False)
     parser.add_argument("name", nargs="?", default="")
     chosen = parser.parse_args(words)
@@ -97,13 +102,18 @@ def switch(words: list[str]) -> None:
 
 
 def model_config(words: list[str]) -> None:
+    """Show or set the model's timings."""
     parser = options.Parser("model-config", formats=("tabular", "json", "yaml"))
     parser.add_argument("settings", nargs="*", help="key=value to set, or one key to read")
     parser.add_argument("--reset", action="append", default=[], help="keys, by commas")
     chosen = parser.parse_intermixed_args(words)
     client = options.client(chosen.model)
-    resets = [key for keys in chosen.reset for key in keys.split(",")]
-    if resets or any("=" in word for word in chosen.settings):
+    resets = options.listed(chosen.reset)
+    reads_one = len(chosen.settings) == 1 and "=" not in chosen.settings[0] and not resets
+    if not options.is_juju() and not reads_one:
+        options.show(client.call("model-config", changes=options.pairs(chosen.settings), reset=resets), chosen.format)
+        return
+    if (resets or chosen.settings) and not reads_one:
         _set(client, options.pairs(chosen.settings), resets)
         return
     settings = client.call("model-config")
@@ -129,18 +139,20 @@ def _set(client: Any, settings: dict[str, str], reset: list[str]) -> None:
 
 
 def model_constraints(words: list[str]) -> None:
+    """Show the model's constraints, which are always empty."""
     chosen = options.Parser("model-constraints", formats=("constraints", "json", "yaml")).parse_args(words)
     options.show({}, chosen.format, "\n")
 
 
 def set_model_constraints(words: list[str]) -> None:
-    """Take them and do nothing: all machines are this one."""
+    """Do nothing: all machines are this one."""
     parser = options.Parser("set-model-constraints")
     parser.add_argument("constraints", nargs="*")
     options.client(parser.parse_intermixed_args(words).model)
 
 
 def spaces(words: list[str]) -> None:
+    """List the spaces with their subnets."""
     chosen = options.Parser("spaces", formats=("tabular", "json", "yaml")).parse_args(words)
     known = options.client(chosen.model).call("spaces")
     shape = [{"id": str(i), "name": name, "subnets": {s: {} for s in known[name]}} for i, name in enumerate(known)]
@@ -149,6 +161,7 @@ def spaces(words: list[str]) -> None:
 
 
 def add_space(words: list[str]) -> None:
+    """Create a space with these subnets, or move them into it."""
     parser = options.Parser("add-space")
     parser.add_argument("name")
     parser.add_argument("subnet", nargs="+")

@@ -7,6 +7,7 @@ import json
 import os
 import sys
 from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -18,15 +19,41 @@ class BadUsage(Exception):
     """The words on the command line are not what the command takes. The text says why."""
 
 
+@dataclass
+class _Invocation:
+    """The program that runs, and the help text of its command. `dispatch.run` sets both."""
+
+    program: str = "juju"
+    description: str | None = None
+
+
+invocation = _Invocation()
+
+
+def is_juju() -> bool:
+    """Return whether the program is `juju`, which imitates Juju's client exactly.
+
+    The program `localjuju` differs in these ways:
+
+    - It uses the model in its home unless `--model` is given, and ignores JUJU_MODEL and JUJU_DATA.
+    - `deploy` starts a run if there is none, and any word is a path, not a name on Charmhub.
+    - It removes units, machines and applications without asking.
+    - `run` types the parameters by actions.yaml, prints the action's log, and fails unless the action completes.
+    - `model-config` prints plain seconds, and refuses settings that have no effect.
+    - `debug-log` leaves out TRACE, and `--format text` is accepted everywhere.
+    """
+    return invocation.program == "juju"
+
+
 class Parser(argparse.ArgumentParser):
     """Takes options anywhere between the other words, as Juju does."""
 
     def __init__(self, command: str, *, model: bool = True, formats: Sequence[str] = ()) -> None:
-        super().__init__(f"juju {command}", allow_abbrev=False)
+        super().__init__(f"{invocation.program} {command}", description=invocation.description, allow_abbrev=False)
         if model:
             self.add_argument("-m", "--model", default="", help="[CONTROLLER:][USER/]MODEL")
         if formats:
-            self.add_argument("--format", choices=formats, default=formats[0])
+            self.add_argument("--format", choices=formats if is_juju() else (*formats, "text"), default=formats[0])
 
     def error(self, message: str) -> NoReturn:
         raise BadUsage(message)
@@ -49,6 +76,8 @@ class _Refuse(argparse.Action):
 
 def choose(reference: str) -> tuple[Client, str]:
     """Return the client and the name of the model that `--model` names, else JUJU_MODEL, else the current one."""
+    if not reference and not is_juju():
+        return Client(), CONTROLLER
     reference = reference or os.environ.get("JUJU_MODEL", "") or current_model()
     controller, _, name = reference.rpartition(":")
     if controller not in ("", CONTROLLER_NAME):
@@ -61,9 +90,23 @@ def client(reference: str) -> Client:
     return choose(reference)[0]
 
 
+def forward(command: str, words: list[str], *names: str) -> Any:
+    """Run a command that takes one word for each name, and passes them to the daemon. Return the daemon's result."""
+    parser = Parser(command)
+    for name in names:
+        parser.add_argument(name)
+    chosen = vars(parser.parse_intermixed_args(words))
+    return client(chosen.pop("model")).call(command, **chosen)
+
+
+def replace_process(argv: list[str]) -> NoReturn:
+    sys.stdout.flush()
+    os.execvp(argv[0], argv)
+
+
 def _models_file() -> Path | None:
     folder = os.environ.get("JUJU_DATA")
-    return Path(folder) / "models.yaml" if folder else None
+    return Path(folder) / "models.yaml" if folder and is_juju() else None
 
 
 def current_model() -> str:
@@ -106,6 +149,11 @@ def pairs(words: Sequence[str]) -> dict[str, str]:
     return found
 
 
+def listed(words: Sequence[str]) -> list[str]:
+    """Return the names in an option that may be repeated, and may separate several names by commas."""
+    return [name for word in words for name in word.split(",") if name]
+
+
 def duration(text: str) -> float:
     """Return the seconds of a duration such as `1m30s`. Raises BadUsage."""
     from localjuju.systemd import unitfile
@@ -125,18 +173,18 @@ def as_duration(seconds: float) -> str:
 
 
 def confirm(question: str, what: str, expected: str = "y") -> None:
-    """Ask on the terminal, or wherever the answer comes from. Raises ClientError unless it is the expected one."""
+    """Print the question, and read the answer from standard input. Raises ClientError unless it is `expected`."""
     print(question, end="", flush=True)
     answer = sys.stdin.readline().strip()
     if answer.lower() not in ({"y", "yes"} if expected == "y" else {expected}):
         raise ClientError(f"{what}: aborted")
 
 
-def show(value: Any, form: str, text: str = "") -> None:
-    """Print a value as JSON or YAML, or else the text."""
+def show(value: Any, form: str, text: str | None = None) -> None:
+    """Print a value as JSON or YAML. For any other format, print the text, or YAML if there is none."""
     if form == "json":
         print(json.dumps(value))
-    elif form == "yaml":
+    elif form == "yaml" or text is None:
         import yaml
 
         print(yaml.safe_dump(value, sort_keys=False, allow_unicode=True), end="")

@@ -6,6 +6,7 @@ from localjuju.jujucommand import options
 
 
 def integrate(words: list[str]) -> None:
+    """Relate two applications."""
     parser = _parser("integrate")
     parser.refuse("--via")
     _call("integrate", parser, words)
@@ -15,6 +16,7 @@ relate = integrate
 
 
 def remove_relation(words: list[str]) -> None:
+    """Remove the relation of two applications."""
     parser = _parser("remove-relation")
     parser.refuse("--force", value=False)
     _call("remove-relation", parser, words)

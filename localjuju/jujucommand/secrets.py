@@ -11,12 +11,14 @@ from localjuju.jujucommand import options
 
 
 def add_secret(words: list[str]) -> None:
+    """Add a secret of the user."""
     chosen = _content_parser("add-secret").parse_intermixed_args(words)
     content = _content(chosen.content, chosen.file)
     print(options.client(chosen.model).call("add-secret", name=chosen.secret, content=content, info=chosen.info))
 
 
 def update_secret(words: list[str]) -> None:
+    """Change a secret of the user."""
     parser = _content_parser("update-secret")
     parser.add_argument("--name", default="")
     parser.add_argument("--auto-prune", action="store_true", help="remove old revisions that no unit tracks")
@@ -26,6 +28,7 @@ def update_secret(words: list[str]) -> None:
 
 
 def remove_secret(words: list[str]) -> None:
+    """Remove a secret of the user, or one revision."""
     parser = _parser("remove-secret")
     parser.add_argument("--revision", type=int)
     chosen = parser.parse_intermixed_args(words)
@@ -33,10 +36,12 @@ def remove_secret(words: list[str]) -> None:
 
 
 def grant_secret(words: list[str]) -> None:
+    """Let applications read a secret of the user."""
     _change_access("grant-secret", words)
 
 
 def revoke_secret(words: list[str]) -> None:
+    """Stop applications from reading a secret of the user."""
     _change_access("revoke-secret", words)
 
 
@@ -48,6 +53,7 @@ def _change_access(command: str, words: list[str]) -> None:
 
 
 def secrets(words: list[str]) -> None:
+    """List all secrets."""
     parser = options.Parser("secrets", formats=("tabular", "json", "yaml"))
     parser.add_argument("--owner", default="", help="a tag, such as application-web")
     chosen = parser.parse_args(words)
@@ -58,6 +64,7 @@ def secrets(words: list[str]) -> None:
 
 
 def show_secret(words: list[str]) -> None:
+    """Show a secret."""
     parser = _parser("show-secret", ("yaml", "json"))
     parser.add_argument("--reveal", action="store_true")
     parser.add_argument("-r", "--revision", type=int)

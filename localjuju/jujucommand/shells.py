@@ -30,7 +30,7 @@ exec {python} -m localjuju.jujucommand ssh "$2" "$3"
 
 
 def ssh(words: list[str]) -> None:
-    """Become a shell, or a command, on the machine, as root. Juju's user `ubuntu` may do as much with sudo."""
+    """Run a shell or a command on a machine, as root."""
     # Everything after the target belongs to the command, options included.
     end = next((i for i, word in enumerate(words) if _TARGET.fullmatch(word)), len(words))
     parser = _parser("ssh")
@@ -43,13 +43,11 @@ def ssh(words: list[str]) -> None:
     shell = ["bash", "-c", f"{_SUDO}; {' '.join(command)}"] if command else ["bash", "-l"]
     juju, home = options.client(chosen.model), _home(chosen.target)
     _check_key(juju)
-    line = juju.on_unit(_find(juju, chosen.target)[1], [f"HOME={home}", *shell], home)
-    sys.stdout.flush()
-    os.execvp(line[0], line)
+    options.replace_process(juju.on_unit(_find(juju, chosen.target)[1], [f"HOME={home}", *shell], home))
 
 
 def scp(words: list[str]) -> int:
-    """Let OpenSSH's scp copy files, with `ssh` as its way to the machines. Words after `--` are its own."""
+    """Copy files to or from machines with OpenSSH's scp, which gets the words after `--`."""
     end = words.index("--") if "--" in words else len(words)
     parser = _parser("scp")
     parser.add_argument("paths", nargs="*")
@@ -57,14 +55,14 @@ def scp(words: list[str]) -> int:
     given = [*chosen.paths, *words[end + 1 :]]
     if len(given) < 2:
         raise options.BadUsage("at least two arguments required")
-    juju = options.client(chosen.model)
+    juju, model = options.choose(chosen.model)
     _check_key(juju)
     paths = [_path(juju, word) for word in given]
     with tempfile.TemporaryDirectory(prefix="localjuju-") as folder:
         program = Path(folder) / "ssh"
         program.write_text(_SSH.format(python=sys.executable))
         program.chmod(0o700)
-        environment = os.environ | ({"JUJU_MODEL": chosen.model} if chosen.model else {})
+        environment = os.environ | {"JUJU_MODEL": model}
         try:
             # Without -O, scp would need an SFTP server on the machine.
             return subprocess.run(["scp", "-O", "-3", "-S", program, *paths], env=environment, check=False).returncode
@@ -73,6 +71,7 @@ def scp(words: list[str]) -> int:
 
 
 def add_ssh_key(words: list[str]) -> None:
+    """Add public keys to the model."""
     parser = options.Parser("add-ssh-key")
     parser.add_argument("key", nargs="+", help="the text of a public key")
     chosen = parser.parse_intermixed_args(words)
@@ -80,6 +79,7 @@ def add_ssh_key(words: list[str]) -> None:
 
 
 def remove_ssh_key(words: list[str]) -> None:
+    """Remove public keys from the model."""
     parser = options.Parser("remove-ssh-key")
     parser.add_argument("key", nargs="+", help="a fingerprint or a comment")
     chosen = parser.parse_intermixed_args(words)
@@ -87,6 +87,7 @@ def remove_ssh_key(words: list[str]) -> None:
 
 
 def ssh_keys(words: list[str]) -> None:
+    """List the model's public keys."""
     parser = options.Parser("ssh-keys")
     parser.add_argument("--full", action="store_true")
     chosen = parser.parse_args(words)

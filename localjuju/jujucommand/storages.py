@@ -4,22 +4,20 @@ from __future__ import annotations
 
 from localjuju import storages
 from localjuju.jujucommand import options
+from localjuju.server import view
 
 
 def storage(words: list[str]) -> None:
+    """List the storages and their units."""
     parser = options.Parser("storage", formats=("tabular", "json", "yaml"))
     parser.refuse("--filesystem", "--volume", value=False)
     chosen = parser.parse_intermixed_args(words)
     shape = options.client(chosen.model).call("storage")
-    if chosen.format == "tabular":
-        from localjuju.server import view
-
-        options.show(shape, "text", view.storage_text(shape))
-    else:
-        options.show(shape, chosen.format)
+    options.show(shape, chosen.format, view.storage_text(shape))
 
 
 def storage_pools(words: list[str]) -> None:
+    """List the storage pools."""
     parser = options.Parser("storage-pools", formats=("tabular", "json", "yaml"))
     chosen = parser.parse_intermixed_args(words)
     pools = sorted(storages.POOLS)
@@ -28,6 +26,7 @@ def storage_pools(words: list[str]) -> None:
 
 
 def attach_storage(words: list[str]) -> None:
+    """Attach detached storages to a unit."""
     parser = options.Parser("attach-storage")
     parser.add_argument("unit")
     parser.add_argument("storage", nargs="+")
@@ -36,10 +35,12 @@ def attach_storage(words: list[str]) -> None:
 
 
 def detach_storage(words: list[str]) -> None:
+    """Detach storages from their units, and keep their data."""
     _each("detach-storage", words)
 
 
 def remove_storage(words: list[str]) -> None:
+    """Remove detached storages with their data."""
     _each("remove-storage", words)
 
 

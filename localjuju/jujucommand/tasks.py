@@ -14,10 +14,12 @@ from localjuju.client import Client, ClientError
 from localjuju.jujucommand import options
 
 _RUN_SECONDS, _EXEC_SECONDS = 60.0, 300.0
-_MORE_SECONDS = 10.0  # The answer comes some time after the daemon has stopped to wait.
+_MORE_SECONDS = 10.0  # The answer comes some time after the daemon has stopped waiting.
+_Tasks = dict[str, dict[str, Any]]  # By unit.
 
 
 def run(words: list[str]) -> int:
+    """Run an action on units or on `app/leader`, and wait for the result."""
     parser = _parser("run")
     parser.add_argument("words", nargs="+", metavar="UNIT… ACTION [key=value…]")
     parser.add_argument("--params", default="", help="a YAML file")
@@ -27,15 +29,17 @@ def run(words: list[str]) -> int:
     action, *pairs = chosen.words[len(units) :] or [""]
     if not units or not action:
         raise options.BadUsage("no unit specified" if not units else "no action specified")
-    params = _params(chosen.params, pairs, as_text=chosen.string_args)
+    typed = options.is_juju() or bool(chosen.params) or chosen.string_args
+    params = _params(chosen.params, pairs, as_text=chosen.string_args) if typed else options.pairs(pairs)
     wait = options.duration(chosen.wait) if chosen.wait else _RUN_SECONDS
 
     def ask(juju: Client, unit: str) -> dict[str, Any]:
-        asked = {"unit": unit, "action": action, "params": params, "typed": True, "wait_seconds": wait}
+        asked = {"unit": unit, "action": action, "params": params, "typed": typed, "wait_seconds": wait}
         result: dict[str, Any] = juju.call("run", deadline_seconds=wait + _MORE_SECONDS, **asked)
         return result
 
-    return _report(options.client(chosen.model), units, ask, chosen.format)
+    report = _report_as_juju if options.is_juju() else _report_strictly
+    return report(*_ask_all(options.client(chosen.model), units, ask), chosen.format)
 
 
 def _params(file: str, pairs: list[str], *, as_text: bool) -> dict[str, Any]:
@@ -56,6 +60,7 @@ def _params(file: str, pairs: list[str], *, as_text: bool) -> dict[str, Any]:
 
 
 def exec(words: list[str]) -> int:  # noqa: A001 - Juju's name for it.
+    """Run a command in a hook context of units."""
     parser = _parser("exec")
     parser.add_argument("command", nargs="*")
     parser.add_argument("-u", "--unit", default="", help="units, by commas")
@@ -89,21 +94,21 @@ def exec(words: list[str]) -> int:  # noqa: A001 - Juju's name for it.
         )
         return result
 
-    return _report(juju, units, ask, chosen.format)
+    return _report_as_juju(*_ask_all(juju, units, ask), chosen.format)
 
 
 def _parser(command: str) -> options.Parser:
     parser = options.Parser(command, formats=("plain", "json", "yaml"))
-    parser.add_argument("--wait", default="", help="such as 30s")
+    parser.add_argument("--wait", default="", help="seconds, or a duration such as 1m30s")
     for option in ("--color", "--no-color", "--utc"):
         parser.accept(option, value=False)
     parser.refuse("--background", value=False)
     return parser
 
 
-def _report(juju: Client, units: list[str], ask: Callable[[Client, str], dict[str, Any]], form: str) -> int:
-    """Ask all units at once, and print what came of it. As in Juju, only an exit status of a task is a failure."""
-    tasks: dict[str, dict[str, Any]] = {}
+def _ask_all(juju: Client, units: list[str], ask: Callable[[Client, str], _Tasks]) -> tuple[_Tasks, list[str]]:
+    """Ask all units at once. Return their tasks, and the daemon's reasons for those that it refused."""
+    tasks: _Tasks = {}
     refused = []
     with concurrent.futures.ThreadPoolExecutor(len(units) or 1) as pool:
         for future in [pool.submit(ask, juju, unit) for unit in units]:
@@ -111,6 +116,27 @@ def _report(juju: Client, units: list[str], ask: Callable[[Client, str], dict[st
                 tasks.update(future.result())
             except ClientError as error:
                 refused.append(str(error))
+    return tasks, refused
+
+
+def _report_strictly(tasks: _Tasks, refused: list[str], form: str) -> int:
+    """Print the tasks with their logs. Raises ClientError unless all of them have completed."""
+    import yaml
+
+    text = ""
+    for unit, task in tasks.items():
+        text += f"{unit}:\n" * (len(tasks) > 1) + "".join(f"{line}\n" for line in task["log"])
+        text += yaml.safe_dump(task["results"], sort_keys=False, allow_unicode=True)
+    if tasks:
+        options.show(tasks, form, text)
+    failed = [task for task in tasks.values() if task["status"] != "completed"]
+    if problems := refused + [f"Action id {task['id']} failed: {task.get('message', '')}" for task in failed]:
+        raise ClientError("\n".join(problems))
+    return 0
+
+
+def _report_as_juju(tasks: _Tasks, refused: list[str], form: str) -> int:
+    """Print the tasks, and return the exit status. As in Juju, only a timeout or a task's exit status is a failure."""
     if refused:
         print(
             "Operation failed to schedule any tasks:" if not tasks else "Some actions could not be scheduled:",
@@ -132,7 +158,7 @@ def _report(juju: Client, units: list[str], ask: Callable[[Client, str], dict[st
     return 1 if failed else 0
 
 
-def _text(tasks: dict[str, dict[str, Any]]) -> str:
+def _text(tasks: _Tasks) -> str:
     import yaml
 
     parts = []

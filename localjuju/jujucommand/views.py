@@ -1,4 +1,4 @@
-"""Juju's commands that only look: status, show-unit and debug-log."""
+"""Juju's commands that change nothing: status, show-unit and debug-log."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from localjuju.jujucommand import options
 
 
 def status(words: list[str]) -> None:
+    """Show the model's applications, units and machines."""
     parser = options.Parser("status", formats=("tabular", "json", "yaml"))
     parser.add_argument("selector", nargs="*", help="applications or units")
     for option in ("--color", "--no-color", "--utc", "--relations", "--storage", "--integrations"):
@@ -20,7 +21,7 @@ def status(words: list[str]) -> None:
         shape["applications"] = {name: app for name, app in shape["applications"].items() if name in wanted}
         machines = {unit["machine"] for app in shape["applications"].values() for unit in app["units"].values()}
         shape["machines"] = {number: m for number, m in shape["machines"].items() if number in machines}
-    if chosen.format == "tabular":
+    if chosen.format in ("tabular", "text"):
         from localjuju.server import view
 
         options.show(shape, "text", view.text(shape))
@@ -29,6 +30,7 @@ def status(words: list[str]) -> None:
 
 
 def show_unit(words: list[str]) -> None:
+    """Show units with the databags of their relations."""
     parser = options.Parser("show-unit", formats=("yaml", "json"))
     parser.add_argument("unit", nargs="+")
     parser.refuse("--endpoint", "--related-unit")
@@ -40,10 +42,11 @@ def show_unit(words: list[str]) -> None:
 
 
 def debug_log(words: list[str]) -> None:
+    """Print the log of hooks, charms and agents."""
     parser = options.Parser("debug-log")
-    parser.add_argument("--limit", type=int, default=0, help="only this many of the newest lines; 0: all")
+    parser.add_argument("-n", "--limit", type=int, default=0, help="only this many of the newest lines; 0: all")
     parser.add_argument("-i", "--include", default="", help="only this unit")
-    parser.add_argument("-l", "--level", default="TRACE")
+    parser.add_argument("-l", "--level", default="TRACE" if options.is_juju() else "DEBUG")
     parser.add_argument("--tail", action="store_true", help="go on with what is logged from now on")
     for option in ("--replay", "--no-tail", "--color", "--utc", "--date", "--ms"):
         parser.accept(option, value=False)

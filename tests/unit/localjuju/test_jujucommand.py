@@ -75,7 +75,7 @@ def test_storages_are_given_to_units_by_their_ids(juju):
     assert juju("attach-storage app/0 data/2")[0] == 0
     assert juju("refresh app --path . --storage data=lxd,10G")[0] == 0
 
-    attached = {"app": "app", "units": 1, "attach_storage": ["data/0", "logs/1"]}
+    attached = {"app": "app", "units": 1, "attach_storage": ["data/0", "logs/1"], "extra_address": []}
     refreshed = {"app": "app", "path": str(Path.cwd()), "storage": {"data": "lxd,10G"}}
     assert juju.models.asked == [
         ("add-unit", attached),
