@@ -23,47 +23,48 @@ from pathlib import Path
 
 from localjuju import home as homes
 
-# Of a unit's shell script that only passes on to an interpreter: cloudhosts.py writes one.
-PASSES_ON = '#!/bin/sh\nexec {} "$@"\n'
-_PASSES_ON = re.compile(rb'#!/bin/sh\nexec (\S+) "\$@"\n')
-# The kernel shows a process' command from where it began, so the server begins with room for those of its forks.
-ROOM = 4096
+# A shell script on a host that only starts an interpreter. `localjuju.provider.instances` writes one.
+WRAPPER_SCRIPT = '#!/bin/sh\nexec {} "$@"\n'
+_WRAPPER_SCRIPT = re.compile(rb'#!/bin/sh\nexec (\S+) "\$@"\n')
+# A fork overwrites the server's command line with its own, so the server's is padded to this length.
+COMMAND_LINE_BYTES = 4096
 _SECONDS = 20.0
 _MAX_MESSAGE_BYTES = 1 << 20
 
 
 class ForkFailed(Exception):
-    """The program did not begin; the text says why."""
+    """The program did not start. The message says why."""
 
 
 @dataclass(frozen=True)
 class Program:
-    """What a fork is to become. `host`: the process whose namespaces it joins.
+    """A program to run in a fork. It joins the namespaces of the process `host`, or stays in the server's.
 
-    A detached one becomes a child of the first process of the host that asks, as its services are.
+    A detached program runs on the caller's host, as a child of that host's pid 1, like a service. Any other program is
+    killed when the caller closes its connection or exits.
     """
 
     argv: Sequence[str]
     environment: Mapping[str, str]
     folder: str = "/"
-    host: int = 0
+    host: int | None = None
     detached: bool = False
-    umask: int = 0o022
+    umask: int | None = 0o022  # None keeps the server's.
     nice: int | None = None
     limits: Mapping[str, int] = field(default_factory=dict[str, int])
 
 
-def fitting(argv: Sequence[str], environment: Mapping[str, str], disk: Path = Path("/")) -> list[str] | None:
-    """Return the command with its interpreter's real path if a fork can be what it starts, else None.
+def forkable(argv: Sequence[str], environment: Mapping[str, str], disk: Path = Path("/")) -> list[str] | None:
+    """Return the command with its interpreter's real path if a fork can run it, else None.
 
-    It must be the interpreter that localjuju runs by, with the same packages, and without libraries beside them.
+    The interpreter and its packages must be localjuju's own, and LD_LIBRARY_PATH must not add any library.
     """
     python, *words = argv
     if not words or (words[0].startswith("-") and words[0] != "-m"):
         return None
     with contextlib.suppress(OSError), (disk / python.lstrip("/")).open("rb") as file:
-        if passes_on := _PASSES_ON.fullmatch(file.read(4096)):
-            python = os.fsdecode(passes_on[1])
+        if wrapper := _WRAPPER_SCRIPT.fullmatch(file.read(4096)):
+            python = os.fsdecode(wrapper[1])
     place = disk / python.lstrip("/")
     ours = os.path.realpath(place) == os.path.realpath(sys.executable)
     if not ours or os.path.realpath(place.parent.parent) != os.path.realpath(sys.prefix):
@@ -72,8 +73,8 @@ def fitting(argv: Sequence[str], environment: Mapping[str, str], disk: Path = Pa
     return None if any(any(folder.glob("*.so*")) for folder in libraries) else [python, *words]
 
 
-def restrain(limits: Mapping[str, int], nice: int | None) -> None:
-    """Give this process a service's limits, as far as it may have them."""
+def apply_limits(limits: Mapping[str, int], nice: int | None) -> None:
+    """Apply a service's resource limits and niceness to this process, as far as the kernel permits."""
     for name, value in limits.items():
         kind = getattr(resource, name, None)
         if kind is not None:
@@ -85,24 +86,29 @@ def restrain(limits: Mapping[str, int], nice: int | None) -> None:
             os.setpriority(os.PRIO_PROCESS, 0, nice)
 
 
-# A request is a line of JSON with the program's standard files beside it. The answer is a number, or nothing if the
-# program did not begin, or ended with its host; the run's log says why.
+# A request is a line of JSON, sent with the program's standard input, output and error. The answer is the exit status,
+# or the pid of a detached program. A program without a host first answers with its pid and a pidfd. There is no answer
+# if the program did not start, or ended with its host. The server's standard error then has the reason.
 
 
-def ask(server: Path, program: Program, output: int, errors: int) -> socket.socket:
-    """Ask for a program without input. Return the connection that its number, or its status at the end, comes from."""
+def send(connection: socket.socket, program: Program, files: Sequence[int]) -> None:
+    """Ask for a program with these files as its standard input, output and error."""
+    socket.send_fds(connection, [json.dumps(asdict(program)).encode() + b"\n"], files)
+
+
+def _request(server: Path, program: Program, output: int, errors: int) -> socket.socket:
+    """Ask the server at this socket for a program without input. Return the connection that gets the answer."""
     try:
         connection = homes.connect(server, _SECONDS)
         with Path(os.devnull).open("rb") as nothing:
-            request = json.dumps(asdict(program)).encode() + b"\n"
-            socket.send_fds(connection, [request], [nothing.fileno(), output, errors])
+            send(connection, program, [nothing.fileno(), output, errors])
     except OSError as error:
         raise ForkFailed(f"no fork server: {error}") from None
     return connection
 
 
 def receive(connection: socket.socket) -> tuple[Program, list[int]]:
-    """Return what is asked for, and its standard files."""
+    """Return the requested program, and its standard input, output and error."""
     text, files = b"", list[int]()
     while not text.endswith(b"\n"):
         part, some, _, _ = socket.recv_fds(connection, _MAX_MESSAGE_BYTES, 3)
@@ -112,17 +118,17 @@ def receive(connection: socket.socket) -> tuple[Program, list[int]]:
     return Program(**json.loads(text)), files
 
 
-def adopt(server: Path, program: Program, output: int) -> int:
-    """Begin a detached program. Return its process number, as the host that asks counts. Raises ForkFailed."""
-    with ask(server, program, output, output) as connection:
+def start_detached(server: Path, program: Program, output: int) -> int:
+    """Start a detached program, and return its pid on the caller's host. Raises ForkFailed."""
+    with _request(server, program, output, output) as connection:
         answer = connection.recv(4096)
     if not answer:
-        raise ForkFailed("it did not begin (see daemon.log)")
+        raise ForkFailed("it did not start (see daemon.log)")
     return int(answer)
 
 
 class Fork:
-    """A program as its maker sees it: as much of asyncio.subprocess.Process as hooks need."""
+    """A running program, with the part of the interface of asyncio.subprocess.Process that hooks need."""
 
     def __init__(self, connection: socket.socket, stdout: asyncio.StreamReader, stderr: asyncio.StreamReader) -> None:
         self.stdout = stdout
@@ -138,17 +144,17 @@ class Fork:
         return self.returncode
 
     def kill(self) -> None:
-        """Hang up, upon which it is killed. Its status can still be waited for."""
+        """Close the sending side, which makes the server kill the program. `wait` still returns its status."""
         with contextlib.suppress(OSError):
             self._connection.shutdown(socket.SHUT_WR)
 
 
 async def start(server: Path, program: Program, limit: int) -> Fork:
-    """Begin a program whose output can be read as it comes. Raises ForkFailed."""
+    """Start a program on a host, with pipes for its output. Raises ForkFailed."""
     (output, its_output), (errors, its_errors) = os.pipe(), os.pipe()
     streams = [await _read(output, limit), await _read(errors, limit)]
     try:
-        connection = ask(server, program, its_output, its_errors)
+        connection = _request(server, program, its_output, its_errors)
     finally:
         os.close(its_output)
         os.close(its_errors)

@@ -1,10 +1,13 @@
-"""Python programs of a run as forks of one process that has imported the packages they share.
+"""Starts Python programs as forks of one process that has already imported the packages that they share.
 
-Most of what a short program costs is its imports. `python -m localjuju.forkserver SOCKET MODULE,…` imports the modules
-once. Each connection to the socket then asks for one program (forks.py), which begins as `python SCRIPT …` or
-`python -m MODULE …` would: with its own arguments, environment, files and namespaces, and with the modules of its own
-folders, none of which is imported here. What differs is what is settled when an interpreter starts: the seed of hashes,
-sys.prefix and sys.flags, and where libraries are looked for, which is why programs that bring some are not forked.
+Imports are most of the cost of a short program. `python -m localjuju.forkserver SOCKET MODULE,…` imports the modules
+once. Each connection to the socket then asks for one program (`localjuju.forks`). The program starts as with
+`python SCRIPT` or `python -m MODULE`: it has its own arguments, environment, files, limits and namespaces, and imports
+the modules of its own folders.
+
+A fork keeps what an interpreter fixes at start-up: the hash seed, sys.prefix, sys.flags and the library search path.
+
+Other programs can build a server of their own from `serve` and `run`.
 """
 
 from __future__ import annotations
@@ -22,47 +25,62 @@ import socket
 import struct
 import sys
 import threading
+from collections.abc import Generator, Iterable
 from pathlib import Path
 from typing import NoReturn
 
 from localjuju import forks, namespaces
 
 
-def serve() -> forks.Program:
-    """Fork for every connection. Returns in the forks, with what each is to be."""
-    listener = socket.socket(fileno=int(sys.argv[1]))
-    for name in sys.argv[2].split(","):
-        importlib.import_module(name.strip())
-    gc.collect()
-    gc.freeze()  # Else the collector would write to all pages that the forks share, and so copy them.
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # This server does not wait for its forks: they report their own end.
-    listener.setblocking(True)
-    while True:
-        connection, _ = listener.accept()
+def serve(connections: Generator[socket.socket, None, None]) -> forks.Program:
+    """Fork for each connection. Returns only in a fork, with the program to `run`. The server exits after the last one.
+
+    The generator may import modules for later forks. Each fork closes it, so that it can release the server's files.
+    """
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # The server does not wait for its forks, which report their own end.
+    for connection in connections:
         if os.fork() == 0:
             break
         connection.close()
-    listener.close()
+    else:
+        os._exit(0)
+    connections.close()
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     with connection:
         try:
             program, files = forks.receive(connection)
-            (_hand_over if program.detached else _watch)(connection, program)
+            if program.detached:
+                _fork_detached(connection)
+            else:
+                _fork_supervised(connection, program.host, files)
         except (OSError, EOFError) as error:  # Its host is going down, or the caller has gone.
             print(f"no fork: {error!r}", file=sys.stderr, flush=True)
             os._exit(1)
-    _dress(program, files)
+    _configure(program, files)
     return program
 
 
-def _watch(connection: socket.socket, program: forks.Program) -> None:
-    """Return in a child on the host. Its parent kills it when the caller hangs up, and tells how it ended."""
-    namespaces.enter(program.host)
+def preload(modules: Iterable[str]) -> None:
+    """Import modules for all later forks."""
+    for name in modules:
+        importlib.import_module(name.strip())
+    gc.collect()
+    gc.freeze()  # Else the collector would write to all pages that the forks share, and so copy them.
+
+
+def _fork_supervised(connection: socket.socket, host: int | None, files: list[int]) -> None:
+    """Return in a child on the host. Its parent kills it when the caller hangs up, and sends its exit status."""
+    if host is not None:
+        namespaces.enter(host)
     child = os.fork()
     if child == 0:
         namespaces.die_with_parent()
         return
+    for file in files:
+        os.close(file)
     ended = os.pidfd_open(child)
+    if host is None:
+        socket.send_fds(connection, [str(child).encode()], [ended])
     ready, _, _ = select.select([ended, connection.fileno()], [], [])
     if ended not in ready:
         os.kill(child, signal.SIGKILL)
@@ -72,64 +90,55 @@ def _watch(connection: socket.socket, program: forks.Program) -> None:
     os._exit(0)
 
 
-def _hand_over(connection: socket.socket, program: forks.Program) -> None:
-    """Return in a process that the first process of the asking host inherits, since the one between ends at once."""
-    asker, _, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
-    namespaces.enter(asker)
+def _fork_detached(connection: socket.socket) -> None:
+    """Return in an orphan on the caller's host, which that host's pid 1 has adopted."""
+    caller, _, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+    namespaces.enter(caller)
     if child := os.fork():
         os.waitpid(child, 0)
         os._exit(0)
-    between = os.pidfd_open(os.getpid())
+    parent = os.pidfd_open(os.getpid())
     if os.fork():
         os._exit(0)
-    select.select([between], [], [])  # Until then, the program could see it as its parent.
-    os.close(between)
+    select.select([parent], [], [])  # The program must see pid 1 as its parent.
+    os.close(parent)
     os.setsid()
     connection.send(str(os.getpid()).encode())
 
 
-def _dress(program: forks.Program, files: list[int]) -> None:
-    """Give this process what the program would have been started with."""
+def _configure(program: forks.Program, files: list[int]) -> None:
+    """Give this process the program's files, folder, limits and environment."""
     for number, file in enumerate(files):
         os.dup2(file, number)
         os.close(file)
     os.chdir(program.folder)
-    os.umask(program.umask)
-    forks.restrain(program.limits, program.nice)
+    if program.umask is not None:
+        os.umask(program.umask)
+    forks.apply_limits(program.limits, program.nice)
     os.environ.clear()
     os.environ.update(program.environment)
     if "PYTHONUNBUFFERED" in program.environment:
         sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
 
 
-def _show_as(command: bytes) -> None:
-    """Let the kernel show this as the process' command, where its own began."""
+def _set_command_line(command: bytes) -> None:
+    """Overwrite the memory from which the kernel reads /proc/self/cmdline."""
     start, end = map(int, Path("/proc/self/stat").read_text().rpartition(")")[2].split()[45:47])
     ctypes.memmove(start, command[: end - start - 1].ljust(end - start, b"\0"), end - start)
 
 
 def run(program: forks.Program, folders: list[str]) -> int:
-    """Run the program as this process' main one, and return its exit status.
-
-    `folders`: where an interpreter looks for modules by itself.
-    """
-    python, *words = program.argv
-    _show_as(b"\0".join(map(os.fsencode, program.argv)))
-    sys.executable = python
-    own = [folder for folder in program.environment.get("PYTHONPATH", "").split(":") if folder]
+    """Run the program as the main module, and return its exit status. `folders` is sys.path after its first entry."""
+    sys.executable, *words = program.argv
     is_module = words[0] == "-m"
     sys.argv = words[1:] if is_module else words
-    # What a .pth file names counts only where it is there, which it may not be on this host.
-    there = [folder for folder in folders if folder.endswith(".zip") or Path(folder).exists()]
-    sys.path[:] = [program.folder if is_module else str(Path(words[0]).parent), *own, *there]
-    for name in [name for name in sys.modules if name.partition(".")[0] == __package__]:
-        del sys.modules[name]
+    sys.path[:] = [program.folder if is_module else str(Path(words[0]).parent), *folders]
     try:
         if is_module:
             runpy.run_module(words[1], run_name="__main__", alter_sys=True)
         else:
             runpy.run_path(words[0], run_name="__main__")
-    except Exception as error:  # noqa: BLE001 - What an interpreter does with it, without the frames of this file.
+    except Exception as error:  # noqa: BLE001 - Print it as an interpreter does, without this file's frames.
         frames = error.__traceback__
         while frames and any(frames.tb_frame.f_globals is own for own in (globals(), vars(runpy))):
             frames = frames.tb_next
@@ -143,8 +152,8 @@ def run(program: forks.Program, folders: list[str]) -> int:
     return 0
 
 
-def leave(status: int) -> NoReturn:
-    """End as an interpreter does, but without taking its modules apart: that would copy all that is shared."""
+def _exit(status: int) -> NoReturn:
+    """Exit as an interpreter does, but without finalizing the modules, which would copy all shared pages."""
     threading._shutdown()  # type: ignore[attr-defined]  # These two are what multiprocessing calls in its forks, too.
     atexit._run_exitfuncs()
     for stream in (sys.stdout, sys.stderr):
@@ -153,7 +162,26 @@ def leave(status: int) -> NoReturn:
     os._exit(status & 0xFF)
 
 
+def _accept(listener: socket.socket) -> Generator[socket.socket, None, None]:
+    with listener:
+        listener.setblocking(True)
+        while True:
+            yield listener.accept()[0]
+
+
+def _main() -> NoReturn:
+    """Serve the hosts of a run. No trace of localjuju is left in their programs."""
+    # sys.path begins with the server's working directory and PYTHONPATH.
+    standard = sys.path[1 + len(os.environ["PYTHONPATH"].split(":")) :]
+    preload(sys.argv[2].split(","))
+    program = serve(_accept(socket.socket(fileno=int(sys.argv[1]))))
+    _set_command_line(b"\0".join(map(os.fsencode, program.argv)))
+    for name in [name for name in sys.modules if name.partition(".")[0] == __package__]:
+        del sys.modules[name]
+    own = [folder for folder in program.environment.get("PYTHONPATH", "").split(":") if folder]
+    # A folder from a .pth file counts only if it exists on this host.
+    _exit(run(program, own + [folder for folder in standard if folder.endswith(".zip") or Path(folder).exists()]))
+
+
 if __name__ == "__main__":
-    # Before these come the folder that the server was started in, and those that it was told.
-    _folders = sys.path[1 + len(os.environ["PYTHONPATH"].split(":")) :]
-    leave(run(serve(), _folders))
+    _main()

@@ -153,7 +153,7 @@ class Host:
         """Start a program on this host, without input and with pipes for what it says. Raises HostFailed."""
         if self.pid and self._home.fork_socket.exists():
             command, told = charmfiles.undispatched(argv, environment, self.charm_folder, self.charm_inside)
-            if forked := forks.fitting(command, told, self.disk):
+            if forked := forks.forkable(command, told, self.disk):
                 try:
                     program = forks.Program(forked, told, folder, self.pid)
                     return await forks.start(self._home.fork_socket, program, _MAX_LINE)

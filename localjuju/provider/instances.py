@@ -99,7 +99,7 @@ def write_files(disk: Path, spec: Mapping[str, Any]) -> None:
     python = disk / PYTHON.lstrip("/")
     python.parent.mkdir(parents=True, exist_ok=True)
     # Not a link: a Python finds the packages of its environment by the path it was started with.
-    python.write_text(forks.PASSES_ON.format(sys.executable))
+    python.write_text(forks.WRAPPER_SCRIPT.format(sys.executable))
     python.chmod(0o755)
     for file in _entries(spec, "files"):
         path = _place(disk, file.get("path"))

@@ -103,7 +103,8 @@ class Daemon:
 
     async def _start_fork_server(self, modules: str) -> None:
         with homes.listen(self.home.fork_socket) as listener:
-            command = [sys.executable, "-m", "localjuju.forkserver", str(listener.fileno()), modules.ljust(forks.ROOM)]
+            padded = modules.ljust(forks.COMMAND_LINE_BYTES)
+            command = [sys.executable, "-m", "localjuju.forkserver", str(listener.fileno()), padded]
             self._fork_server = await asyncio.create_subprocess_exec(*command, pass_fds=[listener.fileno()])
 
     # Agents

@@ -95,16 +95,16 @@ class Supervisor:
         def prepare() -> None:
             # pid 1 itself has these blocked or handled; a service starts with the defaults.
             signal.signal(signal.SIGPIPE, signal.SIG_DFL)
-            forks.restrain(spec.limits, spec.nice)
+            forks.apply_limits(spec.limits, spec.nice)
 
         command = unitfile.expand(argv, environment)
-        forked = forks.fitting(command, environment) if self._fork_server and user is None else None
+        forked = forks.forkable(command, environment) if self._fork_server and user is None else None
         try:
             if self._fork_server and forked:
                 program = forks.Program(
-                    forked, environment, spec.folder, 0, True, spec.umask, spec.nice, dict(spec.limits)
+                    forked, environment, spec.folder, None, True, spec.umask, spec.nice, dict(spec.limits)
                 )
-                pid = forks.adopt(self._fork_server, program, out)
+                pid = forks.start_detached(self._fork_server, program, out)
             else:
                 process = subprocess.Popen(
                     command,

@@ -1,20 +1,16 @@
-"""Programs of ours as processes of their own that begin with their imports done: forks of one that only waits for them.
+"""Starts our programs as processes whose imports are already done, as forks of `localjuju.forkserver`.
 
-What controllerd or hactl imports costs more than all that it does in most tests, and there are a thousand of them.
-Each gets its own arguments, environment and files, runs its module as `python -m` does, and ends as any interpreter.
-That the programs start by themselves is seen wherever a service manager, a host or a shell starts them.
+In most tests, the imports of controllerd or hactl cost more than all their work, and there are a thousand such tests.
+Each process has its own arguments, environment and files, runs its module as `python -m` does, and exits like any
+interpreter. It is killed when its starter exits. Tests with a service manager or a shell cover the ordinary start.
 """
 
 from __future__ import annotations
 
 import atexit
 import contextlib
-import ctypes
-import gc
 import importlib
-import json
 import os
-import runpy
 import select
 import signal
 import socket
@@ -22,34 +18,37 @@ import subprocess
 import sys
 import tempfile
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Generator, Mapping, Sequence
 from pathlib import Path
 from typing import TextIO
 
 _SUPPORT = Path(__file__).parent
 _ROOT = _SUPPORT.parents[1]
 _OURS = os.pathsep.join(map(str, (_ROOT / "lib", _SUPPORT, _ROOT)))
-_LARGEST = 1 << 20
-_DIE_WITH_PARENT = 1  # PR_SET_PDEATHSIG
-# What packages that our programs import would import only once they run.
+_MESSAGE_BYTES = 4096
+# Modules that our programs' packages import only on first use.
 _LATE = ("cffi.cparser", "cryptography.hazmat.backends.openssl.backend", "typer._adapters")
 
-# By the path on which they find modules.
-_servers: dict[str, _Server] = {}
+# The control socket of the fork server for each PYTHONPATH.
+_servers: dict[str, socket.socket] = {}
 _one_at_a_time = threading.Lock()
 
 
 class Process:
-    """What subprocess.Popen is to its caller, for a process that is not his child but the server's."""
+    """A forked program, with the interface of subprocess.Popen."""
 
-    def __init__(self, server: _Server, pid: int, args: Sequence[str]) -> None:
+    def __init__(self, connection: socket.socket, args: Sequence[str]) -> None:
+        pid, pidfds, _, _ = socket.recv_fds(connection, _MESSAGE_BYTES, 1)
+        assert pid, "the fork server has ended"
         self.args = args
-        self.pid = pid
+        self.pid = int(pid)
         self.returncode: int | None = None
         self.stdin: TextIO | None = None
         self.stdout: TextIO | None = None
-        self._server = server
-        self._fd = os.pidfd_open(pid)
+        (self._fd,) = pidfds
+        os.set_inheritable(self._fd, False)
+        # Closing it kills the program, which the garbage collector must not do.
+        self._connection = connection.detach()
         self._reaping = threading.Lock()
 
     def poll(self) -> int | None:
@@ -62,7 +61,7 @@ class Process:
         return status
 
     def send_signal(self, number: int) -> None:
-        with self._reaping:
+        with self._reaping, contextlib.suppress(ProcessLookupError):
             if self.returncode is None:
                 signal.pidfd_send_signal(self._fd, number)
 
@@ -78,13 +77,14 @@ class Process:
                 return None
             with self._reaping:
                 if self.returncode is None:
-                    self.returncode = self._server.ask({"reap": self.pid})
+                    self.returncode = int(os.read(self._connection, _MESSAGE_BYTES) or -signal.SIGKILL)
+                    os.close(self._connection)
                     os.close(self._fd)
         return self.returncode
 
 
 def ends(pidfd: int, seconds: float | None) -> bool:
-    """Whether the process ends within so many seconds; None: wait until it does."""
+    """Return whether the process ends within this time. With None, wait until it does."""
     end = select.poll()
     end.register(pidfd, select.POLLIN)
     return bool(end.poll(None if seconds is None else seconds * 1000))
@@ -92,16 +92,26 @@ def ends(pidfd: int, seconds: float | None) -> bool:
 
 def start(module: str, words: Sequence[str], env: Mapping[str, str], files: tuple[int, int, int]) -> Process:
     """Run `python -m MODULE WORDS` with these as standard input, output and error."""
+    if str(_ROOT) not in sys.path:  # Some test programs have only lib and this folder on their path.
+        sys.path.append(str(_ROOT))
+    from localjuju import forks
+
     with _one_at_a_time:
         path = env["PYTHONPATH"]
         if path not in _servers:
-            _servers[path] = _Server(env)
-    pid = _servers[path].ask({"module": module, "words": list(words), "env": dict(env)}, files)
-    return Process(_servers[path], pid, [module, *words])
+            _servers[path] = _start_server(env)
+    # Each message is read whole, so the exit status cannot arrive together with the pid.
+    connection, its = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    with connection:
+        with its:
+            socket.send_fds(_servers[path], [module.encode()], [its.fileno()])
+        program = forks.Program([sys.executable, "-m", module, *words], dict(env), str(Path.cwd()), umask=None)
+        forks.send(connection, program, files)
+        return Process(connection, [module, *words])
 
 
 def environment(**more: str) -> dict[str, str]:
-    """Return an environment in which our library and these programs are found. All who use this share one server."""
+    """Return an environment that finds our library and the test programs. All its users share one server."""
     return {**os.environ, "PYTHONPATH": _OURS, **more}
 
 
@@ -121,7 +131,7 @@ def converse(module: str, words: Sequence[str], env: Mapping[str, str], errors: 
 
 
 class Run:
-    """Such a process whose output is collected. `stdin`: what it reads, or the file that it reads from."""
+    """A forked program whose output is collected. `stdin` is its input as text, or a file descriptor."""
 
     def __init__(self, module: str, words: Sequence[str], env: Mapping[str, str], stdin: str | int = "") -> None:
         self._out, self._err = (tempfile.TemporaryFile("w+") for _ in range(2))  # noqa: SIM115  # end() closes them.
@@ -133,7 +143,7 @@ class Run:
             self._process = start(module, words, env, (stdin, self._out.fileno(), self._err.fileno()))
 
     def end(self, timeout_seconds: float) -> subprocess.CompletedProcess[str]:
-        """Return what it came to. Raises subprocess.TimeoutExpired, and then it was killed."""
+        """Wait for its exit, and return its status and output. Kills it before raising subprocess.TimeoutExpired."""
         with self._out, self._err:
             try:
                 status = self._process.wait(timeout_seconds)
@@ -145,88 +155,46 @@ class Run:
             return subprocess.CompletedProcess(self._process.args, status, self._out.read(), self._err.read())
 
 
-class _Server:
-    """The process that imports modules, and forks. It ends when this one does, and its forks with it."""
-
-    def __init__(self, env: Mapping[str, str]) -> None:
-        self._socket, its = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        self._asking = threading.Lock()
-        with its:
-            command = [sys.executable, __file__, str(its.fileno())]
-            self._process = subprocess.Popen(command, env=env, pass_fds=[its.fileno()])
-
-    def ask(self, request: Mapping[str, object], files: Sequence[int] = ()) -> int:
-        with self._asking:
-            socket.send_fds(self._socket, [json.dumps(request).encode()], files)
-            answer = self._socket.recv(_LARGEST)
-        assert answer, "the process that forks has ended"
-        return int(answer)
-
-    def end(self) -> None:
-        self._socket.close()
-        self._process.wait()
+def _start_server(env: Mapping[str, str]) -> socket.socket:
+    """Start a fork server, and return its control socket. The server ends when that is closed."""
+    control, its = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    with its:
+        server = subprocess.Popen([sys.executable, __file__, str(its.fileno())], env=env, pass_fds=[its.fileno()])
+    atexit.register(server.wait)
+    atexit.register(control.close)  # This runs first.
+    return control
 
 
-@atexit.register
-def _end_all() -> None:
-    for server in _servers.values():
-        server.end()
+def _connections(control: socket.socket) -> Generator[socket.socket, None, None]:
+    """Yield the connection in each message, after importing the module that the message names."""
+    from localjuju import forkserver
+
+    known: set[bytes] = set()
+    with control:
+        while True:
+            module, files, _, _ = socket.recv_fds(control, _MESSAGE_BYTES, 1)
+            if not module:
+                return
+            if module not in known:
+                known.add(module)
+                importlib.import_module(module.decode())
+                for late in _LATE:
+                    if late.partition(".")[0] in sys.modules:
+                        with contextlib.suppress(ImportError):  # Another version has it elsewhere.
+                            importlib.import_module(late)
+                forkserver.preload(["controller.hactl.app"] if "controller.cli" in sys.modules else [])
+            yield socket.socket(fileno=files[0])
 
 
-def _serve(control: socket.socket) -> tuple[str, list[str], dict[str, str]]:
-    """Fork for every request. Returns in the forks, with what each is to do."""
-    known: set[str] = set()
-    while True:
-        text, files, _, _ = socket.recv_fds(control, _LARGEST, 3)
-        if not text:  # Whoever wanted processes is gone.
-            os._exit(0)
-        request = json.loads(text)
-        if "reap" in request:
-            _, status = os.waitpid(request["reap"], 0)
-            control.send(str(os.waitstatus_to_exitcode(status)).encode())
-            continue
-        if request["module"] not in known:
-            _import(request["module"])
-            known.add(request["module"])
-        server = os.getpid()
-        pid = os.fork()
-        if pid == 0:
-            break
-        for file in files:
-            os.close(file)
-        control.send(str(pid).encode())
-    ctypes.CDLL(None).prctl(_DIE_WITH_PARENT, signal.SIGKILL, 0, 0, 0)
-    if os.getppid() != server:
-        os._exit(1)
-    control.close()
-    for number, file in enumerate(files):
-        os.dup2(file, number)
-        os.close(file)
-    return request["module"], request["words"], request["env"]
+def _main(control: int) -> int:
+    sys.path[0] = str(_ROOT)  # Each fork replaces this entry with its working directory.
+    from localjuju import forkserver
 
-
-def _import(module: str) -> None:
-    importlib.import_module(module)
-    if "controller.cli" in sys.modules:
-        importlib.import_module("controller.hactl.app")
-    for late in _LATE:
-        if late.partition(".")[0] in sys.modules:
-            with contextlib.suppress(ImportError):  # Another version has it elsewhere.
-                importlib.import_module(late)
-    gc.collect()
-    gc.freeze()
-
-
-def _main(control: int) -> None:
-    sys.path[0] = os.getcwd()  # As with -m; the folder of this file is not the program's.
-    module, words, environment = _serve(socket.socket(fileno=control))
-    del sys.modules[module]  # It is to be the main module.
-    signal.signal(signal.SIGINT, signal.default_int_handler)  # A shell lets what it starts with & ignore it.
-    os.environ.clear()
-    os.environ.update(environment)
-    sys.argv[1:] = words
-    runpy.run_module(module, run_name="__main__", alter_sys=True)
+    program = forkserver.serve(_connections(socket.socket(fileno=control)))
+    del sys.modules[program.argv[2]]  # It runs again, as the main module.
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # A shell's background jobs ignore it.
+    return forkserver.run(program, sys.path[1:])
 
 
 if __name__ == "__main__":
-    _main(int(sys.argv[1]))
+    sys.exit(_main(int(sys.argv[1])))

@@ -1,4 +1,4 @@
-"""tests/support/preloaded.py: its processes are what `python -m` would make, only sooner."""
+"""tests/support/preloaded.py: its processes behave like those of `python -m`."""
 
 from __future__ import annotations
 
@@ -17,6 +17,8 @@ PROGRAM = """
 import json, os, signal, sys
 
 if __name__ == "__main__":
+    if sys.argv[1] == "exec":
+        os.execv(sys.executable, [sys.executable, "-m", "told", *sys.argv[2:]])
     told = {"argv": sys.argv, "path": sys.path, "new": os.environ.get("NEW"), "stdin": sys.stdin.read()}
     print(json.dumps(told), flush=True)
     print("an error", file=sys.stderr)
@@ -58,15 +60,25 @@ def test_a_signal_ends_it_and_is_its_status(environment: dict[str, str]):
     process.send_signal(signal.SIGTERM)
 
     assert process.wait(20) == process.poll() == -signal.SIGTERM
-    process.kill()  # Nobody any more, whoever has its number now.
+    process.kill()  # This must not signal a process that has reused the pid.
 
 
-def test_nothing_is_left_of_them_when_whoever_started_them_is_killed(environment: dict[str, str]):
+def test_exit_status_and_output_survive_execv(environment: dict[str, str]):
+    done = preloaded.Run("told", ["exec", "4"], environment, "typed").end(20)
+
+    assert (done.returncode, json.loads(done.stdout)["stdin"]) == (4, "typed")
+
+
+@pytest.mark.parametrize("words", [["wait"], ["exec", "wait"]])
+def test_nothing_is_left_of_them_when_whoever_started_them_is_killed(environment: dict[str, str], words: list[str]):
     starts = f"""
 import sys, time
-sys.path.insert(0, {str(Path(preloaded.__file__).parent)!r})
+sys.path[0] = {str(Path(preloaded.__file__).parent)!r}
 import preloaded
-print(preloaded.converse("told", ["wait"], {environment!r}).pid, flush=True)
+process = preloaded.converse("told", {words!r}, {environment!r})
+process.stdin.close()
+process.stdout.readline()
+print(process.pid, flush=True)
 time.sleep(60)
 """
     with subprocess.Popen([sys.executable, "-c", starts], stdout=subprocess.PIPE, text=True) as starter:
