@@ -33,7 +33,7 @@ def main() -> int:
 
 async def _run(served: daemon.Daemon, preload: str) -> None:
     await served.run(verbs.Verbs, preload)
-    os._exit(0)  # Agents still run and need no farewell: the kernel ends them with these namespaces.
+    os._exit(0)  # The agents need no shutdown: the kernel ends their hosts with these namespaces.
 
 
 if __name__ == "__main__":

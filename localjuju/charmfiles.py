@@ -1,4 +1,4 @@
-"""A charm's files: what its metadata says, and how a source tree or a packed .charm lands in a unit's charm folder."""
+"""Reads a charm's metadata, and installs a source tree or a packed .charm in a unit's charm folder."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ exec "${dispatch_path}/venv/bin/python" "${dispatch_path}/src/charm.py"
 
 
 class BadCharm(Exception):
-    """The path holds no charm that can be deployed; the text says why."""
+    """The path holds no charm that can be deployed. The message says why."""
 
 
 @dataclass(frozen=True)
 class Charm:
-    """What localjuju needs to know of a charm, and where its files wait to be copied into each unit."""
+    """A charm's metadata, and the folder from which its files are copied to each unit."""
 
     name: str
     summary: str
@@ -71,7 +71,7 @@ def stage(path: Path, folder: Path, revision: int) -> Charm:
 
 
 def install(charm: Charm, target: Path) -> None:
-    """Replace a unit's charm folder by this charm's files, keeping what the charm itself keeps there."""
+    """Replace a unit's charm folder by this charm's files, keeping the state that the charm stores there."""
     kept = target / ".unit-state.db"
     state = kept.read_bytes() if kept.exists() else None
     if target.exists():
@@ -81,10 +81,10 @@ def install(charm: Charm, target: Path) -> None:
         kept.write_bytes(state)
 
 
-def undispatched(
+def bypass_dispatch(
     argv: Sequence[str], environment: Mapping[str, str], charm: Path, inside: str
 ) -> tuple[Sequence[str], Mapping[str, str]]:
-    """Return what a command comes to that runs the dispatch we wrote, alone or by a shell; any other as it is."""
+    """Return the command and environment that our own `dispatch` would exec. Any other command stays unchanged."""
     shell = re.fullmatch(r"((?:\w+=[\w/.-]* )*)(\S+)", argv[2]) if argv[:2] == ["/bin/bash", "-c"] else None
     entry = f"{inside}/dispatch"
     if (shell[2] if shell else argv[0]) != entry or (charm / "dispatch").read_text() != _DISPATCH:
@@ -145,7 +145,7 @@ def _copy_tree(path: Path, folder: Path) -> None:
 
 
 def _split(described: dict[str, Any]) -> dict[str, dict[str, Any]]:
-    """charmcraft.yaml's content as the three files that charmcraft packs from it."""
+    """Split charmcraft.yaml into the three files that charmcraft packs from it."""
     ours = {
         "type",
         "base",

@@ -1,4 +1,4 @@
-"""Talk to a run from Python: start it, call verbs, wait for facts, run things on units. The CLI and tests use this."""
+"""Controls a run from Python: starts it, calls its verbs, waits for a status, and runs commands on units."""
 
 from __future__ import annotations
 
@@ -21,15 +21,15 @@ _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 class ClientError(Exception):
-    """The request was refused, or there is nobody to ask; the text says why."""
+    """The request was refused, or no daemon answered. The message says why."""
 
 
 class NotRunning(ClientError):
-    """No run lives in this home."""
+    """There is no run in this home."""
 
 
 class WaitTimeout(ClientError):
-    """What was waited for did not happen in time; the text says how things stood."""
+    """The condition was not met in time. The message shows the last state."""
 
 
 def result(verb: str, answer: bytes) -> Any:
@@ -52,7 +52,7 @@ def _lxd_image() -> Path:
 
 
 class Client:
-    """One home. Every call has a deadline."""
+    """The client of the run in one home. Every call has a deadline."""
 
     def __init__(self, home: Path | str | None = None) -> None:
         self.home = homes.Home(Path(home).absolute() if home else homes.default_path())
@@ -72,7 +72,7 @@ class Client:
     ) -> None:
         """Start a run in this home and return when it answers. Raises ClientError with the reason if it does not.
 
-        `preload`: packages that hooks and services share. They then begin as forks of a process that has them imported.
+        `preload`: packages that hooks and services share. They then start as forks of a process that imported them.
         `cloud`: "lxd" makes each unit's host an LXD container. Its image is made first, which takes a minute once.
         `juju_version`: the Juju to imitate, "3.6" or "4.0".
         """
@@ -133,7 +133,7 @@ class Client:
         while self.home.is_locked():
             run = self.home.read_run()
             late = time.monotonic() > deadline - timeout_seconds + 3
-            if run and late and not killed:  # The daemon does not obey: its first process takes all with it.
+            if run and late and not killed:  # The daemon hangs. Killing the run's pid 1 kills all its processes.
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(run.init, signal.SIGKILL)
                 killed = True
@@ -144,7 +144,7 @@ class Client:
         return was_there
 
     def call(self, verb: str, *, deadline_seconds: float = 30.0, **params: Any) -> Any:
-        """The verb's result. Raises ClientError with the daemon's reason, NotRunning if there is no daemon."""
+        """Return the verb's result. Raises ClientError with the daemon's reason, NotRunning if there is no daemon."""
         try:
             with homes.connect(self.home.path / "api.socket", deadline_seconds) as connection:
                 connection.sendall(json.dumps({"verb": verb, "params": params}).encode() + b"\n")
@@ -162,12 +162,12 @@ class Client:
         return versions.BY_NAME[self.call("ping")["juju-version"]]
 
     def status(self) -> dict[str, Any]:
-        """As `juju status --format json`."""
+        """Return what `juju status --format json` prints."""
         shape: dict[str, Any] = self.call("status")
         return shape
 
     def units(self, app: str) -> dict[str, Any]:
-        """The units' part of status."""
+        """Return the application's units from the status."""
         units: dict[str, Any] = self.status()["applications"].get(app, {}).get("units", {})
         return units
 
@@ -193,19 +193,19 @@ class Client:
             select.select([], [], [], 0.05)
 
     def inside(self, argv: Sequence[str]) -> list[str]:
-        """The command line that runs *argv* in the run's own namespaces, from where every unit can be reached."""
+        """Return the command line that runs *argv* where it reaches every unit. The command dies with its caller."""
         run = self.home.read_run()
         if run is None:
             raise NotRunning(f"no run in {self.home.path}; `localjuju bootstrap` starts one")
         return [*namespaces.enter_command(run.init), *argv]
 
     def on_unit(self, unit: str, argv: Sequence[str], folder: str = "/root") -> list[str]:
-        """The command line that runs *argv* on a unit's host."""
+        """Return the command line that runs *argv* on a unit's host. The command dies with its caller."""
         pid = self.call("enter", unit=unit)["pid"]
         return self.inside([*namespaces.enter_command(pid), "env", "-C", folder, *argv])
 
     def on_instance(self, instance: str, argv: Sequence[str], folder: str = "/root") -> list[str]:
-        """The command line that runs *argv* on the host of an instance of the cloud."""
+        """Return the command line that runs *argv* on the host of an instance of the cloud."""
         pid = self.call("enter-instance", instance=instance)["pid"]
         return self.inside([*namespaces.enter_command(pid), "env", "-C", folder, *argv])
 

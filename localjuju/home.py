@@ -1,6 +1,6 @@
-"""The folder of a run: its sockets, logs and the disks of its units; and how to remove exactly that again.
+"""Creates and removes the folder of a run, which holds its sockets, its logs and the disks of its units.
 
-Nothing here needs the daemon, so that a crashed run can be cleaned up by whoever comes next.
+Nothing here needs the daemon, so the next command can clean up after a crashed run.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ _COVERED = ("/etc", "/usr/local", "/opt", "/srv", "/var/log", "/run", "/proc", "
 
 
 class BadHome(Exception):
-    """The folder cannot be used as a home; the text says why."""
+    """The folder cannot be used as a home. The message says why."""
 
 
 @dataclass(frozen=True)
 class Run:
-    """Who keeps a run alive. The start time guards against a pid that was given to another process."""
+    """The processes that keep a run alive. The start time guards against a reused pid."""
 
     watcher: int
     init: int
@@ -69,7 +69,7 @@ class Home:
 
     @property
     def storages(self) -> Path:
-        """Where storages are that no unit has."""
+        """The folder of the detached storages."""
         return self.path / "storages"
 
     @property
@@ -86,11 +86,11 @@ class Home:
 
     @property
     def models(self) -> Path:
-        """Where the homes of further models are, if this one is a controller's."""
+        """The folder with the homes of further models, if this is a controller's home."""
         return self.path / "models"
 
     def prepare(self) -> None:
-        """Make the folder ours, or raise BadHome: never adopt a folder that holds other things."""
+        """Create or adopt the folder. Raises BadHome if it holds files that are not localjuju's."""
         real = self.path.resolve()
         for covered in _COVERED:
             if real.is_relative_to(covered):
@@ -130,15 +130,15 @@ class Home:
         temporary.rename(self.path / "run.json")
 
     def read_run(self) -> Run | None:
-        """The living run of this home; None when there is none (a stale file counts as none)."""
+        """Return the run in this home, or None if there is none or its file is stale."""
         try:
             run = Run(**json.loads((self.path / "run.json").read_text()))
         except (OSError, ValueError, TypeError):
             return None
-        return run if started(run.init) == run.init_started else None
+        return run if start_time(run.init) == run.init_started else None
 
     def remove(self) -> None:
-        """Remove the run's files and, if nothing else is in it, the folder. Other people's files stay."""
+        """Remove the run's files and, if nothing else is in it, the folder. Other files stay."""
         if not (self.path / _MARK).exists():
             return
         for model in self.models.glob(f"*/{_MARK}"):
@@ -173,8 +173,8 @@ def default_path() -> Path:
     return Path(state) / "localjuju"
 
 
-def started(pid: int) -> str:
-    """When a process started, in the kernel's words; "" for one that is gone."""
+def start_time(pid: int) -> str:
+    """Return the start time of a process from /proc, or "" if it is gone."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_text()
     except OSError:
@@ -183,7 +183,7 @@ def started(pid: int) -> str:
 
 
 def listen(path: Path) -> socket.socket:
-    """A listening unix socket. Goes through the folder's descriptor: a socket's own path may have 107 bytes only."""
+    """Return a listening unix socket. It binds through the folder's descriptor, because a path may have 107 bytes."""
     path.unlink(missing_ok=True)
     server = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     folder = os.open(path.parent, os.O_PATH)
@@ -197,7 +197,7 @@ def listen(path: Path) -> socket.socket:
 
 
 def connect(path: Path, timeout_seconds: float) -> socket.socket:
-    """A connection to such a socket. Raises OSError when nobody listens."""
+    """Connect to a unix socket whose path may be long. Raises OSError if no process listens."""
     folder = os.open(path.parent, os.O_PATH)
     client = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     client.settimeout(timeout_seconds)

@@ -1,4 +1,4 @@
-"""The kernel's side of isolation: new namespaces, mounts, and children that cannot outlive their parent.
+"""Wraps the system calls for isolation: namespaces, mounts, and children that die with their parent.
 
 Namespaces are held by processes only and never named, so nothing is left of them once those processes are gone.
 Python 3.11 has neither os.unshare nor os.setns, hence ctypes.
@@ -64,7 +64,7 @@ def set_hostname(name: str) -> None:
 
 
 def die_with_parent() -> None:
-    """SIGKILL for this process as soon as the thread that forked it is gone."""
+    """Have the kernel kill this process as soon as the thread that forked it exits."""
     _check(_libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0), "prctl")
 
 

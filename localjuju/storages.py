@@ -41,7 +41,7 @@ class StorageRequest:
 
 @dataclass
 class Storage:
-    """One file system. `unit` has it at `location`, or "" if it is detached. `is_doomed`: --destroy-storage."""
+    """One file system. `unit` has it at `location`, or "" if it is detached. `destroy_with_unit` overrides the pool."""
 
     id: str
     pool: str
@@ -49,7 +49,7 @@ class Storage:
     unit: str = ""
     location: str = ""
     is_detaching: bool = False
-    is_doomed: bool = False
+    destroy_with_unit: bool = False
 
     @property
     def name(self) -> str:
@@ -57,7 +57,7 @@ class Storage:
 
     @property
     def ends_with_unit(self) -> bool:
-        return self.pool == ROOTFS or self.is_doomed
+        return self.pool == ROOTFS or self.destroy_with_unit
 
 
 def parse_range(text: object) -> Range:
@@ -97,13 +97,13 @@ class Storages:
     def of(self, unit: str) -> list[Storage]:
         return [storage for storage in self.known.values() if storage.unit == unit]
 
-    def provide(self, unit: str, ranges: Mapping[str, Range], wishes: Mapping[str, StorageRequest]) -> None:
+    def provide(self, unit: str, ranges: Mapping[str, Range], requests: Mapping[str, StorageRequest]) -> None:
         """Create what the unit still lacks."""
         for name, limits in ranges.items():
-            wish = wishes.get(name, StorageRequest())
+            request = requests.get(name, StorageRequest())
             has = sum(storage.name == name for storage in self.of(unit))
-            for _ in range(has, limits.least if wish.count is None else wish.count):
-                storage = Storage(f"{name}/{self.next_number}", wish.pool, wish.mebibytes)
+            for _ in range(has, limits.least if request.count is None else request.count):
+                storage = Storage(f"{name}/{self.next_number}", request.pool, request.mebibytes)
                 self.known[storage.id] = storage
                 self.next_number += 1
                 self.attach(storage.id, unit)

@@ -56,7 +56,7 @@ def encode(answer: Answer) -> bytes:
 async def serve(server: socket.socket, handler: Handler) -> asyncio.Server:
     """Answer one call on each connection. If the caller disconnects early, its call is cancelled."""
 
-    async def converse(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def serve_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             async with asyncio.timeout(10):
                 size = int.from_bytes(await reader.readexactly(4), "big")
@@ -64,7 +64,7 @@ async def serve(server: socket.socket, handler: Handler) -> asyncio.Server:
                 raise ValueError("too long")
             async with asyncio.timeout(10):
                 call = decode(await reader.readexactly(size))
-            answer = await _unless_gone(reader, handler(call))
+            answer = await _unless_disconnected(reader, handler(call))
             if answer is not None:
                 writer.write(encode(answer))
                 async with asyncio.timeout(10):
@@ -78,10 +78,10 @@ async def serve(server: socket.socket, handler: Handler) -> asyncio.Server:
             with contextlib.suppress(ConnectionError, OSError):
                 await writer.wait_closed()
 
-    return await asyncio.start_unix_server(converse, sock=server)
+    return await asyncio.start_unix_server(serve_connection, sock=server)
 
 
-async def _unless_gone(reader: asyncio.StreamReader, work: Coroutine[None, None, Answer]) -> Answer | None:
+async def _unless_disconnected(reader: asyncio.StreamReader, work: Coroutine[None, None, Answer]) -> Answer | None:
     """Return the answer. If the caller disconnects first, cancel the work and return None.
 
     The caller sends nothing after its call, so any read that returns means that it has disconnected.

@@ -49,7 +49,7 @@ def _watch(home: homes.Home, die_with: int, keep_logs: Path | None, daemon_args:
     pid, is_child = namespaces.fork_pid1()
     if is_child:
         init.main(home, daemon_args)
-    run = homes.Run(watcher=os.getpid(), init=pid, init_started=homes.started(pid))
+    run = homes.Run(watcher=os.getpid(), init=pid, init_started=homes.start_time(pid))
     home.write_run(run)
     ends.append(os.pidfd_open(pid))
     select.select(ends, [], [])

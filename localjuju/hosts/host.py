@@ -1,4 +1,4 @@
-"""One unit's host from the outside: booted, entered, asked for its services, killed."""
+"""Controls a unit's host from outside: boots it, starts programs on it, manages its services and kills it."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ _REPLACED = ("/tmp", "/run", "/var/tmp", "/home", "/root")
 
 
 class HostFailed(Exception):
-    """The host did not come up, or is not up; the text says why."""
+    """The host did not come up, or is not up. The message says why."""
 
 
 class Host:
-    """The disk outlives the boots; `pid` is the current boot's first process, 0 while the host is down."""
+    """A host, whose disk survives reboots. `pid` is its first process, or 0 while it is down."""
 
     systemctl_inside = "/usr/local/bin/systemctl"
 
@@ -43,7 +43,7 @@ class Host:
 
     @property
     def charm_folder(self) -> Path:
-        """The charm's place on the disk, seen from here; inside the unit it is charm_inside."""
+        """The charm's folder as the daemon sees it. The unit sees it at `charm_inside`."""
         return self.disk / self.charm_inside.lstrip("/")
 
     @property
@@ -99,7 +99,7 @@ class Host:
         return line
 
     async def wait_down(self) -> None:
-        """Return when the host is down, for whatever reason."""
+        """Return when the host is down, for any reason."""
         if self._process:
             await self._process.wait()
 
@@ -117,7 +117,7 @@ class Host:
         self.pid, self._process = 0, None
 
     def enter(self, argv: Sequence[str], folder: str = "/") -> list[str]:
-        """The command line that runs *argv* on this host; it dies with whoever runs it."""
+        """Return the command line that runs *argv* on this host. The command dies with its caller."""
         if not self.pid:
             raise HostFailed(f"host of {self.unit} is down")
         return [*namespaces.enter_command(self.pid), "env", "-C", folder, *argv]
@@ -150,9 +150,9 @@ class Host:
     async def start(
         self, argv: Sequence[str], environment: Mapping[str, str], folder: str
     ) -> asyncio.subprocess.Process | forks.Fork:
-        """Start a program on this host, without input and with pipes for what it says. Raises HostFailed."""
+        """Start a program on this host, without input and with pipes for its output. Raises HostFailed."""
         if self.pid and self._home.fork_socket.exists():
-            command, told = charmfiles.undispatched(argv, environment, self.charm_folder, self.charm_inside)
+            command, told = charmfiles.bypass_dispatch(argv, environment, self.charm_folder, self.charm_inside)
             if forked := forks.forkable(command, told, self.disk):
                 try:
                     program = forks.Program(forked, told, folder, self.pid)
@@ -196,7 +196,7 @@ class Host:
         return [line.split()[0] for line in out.splitlines() if " running " in line]
 
     async def manage(self, verb: str, *options: str) -> list[str]:
-        """Let systemctl do this with all running services, and return them. Raises HostFailed."""
+        """Run this systemctl command on all running services, and return their names. Raises HostFailed."""
         names = await self.services()
         if not names:
             raise HostFailed(f"no service runs on {self.unit}")

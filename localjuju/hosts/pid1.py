@@ -1,4 +1,4 @@
-"""One unit's host from the inside: its root as the unit sees it, then pid 1 with the service manager.
+"""Pid 1 of a unit's host: builds the unit's root file system, then runs the service manager.
 
 The machine's own root is shown read-only, so that a charm can leave nothing behind on it. What a charm writes to is
 the unit's own: /var/lib and the homes are real folders on the home's disk (true fsync, true rename), /etc, /usr/local
@@ -145,7 +145,7 @@ def _install_commands(tool: str) -> None:
         link.symlink_to(tool)
     for name in ("systemctl", "journalctl"):
         real = Path("/usr/bin") / name
-        if real.exists():  # By its full path, too, nobody reaches the machine's own service manager.
+        if real.exists():  # Even its full path must not reach the machine's service manager.
             namespaces.bind(tool, real)
     # A client that reads its name from argv[0] works for both: a bind keeps the name of its place.
 

@@ -1,4 +1,4 @@
-"""Put the hook commands on a unit's disk: the one client, and a link to it for every name."""
+"""Installs the hook commands on a unit's disk: one client, and a link to it for each command."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def install(disk: Path, unit: str, juju: versions.Version) -> None:
 
 
 def install_client(disk: Path) -> str:
-    """Write the one client alone: what answers as systemctl is on every host. Returns its path inside."""
+    """Write only the client, which every host needs for systemctl. Return its path on the host."""
     tools = disk / "var/lib/juju/tools"
     tools.mkdir(parents=True, exist_ok=True)
     client = tools / "client"

@@ -1,4 +1,4 @@
-"""One unit's host as an LXD system container: booted, entered, asked for its services, killed."""
+"""Controls a unit's host that is an LXD system container, with the interface of `localjuju.hosts.host`."""
 
 from __future__ import annotations
 

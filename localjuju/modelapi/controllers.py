@@ -41,7 +41,7 @@ async def create_model(caller: Caller, params: Params) -> dict[str, Any]:
     cloud = (params.get("cloud-tag") or f"cloud-{CLOUD}").removeprefix("cloud-")
     if cloud != CLOUD:
         raise APIError(f'cloud "{cloud}" not found', facade.NOT_FOUND)
-    # No SSH server runs on the units, so nobody needs the keys that a client sends along.
+    # No SSH server runs on the units, so the keys that a client sends are not needed.
     settings = {k: str(v) for k, v in (params.get("config") or {}).items() if k != "authorized-keys"}
     run = await caller.controller.add(params["name"])
     try:

@@ -1,4 +1,4 @@
-"""Actions that clients have enqueued: each runs in a task, and its result is kept for whoever asks for it later."""
+"""Runs each action that a client has enqueued in a task, and keeps its result for later requests."""
 
 from __future__ import annotations
 

@@ -45,11 +45,11 @@ class Server:
     @contextlib.asynccontextmanager
     async def serving(self, host: str, port: int, context: ssl.SSLContext) -> AsyncIterator[int]:
         """Serve, and yield the port. If it is 0, the kernel chooses a free one."""
-        server = await asyncio.start_server(self._converse, host, port, ssl=context)
+        server = await asyncio.start_server(self._serve_connection, host, port, ssl=context)
         async with server:
             yield int(server.sockets[0].getsockname()[1])
 
-    async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _serve_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             with contextlib.suppress(OSError, EOFError, TimeoutError, asyncio.LimitOverrunError):
                 async with asyncio.timeout(_HEAD_SECONDS):

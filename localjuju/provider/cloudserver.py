@@ -49,7 +49,7 @@ _PREFIX = "/v1/instances"
 async def serve(cloud: Cloud, host: str, port: int) -> asyncio.Server:
     """Answer requests at this address until the server is closed."""
 
-    async def converse(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def serve_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             await answer(reader, writer)
         finally:
@@ -77,7 +77,7 @@ async def serve(cloud: Cloud, host: str, port: int) -> asyncio.Server:
         with contextlib.suppress(OSError):
             await writer.wait_closed()
 
-    return await asyncio.start_server(converse, host, port, limit=_HEAD_BYTES)
+    return await asyncio.start_server(serve_connection, host, port, limit=_HEAD_BYTES)
 
 
 async def _request(reader: asyncio.StreamReader) -> tuple[str, str, dict[str, str], bytes]:

@@ -1,4 +1,4 @@
-"""The cloud's hosts: each has a root, a network card and a service manager of its own, as a unit has, and no charm.
+"""Creates the cloud's hosts. Like a unit, each has its own root, network card and service manager, but no charm.
 
 What runs there comes with the spec, as user data does in other clouds: files, and services to start at every boot.
 The image offers one thing: `/var/lib/cloud/python3`, the Python that runs localjuju, with what is installed for it.
@@ -95,7 +95,7 @@ class HostLauncher:
 
 
 def write_files(disk: Path, spec: Mapping[str, Any]) -> None:
-    """Put the spec's files on the disk of a host that has never booted. Raises BadSpec, which names the culprit."""
+    """Put the spec's files on the disk of a host that has never booted. Raises BadSpec, which names the file."""
     python = disk / PYTHON.lstrip("/")
     python.parent.mkdir(parents=True, exist_ok=True)
     # Not a link: a Python finds the packages of its environment by the path it was started with.
@@ -123,7 +123,7 @@ def write_files(disk: Path, spec: Mapping[str, Any]) -> None:
 
 
 def _unpack(packed: tarfile.TarFile, folder: Path) -> None:
-    """Write the archive's plain files below the folder. Raises BadSpec for whatever else it holds.
+    """Write the archive's plain files below the folder. Raises BadSpec for any other kind of entry.
 
     Not `extractall(filter="data")`: Debian 12's Python is older than that.
     """

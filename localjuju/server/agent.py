@@ -1,4 +1,4 @@
-"""One unit's agent, as Juju's: boots the host, runs a hook at a time, retries a failed one, ends with the unit."""
+"""The agent of one unit: boots its host, runs one hook at a time, retries a failed hook, and ends with the unit."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class Agent:
         self._reboot_wanted = False
 
     def poke(self) -> None:
-        """Something changed somewhere: look again."""
+        """Wake the agent, because the model has changed."""
         self._poked.set()
 
     def retry_now(self) -> None:
@@ -72,7 +72,7 @@ class Agent:
         self.poke()
 
     def submit(self, job: Job) -> None:
-        """Queue it. Raises Refused when too much waits already."""
+        """Queue a job. Raises Refused if the queue is full."""
         if len(self._jobs) >= _MAX_JOBS:
             raise Refused(f"{_MAX_JOBS} actions and commands wait on {self.unit.name} already")
         self._jobs.append(job)
@@ -128,7 +128,7 @@ class Agent:
                 await host.boot()
                 break
             except HostFailed as error:
-                # Said in the status, tried again: a machine that does not come up is not a reason to hang.
+                # Show the failure in the status, and retry the boot.
                 unit.agent = self._model.status("error", str(error))
                 self._log.add(unit.name, "ERROR", "machine", str(error))
                 self._model.touch()
@@ -149,7 +149,7 @@ class Agent:
                     await self._wait()
 
     async def _step(self) -> bool:
-        """Do the next thing. False when there is nothing to do now."""
+        """Run the next hook or job. Return False if there is none."""
         if not self._model.reachable:
             return False
         unit, seen = self.unit, self.unit.seen
@@ -194,7 +194,7 @@ class Agent:
             self._install_charm()
         if hook.kind == "storage-attached":
             self.host.attach(model.storages.get(hook.storage_id))
-        # From here on it counts as begun: whatever interrupts it, the same hook is next again.
+        # From here on the hook counts as begun. After any interruption, it runs again.
         unit.seen.failed = hook
         unit.agent = model.status("executing", f"running {hook.name} hook")
         model.touch()
@@ -210,7 +210,7 @@ class Agent:
                 problem = str(error)
         if problem is not None:
             self._failures += 1
-            delay = min(settings.retry_seconds * 2 ** (self._failures - 1), settings.retry_most_seconds)
+            delay = min(settings.retry_seconds * 2 ** (self._failures - 1), settings.max_retry_seconds)
             self._retry_at = asyncio.get_running_loop().time() + delay
             unit.hook_error = f'hook failed: "{hook.name}"'
             unit.error_since = model.clock()
@@ -221,7 +221,7 @@ class Agent:
         self._idle()
 
     def settle(self, hook: events.Hook, facts: events.Facts) -> None:
-        """The charm was told (or `resolve --no-retry` says so)."""
+        """Record the hook as done, after it has succeeded or after `resolve --no-retry`."""
         unit = self.unit
         events.commit(unit.seen, hook, facts)
         self._failures, self._retry_at, unit.hook_error = 0, 0.0, ""
@@ -230,7 +230,7 @@ class Agent:
         if hook.kind == "relation-broken" and hook.relation_id is not None:
             self._model.leave_relation(unit, hook.relation_id)
         if hook.kind == "storage-detaching":
-            self._give_back(hook.storage_id)
+            self._release_storage(hook.storage_id)
         if hook.kind == "start" and unit.workload.message == _MAINTENANCE["install"]:
             unit.workload = self._model.status("unknown")
         self.poke()
@@ -242,29 +242,34 @@ class Agent:
     async def _execute(
         self, context: HookContext, dispatch_path: str, timeout_seconds: float, job: Job | None = None
     ) -> int | str:
-        """Run the charm's entry point. Return its exit status, or why it did not get to its end."""
+        """Run the charm's entry point. Return its exit status, or why it did not finish."""
         host, unit = self.host, self.unit
         name = context.hook.name if context.hook else dispatch_path.partition("/")[2]
         entry = "dispatch" if (host.charm_folder / "dispatch").exists() else dispatch_path
         if not (host.charm_folder / entry).exists():
             return 0  # A charm without that hook: Juju skips it.
 
-        def say(is_error: bool, line: str) -> None:
+        def on_line(is_error: bool, line: str) -> None:
             self._log.add(unit.name, "WARNING" if is_error else "INFO", name, line)
             if job:
                 (job.err if is_error else job.out).append(line)
 
         env = hookrun.environment(context, host, dispatch_path)
-        return await self._run(context, [f"{host.charm_inside}/{entry}"], env, say, timeout_seconds)
+        return await self._run(context, [f"{host.charm_inside}/{entry}"], env, on_line, timeout_seconds)
 
     async def _run(
-        self, context: HookContext, argv: list[str], env: dict[str, str], say: Callable[[bool, str], None], limit: float
+        self,
+        context: HookContext,
+        argv: list[str],
+        env: dict[str, str],
+        on_line: Callable[[bool, str], None],
+        limit: float,
     ) -> int | str:
         """Run a program in the charm's folder while its context lasts. Return as _execute does."""
         self._context = context
         try:
             process = await self.host.start(argv, env, self.host.charm_inside)
-            code = await hookrun.run(process, say, limit)
+            code = await hookrun.run(process, on_line, limit)
         except HostFailed as error:
             return str(error)
         finally:
@@ -272,8 +277,8 @@ class Agent:
         if code is None:
             return f"it took longer than {limit:.0f} s and was killed"
         if code == -signal.SIGKILL:
-            # Perhaps not by somebody, but with the whole host: then this is about to be cancelled, and until then
-            # nothing else must be tried on it.
+            # The whole host may be going down. Then this task is about to be cancelled, and until then
+            # it must start nothing else there.
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_GOING_DOWN_SECONDS):
                     await asyncio.Event().wait()
@@ -283,7 +288,7 @@ class Agent:
 
     async def _run_job(self, job: Job, facts: events.Facts) -> None:
         if job.done.done():
-            return  # Whoever asked is gone.
+            return  # The caller is gone.
         try:
             await self._do_job(job, facts)
         finally:
@@ -302,7 +307,7 @@ class Agent:
             outcome = await self._execute(context, f"actions/{job.action.name}", model.settings.hook_seconds, job)
         else:
             outcome = await self._run_command(job, context)
-        # As in Juju, what commands have written counts whatever their exit status is. A failed action writes nothing.
+        # As in Juju, the writes of commands count regardless of their exit status. A failed action writes nothing.
         if outcome == 0 or (isinstance(outcome, int) and job.action is None):
             try:
                 context.commit()
@@ -316,19 +321,19 @@ class Agent:
             job.done.set_result((code if code >= 0 else 128 - code, _text(job.out), _text(job.err) + tail))
 
     async def _run_command(self, job: Job, context: HookContext) -> int | str:
-        """Let a shell read the words of a juju-exec, in a context of this unit. Return as _execute does."""
+        """Run the commands of a juju-exec in a shell, in a context of this unit. Return as _execute does."""
 
-        def say(is_error: bool, line: str) -> None:
+        def on_line(is_error: bool, line: str) -> None:
             (job.err if is_error else job.out).append(line)
 
         env = hookrun.environment(context, self.host, "")
         del env["JUJU_DISPATCH_PATH"]
         env |= hookrun.task_environment("juju-exec", job.task_id) if job.task_id else {}
         words = ["/bin/bash", "-c", job.command]
-        return await self._run(context, words, env, say, self._model.settings.hook_seconds)
+        return await self._run(context, words, env, on_line, self._model.settings.hook_seconds)
 
     async def _answer(self, call: toolwire.Call) -> toolwire.Answer:
-        """A hook command, or juju-exec from anywhere on this host."""
+        """Answer a hook command, or a juju-exec from any process on this host."""
         if not self._model.reachable:
             return toolwire.Answer(1, "", f"ERROR {_UNREACHABLE}\n")
         if call.name in ("juju-exec", "juju-run"):
@@ -367,20 +372,20 @@ class Agent:
             return toolwire.Answer(1, "", f"ERROR {self.unit.name} did not get to it in time\n")
         return toolwire.Answer(code, out, err)
 
-    def _give_back(self, storage_id: str) -> None:
+    def _release_storage(self, storage_id: str) -> None:
         self.host.detach(self._model.storages.get(storage_id))
         self._model.storages.release(storage_id)
 
-    async def bury(self) -> None:
+    async def discard_host(self) -> None:
         """Remove the host and its disk. Storages that can outlive the unit do."""
         await self.host.kill()
         for storage in self._model.storages.of(self.unit.name):
-            self._give_back(storage.id)
+            self._release_storage(storage.id)
         await self.host.discard()
 
 
 async def stop(*tasks: asyncio.Task[None]) -> None:
-    """Cancel until they have ended. Once may not do: a cancellation can get lost where a wait ends at that moment."""
+    """Cancel the tasks until they have ended. One cancellation can get lost if a wait ends at the same moment."""
     pending = {task for task in tasks if not task.done()}
     while pending:
         for task in pending:

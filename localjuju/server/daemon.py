@@ -1,4 +1,4 @@
-"""The model's daemon: keeps the truth, runs an agent for each unit, and answers requests on api.socket.
+"""The model's daemon: holds the model's state, runs an agent for each unit, and answers requests on api.socket.
 
 A request is one line of JSON, {"verb", "params"}; the answer is one line, {"ok", "result"} or {"ok", "error"}.
 """
@@ -83,10 +83,10 @@ class Daemon:
         self.model.on_change = self._poke_all
         await self.network.start()
         verbs = make_verbs(self)
-        # On every address the run has: any unit reaches it, and nobody outside the run's namespace.
-        door = await cloudserver.serve(self.cloud, "0.0.0.0", cloudserver.PORT)
+        # Listen on all addresses of the run, which only processes in its namespace can reach.
+        cloud_server = await cloudserver.serve(self.cloud, "0.0.0.0", cloudserver.PORT)
         server = await asyncio.start_unix_server(
-            lambda r, w: self._converse(verbs, r, w),
+            lambda r, w: self._serve_connection(verbs, r, w),
             sock=homes.listen(self.home.path / "api.socket"),
             limit=4 * 1024 * 1024,
         )
@@ -97,7 +97,7 @@ class Daemon:
         stopping = asyncio.create_task(self.stopping.wait())
         await asyncio.wait({ticking, stopping}, return_when=asyncio.FIRST_COMPLETED)
         server.close()
-        door.close()
+        cloud_server.close()
         if ticking.done():
             ticking.result()  # It never ends but by an error, which must be seen.
 
@@ -120,10 +120,10 @@ class Daemon:
         place = (self.home, unit.machine, unit.name, self.network)
         agent = Agent(self.model, unit, Container(*place, self.lxd) if self.lxd else Host(*place), self.log)
         self.agents[unit.name] = agent
-        self._tasks[unit.name] = asyncio.create_task(self._look_after(agent))
+        self._tasks[unit.name] = asyncio.create_task(self._supervise(agent))
 
-    async def _look_after(self, agent: Agent) -> None:
-        """The agent's task: serve the unit, then bury it. An error of ours is shown in the unit's status."""
+    async def _supervise(self, agent: Agent) -> None:
+        """The agent's task: serve the unit, then discard its host. A bug of ours shows in the unit's status."""
         unit = agent.unit
         while True:
             try:
@@ -138,16 +138,16 @@ class Daemon:
                 self.model.touch()
                 await agent.host.kill()
                 await asyncio.sleep(2)
-        await agent.bury()
+        await agent.discard_host()
         await self.network.disconnect(unit.machine)
         self.agents.pop(unit.name, None)
         self._tasks.pop(unit.name, None)
         self.model.remove_unit(unit, orderly=True)
 
     async def drop_agent(self, unit: Unit, named_seconds: float) -> None:
-        """--force: the leaver's host is dead when this returns, and no hook has told it.
+        """Remove a unit by force: kill its host without any hook, and return when the host is down.
 
-        As in Juju, goal-state and status still name the unit as dying for so long. No event follows when that ends.
+        As in Juju, goal-state and status still show the unit as dying for the given time. No hook follows after it.
         """
         agent, task = self.agents.pop(unit.name, None), self._tasks.pop(unit.name, None)
         if agent is None or task is None:
@@ -162,18 +162,18 @@ class Daemon:
         self._forgotten_at[unit.name] = asyncio.get_running_loop().time() + named_seconds
         if not named_seconds:
             self._forget_removed()
-        await agent.bury()
+        await agent.discard_host()
         await self.network.disconnect(unit.machine)
 
     def _forget_removed(self) -> None:
-        """Remove those units that were removed by force, and were named for long enough."""
+        """Drop the units that were removed by force and have been shown for long enough."""
         now = asyncio.get_running_loop().time()
         for gone in [u for u in self.model.units() if self._forgotten_at.get(u.name, now + 1) <= now]:
             del self._forgotten_at[gone.name]
             self.model.remove_unit(gone, orderly=False)
 
     def _cut_off_late_units(self, now: float) -> None:
-        """End the dying units that Juju does not wait for any longer. Their agents then bury them."""
+        """End the dying units that Juju does not wait for any longer. Their agents then discard their hosts."""
         for name, agent in self.agents.items():
             if agent.unit.seen.removed or not self.model.reachable or not self.model.may_cut_off(agent.unit):
                 continue
@@ -183,18 +183,18 @@ class Daemon:
                 self.power_cut([agent])
 
     def power_cut(self, agents: list[Agent]) -> None:
-        """SIGKILL for these hosts in one go; their agents see it and boot them again."""
+        """Kill these hosts at once. Their agents then boot them again."""
         up = [a for a in agents if a.host.pid]
         for agent in up:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(agent.host.pid, signal.SIGKILL)
-        for agent in up:  # Who asks right now is not to be told that all is quiet.
+        for agent in up:  # A client that asks now must not see the model as settled.
             agent.unit.alive = False
             agent.unit.agent = self.model.status("lost", "its host went down")
         self.model.touch()
 
     def forget_status_times(self) -> None:
-        """The update-status interval changed: count anew."""
+        """Restart the update-status timers, because the interval has changed."""
         self._next_status.clear()
 
     def _poke_all(self) -> None:
@@ -220,7 +220,9 @@ class Daemon:
 
     # Requests
 
-    async def _converse(self, verbs: Handler, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _serve_connection(
+        self, verbs: Handler, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
         try:
             async with asyncio.timeout(10):
                 request = json.loads(await reader.readline())
@@ -243,6 +245,6 @@ class Daemon:
             return {"ok": True, "result": await handler(**params)}
         except _REFUSALS as error:
             return {"ok": False, "error": str(error)}
-        except Exception as error:  # noqa: BLE001 - A bug of ours answers its client; the model lives on.
+        except Exception as error:  # noqa: BLE001 - Report a bug of ours to the client, and keep the model running.
             self.log.add("", "ERROR", "daemon", traceback.format_exc())
             return {"ok": False, "error": f"localjuju failed: {error!r} (see debug-log)"}

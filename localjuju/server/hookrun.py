@@ -1,4 +1,4 @@
-"""One process a hook: its environment, exactly as Juju sets it, and the run itself with a deadline."""
+"""Builds a hook's environment exactly as Juju does, and runs the hook's process with a deadline."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from localjuju.hosts.host import Host
 
 
 def environment(context: HookContext, host: Host, dispatch_path: str) -> dict[str, str]:
-    """Nothing of the daemon's own environment is in it: OPERATOR_DISPATCH, say, would make ops exit 0 at once."""
+    """Return a hook's environment. It inherits nothing: OPERATOR_DISPATCH, for one, would make ops exit at once."""
     model, unit, hook, action = context.model, context.unit, context.hook, context.action
     values = {
         "PATH": f"{host.tools_inside}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
@@ -84,17 +84,17 @@ def _label(context: HookContext, secret_id: str) -> str:
 
 
 async def run(
-    process: asyncio.subprocess.Process | forks.Fork, say: Callable[[bool, str], None], timeout_seconds: float
+    process: asyncio.subprocess.Process | forks.Fork, on_line: Callable[[bool, str], None], timeout_seconds: float
 ) -> int | None:
-    """Let it run to its end; each line it prints goes to say(is_stderr, line).
+    """Wait for the process to exit, and pass each line of its output to on_line(is_stderr, line).
 
     Returns the exit code (negative for a signal), or None if it was too slow and got killed.
     """
     assert process.stdout
     assert process.stderr
     readers = [
-        asyncio.create_task(_lines(process.stdout, functools.partial(say, False))),
-        asyncio.create_task(_lines(process.stderr, functools.partial(say, True))),
+        asyncio.create_task(_lines(process.stdout, functools.partial(on_line, False))),
+        asyncio.create_task(_lines(process.stderr, functools.partial(on_line, True))),
     ]
     code: int | None = None
     try:
@@ -114,7 +114,7 @@ async def run(
     return code
 
 
-async def _lines(stream: asyncio.StreamReader, say: Callable[[str], None]) -> None:
+async def _lines(stream: asyncio.StreamReader, on_line: Callable[[str], None]) -> None:
     while True:
         try:
             line = await stream.readline()
@@ -122,4 +122,4 @@ async def _lines(stream: asyncio.StreamReader, say: Callable[[str], None]) -> No
             continue
         if not line:
             return
-        say(line.decode(errors="replace").rstrip("\n"))
+        on_line(line.decode(errors="replace").rstrip("\n"))

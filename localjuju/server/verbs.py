@@ -29,7 +29,7 @@ _SETTINGS = {
     "last-hooks": "last_hooks_seconds",
     "provisioning-delay": "provisioning_seconds",
     "hook-timeout": "hook_seconds",
-    "retry-most": "retry_most_seconds",
+    "retry-most": "max_retry_seconds",
 }
 
 
@@ -128,7 +128,7 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
             raise Refused("--no-wait without --force not valid")
         found = [self._model.unit(name) for name in units]
         for storage in self._model.storages.known.values():
-            storage.is_doomed |= destroy_storage and storage.unit in units
+            storage.destroy_with_unit |= destroy_storage and storage.unit in units
         if force:
             named_seconds = 0.0 if no_wait else self._model.settings.forced_removal_seconds
             # Remove all of them at once, so that none of them sees another one leave.
@@ -194,7 +194,7 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
         self._model.touch()
 
     async def do_resolve(self, unit: str, retry: bool = True) -> None:
-        found, agent = self._pair(unit)
+        found, agent = self._unit_and_agent(unit)
         failed = found.seen.failed
         if not found.hook_error or failed is None:
             raise Refused(f'unit "{found.name}" is not in error')
@@ -206,7 +206,7 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
             agent.settle(failed, self._model.facts(found))
             self._model.touch()
 
-    def _pair(self, name: str) -> tuple[Unit, Agent]:
+    def _unit_and_agent(self, name: str) -> tuple[Unit, Agent]:
         agent = self._daemon.agent(name)
         return agent.unit, agent
 
@@ -287,7 +287,7 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
         return {"space": name, "subnet": str(subnet.cidr)}
 
     async def do_add_address(self, unit: str, cidr: str) -> dict[str, str]:
-        found, agent = self._pair(unit)
+        found, agent = self._unit_and_agent(unit)
         device, address = self._model.topology.add_address(found.machine, cidr)
         if agent.host.pid:
             await self._daemon.network.sync_devices(found.machine, agent.host.pid)
@@ -310,7 +310,7 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
 
     async def do_enter(self, unit: str) -> dict[str, int]:
         """Return the first process of the unit's host, as numbered inside the run. `exec` enters that host."""
-        found, agent = self._pair(unit)
+        found, agent = self._unit_and_agent(unit)
         if not agent.host.pid:
             raise Refused(f"{found.name}'s host is not up (yet)")
         return {"pid": agent.host.pid}
@@ -336,7 +336,7 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
 
     async def do_update_status(self, unit: str) -> None:
         """Run update-status now, without waiting for its interval."""
-        found, agent = self._pair(unit)
+        found, agent = self._unit_and_agent(unit)
         found.status_updates += 1
         agent.poke()
 

@@ -154,7 +154,7 @@ def task(unit: Unit, run: ActionRun, ended: tuple[int, str, str] | None, times: 
     printed = {key: text for key, text in (("stdout", out), ("stderr", err)) if text}
     shape["results"] = {**run.results, "return-code": code, **printed}
     shape["timing"] = {"enqueued": _when(times[0]), "completed": _when(times[1])}
-    # As in Juju, commands are completed whatever their exit status is, and that of an action hides its own message.
+    # As in Juju, a command is completed with any exit status. An action's exit status hides its own message.
     failure = f"exit status {code}" if code and run.name else run.failure
     return shape | ({"status": "completed"} if failure is None else {"status": "failed", "message": failure})
 

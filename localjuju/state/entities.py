@@ -78,5 +78,5 @@ class ModelSettings:
     provisioning_seconds: float = 0.0
     hook_seconds: float = 300.0
     retry_seconds: float = 1.0
-    retry_most_seconds: float = 30.0
+    max_retry_seconds: float = 30.0
     others: dict[str, str] = field(default_factory=dict)  # Settings of Juju that have no effect here.

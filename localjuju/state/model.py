@@ -276,7 +276,9 @@ class Model:
         # As in Juju, existing units get what the new charm needs at least. If a storage is new in the charm, they get
         # all that was asked for.
         known = app.charm.storages
-        due = {name: replace(wish, count=None) if name in known else wish for name, wish in app.storage.items()}
+        due = {
+            name: replace(request, count=None) if name in known else request for name, request in app.storage.items()
+        }
         # As in Juju, each charm has settings of its own. Units see them when they run the new charm (`upgrade`).
         app.charm, app.settings = charm, configs.kept(charm.options, app.settings)
         for unit in app.units.values():
@@ -300,7 +302,7 @@ class Model:
     def _wishes(self, charm: Charm, storage: dict[str, str]) -> dict[str, storages.StorageRequest]:
         if unknown := sorted(set(storage) - set(charm.storages)):
             raise Refused(f'charm "{charm.name}" has no store called "{unknown[0]}"')
-        return {name: storages.parse_request(wish) for name, wish in storage.items()}
+        return {name: storages.parse_request(request) for name, request in storage.items()}
 
     def _set_bindings(self, app: Application, bindings: dict[str, str]) -> None:
         for endpoint, space in bindings.items():

@@ -133,7 +133,7 @@ class Topology:
     def bound(self, machine: int, space: str) -> list[Device]:
         """Return the devices that a binding to `space` sees, with the addresses that it sees.
 
-        As in Juju, the default space alpha also sees the machine's preferred address, whatever space that is in.
+        As in Juju, the default space alpha also sees the machine's preferred address, even in another space.
         """
         cards = self.devices.get(machine, [])
         preferred = self.first_address(machine) if space == ALPHA else ""

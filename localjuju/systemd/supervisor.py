@@ -62,7 +62,7 @@ class Running:
 
 
 class Supervisor:
-    """Owns every process of this host's services. As pid 1 it also reaps whatever else is orphaned here."""
+    """Owns every process of this host's services. As pid 1, it also reaps all orphans."""
 
     def __init__(self, fork_server: Path | None = None) -> None:
         self._fork_server = fork_server
@@ -73,7 +73,7 @@ class Supervisor:
     # Processes
 
     def reap(self) -> None:
-        """On SIGCHLD: tell the owners of those that ended; the rest were orphans."""
+        """Reap the children that have exited, and notify the services that own them. Runs on SIGCHLD."""
         while True:
             try:
                 pid, status = os.waitpid(-1, os.WNOHANG)
@@ -191,7 +191,7 @@ class Supervisor:
         running.stopping, running.restarts = False, 0
         running.ready = asyncio.Event()
         running.become("activating", "start")
-        running.keeper = asyncio.create_task(self._keep(running))
+        running.keeper = asyncio.create_task(self._supervise(running))
         limit = running.spec.start_seconds
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(None if limit == float("inf") else limit):
@@ -204,13 +204,13 @@ class Supervisor:
                 f'See "journalctl -u {running.name}" for details.'
             )
 
-    async def _keep(self, running: Running) -> None:
-        """One service's life: start, wait for the end, restart if its Restart= says so."""
+    async def _supervise(self, running: Running) -> None:
+        """Start a service, wait for its exit, and restart it as its Restart= says."""
         while True:
             now = time.monotonic()
             spec = running.spec
             if unmet := spec.unmet_assertion():
-                self._note(running, f"Starting requested but asserts failed: {unmet}")
+                self._journal(running, f"Starting requested but asserts failed: {unmet}")
                 self._settle(running, "assert")
                 return
             while running.starts and now - running.starts[0] > spec.limit_interval:
@@ -219,7 +219,7 @@ class Supervisor:
                 self._settle(running, "start-limit-hit")
                 return
             running.starts.append(now)
-            clean, by_signal = await self._once(running)
+            clean, by_signal = await self._run_once(running)
             if running.stopping:
                 self._settle(running, "success" if clean or by_signal else running.result)
                 return
@@ -228,7 +228,7 @@ class Supervisor:
                     self._settle(running, running.result)
                 return
             running.become("activating", "auto-restart")
-            running.ready.set()  # Whoever waits for the start learns that it failed; the restart goes on behind it.
+            running.ready.set()  # The caller of start() sees the failure, and the restart goes on.
             running.restarts += 1
             await asyncio.sleep(spec.restart_seconds)  # stop() cancels us here.
 
@@ -241,7 +241,7 @@ class Supervisor:
         for name in running.spec.run_folders:
             shutil.rmtree(Path("/run") / name, ignore_errors=True)
 
-    async def _once(self, running: Running) -> tuple[bool, bool]:
+    async def _run_once(self, running: Running) -> tuple[bool, bool]:
         """Run the service once. Returns (ended cleanly, ended by a signal)."""
         spec = running.spec
         for base, names in (("/var/lib", spec.state_folders), ("/run", spec.run_folders)):
@@ -258,18 +258,18 @@ class Supervisor:
                         self._is_up(running)
                         await self._run_all(running, spec.start_post, spec.start_seconds)
                     status = await done
-                    self._sweep(running.pid, signal.SIGKILL)
+                    self._signal(running.pid, signal.SIGKILL)
                     if status != 0 and not command.may_fail:
                         break
         except (Refused, unitfile.BadUnitFile) as error:
-            self._note(running, str(error))
+            self._journal(running, str(error))
         code = os.waitstatus_to_exitcode(status)
         by_signal = code < 0
         polite = by_signal and -code in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGPIPE)
         clean = code == 0 or code in spec.exit_ok or polite
         running.exit_code = code
         running.result = "success" if clean else "signal" if by_signal else "exit-code"
-        self._note(running, f"Main process exited, {'signal ' + str(-code) if by_signal else 'status ' + str(code)}")
+        self._journal(running, f"Main process exited, {'signal ' + str(-code) if by_signal else 'status ' + str(code)}")
         running.pid = 0
         with contextlib.suppress(Refused):
             await self._run_all(running, spec.stop_post, spec.stop_seconds)
@@ -297,12 +297,12 @@ class Supervisor:
         listener.setblocking(False)
         loop = asyncio.get_running_loop()
 
-        def hear() -> None:
+        def on_notification() -> None:
             with contextlib.suppress(BlockingIOError):
                 if b"READY=1" in listener.recv(4096).splitlines():
                     self._is_up(running)
 
-        loop.add_reader(listener, hear)
+        loop.add_reader(listener, on_notification)
         try:
             yield {"NOTIFY_SOCKET": address}
         finally:
@@ -332,12 +332,12 @@ class Supervisor:
             number = getattr(signal, spec.kill_signal)
             main_only = spec.kill_mode in ("mixed", "process")
             self.thaw(running)
-            self._sweep(running.pid, number, main_only=main_only)
+            self._signal(running.pid, number, main_only=main_only)
         limit = None if spec.stop_seconds == float("inf") else spec.stop_seconds
         done, _ = await asyncio.wait([keeper], timeout=limit)
         if not done:
             running.result = "timeout"
-            self._sweep(running.pid, signal.SIGKILL)
+            self._signal(running.pid, signal.SIGKILL)
             await asyncio.wait([keeper], timeout=10)
 
     async def reload(self, running: Running) -> None:
@@ -348,26 +348,26 @@ class Supervisor:
     def kill(self, running: Running, number: int, *, main_only: bool) -> None:
         if not running.pid:
             raise Refused(f"{running.name} has no process to kill")
-        self._sweep(running.pid, number, main_only=main_only)
+        self._signal(running.pid, number, main_only=main_only)
 
     def freeze(self, running: Running) -> None:
         if running.pid:
             running.frozen = True
-            self._sweep(running.pid, signal.SIGSTOP)
+            self._signal(running.pid, signal.SIGSTOP)
 
     def thaw(self, running: Running) -> None:
         if running.frozen and running.pid:
-            self._sweep(running.pid, signal.SIGCONT)
+            self._signal(running.pid, signal.SIGCONT)
         running.frozen = False
 
-    def _sweep(self, leader: int, number: int, *, main_only: bool = False) -> None:
+    def _signal(self, leader: int, number: int, *, main_only: bool = False) -> None:
         """Signal a service's main process, and unless main_only every process of its session."""
         targets = {leader} if main_only else {leader, *_session(leader)}
         for pid in targets:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, number)
 
-    def _note(self, running: Running, text: str) -> None:
+    def _journal(self, running: Running, text: str) -> None:
         with (JOURNAL / f"{running.name}.log").open("a") as file:
             file.write(f"systemd[1]: {running.name}: {text}\n")
 

@@ -1,4 +1,4 @@
-"""Any order of what a person may type ends in an honest status, with every unit told the truth."""
+"""After any order of commands, the model settles, and the status and every unit's view are correct."""
 
 import contextlib
 import json
@@ -45,7 +45,7 @@ def _one(client: Client, rng: random.Random, step: int) -> list[str]:
 @pytest.mark.long
 @pytest.mark.timeout(280)
 @pytest.mark.parametrize("seed", [2, 5])
-def test_any_order_of_verbs_ends_settled_and_true(tmp_path, seed):
+def test_any_order_of_verbs_settles_with_a_correct_status(tmp_path, seed):
     rng = random.Random(seed)
     with pulserun.pulse_run(tmp_path) as run:
         client = run.client

@@ -1,4 +1,4 @@
-"""The cloud beside the model: real hosts by uuid, reached from every unit, and all of it gone with the run."""
+"""The cloud starts real hosts by UUID, which every unit reaches, and which end with the run."""
 
 import contextlib
 import http.client
@@ -64,7 +64,7 @@ def test_the_local_provider_keeps_its_contract_with_real_hosts(run):
     assert "what_was_stopped_never_starts_again" in done.stdout
 
 
-def test_an_instance_is_a_host_of_its_own_that_units_reach_and_that_leaves_nothing(run):
+def test_instance_is_reachable_from_units_and_is_cleaned_up(run):
     run.deploy()
     one, other = str(uuid.uuid4()), str(uuid.uuid4())
     spec = {
@@ -114,7 +114,7 @@ def test_an_instance_is_a_host_of_its_own_that_units_reach_and_that_leaves_nothi
     ]
 
 
-def test_a_host_that_dies_is_lost_and_its_address_is_free_again(run):
+def test_dead_instance_is_logged_as_lost_and_frees_its_address(run):
     one = str(uuid.uuid4())
     ask(run, "PUT", f"/{one}", {"hostname": "m-1"})
     pid = run.client.call("enter-instance", instance="i-1")["pid"]
@@ -126,7 +126,7 @@ def test_a_host_that_dies_is_lost_and_its_address_is_free_again(run):
     assert ask(run, "PUT", f"/{uuid.uuid4()}", {"hostname": "m-2"})["address"] == "10.77.0.100"
 
 
-def test_a_wrong_spec_is_refused_with_a_reason_and_leaves_nothing(run):
+def test_bad_spec_is_refused_and_leaves_no_instance(run):
     for wrong in (
         {"files": [{"path": "/usr/bin/x"}]},
         {"files": [{"path": "/var/lib/../../x"}]},

@@ -30,7 +30,7 @@ def _host_pid(run, number, inner):
     raise AssertionError(f"no process {inner} on unit {number}")
 
 
-def test_life_of_units_from_first_deploy_to_last_removal(run):
+def test_hook_order_from_deploy_to_removal(run):
     # One unit alone.
     run.deploy()
     assert run.told(0) == ["install", "created", "leader-elected", "config-changed", "start", "changed"]
@@ -82,7 +82,7 @@ def test_life_of_units_from_first_deploy_to_last_removal(run):
     assert run.told(2) == ["install", "created", "leader-elected", "config-changed", "start", "changed"]
 
 
-def test_forced_removal_tells_the_leaver_nothing_and_kills_its_host_at_once(run):
+def test_forced_removal_kills_the_host_without_hooks(run):
     run.deploy(units=2)
     leader = int(run.leader().partition("/")[2])
     other = 1 - leader
@@ -135,7 +135,7 @@ def _resolve(run, *, retry):
 
 
 @pytest.mark.long
-def test_a_killed_hook_is_a_failed_hook_and_the_same_event_comes_again(run):
+def test_killed_hook_fails_and_is_retried(run):
     run.deploy(units=2)
     follower = 1 - int(run.leader().partition("/")[2])
     run.hold(follower, "config-changed")
@@ -154,7 +154,7 @@ def test_a_killed_hook_is_a_failed_hook_and_the_same_event_comes_again(run):
 
 
 @pytest.mark.long
-def test_a_leader_that_is_killed_in_a_hook_leaves_no_trace_of_its_writes(run):
+def test_writes_of_a_leader_killed_in_a_hook_are_discarded(run):
     run.deploy(units=3)
     leader = int(run.leader().partition("/")[2])
     rest = [n for n in range(3) if n != leader]
@@ -172,7 +172,7 @@ def test_a_leader_that_is_killed_in_a_hook_leaves_no_trace_of_its_writes(run):
 
 
 @pytest.mark.long
-def test_a_model_whose_leader_is_gone_has_not_settled_before_somebody_else_leads(run):
+def test_model_is_not_settled_until_a_new_leader_is_elected(run):
     run.client.call("model-config", changes={"leadership-lease": "4"})
     run.deploy(units=2)
     leader = int(run.leader().partition("/")[2])
@@ -189,7 +189,7 @@ def test_a_model_whose_leader_is_gone_has_not_settled_before_somebody_else_leads
 
 
 @pytest.mark.long
-def test_many_changes_of_a_bag_become_one_event(run):
+def test_databag_changes_merge_into_one_relation_changed(run):
     run.deploy(units=2)
     leader = int(run.leader().partition("/")[2])
     follower = 1 - leader
@@ -210,7 +210,7 @@ def test_many_changes_of_a_bag_become_one_event(run):
 
 
 @pytest.mark.long
-def test_a_hook_cut_off_by_a_power_cut_is_the_first_one_after_it(run):
+def test_hook_interrupted_by_a_power_cut_runs_first_after_boot(run):
     run.client.call("model-config", changes={"leadership-lease": "60"})  # Its leader is to stay leader.
     run.deploy()
     run.hold(0, "update-status")
@@ -241,7 +241,7 @@ def test_update_status_comes_by_interval_and_on_demand(tmp_path):
 
 
 @pytest.mark.long
-def test_secrets_have_revisions_and_their_readers_learn_of_new_ones(run):
+def test_new_secret_revision_runs_secret_changed_on_readers(run):
     run.deploy(units=2)
     leader = int(run.leader().partition("/")[2])
     follower = 1 - leader

@@ -1,4 +1,4 @@
-"""A run that preloads packages: hooks and services are forks then, and see what new interpreters would see."""
+"""With preloaded packages, hooks and services are forks, and see the same as new interpreters."""
 
 import json
 import re
@@ -79,7 +79,7 @@ def told(folder, charm, **options):
         return written, failed[: failed.index(next(x for x in failed if "trying again" in x)) + 1], forks
 
 
-def test_programs_that_begin_as_forks_cannot_tell(tmp_path, charm):
+def test_forked_hooks_and_services_match_new_interpreters(tmp_path, charm):
     usual, usual_log, no_server = told(tmp_path / "usual", charm, preload=())
     forked, forked_log, server = told(tmp_path / "forked", charm, preload=["yaml", "asyncio"])
 

@@ -48,7 +48,7 @@ def test_a_packed_charm_runs_its_own_dispatch_and_refresh_replaces_it(run, tmp_p
     assert (charm / "version").read_text() == "2"
 
 
-def test_a_project_below_tmp_works_though_units_have_a_tmp_of_their_own(tmp_path):
+def test_checkout_below_tmp_works_despite_private_tmp(tmp_path):
     # As somebody has it who clones into /tmp; on this machine pytest's folder usually is there, too.
     root = Path(charmfiles.__file__).parent.parent
     clone = tmp_path / "clone"

@@ -1,4 +1,4 @@
-"""A run ends with the death of any process that keeps it, and nothing of it is left on the machine."""
+"""A run ends when its watcher, init or daemon dies, and leaves nothing on the machine."""
 
 import os
 import signal
@@ -68,7 +68,7 @@ def test_a_killed_daemon_leaves_nothing(deployed):
     _assert_gone(deployed.client, spaces)
 
 
-def test_a_killed_first_process_leaves_nothing(deployed):
+def test_killed_init_leaves_nothing(deployed):
     spaces = pulserun.namespaces_of(deployed.client)
 
     os.kill(deployed.client.home.read_run().init, signal.SIGKILL)
@@ -76,7 +76,7 @@ def test_a_killed_first_process_leaves_nothing(deployed):
     _assert_gone(deployed.client, spaces)
 
 
-def test_a_killed_watcher_takes_all_processes_along_and_destroy_removes_the_files(deployed):
+def test_killed_watcher_ends_all_processes_and_destroy_removes_the_files(deployed):
     spaces = pulserun.namespaces_of(deployed.client)
 
     os.kill(deployed.client.home.read_run().watcher, signal.SIGKILL)
@@ -86,7 +86,7 @@ def test_a_killed_watcher_takes_all_processes_along_and_destroy_removes_the_file
     pulserun.assert_nothing_left(deployed.client, spaces)
 
 
-def test_a_home_that_a_killed_watcher_left_serves_the_next_bootstrap(tmp_path):
+def test_bootstrap_reuses_the_home_of_a_killed_watcher(tmp_path):
     with pulserun.pulse_run(tmp_path, preload=()) as run:
         spaces = pulserun.namespaces_of(run.client)
         os.kill(run.client.home.read_run().watcher, signal.SIGKILL)
@@ -97,7 +97,7 @@ def test_a_home_that_a_killed_watcher_left_serves_the_next_bootstrap(tmp_path):
         assert run.client.status()["applications"] == {}
 
 
-def test_a_daemon_that_hangs_is_destroyed_all_the_same(deployed):
+def test_destroy_ends_a_hung_daemon(deployed):
     spaces = pulserun.namespaces_of(deployed.client)
     os.kill(_daemon_of(deployed.client), signal.SIGSTOP)
 
@@ -106,7 +106,7 @@ def test_a_daemon_that_hangs_is_destroyed_all_the_same(deployed):
     pulserun.assert_nothing_left(deployed.client, spaces)
 
 
-def test_the_run_ends_with_the_process_it_was_to_die_with(tmp_path):
+def test_run_ends_with_its_die_with_process(tmp_path):
     client = Client(tmp_path / "home")
     with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as companion:
         client.bootstrap(die_with=companion.pid)
@@ -119,7 +119,7 @@ def test_the_run_ends_with_the_process_it_was_to_die_with(tmp_path):
     _assert_gone(client, spaces)
 
 
-def test_a_folder_with_other_things_in_it_is_no_home(tmp_path):
+def test_home_with_foreign_files_is_refused(tmp_path):
     (tmp_path / "thesis.txt").write_text("years of work")
 
     with pytest.raises(ClientError, match="not empty"):
@@ -129,6 +129,6 @@ def test_a_folder_with_other_things_in_it_is_no_home(tmp_path):
     assert (tmp_path / "thesis.txt").read_text() == "years of work"
 
 
-def test_a_home_below_a_folder_that_units_replace_is_refused():
+def test_home_below_an_overlaid_folder_is_refused():
     with pytest.raises(ClientError, match="choose another"):
         Client("/etc/localjuju-test").bootstrap()

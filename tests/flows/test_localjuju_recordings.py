@@ -50,7 +50,7 @@ ACCEPTED = (
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("version", versions.BY_NAME)
-def test_localjuju_differs_from_the_recorded_juju_only_where_that_is_accepted(tmp_path, version):
+def test_recording_differs_from_juju_only_as_accepted(tmp_path, version):
     juju = recordings.parse((ROOT / f"tests/golden/juju-{version}.yaml").read_text())
     as_juju = ["-m", "localjuju.cli", "--home", tmp_path, "as-juju", "--juju-version", version, "--"]
     record = [sys.executable, "-m", "recorder", "--localjuju", tmp_path / "recording.yaml"]
@@ -65,5 +65,5 @@ def test_localjuju_differs_from_the_recorded_juju_only_where_that_is_accepted(tm
     assert [one for one in accepted if not any(map(one.covers, found))] == [], "these differences are gone"
 
 
-def test_the_page_of_differences_has_every_accepted_one():
+def test_manual_lists_every_accepted_difference():
     assert [one.subject for one in ACCEPTED if f"\n| {one.subject} |" not in PAGE.read_text()] == []

@@ -34,7 +34,7 @@ def environment(tmp_path: Path) -> dict[str, str]:
     return {**os.environ, "PYTHONPATH": str(tmp_path)}
 
 
-def test_it_is_told_all_that_a_new_interpreter_is_told_and_its_end_is_seen(environment: dict[str, str]):
+def test_fork_matches_a_new_interpreter(environment: dict[str, str]):
     words = ["3", "ä b"]
     preloaded.Run("told", words, environment).end(20)  # The next one comes from a server that runs already.
 
@@ -46,7 +46,7 @@ def test_it_is_told_all_that_a_new_interpreter_is_told_and_its_end_is_seen(envir
     assert json.loads(done.stdout) == json.loads(same.stdout)
 
 
-def test_a_signal_ends_it_and_is_its_status(environment: dict[str, str]):
+def test_signal_gives_a_negative_exit_status(environment: dict[str, str]):
     process = preloaded.converse("told", ["wait"], environment)
     assert process.stdin is not None
     assert process.stdout is not None
@@ -70,7 +70,7 @@ def test_exit_status_and_output_survive_execv(environment: dict[str, str]):
 
 
 @pytest.mark.parametrize("words", [["wait"], ["exec", "wait"]])
-def test_nothing_is_left_of_them_when_whoever_started_them_is_killed(environment: dict[str, str], words: list[str]):
+def test_fork_dies_with_its_starter(environment: dict[str, str], words: list[str]):
     starts = f"""
 import sys, time
 sys.path[0] = {str(Path(preloaded.__file__).parent)!r}

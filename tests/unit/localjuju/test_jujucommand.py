@@ -61,7 +61,7 @@ def juju(monkeypatch, capsys):
 @pytest.mark.parametrize(
     ("answer", "removed"), [("y\n", True), ("yes\n", True), ("n\n", False), ("\n", False), ("", False)]
 )
-def test_remove_unit_asks_first_and_takes_no_answer_for_a_no(juju, answer, removed):
+def test_remove_unit_prompts_and_defaults_to_no(juju, answer, removed):
     code, out, err = juju("remove-unit app/0", stdin=answer)
 
     assert "will remove unit app/0" in out
@@ -70,7 +70,7 @@ def test_remove_unit_asks_first_and_takes_no_answer_for_a_no(juju, answer, remov
     assert removed or "unit removal: aborted" in err
 
 
-def test_storages_are_given_to_units_by_their_ids(juju):
+def test_storage_options_reach_the_daemon(juju):
     assert juju("add-unit app --attach-storage data/0,logs/1")[0] == 0
     assert juju("attach-storage app/0 data/2")[0] == 0
     assert juju("refresh app --path . --storage data=lxd,10G")[0] == 0
@@ -84,12 +84,12 @@ def test_storages_are_given_to_units_by_their_ids(juju):
     ]
 
 
-def test_the_pools_are_those_that_deploy_takes(juju):
+def test_storage_pools_lists_all_pools(juju):
     assert juju("storage-pools")[1].split() == ["Name", "Provider", "Attributes", "lxd", "lxd", "rootfs", "rootfs"]
     assert json.loads(juju("storage-pools --format json")[1]).keys() == set(POOLS)
 
 
-def test_applications_are_related_and_parted(juju):
+def test_integrate_and_remove_relation_reach_the_daemon(juju):
     ends = {"first": "blog:db", "second": "mysql"}
 
     assert juju("integrate blog:db mysql")[0] == juju("remove-relation blog:db mysql")[0] == 0
@@ -125,7 +125,7 @@ def test_wrong_usage_ends_with_2_and_changes_nothing(juju, line, reason):
     assert err.startswith("ERROR ") and reason in err
 
 
-def test_a_charm_is_a_path_as_juju_wants_it(juju):
+def test_deploy_refuses_a_charmhub_name(juju):
     code, _, err = juju("deploy postgresql")
 
     assert code == 1
@@ -143,7 +143,7 @@ def test_a_charm_is_a_path_as_juju_wants_it(juju):
         ("nowhere", "", None),
     ],
 )
-def test_a_model_is_named_as_juju_names_it(juju, monkeypatch, reference, environment, chosen):
+def test_model_option_and_juju_model_choose_the_model(juju, monkeypatch, reference, environment, chosen):
     monkeypatch.setenv("JUJU_MODEL", environment)
 
     code, _, err = juju(f"status --model={reference} --format json")
@@ -152,7 +152,7 @@ def test_a_model_is_named_as_juju_names_it(juju, monkeypatch, reference, environ
     assert chosen is None or juju.models.name == chosen
 
 
-def test_the_current_model_is_kept_where_juju_s_other_clients_look(juju, monkeypatch, tmp_path):
+def test_switch_stores_the_current_model_in_models_yaml(juju, monkeypatch, tmp_path):
     (tmp_path / "models.yaml").write_text("controllers: {localjuju: {models: {x: {uuid: u}}}}\n")
     monkeypatch.setenv("JUJU_DATA", str(tmp_path))
 
@@ -172,7 +172,7 @@ def test_the_current_model_is_kept_where_juju_s_other_clients_look(juju, monkeyp
         ({"status": "running"}, 1, "timed out waiting for results from: unit app/0"),
     ],
 )
-def test_only_an_exit_status_or_a_lack_of_time_is_a_failure_of_run(juju, changes, code, said):
+def test_run_fails_only_on_return_code_or_timeout(juju, changes, code, said):
     juju.models.answers["run"] = {"app/0": TASK | changes}
 
     ended, out, err = juju("run --format json app/0 act deep.er=1 text=yes")
@@ -182,7 +182,7 @@ def test_only_an_exit_status_or_a_lack_of_time_is_a_failure_of_run(juju, changes
     assert juju.models.asked[0][1]["params"] == {"deep": {"er": 1}, "text": True}, "Juju reads them as YAML"
 
 
-def test_an_action_that_cannot_be_scheduled_prints_nothing_and_is_no_failure(juju):
+def test_run_of_an_unscheduled_action_exits_with_0(juju):
     juju.models.answers["run"] = ClientError('action "nope" not defined')
 
     code, out, err = juju("run --format json app/0 nope")
@@ -191,7 +191,7 @@ def test_an_action_that_cannot_be_scheduled_prints_nothing_and_is_no_failure(juj
     assert "failed to schedule any tasks:" in err and "not defined" in err
 
 
-def test_one_word_of_exec_is_a_command_line_and_several_are_taken_as_they_are(juju):
+def test_exec_quotes_a_command_of_several_words(juju):
     juju.models.answers["exec"] = {"app/0": TASK}
 
     juju("exec --unit app/0 --wait 1m30s -- ls -l $HOME")
@@ -200,6 +200,6 @@ def test_one_word_of_exec_is_a_command_line_and_several_are_taken_as_they_are(ju
 
 
 @pytest.mark.parametrize(("seconds", "text"), [(600, "10m"), (3600, "1h"), (90, "90s"), (0.5, "0.5s"), (0, "0s")])
-def test_a_time_is_written_as_juju_reads_it(seconds, text):
+def test_duration_round_trips(seconds, text):
     assert options.as_duration(seconds) == text
     assert options.duration(text) == seconds

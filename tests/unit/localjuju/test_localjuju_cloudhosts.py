@@ -52,7 +52,7 @@ def test_an_archive_is_unpacked_below_its_folder(tmp_path: Path):
     ],
     ids=lambda info: info.name,
 )
-def test_an_archive_reaches_nowhere_else(tmp_path: Path, bad: tarfile.TarInfo):
+def test_archive_cannot_write_outside_its_folder(tmp_path: Path, bad: tarfile.TarInfo):
     disk = tmp_path / "a/b/disk"
     disk.mkdir(parents=True)
 

@@ -34,7 +34,7 @@ def settled(now):
 STARTUP = ["install", "peer-relation-created", "config-changed", "start"]
 
 
-def test_a_lone_leader_starts_in_jujus_order():
+def test_first_hooks_of_a_lone_leader_are_in_jujus_order():
     assert play(Seen(), facts({}, leader=True)) == [
         "install",
         "peer-relation-created",
@@ -44,7 +44,7 @@ def test_a_lone_leader_starts_in_jujus_order():
     ]
 
 
-def test_peers_are_joined_after_start_each_with_its_first_changed():
+def test_relation_joined_and_changed_follow_start_for_each_peer():
     assert play(Seen(), facts()) == [
         *STARTUP,
         "peer-relation-joined app/1",
@@ -54,20 +54,20 @@ def test_peers_are_joined_after_start_each_with_its_first_changed():
     ]
 
 
-def test_only_a_follower_is_told_of_the_leaders_settings():
+def test_leader_settings_changed_runs_only_on_followers():
     seen = settled(facts(leader_settings=1))
 
     assert play(seen, facts(leader_settings=2)) == ["leader-settings-changed"]
     assert play(seen, facts(leader_settings=3, leader=True)) == ["leader-elected"]
 
 
-def test_nothing_is_told_twice():
+def test_no_hook_repeats_without_a_change():
     now = facts(leader=True)
 
     assert play(settled(now), now) == []
 
 
-def test_any_number_of_versions_is_one_changed():
+def test_many_databag_versions_cause_one_relation_changed():
     assert play(settled(facts()), facts({"app/1": 7, "app/2": 1})) == ["peer-relation-changed app/1"]
 
 
@@ -80,20 +80,20 @@ def test_the_application_bag_changes_without_a_remote_unit():
     assert play(seen, facts(app_version=3)) == ["peer-relation-changed"]
 
 
-def test_a_change_undone_before_it_was_told_is_never_told():
+def test_change_undone_before_its_hook_causes_no_hook():
     seen = settled(facts({}))
 
     assert play(seen, facts({})) == []  # app/1 came and went in between.
 
 
-def test_a_departure_comes_before_the_arrival_of_another():
+def test_relation_departed_precedes_relation_joined():
     told = play(settled(facts({"app/1": 1})), facts({"app/9": 1}))
 
     assert told == ["peer-relation-departed app/1", "peer-relation-joined app/9", "peer-relation-changed app/9"]
 
 
 @pytest.mark.parametrize("dying", [False, True])
-def test_a_joined_peer_has_its_first_changed_before_anything_else_of_that_relation(dying):
+def test_relation_changed_directly_follows_relation_joined(dying):
     seen = settled(facts({}))
     events.commit(seen, Hook("relation-joined", "peer", 0, "app/1", "app"), facts({"app/1": 1}))
 
@@ -102,7 +102,7 @@ def test_a_joined_peer_has_its_first_changed_before_anything_else_of_that_relati
     assert told[:2] == ["peer-relation-changed app/1", "peer-relation-departed app/1"]
 
 
-def test_a_newcomer_is_told_of_the_application_bag_before_its_peers_join():
+def test_application_relation_changed_precedes_relation_joined():
     assert play(Seen(), facts({"app/1": 1}, app_version=3))[4:] == [
         "peer-relation-changed",
         "peer-relation-joined app/1",
@@ -110,7 +110,7 @@ def test_a_newcomer_is_told_of_the_application_bag_before_its_peers_join():
     ]
 
 
-def test_a_leaver_departs_from_every_peer_then_stops_and_is_removed():
+def test_dying_unit_runs_departed_then_stop_and_remove():
     now = facts(dying=True, config="new", leader=True)
     seen = settled(facts())
 
@@ -140,7 +140,7 @@ def test_a_relation_ends_with_broken_after_all_members_have_departed():
     assert told == ["db-relation-departed mysql/0", "db-relation-broken", "stop", "remove"]
 
 
-def test_a_unit_has_its_storage_from_before_install_until_before_it_departs():
+def test_storage_attaches_before_install_and_detaches_before_departed():
     now = facts({"app/1": 1}, storages=frozenset({"data/0"}))
     seen = Seen()
 
@@ -153,20 +153,20 @@ def test_a_unit_has_its_storage_from_before_install_until_before_it_departs():
     ]
 
 
-def test_a_storage_comes_and_goes_while_the_unit_stays():
+def test_storage_attaches_and_detaches_on_a_live_unit():
     seen = settled(facts())
 
     assert play(seen, facts(storages=frozenset({"data/1"}))) == ["data-storage-attached"]
     assert play(seen, facts()) == ["data-storage-detaching"]
 
 
-def test_a_unit_that_was_never_installed_has_nothing_to_say_goodbye_to():
+def test_dying_unit_that_was_never_installed_runs_no_hook():
     assert events.next_hook(Seen(), facts(dying=True)) is None
     assert play(Seen(installed=True), facts({}, dying=True)) == ["remove"], "nor does one stop that never started"
 
 
 @pytest.mark.parametrize("kind", ["install", "start", "config-changed", "relation-joined"])
-def test_a_failed_hook_is_next_whatever_else_happened(kind):
+def test_failed_hook_precedes_all_other_hooks(kind):
     seen = settled(facts())
     failed = Hook(kind, "peer" if kind.startswith("relation") else "", 0 if kind.startswith("relation") else None)
     seen.failed = failed
@@ -175,7 +175,7 @@ def test_a_failed_hook_is_next_whatever_else_happened(kind):
         assert events.next_hook(seen, now) == failed
 
 
-def test_leadership_lost_is_silent_and_won_back_is_told():
+def test_leader_elected_runs_again_after_regained_leadership():
     seen = settled(facts(leader=True))
 
     events.stand_down(seen, facts(leader=False))
@@ -183,7 +183,7 @@ def test_leadership_lost_is_silent_and_won_back_is_told():
     assert play(seen, facts(leader=True)) == ["leader-elected"]
 
 
-def test_a_reboot_brings_start_only_before_all_else_and_for_a_leaver_too():
+def test_reboot_runs_start_first_even_on_a_dying_unit():
     for now, then in ((facts(), []), (facts(config="new"), ["config-changed"]), (facts({}, dying=True), None)):
         seen = settled(facts())
         seen.reboot()
@@ -198,12 +198,12 @@ def test_a_new_charm_brings_upgrade_charm_and_config_changed():
     assert play(settled(facts()), facts(charm=1)) == ["upgrade-charm", "config-changed"]
 
 
-def test_update_status_comes_last_and_any_other_hook_stands_in_for_it():
+def test_update_status_comes_last_and_any_other_hook_replaces_it():
     assert play(settled(facts()), facts(status_updates=3)) == ["update-status"]
     assert play(settled(facts()), facts(status_updates=3, config="c2")) == ["config-changed"]
 
 
-def test_a_secret_with_a_newer_revision_is_told_once_and_a_repeated_request_again():
+def test_secret_hook_runs_once_per_revision_or_request():
     now = facts(secret_revisions={"s": 2}, obsolete=(("t", 1, 0),))
     seen = settled(facts())
 
@@ -222,7 +222,7 @@ def test_a_joining_unit_is_seen_and_a_departing_one_is_not():
     assert seen.relations[0].members == {"app/1": 1}, "looking changes nothing"
 
 
-def test_what_changed_while_a_hook_ran_is_told_after_it():
+def test_change_during_a_hook_causes_another_hook():
     seen, before = settled(facts()), facts({"app/1": 2, "app/2": 1})
     hook = events.next_hook(seen, before)
     now = dataclasses.replace(before, relations={0: RelationFacts("peer", "app", {"app/1": 3, "app/2": 1}, 0)})

@@ -1,4 +1,4 @@
-"""Charms, unit files and actions: text in, values out."""
+"""Parsing and installing charms, systemd unit files and action parameters."""
 
 import zipfile
 
@@ -53,7 +53,7 @@ def test_a_new_charm_keeps_the_state_that_ops_stores_in_its_folder(tmp_path):
 
 
 @pytest.mark.parametrize("content", [None, {"dispatch": "x"}, {"metadata.yaml": "name: x"}])
-def test_what_is_no_charm_is_refused(tmp_path, content):
+def test_path_without_a_valid_charm_is_refused(tmp_path, content):
     path = tmp_path / "bad.charm"
     if content is None:
         path.write_text("not a zip")
@@ -121,7 +121,7 @@ def test_a_service_that_cannot_be_run_is_refused(text):
         unitfile.parse("x.service", text)
 
 
-def test_a_service_is_not_started_while_an_asserted_path_is_wrong(tmp_path):
+def test_failed_path_assertion_prevents_service_start(tmp_path):
     text = f"[Unit]\nAssertPathExists=!{tmp_path}/held\n[Service]\nExecStart=/x\n"
     service = unitfile.parse("x.service", text)
     assert service.unmet_assertion() == ""
@@ -183,7 +183,7 @@ def test_a_socket_path_longer_than_the_kernel_allows_works(tmp_path):
         assert connection.fileno() > 0
 
 
-def test_remove_takes_only_what_is_ours(tmp_path):
+def test_home_remove_keeps_foreign_files(tmp_path):
     ours = home.Home(tmp_path / "home")
     ours.prepare()
     (ours.path / "somebodys.txt").touch()

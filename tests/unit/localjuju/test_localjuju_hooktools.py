@@ -66,7 +66,7 @@ def test_relations_are_listed_and_read(ask):
     assert set(ask.ok("relation-model-get --format=json -r peer:0")) == {"uuid"}
 
 
-def test_a_relation_or_unit_that_is_not_there_is_not_found_in_jujus_words(ask):
+def test_unknown_relation_or_unit_gives_jujus_error(ask):
     for line in ("relation-list --format=json -r peer:7", "relation-get --format=json -r peer:7 - app/1"):
         assert "relation not found" in ask(line).err
     answer = ask("relation-get --format=json -r peer:0 - app/9")
@@ -140,7 +140,7 @@ def test_an_extra_binding_has_its_space_s_addresses_and_no_relation(ask):
     assert 'no network config found for binding "management"' in ask("network-get --format=json management").err
 
 
-def test_statuses_take_effect_at_once_and_the_applications_only_by_its_leader(ask):
+def test_status_set_is_immediate_and_application_status_needs_the_leader(ask):
     ask("status-set --application=False blocked -- do this")
     ask("status-set --application=True active -- fine")
 
@@ -156,7 +156,7 @@ def test_statuses_take_effect_at_once_and_the_applications_only_by_its_leader(as
         assert ask(f"status-set --application=False {status} -- x").code == 2
 
 
-def test_goal_state_shows_who_is_leaving_and_forgets_who_is_gone(ask):
+def test_goal_state_shows_dying_units_and_omits_removed_ones(ask):
     ask.model.start_dying(ask.units[1])
     assert ask.ok("goal-state --format=json")["units"]["app/1"]["status"] == "dying"
 
@@ -178,7 +178,7 @@ def test_ports_and_state_wait_for_the_commit(ask):
     assert ask("open-port 99999/tcp").code == 1
 
 
-def test_a_secret_can_be_read_by_the_hook_that_adds_it_and_is_gone_if_that_fails(ask):
+def test_added_secret_is_readable_in_its_hook_and_discarded_on_failure(ask):
     secret = ask.ok("secret-add --label ca --owner application key=value").strip()
 
     assert ask.ok(f"secret-get --format=json {secret}") == {"key": "value"}
@@ -261,7 +261,7 @@ def test_a_unit_of_another_application_needs_a_grant(ask):
     assert read().code == 0
 
 
-def test_the_goal_of_a_related_application_is_known_in_the_form_that_ops_reads(ask):
+def test_goal_state_lists_related_applications_as_ops_expects(ask):
     ask.model.apps["app"].charm = dataclasses.replace(models.CHARM, provides={"db": "sql"})
     ask.model.add_app("blog", dataclasses.replace(models.CHARM, requires={"store": "sql"}), {}, {})
     models.add(ask.model, app="blog")
@@ -289,7 +289,7 @@ def test_actions_collect_results_until_they_end(ask):
     assert ask("action-get --format=json").err == "ERROR not running an action\n"
 
 
-def test_a_hook_sees_the_storage_that_it_is_about(ask):
+def test_storage_hook_sees_its_storage(ask):
     unit = ask.units[0]
     ask.model.storages.provide(unit.name, {"data": Range(1), "logs": Range(1)}, {})
     unit.seen.storages = {"logs/1"}
@@ -304,12 +304,12 @@ def test_a_hook_sees_the_storage_that_it_is_about(ask):
     assert "not found" in ask("storage-get --format=json -s data/7").err
 
 
-def test_what_is_not_supported_says_so(ask):
+def test_unsupported_hook_command_gives_an_error(ask):
     assert "not supported" in ask("payload-register a b c").err
     assert ask("no-such-command").code == 1
 
 
-def test_options_are_taken_apart_as_juju_does():
+def test_options_are_parsed_as_in_juju():
     taken = toolargs.take_apart(["-r", "peer:0", "--app", "--format=json", "--", "-", "--app"])
 
     assert taken.values == {"-r": "peer:0", "--format": "json"}
@@ -317,7 +317,7 @@ def test_options_are_taken_apart_as_juju_does():
     assert taken.rest == ("-", "--app")
 
 
-def test_a_cut_off_message_is_an_error_and_not_a_shorter_one():
+def test_truncated_message_is_an_error():
     fields = [b"id", b"/", b"", b"relation-ids", b"peer"]
     message = b"".join(len(f).to_bytes(4, "big") + f for f in fields)
 

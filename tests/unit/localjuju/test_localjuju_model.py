@@ -1,4 +1,4 @@
-"""The truth of the model: numbers, scopes, leases, bindings, bags."""
+"""The model's state: unit numbers, scopes, leases, bindings and databags."""
 
 import dataclasses
 
@@ -76,7 +76,7 @@ def test_a_refused_address_uses_up_no_number(model):
     assert add(model).name == "app/0"
 
 
-def test_buffered_writes_are_seen_by_the_hook_and_by_nobody_else_until_commit(model):
+def test_buffered_writes_are_private_to_the_hook_until_commit(model):
     unit = add(model)
     hook = context(model, unit)
     relation = hook.relations("peer")[0]
@@ -91,7 +91,7 @@ def test_buffered_writes_are_seen_by_the_hook_and_by_nobody_else_until_commit(mo
     assert relation.bag(unit.name).version == version + 1
 
 
-def test_the_same_content_is_no_new_version(model):
+def test_unchanged_databag_keeps_its_version(model):
     unit = add(model)
     hook = context(model, unit)
     relation = hook.relations("peer")[0]
@@ -126,7 +126,7 @@ def test_only_the_leader_writes_the_application_bag_and_only_if_it_still_leads(m
     assert "own" not in relation.bag(leader.name).content, "all or nothing"
 
 
-def test_a_hook_reads_each_bag_as_it_first_saw_it(model):
+def test_databag_reads_are_repeatable_within_a_hook(model):
     reader, writer = add(model), add(model)
     reader.seen.relations.clear()
     hook = context(model, reader)
@@ -139,7 +139,7 @@ def test_a_hook_reads_each_bag_as_it_first_saw_it(model):
     assert hook.read_bag(relation, writer.name, app=False) == before
 
 
-def test_a_leaver_is_out_of_scope_at_once_and_keeps_its_lease_until_it_is_gone(model):
+def test_dying_unit_leaves_scope_at_once_and_keeps_its_lease(model):
     leaver, other = add(model), add(model)
     model.tick_leases(0)
 
@@ -153,7 +153,7 @@ def test_a_leaver_is_out_of_scope_at_once_and_keeps_its_lease_until_it_is_gone(m
     assert model.is_leader(other.name)
 
 
-def test_on_juju_4_0_a_leaver_stays_in_its_peers_scope_until_it_is_gone():
+def test_juju_4_0_dying_unit_stays_in_peer_scope_until_removed():
     model = Model("test", ModelSettings(), juju=versions.JUJU_4_0)
     model.add_app("app", CHARM, {}, {})
     leaver, peer = add(model), add(model)
@@ -170,7 +170,7 @@ def test_a_hook_reads_the_databag_of_a_unit_that_has_not_joined_yet(model):
     assert "ingress-address" in context(model, reader).read_bag(model.relations[0], newcomer.name, app=False)
 
 
-def test_a_unit_told_to_leave_before_it_was_installed_never_enters_a_scope(model):
+def test_unit_removed_before_install_never_enters_scope(model):
     stays = add(model)
     unit = model.add_unit(model.app("app"), [])
     model.start_dying(unit)
@@ -195,7 +195,7 @@ def test_a_removed_application_goes_with_its_last_unit_and_its_name_can_be_used_
     assert [relation.id for relation in model.relations.of("app")] == [1]
 
 
-def test_every_peer_is_told_of_the_application_bag_even_its_writer(model):
+def test_application_databag_change_reaches_every_peer_and_the_writer(model):
     unit, other = add(model), add(model)
     model.tick_leases(0)
     hook = context(model, unit)
@@ -238,7 +238,7 @@ def test_related_applications_see_each_other_and_not_each_others_peers(model, re
     assert model.facts(other).relations[1].app_version == 1
 
 
-def test_only_the_leader_reads_what_its_application_tells_another(model, related):
+def test_only_the_leader_reads_its_application_databag_in_a_non_peer_relation(model, related):
     follower = add(model)
 
     with pytest.raises(ToolError, match="permission denied"):
@@ -289,7 +289,7 @@ def test_an_ambiguous_relation_names_the_choices(model, related):
         model.integrate("app", "mysql")
 
 
-def test_config_is_typed_and_a_new_address_or_binding_counts_as_a_change_of_it(model):
+def test_config_is_typed_and_address_or_binding_changes_count_as_config_changed(model):
     unit, app = add(model), model.app("app")
     seen = {model.facts(unit).config}
 

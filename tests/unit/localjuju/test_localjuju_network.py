@@ -17,7 +17,7 @@ def topology():
     return topology
 
 
-def test_a_second_subnet_is_a_second_card_and_a_second_address_is_not(topology):
+def test_only_a_new_subnet_adds_a_device(topology):
     topology.add_subnet("10.88.0.0/24", "db")
 
     topology.add_address(0, "10.88.0.5/24")
@@ -46,7 +46,7 @@ def test_a_space_sees_its_own_subnets_and_alpha_the_preferred_address_too(topolo
     assert _seen(topology, "alpha") == ["10.77.0.10"], "the preferred one, which is in another space"
 
 
-def test_a_machine_without_an_address_in_a_space_is_named_with_the_spaces_it_has(topology):
+def test_error_for_missing_address_names_the_machines_spaces(topology):
     topology.add_subnet("10.88.0.0/24", "db")
     topology.add_address(0, "10.88.0.5/24")
 
@@ -95,7 +95,7 @@ def test_overlapping_subnets_are_refused_and_a_known_one_moves(topology):
     assert topology.subnets[0].space == "db"
 
 
-def test_more_than_a_subnet_holds_is_said(topology):
+def test_full_subnet_is_reported(topology):
     topology.add_subnet("10.99.0.0/28", "tiny")
     for machine in range(5):
         topology.add_address(machine, "10.99.0.0/28")
@@ -127,7 +127,7 @@ class TestCut:
 
 
 @pytest.mark.parametrize("survives", [False, True])
-def test_a_device_that_the_kernel_removes_first_is_no_failure(topology, monkeypatch, survives):
+def test_device_already_removed_by_the_kernel_is_ignored(topology, monkeypatch, survives):
     # A host that has ended takes its end of the cable along, and with it ours: before, while or after we do.
     present = {"u0e0"}
 

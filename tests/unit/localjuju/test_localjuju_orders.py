@@ -1,4 +1,4 @@
-"""Any order of removals, power cuts and additions ends with an app bag that is true, once the model is quiet."""
+"""After any order of removals, power cuts and additions, the settled application databag is correct."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ SEEDS = [pytest.param(seed, marks=[pytest.mark.long] * (seed >= 12)) for seed in
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_any_order_ends_with_every_unit_in_the_app_bag_and_no_other(tmp_path: Path, seed: int):
+def test_any_order_ends_with_exactly_the_live_units_in_the_app_databag(tmp_path: Path, seed: int):
     async def story() -> tuple[list[str], list[str], bool]:
         rng = random.Random(seed)
         run = Run(rng, tmp_path)
@@ -58,7 +58,7 @@ def test_any_order_ends_with_every_unit_in_the_app_bag_and_no_other(tmp_path: Pa
     assert led
 
 
-def test_a_model_is_not_quiet_while_a_leader_that_has_run_its_last_hook_is_still_there(tmp_path: Path):
+def test_model_is_busy_until_a_dying_leader_is_removed(tmp_path: Path):
     async def story() -> tuple[list[str], list[str]]:
         run = Run(random.Random(0), tmp_path)
         with run.going():
@@ -76,7 +76,7 @@ def test_a_model_is_not_quiet_while_a_leader_that_has_run_its_last_hook_is_still
     assert len(true) == 1
 
 
-def test_peers_see_a_leaver_depart_at_once_even_if_its_own_hooks_fail(tmp_path: Path):
+def test_peers_run_departed_even_if_the_dying_units_hooks_fail(tmp_path: Path):
     async def story() -> list[str]:
         run = Run(random.Random(0), tmp_path)
         with run.going():
@@ -97,7 +97,7 @@ def test_peers_see_a_leaver_depart_at_once_even_if_its_own_hooks_fail(tmp_path: 
     assert "controller/1 remove" not in begun
 
 
-def test_while_juju_is_away_units_boot_without_a_hook_and_run_it_later(tmp_path: Path):
+def test_units_boot_during_juju_outage_and_run_hooks_after_it(tmp_path: Path):
     async def story() -> tuple[list[str], list[str]]:
         run = Run(random.Random(0), tmp_path)
         with run.going():

@@ -1,4 +1,4 @@
-"""What a model's storages are, who has them, and what is refused."""
+"""Providing, attaching and detaching a model's storages."""
 
 import re
 
@@ -9,7 +9,7 @@ from localjuju.storages import BadStorage, Range, StorageRequest, Storages, pars
 DATA = {"data": Range(0, 1)}
 
 
-def test_ranges_are_those_of_a_charm():
+def test_parse_range_reads_charm_metadata():
     assert [parse_range(text) for text in (2, "0-1", "1-", "3+")] == [
         Range(2, 2),
         Range(0, 1),
@@ -18,14 +18,14 @@ def test_ranges_are_those_of_a_charm():
     ]
 
 
-def test_a_wish_names_pool_count_and_size_in_any_order():
+def test_parse_request_takes_pool_count_and_size_in_any_order():
     assert parse_request("10G,lxd") == StorageRequest("lxd", 1, 10240)
     assert parse_request("3,512M") == StorageRequest("rootfs", 3, 512)
     with pytest.raises(BadStorage, match='pool "ebs" not found'):
         parse_request("ebs")
 
 
-def test_a_unit_gets_an_optional_storage_only_if_one_is_wished_for():
+def test_optional_storage_is_provided_only_on_request():
     storages = Storages()
 
     storages.provide("app/0", DATA, {})
@@ -35,7 +35,7 @@ def test_a_unit_gets_an_optional_storage_only_if_one_is_wished_for():
     assert [(s.id, s.unit) for s in storages.known.values()] == [("data/0", "app/1")]
 
 
-def test_a_storage_of_the_machine_ends_with_its_unit_and_another_can_be_attached_again():
+def test_rootfs_storage_ends_with_its_unit_and_lxd_storage_can_be_reattached():
     storages = Storages()
     storages.provide("app/0", DATA, {"data": StorageRequest("rootfs", 1)})
     storages.provide("app/1", DATA, {"data": StorageRequest("lxd", 1)})
@@ -47,7 +47,7 @@ def test_a_storage_of_the_machine_ends_with_its_unit_and_another_can_be_attached
     storages.check(["data/1"], DATA)
 
 
-def test_what_would_take_a_storage_from_a_unit_or_its_charm_is_refused():
+def test_invalid_storage_operations_are_refused():
     storages = Storages()
     needed = {"data": Range(1, 1)}
     storages.provide("app/0", needed, {"data": StorageRequest("lxd")})

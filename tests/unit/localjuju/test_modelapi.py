@@ -123,7 +123,7 @@ def test_a_model_that_ends_while_models_are_listed_is_left_out(tmp_path):
     assert asyncio.run(Controller(Models(), "c0", "", "", "3.6.26").runs()) == []
 
 
-def test_nothing_is_answered_before_the_right_password():
+def test_requests_need_a_login():
     async def story(run, connected, _):
         async with connected() as connection:
             assert (await connection.answer("Client", 8, "FullStatus"))["error"] == "not logged in"
@@ -134,7 +134,7 @@ def test_nothing_is_answered_before_the_right_password():
     serve(story)
 
 
-def test_what_localjuju_lacks_is_refused_by_name():
+def test_unsupported_request_is_refused_by_name():
     async def story(run, connected, _):
         async with connected("api") as connection:
             facades = (await connection.login())["response"]["facades"]
@@ -198,7 +198,7 @@ def test_an_action_is_enqueued_and_its_result_asked_for_later():
     serve(story)
 
 
-def test_deployments_that_would_not_be_what_was_asked_for_are_refused():
+def test_deploy_with_unsupported_arguments_is_refused():
     async def story(run, connected, _):
         async with connected() as connection:
             await connection.login()
