@@ -69,6 +69,9 @@ class Health:
         found = self._output("lease-manager")
         return found if isinstance(found, Manager) else None
 
+    def import_problem(self) -> str | None:
+        return next((plain(refusal, MAX_REASON_CHARACTERS) for refusal in self._refusals()), None)
+
     def plugin_problem(self) -> str | None:
         """Return why a plugin is not used, or how one of its workers has failed, even if only once."""
         names = {name for plugins in self._plugins for name in plugins.manifolds()}

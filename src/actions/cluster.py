@@ -45,7 +45,8 @@ class UnitActions(ops.Object):
         if not target and (problem := preparation.against_switchover(status, app.units)):
             event.fail(problem)
             return
-        _command(event, "/switchover", {"to": target or None}, controllerd.SWITCHOVER_SECONDS)
+        with results.failing(event):
+            event.set_results({"result": controllerd.switch_over(paths.STATE_DIR, target or None)})
 
     def pre_refresh_check(self, event: ops.ActionEvent) -> None:
         units, _ = self._bags()
@@ -67,7 +68,9 @@ class UnitActions(ops.Object):
 
     def rebuild_cluster(self, event: ops.ActionEvent) -> None:
         force = event.load_params(parameters.RebuildCluster).force
-        _command(event, "/rebuild", {"force": force}, controllerd.REBUILD_SECONDS)
+        with results.failing(event):
+            done = controllerd.command(paths.STATE_DIR, "/rebuild", {"force": force}, controllerd.REBUILD_SECONDS)
+            event.set_results({"result": done})
 
     def _status(self) -> controlsocket.Status | str:
         """Return controllerd's status, or why it does not answer and what to do."""
@@ -168,8 +171,3 @@ class UnitActions(ops.Object):
             if not hold.is_held(paths.STATE_DIR):
                 controlsocket.wait_until_serving(paths.STATE_DIR, controlsocket.SERVING_TIMEOUT_SECONDS)
             self._reconcile(event)
-
-
-def _command(event: ops.ActionEvent, target: str, wanted: dict[str, object], timeout_seconds: float) -> None:
-    with results.failing(event):
-        event.set_results({"result": controllerd.command(paths.STATE_DIR, target, wanted, timeout_seconds)})

@@ -8,6 +8,7 @@ import msgspec
 import ops
 
 import hactlprocess
+import workload
 from actions import parameters
 from controller.control.failure import Failure
 
@@ -32,6 +33,9 @@ class WorkerActions(ops.Object):
 
 
 def _run(event: ops.ActionEvent, verb: str, arguments: list[str]) -> None:
+    if verb != "workers" and workload.due_seconds() is not None:
+        event.fail("a refresh is pending on this unit: let it end first")  # It needs a hook, which this would block.
+        return
     try:
         found = hactlprocess.run([verb], arguments, event.log)
     except (Failure, OSError, ValueError) as error:

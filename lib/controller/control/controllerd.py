@@ -12,7 +12,7 @@ from controller.control.failure import NO_QUORUM, REFUSED, UNREACHABLE, USAGE, F
 from dbaccessor import conf, decoding, unixhttp
 from dbaccessor.shell import interrupts
 from dbaccessor.state import directorylock
-from dbaccessor.status import without_node_ids
+from dbaccessor.status import Status, without_node_ids
 from dbaccessor.unixhttp import ConnectionLost, NoSocket, SocketTimeout
 
 SERVICE = "ha-controller"
@@ -20,7 +20,7 @@ SERVICE = "ha-controller"
 # controllerd may need this long for an answer from the database, because it waits for the leader for up to 20 s.
 DATABASE_SECONDS = 25.0
 REBUILD_SECONDS = 70.0
-SWITCHOVER_SECONDS = 20.0
+_SWITCHOVER_SECONDS = 20.0
 # How long `post` keeps repeating a request. After a restart, controllerd's workers may need this long to answer.
 _BACK_SECONDS = 10.0
 _BACK_POLL_SECONDS = 0.2
@@ -130,6 +130,14 @@ def command(state_dir: Path, target: str, document: object, timeout_seconds: flo
     if not (outcome.done or outcome.left):
         raise Failure(without_node_ids(outcome.reason))
     return without_node_ids(outcome.reason)
+
+
+def switch_over(state_dir: Path, target: str | None) -> str:
+    """Let another controller lead, and return the sentence that says which. Raises Failure."""
+    # Both released versions call themselves 0.1.0. They would ignore the target, and choose any voter.
+    if target is not None and get(state_dir, "/status", Status).version == "0.1.0":
+        raise Failure("this controllerd takes no target before it has restarted with the new code")
+    return command(state_dir, "/switchover", {"to": target}, _SWITCHOVER_SECONDS)
 
 
 def _encode(document: object) -> bytes:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import secrets
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -32,11 +33,11 @@ log = logging.getLogger(__name__)
 NAME: Final = "package-installer"
 
 _STEP_ASIDE_SECONDS = 5.0
-# Controllers of 0.2.0 and before do not step aside. The trial then goes on without a lease.
 _LEASE_SECONDS = 15.0
 _PROBATION_SECONDS = 5.0
 # A turn covers the download, the import check, the restart and the trial, which all have shorter limits.
 _TURN_SECONDS = 300.0
+_RETRY_SECONDS = 60.0
 _REJECTION_SHOWN_SECONDS = 24 * 3600.0
 _BUSY_POLL_SECONDS = 0.25
 _IDLE_POLL_SECONDS = 1.0
@@ -66,7 +67,8 @@ class Installer(Poller):
         self._status = status
         self._restart = restart
         self._rollout = Rollout()
-        self._stepped_aside_for: Release | None = None
+        self._stepped_aside_for: str | None = None
+        self._retry_at = 0.0
         self._turn_since = 0.0
 
     @property
@@ -100,19 +102,19 @@ class Installer(Poller):
             await self._report(reason, has_failed=True)
         elif (reason := self._restart_problem()) is not None:
             await self._report(reason)
-        else:
+        elif now >= self._retry_at:
             await self._take_turn(target)
         return True
 
     async def _yield_to(self, rollout: Rollout, now: float) -> None:
         leases, other = self._health.leases, rollout.turn
-        if rollout.on_trial and self._stepped_aside_for != rollout.candidate and leases is not None:
+        if rollout.attempt not in (None, self._stepped_aside_for) and leases is not None:
             log.info("giving up all leases, so that controller %s can try %s", other, rollout.candidate)
-            self._stepped_aside_for = rollout.candidate
+            self._stepped_aside_for = rollout.attempt
             leases.step_aside(_STEP_ASIDE_SECONDS)
         if other is not None and (other not in rollout.controllers or now - self._turn_since >= _TURN_SECONDS):
             await self._reject(rollout.target, other, "it has not returned from its restart")
-            await self._store.change(lambda r: replace(r, turn=None, on_trial=False) if r.turn == other else r)
+            await self._store.change(lambda r: replace(r, turn=None, attempt=None) if r.turn == other else r)
 
     def _restart_problem(self) -> str | None:
         if (self._state_dir / hold.RESTART_DUE).exists():
@@ -135,27 +137,33 @@ class Installer(Poller):
             self._folder.fail(target.id, str(error))
             return
         except OSError as error:
+            self._retry_at = asyncio.get_running_loop().time() + _RETRY_SECONDS
             await self._report(str(error), has_failed=True)
             raise
-        if self._restart_problem() is None:
+        present = await self._store.read()  # On a slow machine, the turn may have expired meanwhile.
+        if (present.turn, present.target) == (self._id, target) and self._restart_problem() is None:
             log.info("restarting with %s", target)
             self._folder.begin_trial(target)
             await self._restart_now()
 
     async def _judge(self, trial: Release) -> None:
         """End the trial of this process, unless its workers are still starting."""
-        is_first = self._rollout.candidate == trial and self._rollout.turn == self._id
-        problem = self._health.plugin_problem()
-        if not is_first and trial != self._rollout.installed:
+        rollout, problem = self._rollout, self._health.import_problem()
+        is_first = rollout.candidate == trial and rollout.turn == self._id
+        if not is_first and trial != rollout.installed:
             problem = "the change was given up meanwhile"
         if problem is None and not self._health.ready:
             return
-        if problem is None and is_first and trial.wheels:
-            await self._store.change(lambda r: replace(r, on_trial=True) if r.candidate == trial else r)
+        # A removal needs no probation. So a worker that fails cannot keep another package from being removed.
+        if problem is None and is_first and not {*trial.wheels} <= {*rollout.installed.wheels}:
+            attempt = secrets.token_hex(4)
+            await self._store.change(lambda r: replace(r, attempt=attempt) if r.candidate == trial else r)
             problem = await self._watch_plugins()
         if problem is not None:
             self._folder.fail(trial.id, problem)
-            await self._restart_now()  # The next process reports the failure.
+            if rollout.turn == self._id:
+                await self._restart_now()  # The next process reports the failure.
+            return
         await self._store.change(lambda r: r.accept(trial.id))
         self._folder.accept()
         self._record(f"controller {self._id} runs {trial}")
@@ -163,11 +171,13 @@ class Installer(Poller):
     async def _watch_plugins(self) -> str | None:
         """Return the first failure of a plugin, until the probation ends. It begins with the first lease."""
         clock = asyncio.get_running_loop()
-        end = clock.time() + _LEASE_SECONDS + _PROBATION_SECONDS
+        end, has_held = clock.time() + _LEASE_SECONDS, False
         while (problem := self._health.plugin_problem()) is None and clock.time() < end:
-            if (leases := self._health.leases) is not None and leases.holds_any:
-                end = min(end, clock.time() + _PROBATION_SECONDS)
+            if not has_held and (leases := self._health.leases) is not None and leases.holds_any:
+                end, has_held = clock.time() + _PROBATION_SECONDS, True
             await asyncio.sleep(_BUSY_POLL_SECONDS)
+        if problem is None and not has_held:
+            return "no lease was given up, so the workers could not be tried; all controllers must run 0.3.0 or later"
         return problem
 
     async def _restart_now(self) -> None:

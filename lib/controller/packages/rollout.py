@@ -59,13 +59,13 @@ class Rollout(msgspec.Struct, frozen=True, rename="kebab"):
 
     - `candidate` becomes `installed` when one controller has run it without a failure. Until then, no other loads it.
     - `turn` is the controller that may restart.
-    - `on_trial`: the controller with the turn runs the candidate, and waits for leases.
+    - `attempt` is set while the controller with the turn runs the candidate. The others step aside once for each value.
     """
 
     installed: Release = Release()
     candidate: Release | None = None
     turn: str | None = None
-    on_trial: bool = False
+    attempt: str | None = None
     rejection: Rejection | None = None
     controllers: dict[str, Progress] = {}
 
@@ -81,15 +81,15 @@ class Rollout(msgspec.Struct, frozen=True, rename="kebab"):
     def accept(self, release_id: str) -> Rollout:
         if self.candidate is None or self.candidate.id != release_id:
             return self
-        return replace(self, installed=self.candidate, candidate=None, on_trial=False)
+        return replace(self, installed=self.candidate, candidate=None, attempt=None)
 
     def reject(self, release_id: str, controller_id: str, reason: str, time: float) -> Rollout:
         if self.candidate is None or self.candidate.id != release_id:
             return self
         rejection = Rejection(self.candidate, controller_id, reason, time)
-        return replace(self, candidate=None, on_trial=False, rejection=rejection)
+        return replace(self, candidate=None, attempt=None, rejection=rejection)
 
     def report(self, controller_id: str, progress: Progress) -> Rollout:
         """Record a controller's progress, and end its turn."""
-        ended = replace(self, turn=None, on_trial=False) if self.turn == controller_id else self
+        ended = replace(self, turn=None, attempt=None) if self.turn == controller_id else self
         return replace(ended, controllers={**self.controllers, controller_id: progress})

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from controller.packages import importcheck, wheels
 from controller.packages.folder import Folder
-from controller.packages.rollout import Release, Rollout, Wheel
+from controller.packages.rollout import Progress, Release, Rollout, Wheel
 from controller.packages.store import RolloutStore
 from dbaccessor import errors
 
@@ -54,6 +54,8 @@ class Packages:
                 return present
             if present.installed != before.installed or (present.candidate and present.turn is not None):
                 raise errors.Refused("another change of the workers is under way: see `hactl workers`, and try again")
+            sound = {i: Progress(progress.digest) for i, progress in present.controllers.items()}
+            present = replace(present, controllers=sound)
             if release.digest == present.installed.digest:  # A new id makes a controller that has failed try again.
                 return replace(present, installed=release, candidate=None, rejection=None)
             return replace(present, candidate=release, rejection=None)

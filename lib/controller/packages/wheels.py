@@ -70,7 +70,7 @@ def unpack(contents: list[bytes], folder: Path) -> None:
                     entry.filename = entry.filename[data.end() :] if data else entry.filename
                     if entry.filename and (data is None or data[1]):
                         wheel.extract(entry, folder)  # This drops ".." and a leading "/", and makes no links.
-        except (zipfile.BadZipFile, zlib.error, EOFError, RuntimeError) as error:
+        except (zipfile.BadZipFile, zlib.error, lzma.LZMAError, EOFError, RuntimeError) as error:
             raise errors.Refused(f"a wheel is damaged: {error}") from error
 
 

@@ -33,5 +33,5 @@ def safe_errors() -> Iterator[None]:
         raise NotYaml("not YAML: it has characters that YAML does not allow") from None
     except RecursionError:
         raise NotYaml("not YAML: it is nested too deeply") from None
-    except (ValueError, TypeError, AttributeError, KeyError, OverflowError):
+    except (ValueError, TypeError, AttributeError, LookupError, OverflowError):
         raise NotYaml("not YAML: a value looks like a date or a number, but is none; put it in quotes") from None

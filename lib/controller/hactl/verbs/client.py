@@ -219,7 +219,9 @@ def _password(prompt: str, lines: Iterator[str], *, twice: bool = False) -> str:
         if not reader.is_text(password):
             raise Failure("the password is not text in UTF-8: set the terminal's encoding to UTF-8", USAGE)
         return password
-    for line in lines:
-        if line != "\n":
-            return line.removesuffix("\n")
-    raise Failure(f"there is no {prompt} on stdin", USAGE)
+    candidates = (line.removesuffix("\n") for line in lines if line.strip())
+    if (password := next(candidates, "")).startswith("#") and next(candidates, None) is not None:
+        raise Failure("a line that begins with # may be a comment or the password: remove the comments", USAGE)
+    if not password:
+        raise Failure(f"there is no {prompt} on stdin", USAGE)
+    return password

@@ -73,7 +73,7 @@ def switchover(
         cluster = statusview.parse(controllerd.ask(context.obj, "GET", "/status")).cluster
         if cluster is None or not any(member.here and member.leader for member in cluster.members):
             raise Failure("this controller does not lead: name the controller that is to lead")
-    result = controllerd.command(context.obj, "/switchover", {"to": target}, controllerd.SWITCHOVER_SECONDS)
+    result = controllerd.switch_over(context.obj, target)
     output.print_result(format, {"result": result}, [result])
 
 

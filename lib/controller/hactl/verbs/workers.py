@@ -79,7 +79,6 @@ def _change(state_dir: Path, target: str, body: dict[str, Any], wait_seconds: fl
 
 def _await_end(state_dir: Path, rollout: Rollout, release_id: str, seconds: float) -> Rollout:
     began, shown = time.monotonic(), set[str]()
-    stale = rollout.controllers  # A failure in these may be one of an earlier command.
     while True:
         if rollout.rejection is not None and rollout.rejection.release.id == release_id:
             raise Failure(f"{rollout.rejection}; all controllers keep {rollout.installed}")
@@ -89,7 +88,7 @@ def _await_end(state_dir: Path, rollout: Rollout, release_id: str, seconds: floa
         if not pending:
             return rollout
         summary = "; ".join(f"controller {i}: {state}" for i, state in pending.items())
-        if all(rollout.controllers[i].has_failed and rollout.controllers[i] != stale.get(i) for i in pending):
+        if all(rollout.controllers[i].has_failed for i in pending):
             raise Failure(f"{rollout.installed} is installed, but {summary}")
         if time.monotonic() - began >= seconds:
             raise Failure(f"the change was stored, and is not complete after {seconds:g} s: {summary}")
@@ -109,7 +108,7 @@ def _states(rollout: Rollout) -> dict[str, str]:
     for controller_id in naturalorder.sort(rollout.controllers):
         progress = rollout.controllers[controller_id]
         if controller_id == rollout.turn:
-            states[controller_id] = f"trying {rollout.candidate}" if rollout.on_trial else "restarting"
+            states[controller_id] = f"trying {rollout.candidate}" if rollout.attempt else "restarting"
         elif rollout.candidate is None and controller_id not in rollout.behind:
             states[controller_id] = "up to date"
         elif progress.note is not None:

@@ -5,7 +5,17 @@ import pytest
 from controller.api.client import entries
 from dbaccessor.text import yamltext
 
-VALUES = ["*hunter2", "!hunter2 x", "'hunter2", "hunter2: x: y", "[hunter2", "!!int hunter2", "@hunter2", '"\\hunter2"']
+VALUES = [
+    "*hunter2",
+    "!hunter2 x",
+    "'hunter2",
+    "hunter2: x: y",
+    "[hunter2",
+    "!!int hunter2",
+    "!!float",
+    "@hunter2",
+    '"\\hunter2"',
+]
 
 
 @pytest.mark.parametrize("value", VALUES)

@@ -1,0 +1,16 @@
+"""Which line of stdin hactl takes for the password."""
+
+import pytest
+
+from controller.control.failure import Failure
+from controller.hactl.verbs import client
+
+
+@pytest.mark.parametrize("password", ["a b ", "#1"])
+def test_blank_lines_are_skipped_and_the_password_stays_as_typed(password):
+    assert client._password("password", iter([" \n", "\n", f"{password}\n", "\n"])) == password
+
+
+def test_a_comment_is_not_taken_for_the_password():
+    with pytest.raises(Failure, match="comment"):
+        client._password("password", iter(["# prod\n", "secret\n"]))
