@@ -61,7 +61,7 @@ def test_the_local_provider_keeps_its_contract_with_real_hosts(run):
     done = subprocess.run(run.client.inside(line), capture_output=True, text=True, timeout=100)
 
     assert done.returncode == 0, done.stderr
-    assert "what_was_stopped_never_starts_again" in done.stdout
+    assert "stopped_instance_cannot_be_started_again" in done.stdout
 
 
 def test_instance_is_reachable_from_units_and_is_cleaned_up(run):

@@ -46,7 +46,7 @@ async def list_shows_only_instances_of_its_model(make: Maker) -> None:
     assert [i.uuid for i in await make("c").list()] == [mine]
 
 
-async def a_stop_leaves_an_instance_with_other_tags_alone(make):
+async def stop_ignores_instance_with_other_tags(make):
     owner, one = make("l"), fresh()
     started = await owner.start(one, SPEC)
 
@@ -56,7 +56,7 @@ async def a_stop_leaves_an_instance_with_other_tags_alone(make):
     assert await owner.start(one, SPEC) == started
 
 
-async def what_was_stopped_never_starts_again(make: Maker) -> None:
+async def stopped_instance_cannot_be_started_again(make: Maker) -> None:
     provider, one = make("e"), fresh()
     await provider.start(one, SPEC)
 
@@ -68,7 +68,7 @@ async def what_was_stopped_never_starts_again(make: Maker) -> None:
     assert await provider.list() == ()
 
 
-async def a_stop_that_comes_before_the_start_is_remembered(make: Maker) -> None:
+async def stop_before_start_prevents_the_start(make: Maker) -> None:
     provider, one = make("f"), fresh()
 
     await provider.stop(one)
@@ -102,7 +102,7 @@ async def cancelled_start_can_be_repeated_with_one_instance(make: Maker) -> None
     assert await provider.list() == (started,)
 
 
-async def a_wrong_request_is_refused(make: Maker) -> None:
+async def invalid_request_is_refused(make: Maker) -> None:
     assert await refusal(make("i").start("nonsense", SPEC)) is Refused
     assert await refusal(make("i").start(fresh(), Spec("Not A Host!"))) is Refused
     assert await make("i").list() == ()
@@ -116,12 +116,12 @@ CHECKS = (
     start_is_listed_and_idempotent,
     concurrent_starts_create_one_instance,
     list_shows_only_instances_of_its_model,
-    a_stop_leaves_an_instance_with_other_tags_alone,
-    what_was_stopped_never_starts_again,
-    a_stop_that_comes_before_the_start_is_remembered,
+    stop_ignores_instance_with_other_tags,
+    stopped_instance_cannot_be_started_again,
+    stop_before_start_prevents_the_start,
     stop_during_start_leaves_no_instance,
     cancelled_start_can_be_repeated_with_one_instance,
-    a_wrong_request_is_refused,
+    invalid_request_is_refused,
     provider_name_is_the_same_for_all_models,
 )
 
