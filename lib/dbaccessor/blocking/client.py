@@ -187,7 +187,7 @@ class Client:
             thread.join()
         self._loop.close()
         self._close_idle(lambda _: True)
-        self._voters.close_idle()
+        self._voters.close()
 
     def _dial(self, database: str, writes: bool, deadline: float) -> tuple[Link, int]:
         name = self.call(lambda: self.connector.find_leader(deadline=deadline))

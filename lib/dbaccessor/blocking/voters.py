@@ -69,6 +69,7 @@ class Voters:
         self._idle: list[_Voter] = []
         self._lock = threading.Lock()
         self._dial_from = 0.0
+        self._closed = False
 
     def poll(self, link: Link, known: confirm.Known) -> Poll:
         """Return a Poll for a read on `link`. It asks no voter if nothing is known about the link's leader."""
@@ -92,8 +93,10 @@ class Voters:
                 threading.Thread(target=self._dial, args=(name,), name="dbaccessor-dial", daemon=True).start()
         return Poll(list(taken.values()), term, self._idle)
 
-    def close_idle(self) -> None:
+    def close(self) -> None:
+        """Close the idle connections, and one that is still being dialled."""
         with self._lock:
+            self._closed = True
             while self._idle:
                 self._idle.pop().stream.close()
 
@@ -104,4 +107,6 @@ class Voters:
             stream.settimeout(confirm.BESIDE_SECONDS)
             self._idle.append(_Voter(name, caller, stream))
             pause = _DIAL_PAUSE_SECONDS
+            if self._closed:
+                self.close()
         self._dial_from = time.monotonic() + pause

@@ -54,3 +54,13 @@ def test_a_connection_of_another_epoch_confirms_nothing(pool):
     link = SimpleNamespace(name="leader", dialled_as="epoch 2")
 
     assert confirmed_by(pool, 7, KNOWN._replace(identity="epoch 2"), link) == set()
+
+
+def test_connection_that_is_dialled_during_close_is_closed(monkeypatch):
+    pool = voters.Voters(SimpleNamespace(caller="epoch 1"))
+    near, far = socket.socketpair()
+    monkeypatch.setattr(voters.dialing, "open_socket", lambda *_: pool.close() or near)
+
+    with near, far:
+        pool._dial("b")
+        assert near.fileno() == -1
