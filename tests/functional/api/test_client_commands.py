@@ -69,7 +69,7 @@ def test_hactl_registers_logs_in_and_out_and_fails_over(cluster: Cluster, tmp_pa
     person = Person(tmp_path / "person")
 
     assert "hactl register" in person.run("controllers").stderr
-    assert "there is no new password on stdin" in person.fails(2, "register", made.stdout)
+    assert "there is no new password of admin on stdin" in person.fails(2, "register", made.stdout)
     assert "incomplete: copy all of it" in person.fails(1, "register", made.stdout.strip()[:-8], types="pw\n")
     out = person.says("register", "--name", "prod", types=f"{made.stdout.strip()}\nfirst\n")
     assert "logged in to prod" in out

@@ -188,7 +188,6 @@ def test_patches_come_from_files_in_order(tmp_path: Path):
     "text",
     [
         "-- Copyright of somebody\n-- needs version 3\nDROP TABLE b;\n",
-        "\n-- needs version 3\nDROP TABLE b;\n",
         "\ufeff-- needs version 3\nDROP TABLE b;\n",
         "-- needs version: 3\nDROP TABLE b;\n",
         "-- needs version three\nDROP TABLE b;\n",
@@ -204,7 +203,7 @@ def test_needs_version_after_the_first_line_raises_value_error(text: str):
 
 
 def test_needs_version_is_parsed_with_any_line_ending():
-    for text in ("-- needs version 3", "-- needs version 3\r\nDROP TABLE b;\r\n", "--needs version 3 \n"):
+    for text in ("-- needs version 3", "-- needs version 3\r\nDROP TABLE b;\r\n", "\n--needs version 3 \n"):
         assert schema.parse("0002-b.sql", text).needs == 3
     assert schema.parse("0002-b.sql", "INSERT INTO t VALUES ('-- needs version 3')").needs == 0
 

@@ -144,7 +144,7 @@ def test_control_c_interrupts_the_query_on_the_node(cluster):
         cluster.wait(lambda: under_way(cluster) == 1, "the query to run")
         shell.process.send_signal(signal.SIGINT)
 
-        assert "given up; the node may still run the statement" in shell.read_until("t> ")
+        assert "the statement was cancelled" in shell.read_until("t> ")
         cluster.wait(lambda: under_way(cluster) == 0, "the query to be given up")
         shell.type("SELECT 40 + 2 AS answer;\n")
         assert "42" in shell.read_until("t> ").split()
