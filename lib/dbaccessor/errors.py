@@ -71,6 +71,7 @@ IOERR: Final = 10
 NOT_FOUND: Final = 12
 CONSTRAINT: Final = 19
 RANGE: Final = 25
+ROW: Final = 100
 TOO_LARGE: Final = CONSTRAINT | 2 << 8  # SQLITE_CONSTRAINT_COMMITHOOK, see `dqlite.workarounds.commitlimit`.
 NOT_LEADER: Final = IOERR | 40 << 8
 LEADERSHIP_LOST: Final = IOERR | 41 << 8
@@ -82,6 +83,10 @@ _LOST_MEANWHILE = frozenset({"nonempty statement tail", "barrier error"})
 _TOO_LARGE = (
     "the transaction was rolled back, because it is too large to replicate: the limit is 120 MiB of changed pages, and"
     " 2 MiB more for each ms of network-latency-ms above 60, up to 480 MiB; write less at a time"
+)
+_NO_RETURNING = (
+    "the transaction was rolled back, because the leader's libdqlite cannot run RETURNING; install the wheel, which has"
+    " a newer libdqlite inside, or read the rows with a query"
 )
 
 # With these primary codes, SQLite says that it did not execute the statement. After any other code, the statement may
@@ -115,6 +120,8 @@ def from_failure(code: int, text: str, *, changes: bool) -> DbAccessorError:
         return NotReady(message, code=code)
     if code == TOO_LARGE:
         return Refused(_TOO_LARGE, code=code)
+    if code == ROW and not changes:  # libdqlite 1.18.1 has run the statement, but the connection is closed.
+        return Refused(_NO_RETURNING, code=code)
     if code & 0xFF == CONSTRAINT:
         return ConstraintFailed(message, code=code)
     if is_plain(code):

@@ -6,17 +6,17 @@ import pytest
 
 from dbaccessor.dqlite import native
 
-# Those before keep it on their heap: nobody sees how long a log is, and they survive it.
-wal_index_in_files = pytest.mark.skipif(
-    native.load().version_info < (1, 18, 2), reason="this libdqlite does not keep its wal-index in files"
-)
+IS_OLD = native.load().version_info < (1, 18, 2)
+
+# Older ones keep it on their heap: nobody sees how long a log is, and they survive it.
+wal_index_in_files = pytest.mark.skipif(IS_OLD, reason="this libdqlite does not keep its wal-index in files")
 
 # 1.18.1, which calls itself 1.18.0, can do nothing about a query of seconds.
-queries_on_threads = pytest.mark.skipif(
-    native.load().version_info < (1, 18, 2), reason="this libdqlite runs queries on the loop that answers everybody"
-)
+queries_on_threads = pytest.mark.skipif(IS_OLD, reason="this libdqlite runs queries on the loop that answers everybody")
 
 # 1.18.1 hands out an empty one.
-missing_databases_refused = pytest.mark.skipif(
-    native.load().version_info < (1, 18, 2), reason="this libdqlite dumps a database that is not there"
-)
+missing_databases_refused = pytest.mark.skipif(IS_OLD, reason="this libdqlite dumps a database that is not there")
+
+returning = pytest.mark.skipif(IS_OLD, reason="this libdqlite cannot run RETURNING")
+vacuum = pytest.mark.skipif(IS_OLD, reason="this libdqlite cannot run VACUUM")
+begin_with_parameters = pytest.mark.skipif(IS_OLD, reason="this libdqlite needs BEGIN in a request of its own")

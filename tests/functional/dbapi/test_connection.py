@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 import dbaccessor
 import freezing
+import libraryversion
 from dbaccessor import dbapi
 from dbaccessor.blocking import link, session
 
@@ -95,6 +96,7 @@ def test_executemany_with_autocommit_is_one_transaction(db, other):
     assert names(db) == ["b", "c"]
 
 
+@libraryversion.begin_with_parameters
 def test_a_write_right_after_another_takes_one_request_and_is_as_atomic(db, other, monkeypatch):
     monkeypatch.setattr(session, "_RECENT_SECONDS", 60)
     other.execute(INSERT, ("a",))
@@ -289,6 +291,7 @@ def _outcome(connection, module, sql, values):
     return rows, cursor.description, cursor.rowcount
 
 
+@libraryversion.returning
 @settings(max_examples=40, derandomize=True, deadline=None, suppress_health_check=list(HealthCheck))
 @given(st.lists(st.tuples(st.sampled_from(_STATEMENTS), _VALUES, _VALUES, _VALUES), min_size=5, max_size=25))
 def test_generated_statements_have_the_same_results_as_in_sqlite3(other, steps):

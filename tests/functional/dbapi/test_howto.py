@@ -12,6 +12,8 @@ from pathlib import Path
 
 import pytest
 
+import libraryversion
+
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs" / "how-to" / "use-from-python.md").read_text()
 NETWORK = f"127.80.{os.getpid() % 250}."
@@ -64,6 +66,7 @@ def finish(process, typed=""):
     return said
 
 
+@libraryversion.returning
 def test_three_members_start_together_and_stop_quietly_at_exit(start):
     members = [start("visits.py", str(n), f"{NETWORK}{n}") for n in (1, 2, 3)]
 
@@ -73,6 +76,7 @@ def test_three_members_start_together_and_stop_quietly_at_exit(start):
     assert [finish(member, "\n") for member in members[1:]] == ["", ""]
 
 
+@libraryversion.returning
 def test_django_runs_under_gunicorn_with_manage_py_beside_it_and_replaces_its_workers(start, tmp_path):
     with (tmp_path / "settings.py").open("a") as settings:
         settings.write(SETTINGS)

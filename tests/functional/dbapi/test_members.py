@@ -11,6 +11,7 @@ import pytest
 
 import dbaccessor
 import freezing
+import libraryversion
 from dbaccessor import dbapi
 from dbaccessor.blocking import session
 from embeddedmembers import Members
@@ -45,6 +46,7 @@ def test_founding_needs_all_members_and_a_lost_disk_founds_nothing(members):
     assert keys(members) == {"kept"}
 
 
+@libraryversion.returning
 def test_every_committed_row_survives_the_loss_of_each_leader(members):
     members.form()
     db = members.connect(autocommit=True)

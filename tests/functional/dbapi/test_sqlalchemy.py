@@ -11,6 +11,8 @@ from alembic.operations import Operations
 from sqlalchemy import orm
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
+import libraryversion
+
 
 class Base(orm.DeclarativeBase):
     pass
@@ -58,6 +60,7 @@ def count_items(engine):
         return connection.scalar(sa.select(sa.func.count(Item.id)))
 
 
+@libraryversion.returning
 def test_a_session_goes_on_after_a_nested_transaction_has_failed(engine):
     with orm.Session(engine) as session:
         with pytest.raises(sa.exc.IntegrityError), session.begin_nested():

@@ -7,6 +7,7 @@ import json
 
 import pytest
 
+import libraryversion
 from dbaccessor import errors
 from dbaccessor.database.database import Database, Transaction
 from dbaccessor.database.groupcommit import Batch, GroupCommit
@@ -107,6 +108,7 @@ def test_batches_wait_for_an_open_transaction_and_stay_atomic(nodes: InProcess):
     asyncio.run(play())
 
 
+@libraryversion.begin_with_parameters
 def test_batch_that_times_out_waiting_releases_the_lock(three: Processes):
     async def play() -> None:
         three.ids = {0: three.ids[0]}

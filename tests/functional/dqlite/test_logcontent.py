@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+import libraryversion
 from dbaccessor import errors
 from dbaccessor.backup import archive, logcontent
 from dbaccessor.dqlite import wire
@@ -40,6 +41,7 @@ def rows(path: Path) -> list[tuple[object, ...]]:
         return database.execute("SELECT count(*), max(n) FROM t").fetchall()
 
 
+@libraryversion.vacuum
 def test_copied_log_has_every_database_as_of_the_mark(tmp_path: Path):
     """One database grows, one shrinks, and one is new: two begin in the snapshot."""
     cluster = InProcess(tmp_path)

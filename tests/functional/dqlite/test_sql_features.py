@@ -6,6 +6,7 @@ import datetime
 
 import pytest
 
+import libraryversion
 from dbaccessor import errors
 from dbaccessor.database.database import Database
 from dbaccessor.dqlite import results
@@ -40,6 +41,7 @@ async def names(db):
     return [row["name"] for row in await db.read("SELECT name FROM t ORDER BY id")]
 
 
+@libraryversion.returning
 def test_returning_gives_the_rows_the_count_and_the_id(play):
     async def story(db):
         result = await db.execute("INSERT INTO t (name) VALUES ('a'), ('b') RETURNING id, name")
@@ -51,6 +53,22 @@ def test_returning_gives_the_rows_the_count_and_the_id(play):
             with pytest.raises(errors.ConstraintFailed):
                 await tx.query("INSERT INTO t (name) VALUES ('x'), ('b') RETURNING id")
         assert await names(db) == ["c", "b"]
+
+    play(story)
+
+
+@pytest.mark.skipif(not libraryversion.IS_OLD, reason="needs libdqlite 1.18.1: run scripts/debian13")
+def test_returning_on_an_old_library_is_refused_and_ends_the_transaction(play):
+    async def write(tx):
+        await tx.execute("INSERT INTO t (name) VALUES ('a')")
+        with pytest.raises(errors.Refused, match="cannot run RETURNING"):
+            await tx.query("INSERT INTO t (name) VALUES ('b') RETURNING id")
+
+    async def story(db):
+        with pytest.raises(errors.Refused, match="nothing was committed"):
+            await db.run(write)
+        await db.execute("INSERT INTO t (name) VALUES ('next')")
+        assert await names(db) == ["next"]
 
     play(story)
 
@@ -67,6 +85,7 @@ def test_returning_is_refused_where_nothing_may_be_written(play):
     play(story)
 
 
+@libraryversion.returning
 @pytest.mark.parametrize("patience", [0.001, 0.02, 0.1])
 def test_caller_cancelled_during_returning_commits_nothing_and_releases_the_lock(play, patience):
     many = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 30000)"
@@ -166,6 +185,8 @@ def test_boolean_and_date_columns_keep_every_kind_of_value(play):
         await db.executemany("INSERT INTO u VALUES (?, ?, ?, ?)", rows)
         assert list(await db.read("SELECT * FROM u")) == rows
         moment = datetime.datetime(2026, 1, 2, 3, 4, 5, tzinfo=datetime.UTC)
+        if libraryversion.IS_OLD:
+            return
         result = await db.execute("INSERT INTO u VALUES (?, ?, ?, NULL) RETURNING *", (True, moment.date(), moment))
         assert result.returned.one() == (1, "2026-01-02", "2026-01-02 03:04:05+00:00", None)
 

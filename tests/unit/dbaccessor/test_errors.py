@@ -86,7 +86,9 @@ def test_definite_failure_codes_map_to_their_error_class(code: int, kind: type[e
 @pytest.mark.parametrize("code", DOUBTFUL)
 def test_doubtful_codes_make_writes_indefinite_and_spoil_the_connection(code: int):
     assert type(errors.from_failure(code, "text", changes=True)) is errors.Indefinite
-    assert type(errors.from_failure(code, "text", changes=False)) is errors.NotReady
+    assert type(errors.from_failure(code, "text", changes=False)) is (
+        errors.Refused if code == errors.ROW else errors.NotReady
+    )
     assert errors.spoils_connection(code)
 
 
