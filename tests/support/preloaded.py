@@ -177,7 +177,8 @@ def _connections(control: socket.socket) -> Generator[socket.socket, None, None]
                 return
             if module not in known:
                 known.add(module)
-                importlib.import_module(module.decode())
+                with contextlib.suppress(ImportError):  # The fork reports it, and the server serves other tests.
+                    importlib.import_module(module.decode())
                 for late in _LATE:
                     if late.partition(".")[0] in sys.modules:
                         with contextlib.suppress(ImportError):  # Another version has it elsewhere.
@@ -191,7 +192,7 @@ def _main(control: int) -> int:
     from localjuju import forkserver
 
     program = forkserver.serve(_connections(socket.socket(fileno=control)))
-    del sys.modules[program.argv[2]]  # It runs again, as the main module.
+    sys.modules.pop(program.argv[2], None)  # It runs again, as the main module.
     signal.signal(signal.SIGINT, signal.default_int_handler)  # A shell's background jobs ignore it.
     return forkserver.run(program, sys.path[1:])
 

@@ -113,7 +113,8 @@ def test_hactl_registers_logs_in_and_out_and_fails_over(cluster: Cluster, tmp_pa
 
 def test_a_registration_string_is_hidden_among_the_arguments_at_once():
     words = [sys.executable, "-m", "controller.cli", "register", "hac1_secret"]
-    with subprocess.Popen(words, stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+    pipes = {"stdin": subprocess.PIPE, "stderr": subprocess.PIPE}
+    with subprocess.Popen(words, env=preloaded.environment(), text=True, **pipes) as process:
         arguments = Path(f"/proc/{process.pid}/cmdline")
         deadline = time.monotonic() + 10
         while b"register\0xxxxxxxxxxx\0" not in arguments.read_bytes():
