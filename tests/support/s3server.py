@@ -30,6 +30,7 @@ _ENVIRONMENT = {
     "AWS_EC2_METADATA_DISABLED": "true",
     "INITIAL_NO_AUTH_ACTION_COUNT": "3",  # Those that make the first user.
     "MOTO_PORT": "0",
+    "S3_IGNORE_SUBDOMAIN_BUCKETNAME": "true",  # Otherwise moto takes a part of BEHIND_PROXY for the bucket.
 }
 _EVERYTHING = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}]}
 

@@ -9,6 +9,7 @@ import time
 
 import pytest
 
+import libraryversion
 from dbaccessor import errors
 from dbaccessor.database import retry
 from dbaccessor.dqlite.connection import Connection
@@ -102,4 +103,5 @@ def test_deposed_leader_has_no_uncommitted_rows_after_reelection(cluster: Cluste
 
     cluster.wait(leads, "it leads again", 30)
     assert asyncio.run(count(cluster)) == (str(leader), thousands * 1000)
-    assert "restarts from its log" not in (cluster.state_dir(leader).parent / f"{leader}.log").read_text()
+    restarted = "restarts from its log" in (cluster.state_dir(leader).parent / f"{leader}.log").read_text()
+    assert libraryversion.IS_OLD or not restarted  # Without the hooks, only a restart repairs the node.

@@ -40,6 +40,8 @@ def url(empty):
 
 @pytest.fixture
 def engine(url):
+    if libraryversion.IS_OLD:
+        pytest.skip("this libdqlite cannot run RETURNING")
     engine = sa.create_engine(url)
     Base.metadata.create_all(engine)
     with orm.Session(engine) as session, session.begin():
@@ -60,7 +62,6 @@ def count_items(engine):
         return connection.scalar(sa.select(sa.func.count(Item.id)))
 
 
-@libraryversion.returning
 def test_a_session_goes_on_after_a_nested_transaction_has_failed(engine):
     with orm.Session(engine) as session:
         with pytest.raises(sa.exc.IntegrityError), session.begin_nested():
