@@ -81,7 +81,7 @@ def test_an_outdated_storage_that_is_attached_first_waits_for_the_newest(deploym
     for storage in ("data/0", "data/1"):
         wait_until_detached(deployment, storage)
 
-    # Another name, because Juju 4.0.12 keeps a removed application while its storages exist.
+    # Another name, because Juju may not have deleted the first application yet.
     juju.deploy(deployment.charm, "second", attach_storage="data/0")
     remedy = "juju add-unit second --attach-storage data/1"
     juju.wait(lambda status: any(remedy in u.workload_status.message for u in status.apps["second"].units.values()))
