@@ -22,7 +22,7 @@ import paths
 import unitstatus
 import workload
 from actions import backups, users, workers
-from actions import cluster as unitactions
+from actions.cluster import UnitActions
 from applications import clientrelation
 from backup import s3relation
 from dbaccessor.plaintext import PlainFormatter
@@ -102,18 +102,36 @@ class ControllerCharm(ops.CharmBase):
         framework.observe(self.on.secret_remove, self._on_secret_remove)
         framework.observe(self.on.stop, self._on_stop)
         framework.observe(self.on.remove, self._on_remove)
-        self._actions = (
-            unitactions.UnitActions(self, self._reconciler.reconcile),
-            users.UserActions(self),
-            backups.BackupActions(self),
-            workers.WorkerActions(self),
-        )
-        for action in self.meta.actions:  # The method `get_cluster` handles the action get-cluster, and so on.
-            name = action.replace("-", "_")
-            (handler,) = (getattr(group, name) for group in self._actions if hasattr(group, name))
-            framework.observe(self.on[action].action, handler)
+        self._observe_actions(framework)
         framework.observe(self.on.collect_unit_status, self._on_collect_unit_status)
         framework.observe(self.on.collect_app_status, self._on_collect_app_status)
+
+    def _observe_actions(self, framework: ops.Framework) -> None:
+        self._unit_actions = UnitActions(self, self._reconciler.reconcile)
+        framework.observe(self.on.get_cluster_action, self._unit_actions.get_cluster)
+        framework.observe(self.on.switchover_action, self._unit_actions.switchover)
+        framework.observe(self.on.pre_refresh_check_action, self._unit_actions.pre_refresh_check)
+        framework.observe(self.on.resume_refresh_action, self._unit_actions.resume_refresh)
+        framework.observe(self.on.rotate_certificates_action, self._unit_actions.rotate_certificates)
+        framework.observe(self.on.rebuild_cluster_action, self._unit_actions.rebuild_cluster)
+        framework.observe(self.on.stop_service_action, self._unit_actions.stop_service)
+        framework.observe(self.on.start_service_action, self._unit_actions.start_service)
+        framework.observe(self.on.restore_backup_action, self._unit_actions.restore_backup)
+        framework.observe(self.on.recover_cluster_action, self._unit_actions.recover_cluster)
+        self._user_actions = users.UserActions(self)
+        framework.observe(self.on.list_users_action, self._user_actions.list_users)
+        framework.observe(self.on.add_user_action, self._user_actions.add_user)
+        framework.observe(self.on.disable_user_action, self._user_actions.disable_user)
+        framework.observe(self.on.enable_user_action, self._user_actions.enable_user)
+        framework.observe(self.on.remove_user_action, self._user_actions.remove_user)
+        framework.observe(self.on.get_client_config_action, self._user_actions.get_client_config)
+        self._backup_actions = backups.BackupActions(self)
+        framework.observe(self.on.create_backup_action, self._backup_actions.create_backup)
+        framework.observe(self.on.list_backups_action, self._backup_actions.list_backups)
+        self._worker_actions = workers.WorkerActions(self)
+        framework.observe(self.on.install_workers_action, self._worker_actions.install_workers)
+        framework.observe(self.on.list_workers_action, self._worker_actions.list_workers)
+        framework.observe(self.on.remove_workers_action, self._worker_actions.remove_workers)
 
     def _on_event(self, event: ops.EventBase) -> None:
         self._reconciler.reconcile(event)
