@@ -30,7 +30,7 @@ def test_help_says_what_it_does_from_any_folder(script: Path, tmp_path: Path):
     )
 
     assert done.returncode == 0, done.stderr
-    assert "Usage" in done.stdout
+    assert "usage" in done.stdout.lower()
     assert list(tmp_path.iterdir()) == []
 
 

@@ -77,6 +77,7 @@ def test_voters_spread_over_zones_and_failed_voters_are_replaced(cluster: Cluste
 
     cluster.start(3, 4)
     cluster.wait(healthy_with_a_voter_in_each_zone, "the voters spread")
+    cluster.wait(lambda: cluster.serving(4) and 4 in voters(cluster, 4), "the new voter knows its role")
 
     assert cluster.terminate(4) == 0
     cluster.wait(lambda: len(voters(cluster, 3) - {4}) == 3, "the vote was handed over")

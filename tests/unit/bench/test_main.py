@@ -63,6 +63,9 @@ class Members:
     def signal(self, n: int, number: int) -> None:
         pass
 
+    def catch_up(self, leader: int) -> float:
+        return 0.5
+
     start = kill = stop = settle = ask
 
 

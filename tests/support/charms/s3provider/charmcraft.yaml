@@ -9,6 +9,7 @@ config:
   options:
     endpoint: {type: string}
     bucket: {type: string}
+    path: {type: string}
     s3-uri-style: {type: string}
     tls-ca-chain: {type: string}
     credentials: {type: secret}

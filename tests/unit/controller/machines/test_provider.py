@@ -298,7 +298,7 @@ async def _as_it_is_accepted(caller: socket.socket) -> None:
 async def _as_it_waits_for_the_rest(caller: socket.socket) -> None:
     caller.sendall(b"GET /v1/instances HTTP/1.1\r\n")
     async with asyncio.timeout(10):
-        while not any("converse" in repr(task) for task in asyncio.all_tasks()):
+        while not any("serve_connection" in repr(task) for task in asyncio.all_tasks()):
             await asyncio.sleep(0)
     await asyncio.sleep(0)
 
