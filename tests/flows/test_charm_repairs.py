@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -59,14 +60,17 @@ class Operator:
 
 
 @pytest.fixture
-def operator(three_units: Client, tmp_path: Path) -> Operator:
-    """Three units with a table, in which is the number 1."""
+def operator(three_units: Client, tmp_path: Path) -> Iterator[Operator]:
+    """Three units with a table, in which is the number 1. Afterwards, the data that was put aside is removed."""
     operator = Operator(three_units, tmp_path)
     operator.wait_for_three_voters()
     operator.hactl(UNITS[1], "sql", "--write", "--yes", "DROP TABLE IF EXISTS story")
     operator.hactl(UNITS[1], "sql", "--write", "--yes", "CREATE TABLE story (n INTEGER PRIMARY KEY)")
     operator.write(UNITS[0], 1)
-    return operator
+    yield operator
+    for unit in UNITS:
+        assert three_units.exec(unit, ["rm", "-rf", "/var/lib/ha-controller/aside"]).returncode == 0
+        three_units.call("update-status", unit=unit)
 
 
 @pytest.mark.slow
