@@ -84,6 +84,7 @@ def test_log_whose_committed_entries_the_leader_has_is_no_contradiction(tmp_path
 def test_committed_entries_that_the_leader_lacks_are_a_contradiction(tmp_path: Path, own, leader):
     found = contradiction(write(tmp_path / "own", **own), write(tmp_path / "leader", **leader))
 
+    assert found is not None
     assert "contradicts the leader's log" in found
 
 
