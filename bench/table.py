@@ -82,7 +82,7 @@ HEADINGS: Final[Mapping[str, Mapping[str, str]]] = {
     "Longest gap in a failover": {
         "failover by kill -9, longest gap between two rows, ms": "kill -9 of the leader, ms",
         "failover by a planned stop, longest gap between two rows, ms": "a planned stop, ms",
-        "a thawed voter catches up, s": "a voter catches up after its freeze, s",
+        "a thawed voter catches up, s": "a thawed voter catches up, s",
     },
     "Time to take a lease over": {
         "lease taken after it was given up, ms": "given up, ms",
