@@ -75,6 +75,8 @@ class Commands:
     async def stop(self, absence: Absence = "stop") -> None:
         """Hand leadership and vote to other members, and stop the node. The caller then cancels `Worker.run`."""
         self.departure.stopping = True
+        # Read the role first: the leader may replace a retiring voter before the announcement has ended.
+        was_voter = self.monitor.cluster_view().own_role == "voter"
         if self.own.running:
             self.monitor.publish()  # Until this node is `retiring`, the others would take its answers for its return.
             await self.peers.announce(absence)
@@ -82,7 +84,8 @@ class Commands:
             self.status_record.set_state("stopped", "it was told to stop")
             self.databases.close()
             cluster_view = self.monitor.cluster_view()
-            if cluster_view.leader and len(cluster_view.members) > 1:
+            voter = was_voter or cluster_view.own_role == "voter"
+            if voter and cluster_view.leader and len(cluster_view.members) > 1:
                 await self._hand_over(cluster_view)
             self.presence.raft_dialer.stop()  # Retries of failed connections would delay the node's stop.
             ran = self.own.running
@@ -247,9 +250,6 @@ class Commands:
     async def _hand_over(self, cluster_view: ClusterView) -> None:
         """Hand over leadership, then the vote. After the first step, the other members can already write again."""
         identity, local = self.monitor.identity, self.own.local
-        if cluster_view.own_role != "voter":
-            log.info("nothing to hand over: this node has no vote")
-            return
         self.monitor.publish()
         began = time.monotonic()
         if cluster_view.leading and identity is not None and local is not None:

@@ -6,7 +6,7 @@ import asyncio
 import errno
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
@@ -14,7 +14,7 @@ import pytest
 from dbaccessor import errors
 from dbaccessor.dqlite.connection import Member, Role
 from dbaccessor.member.commands import Commands
-from dbaccessor.member.waits import Departure
+from dbaccessor.member.waits import Departure, StatusRecord
 from dbaccessor.member.worker import Worker
 from dbaccessor.network.preamble import Outcome
 from dbaccessor.policy import forcedrebuild
@@ -146,6 +146,22 @@ def test_give_leadership_away_needs_a_quorum_without_this_node(
     made.monitor.cluster_view = lambda: SimpleNamespace(members=members, alive=frozenset(alive), ailing=ailing)
 
     assert asyncio.run(made.give_leadership_away()) == (heir or None)
+
+
+@pytest.mark.parametrize(("role", "result"), [("voter", "done"), ("stand-by", None)])
+def test_stop_records_the_handover_of_a_voter_replaced_during_the_announcement(tmp_path: Path, role, result):
+    made = commands(Store(tmp_path))
+    view = SimpleNamespace(own_role=role, leader="controller-1-2", leading=False, members=range(4))
+    made.monitor.cluster_view = lambda: view
+    made.own = SimpleNamespace(local=None, running=True, stop=AsyncMock())
+    made.peers.announce = AsyncMock(side_effect=lambda _: setattr(view, "own_role", "stand-by"))
+    made.presence.dialer.timing.handover_seconds = 5
+    made.status_record = StatusRecord(tmp_path)
+    Store(tmp_path).data_dir.mkdir(parents=True)
+
+    asyncio.run(made.stop())
+
+    assert (made.status_record.section()["last-handover"] or {}).get("result") == result
 
 
 def test_leave_with_a_stuck_node_succeeds_and_records_a_fatal_failure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
