@@ -8,6 +8,7 @@ old ones, for example because their generation is lower (`conf.successor_problem
 from __future__ import annotations
 
 import functools
+import stat
 from pathlib import Path
 
 import jinja2
@@ -17,6 +18,7 @@ from dbaccessor import conf, files
 from dbaccessor.text import reader
 
 _TEMPLATES = Path(__file__).parent / "templates"
+_MODE = 0o600
 
 
 class NotRendered(Exception):
@@ -59,10 +61,14 @@ def read(state_dir: Path) -> conf.ControllerConf | None:
 
 def write(view: conf.ControllerConf, state_dir: Path) -> bool:
     """Write `view` into the file, and return whether the file changed. If it raises NotRendered, the old file stays."""
+    path, old = state_dir / conf.FILE_NAME, read(state_dir)
+    # Most hooks change no value, and compiling the template would be a noticeable part of their time.
+    if old == view and stat.S_IMODE(path.stat().st_mode) == _MODE:
+        return False
     text = render(view)
-    if problem := conf.successor_problem(read(state_dir), view):
+    if problem := conf.successor_problem(old, view):
         raise NotRendered(problem)
-    return files.replace(state_dir / conf.FILE_NAME, text.encode())
+    return files.replace(path, text.encode(), mode=_MODE)
 
 
 def _quoted(text: str) -> str:

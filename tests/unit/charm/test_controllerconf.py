@@ -144,8 +144,9 @@ def test_writing_the_same_again_changes_nothing(tmp_path: Path):
     assert (before.st_ino, before.st_mtime_ns) == (after.st_ino, after.st_mtime_ns)
 
 
-def test_conf_has_mode_0600_regardless_of_umask_and_old_mode(tmp_path: Path):
-    (tmp_path / conf.FILE_NAME).write_text("old")
+@pytest.mark.parametrize("same_values", [False, True])
+def test_conf_has_mode_0600_regardless_of_umask_and_old_mode(tmp_path: Path, same_values: bool):
+    (tmp_path / conf.FILE_NAME).write_text(controllerconf.render(VIEW) if same_values else "old")
     (tmp_path / conf.FILE_NAME).chmod(0o644)
     previous = os.umask(0o022)
     try:
