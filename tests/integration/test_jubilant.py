@@ -29,7 +29,7 @@ def juju(charm_file: Path, waits: dict[str, float]) -> Iterator[jubilant.Juju]:
         yield juju
 
 
-def test_an_action_tells_of_both_members(juju: jubilant.Juju):
+def test_get_cluster_lists_both_members(juju: jubilant.Juju):
     task = juju.run(f"{APP}/leader", "get-cluster")
 
     assert (task.results["members"], task.results["health"]) == ("2", "healthy")

@@ -53,7 +53,7 @@ def addresses(cluster: Cluster) -> set[str]:
     return {f"{cluster.address(n)}:{PORT}" for n in range(3)}
 
 
-async def test_it_connects_through_the_files_of_the_store_and_lists_models(cluster: Cluster, store: Store) -> None:
+async def test_libjuju_connects_with_the_store_files_and_lists_models(cluster: Cluster, store: Store) -> None:
     juju = Controller()
     await juju.connect()
     try:
@@ -74,16 +74,14 @@ async def test_it_connects_through_the_files_of_the_store_and_lists_models(clust
         await juju.disconnect()
 
 
-async def test_it_asks_for_the_name_in_the_store_and_is_told_of_a_wrong_password(
-    cluster: Cluster, store: Store
-) -> None:
+async def test_libjuju_uses_the_stored_name_and_reports_a_wrong_password(cluster: Cluster, store: Store) -> None:
     juju = Controller()
     known = store.find("prod").entry
     with pytest.raises(JujuAPIError, match="invalid entity name or password"):
         await juju.connect(endpoint=known.api_endpoints[0], username="admin", password="wrong", cacert=known.ca_cert)
 
 
-async def test_it_goes_on_at_another_controller_when_its_own_is_killed(cluster: Cluster) -> None:
+async def test_libjuju_fails_over_when_its_controller_is_killed(cluster: Cluster) -> None:
     juju = Controller()
     await juju.connect("prod")
     try:

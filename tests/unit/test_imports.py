@@ -122,7 +122,7 @@ def test_the_charm_takes_from_lib_only_the_formats_of_files_and_the_socket():
     assert taken <= allowed
 
 
-def test_dbaccessor_knows_nothing_above_it():
+def test_dbaccessor_imports_no_higher_layer():
     assert offenders(below("dbaccessor"), "controller", "src", "ops", "localjuju", "demo", "bench") == []
 
 
@@ -132,11 +132,11 @@ def test_nothing_imports_the_modules_that_need_sqlalchemy_or_django():
     assert offenders(others, "dbaccessor.frameworks") == []
 
 
-def test_controller_knows_neither_charm_nor_stand_in():
+def test_controller_imports_neither_charm_nor_localjuju():
     assert offenders(below("controller"), "src", "ops", "localjuju", "demo", "bench") == []
 
 
-def test_the_stand_in_for_juju_knows_nothing_of_what_runs_on_it():
+def test_localjuju_imports_neither_charm_nor_libraries():
     assert offenders(below("localjuju"), "src", "dbaccessor", "controller", "demo", "bench", "ops") == []
 
 

@@ -37,7 +37,7 @@ def test_every_requirement_is_one_exact_version(name: str):
     assert odd == []
 
 
-def test_what_the_package_asks_for_is_frozen_within_its_range():
+def test_frozen_requirements_satisfy_the_declared_ranges():
     wanted = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
     frozen = pins("requirements.txt")
 

@@ -196,11 +196,6 @@ def test_a_registration_that_is_refused_fails_the_action_with_the_reason(machine
     assert not (machine.state_dir / "registrations").exists()
 
 
-def test_a_registration_without_controllerd_fails_with_a_remedy(machine: Machine):
-    with pytest.raises(testing.ActionFailed, match="controller on this machine"):
-        machine.run(machine.context.on.action("get-client-config"), state(relation(FOUNDED, OWN), "10.0.0.4/24"))
-
-
 @pytest.mark.parametrize("user", ["ann", "a" * 251])
 def test_each_user_has_a_registration_file_of_their_own(machine: Machine, user: str):
     given = state(relation(FOUNDED, OWN), "10.0.0.4/24")
@@ -270,6 +265,7 @@ def test_users_are_listed_flat_and_changed_by_name(machine: Machine):
     assert [verb for verb, _ in machine.controllerd.changed_users] == ["disable", "enable", "remove"]
 
 
-def test_a_rebuild_without_controllerd_fails_with_a_remedy(machine: Machine):
+@pytest.mark.parametrize("action", ["get-client-config", "rebuild-cluster"])
+def test_action_without_controllerd_fails_with_a_remedy(machine: Machine, action: str):
     with pytest.raises(testing.ActionFailed, match="controller on this machine"):
-        machine.run(machine.context.on.action("rebuild-cluster"), state(relation(FOUNDED, OWN), "10.0.0.4/24"))
+        machine.run(machine.context.on.action(action), state(relation(FOUNDED, OWN), "10.0.0.4/24"))

@@ -191,19 +191,15 @@ def test_the_first_unique_address_is_shared():
 
 
 @pytest.mark.parametrize("choice", [None, bindaddress.choose([]), bindaddress.choose([PUBLIC])])
-def test_nothing_is_shared_while_there_is_no_unique_address(choice: bindaddress.Choice | None):
-    assert bindaddress.share(choice, "") == ""
+@pytest.mark.parametrize("shared", ["", "10.0.0.4"])
+def test_shared_address_is_unchanged_without_a_unique_address(choice: bindaddress.Choice | None, shared: str):
+    assert bindaddress.share(choice, shared) == shared
 
 
 def test_shared_address_stays_when_a_second_interface_appears():
     both = bindaddress.choose([ETH0, ETH1])
 
     assert bindaddress.share(both, "10.0.9.4") == "10.0.9.4"
-
-
-@pytest.mark.parametrize("choice", [None, bindaddress.choose([]), bindaddress.choose([PUBLIC])])
-def test_a_shared_address_stays_when_the_network_is_away_for_a_moment(choice: bindaddress.Choice | None):
-    assert bindaddress.share(choice, "10.0.0.4") == "10.0.0.4"
 
 
 def test_shared_ipv6_address_stays_when_ipv4_appears():

@@ -99,12 +99,9 @@ def test_a_hole_in_the_tickets_is_found():
     assert "not 1 to 2" in Story().problems(entries=[["w", 1, 1], ["w", 2, 3]], registers=[])
 
 
-def test_a_count_that_misses_an_acknowledged_row_is_found():
-    assert "stale or wrong count" in good().op("count", rows=1, last=1).problems()
-
-
-def test_count_of_unsent_rows_is_found():
-    assert "stale or wrong count" in good().op("count", rows=3, last=3).problems()
+@pytest.mark.parametrize("rows", [1, 3], ids=["misses an acknowledged row", "has unsent rows"])
+def test_wrong_count_is_found(rows: int):
+    assert "stale or wrong count" in good().op("count", rows=rows, last=rows).problems()
 
 
 def test_a_stale_read_is_found():

@@ -320,7 +320,7 @@ def test_a_bind_that_leaves_a_unit_without_address_is_refused_and_changes_nothin
 
 
 class TestLease:
-    def test_a_living_holder_keeps_it_whoever_else_is_there(self):
+    def test_living_leader_keeps_the_leadership(self):
         lease = Lease(5)
 
         assert lease.tick(0, ["a", "b"]) and lease.holder == "a"
@@ -337,7 +337,7 @@ class TestLease:
         lease.tick(15, ["b"])
         assert lease.holder == "b"
 
-    def test_nobody_left_means_nobody_leads(self):
+    def test_application_without_units_has_no_leader(self):
         lease = Lease(5)
         lease.tick(0, ["a"])
 

@@ -112,7 +112,7 @@ async def until_at_work(at_work: list[str], other_than: str) -> float:
     return loop.time() - began
 
 
-def test_one_of_three_works_and_the_others_say_why_not():
+def test_one_of_three_is_responsible_and_the_others_report_why_not():
     async def story(at_work: list[str], *ones: Controller) -> None:
         await asyncio.sleep(60)
         (holder,) = at_work
