@@ -2,7 +2,6 @@
 """Stands in for s3-integrator 2, which only Charmhub has."""
 
 import base64
-import json
 
 import ops
 from object_storage import S3Provider
@@ -18,7 +17,7 @@ class Provider(ops.CharmBase):
     def _publish(self, event):
         settings = dict(self.config)
         keys = self.model.get_secret(id=settings.pop("credentials")).get_content()
-        settings["tls-ca-chain"] = json.dumps([base64.b64decode(settings["tls-ca-chain"]).decode()])
+        settings["tls-ca-chain"] = [base64.b64decode(settings["tls-ca-chain"]).decode()]
         self.s3.set_storage_connection_info(event.relation.id, settings | keys)
 
 
