@@ -27,7 +27,7 @@ def publish(charm: ops.CharmBase, facts: Facts, own: dbcluster.UnitBag, status: 
     units, today = {**facts.peers, facts.unit: own}, datetime.datetime.now(datetime.UTC).date()
     view = topology.View(facts.app, units, facts.goal, on_disk, facts.management.name, today)
     proposal = topology.propose(view, lambda: str(uuid.uuid4()))
-    pki = apilinks.add(charm, _papers(charm.model, view, proposal.app, status))
+    pki = apilinks.add(charm, _certificates(charm.model, view, proposal.app, status))
     app = dataclasses.replace(proposal.app, pki=pki, ports=facts.ports)
     status.map_problem = proposal.map_problem
     if proposal.map_problem:
@@ -42,7 +42,7 @@ def publish(charm: ops.CharmBase, facts: Facts, own: dbcluster.UnitBag, status: 
     return app if acts else None
 
 
-def _papers(
+def _certificates(
     model: ops.Model, view: topology.View, app: dbcluster.AppBag, status: HookStatus
 ) -> certificates.PublishedCertificates:
     """Return what the leader publishes about certificates. Reads the authority's key only if it must sign."""

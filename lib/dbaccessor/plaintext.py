@@ -12,11 +12,11 @@ MAX_CHARACTERS: Final = 2000
 MAX_REASON_CHARACTERS: Final = 500
 
 
-def plain(text: str, most: int | None = MAX_CHARACTERS) -> str:
-    """Return the text with line breaks and control characters escaped, and shortened to `most` characters."""
+def plain(text: str, limit: int | None = MAX_CHARACTERS) -> str:
+    """Return the text with line breaks and control characters escaped, and shortened to `limit` characters."""
     if not text.isprintable():
         text = "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
-    return text if most is None or len(text) <= most else f"{text[: most - 1]}…"
+    return text if limit is None or len(text) <= limit else f"{text[: limit - 1]}…"
 
 
 def plain_document(document: Any) -> Any:

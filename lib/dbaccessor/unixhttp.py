@@ -148,9 +148,9 @@ def reload(state_dir: Path) -> bool:
 
 def require_short(state_dir: Path) -> None:
     """Raise OSError if the sockets in this directory would have longer paths than the kernel accepts."""
-    most = _MAX_PATH - len(f"/{CONFIG_CHANGE}")
-    if len(os.fsencode(state_dir)) > most:
-        raise OSError(f"{state_dir} is too long, because it will hold sockets: use a path of up to {most} bytes")
+    limit = _MAX_PATH - len(f"/{CONFIG_CHANGE}")
+    if len(os.fsencode(state_dir)) > limit:
+        raise OSError(f"{state_dir} is too long, because it will hold sockets: use a path of up to {limit} bytes")
 
 
 @contextlib.contextmanager

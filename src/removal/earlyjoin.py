@@ -34,7 +34,7 @@ def provisional_address(facts: Facts, app: AppBag, address: str) -> str | None:
 def with_own_certificate(
     model: ops.Model, facts: Facts, request: str, clock: datetime.datetime
 ) -> certificates.PublishedCertificates:
-    """Return the published papers. Add a certificate for this unit if it must join, and none is published for it."""
+    """Return the published certificates. Add one for this unit if it must join, and none is published for it."""
     pki, own = facts.app.pki, facts.controller_id
     if own in (*pki.issued, *facts.app.departed) or not pki.authority or not _has_leaving_member(facts):
         return pki
@@ -49,7 +49,7 @@ def with_own_certificate(
     try:
         authority = certificatesecret.Vault(model).authority()
         if authority is None or authority.id != pki.authority:
-            return pki  # A rotation has just ended. Its papers cause another hook.
+            return pki  # A rotation has just ended. Its certificates cause another hook.
         signed = signing.sign(authority, request, own, clock)
     except (certificatesecret.Refused, signing.BadRequest, signing.BadClock) as error:
         logger.warning("this unit cannot sign its own certificate: %s", error)

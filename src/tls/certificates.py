@@ -1,21 +1,21 @@
 """Decides which certificates the leader publishes for the requests in the unit bags. Pure.
 
 The cluster has its own certificate authority. The authority's key is in a secret of the application
-(`src/tls/certificatesecret.py`). This module handles only public values: the *papers*, one JSON value in the app bag.
-The rules are:
+(`src/tls/certificatesecret.py`). This module handles only `PublishedCertificates`, one public JSON value in the app
+bag. The rules are:
 
 - The leader signs a request only for the unit whose own bag contains it. The certificate gets the controller id that
   the app bag has for this unit. The name in the request does not count.
 - A certificate stays the same until its request or its authority changes, or until only a third of its validity is
   left. So running a hook again changes no byte.
 - When a controller departs, a new authority takes over, to invalidate that controller's certificate. The leader knows
-  that this is due because the papers still contain the certificate of the departed controller.
+  that this is due because the app bag still contains the certificate of the departed controller.
 - Both authorities are trusted until every unit has reported that it uses a certificate of the new one. Then the old
   authority is retired. With a certificate of a retired authority, a removed controller can still connect, but only to
   learn that it was removed (`lib/dbaccessor/tls/handshake.py`).
 
-Units use only committed papers: those that a successful hook has published. If a hook creates an authority and then
-fails, Juju drops the authority's secret and the new papers together.
+Units use only certificates that a successful hook has published. If a hook creates an authority and then fails, Juju
+drops the authority's secret and the new certificates together.
 """
 
 from __future__ import annotations
@@ -76,14 +76,14 @@ class PublishedCertificates(msgspec.Struct, frozen=True):
 
     @classmethod
     def parse(cls, text: str) -> PublishedCertificates:
-        """Return the papers in a text that `dump` made; "" means empty papers. Raises msgspec.DecodeError."""
+        """Return the certificates in a text that `dump` made; "" means none. Raises msgspec.DecodeError."""
         return msgspec.json.decode(text, type=cls) if text else cls()
 
     def dump(self) -> str:
         return msgspec.json.encode(self, order="sorted").decode() if self != PublishedCertificates() else ""
 
     def in_use(self, controller_id: str) -> tuple[object, ...]:
-        """Return everything that one controller must have on its disk according to these papers."""
+        """Return everything that one controller must have on its disk according to these certificates."""
         return (self.issued.get(controller_id), self.trusted, self.chain, self.retired, self.links)
 
 

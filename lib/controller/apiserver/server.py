@@ -124,10 +124,10 @@ class Server:
         if open_from[source] < limits.unauthenticated_per_source and total < limits.unauthenticated:
             return True
         self._counts["too-many-not-logged-in"] += 1
-        ((most, count),) = open_from.most_common(1)
+        ((busiest, count),) = open_from.most_common(1)
         if count <= open_from[source] + 1:
             return False
-        task, oldest = next((task, end) for task, (place, end) in self._unauthenticated.items() if place == most)
+        task, oldest = next((task, end) for task, (place, end) in self._unauthenticated.items() if place == busiest)
         with contextlib.suppress(OSError):  # The client may have closed the connection.
             oldest.shutdown(socket.SHUT_RDWR)
         self._count_out(task)

@@ -108,8 +108,8 @@ def found(now: datetime.datetime, before: str = "") -> Authority:
     return Authority(key_pem(key), pem(own))
 
 
-def succeed(old: Authority, now: datetime.datetime, most: int) -> Authority:
-    """Return the authority that replaces `old`, with a `chain` of at most `most` certificates."""
+def succeed(old: Authority, now: datetime.datetime, max_chain: int) -> Authority:
+    """Return the authority that replaces `old`, with a `chain` of at most `max_chain` certificates."""
     new = found(now, old.certificate)
     signer = x509.load_pem_x509_certificate(old.certificate.encode())
     own = x509.load_pem_x509_certificate(new.certificate.encode())
@@ -117,7 +117,7 @@ def succeed(old: Authority, now: datetime.datetime, most: int) -> Authority:
     assert isinstance(public, ec.EllipticCurvePublicKey)
     begins, ends = signer.not_valid_before_utc, signer.not_valid_after_utc
     link = _builder(own.subject, public, begins, ends, signer).sign(_load_key(old.key), hashes.SHA256())
-    return Authority(new.key, new.certificate, (pem(link), *old.chain)[:most])
+    return Authority(new.key, new.certificate, (pem(link), *old.chain)[:max_chain])
 
 
 def sign(authority: Authority, request_text: str, controller_id: str, now: datetime.datetime) -> str:

@@ -97,11 +97,11 @@ async def contradiction(directory: Path, name: str, ask: Callable[[int], Awaitab
         return "its log names no other voter, but another node leads"
     # All entries in a snapshot were committed.
     committed_term, committed, *_ = Listing.of(directory).snapshot
-    index, most = last.index, _MAX_UNCOMMITTED
-    while index >= max(committed, last.index - most, 1):
+    index, limit = last.index, _MAX_UNCOMMITTED
+    while index >= max(committed, last.index - limit, 1):
         theirs = await ask(index)
         if theirs is not None and theirs.term // TERMS_OF_A_START != last.term // TERMS_OF_A_START:
-            most = _MAX_AFTER_A_STOP
+            limit = _MAX_AFTER_A_STOP
         if theirs is None and index == last.index:
             return None  # The leader has this entry only in a snapshot, and will send the snapshot.
         if theirs is None or theirs.index < committed:
