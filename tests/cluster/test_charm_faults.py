@@ -66,7 +66,7 @@ def test_from_one_to_five_and_back_with_a_fault_at_each_size(tmp_path: Path, see
     with stage(tmp_path, seed) as (made, clients):
         made.form(1)
         made.start_clients(WANTED)
-        nemesis.travel(made, seed)
+        nemesis.scale_under_faults(made, seed)
         judge(made, clients, f"{again}; history in {tmp_path}")
 
 
@@ -81,7 +81,7 @@ def test_units_keep_all_invariants_under_random_faults(tmp_path: Path, run: list
         made.start_clients(WANTED)
         for seed in run:
             made.tell("seed", seed=seed, at=time.monotonic())
-            nemesis.torment(made, seed, SECONDS)
+            nemesis.inject_faults(made, seed, SECONDS)
             healed = made.mend()
             made.tell("whole", seed=seed, seconds=healed, at=time.monotonic())
         judge(made, clients, f"{again}; history in {tmp_path}")

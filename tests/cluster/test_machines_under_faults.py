@@ -46,7 +46,7 @@ def test_every_machine_has_one_instance_and_none_is_leaked(
         formed = time.monotonic()
         with Operator(stage, seed, machines, removed) as operator:
             stage.hand_over(60)
-            nemesis.torment(stage, seed, seconds)
+            nemesis.inject_faults(stage, seed, seconds)
             healed = stage.mend()
             operator.finish(150)
         rows = onmachines.until_settled(stage, machines, 300)

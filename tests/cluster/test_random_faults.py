@@ -31,7 +31,7 @@ def test_random_faults_cause_no_lost_write_or_stale_read(tmp_path: Path, seed: i
         stage.load(seed)
         stage.form(3)
         stage.start_clients()
-        nemesis.torment(stage, seed, seconds)
+        nemesis.inject_faults(stage, seed, seconds)
         healed = stage.mend()
         clients.until_asking()
         clients.finish()

@@ -17,7 +17,7 @@ import apiload
 import charmrun
 import pulserun
 from agentdprocess import LIB, Agentd
-from apiload import Seen
+from apiload import LoadReport
 from outsider import Outsider
 
 SIGNER = Path(__file__).parents[1] / "support" / "charms" / "signer"
@@ -42,8 +42,8 @@ def test_clients_and_agents_stay_connected_while_external_ca_changes(three_units
     done = her.hactl("register", "--name", "prod", stdin=f"{text.strip()}\ncorrect horse battery\n")
     assert done.returncode == 0, done
 
-    def seen() -> Seen:
-        return msgspec.json.decode(state.read_bytes(), type=Seen) if state.exists() else Seen()
+    def seen() -> LoadReport:
+        return msgspec.json.decode(state.read_bytes(), type=LoadReport) if state.exists() else LoadReport()
 
     def until_all_are_signed(fact: Callable[[str], bool], what: str) -> None:
         def all_are() -> bool:

@@ -33,16 +33,16 @@ def _host_pid(run, number, inner):
 def test_hook_order_from_deploy_to_removal(run):
     # One unit alone.
     run.deploy()
-    assert run.told(0) == ["install", "created", "leader-elected", "config-changed", "start", "changed"]
+    assert run.hook_names(0) == ["install", "created", "leader-elected", "config-changed", "start", "changed"]
     first = run.hooks(0)[0]
     assert first["members"] is None, "a peer relation is not there before its -created"
 
     # A second one: both learn of each other, and the newcomer of what the leader wrote before.
-    before = len(run.told(0))
+    before = len(run.hook_names(0))
     run.add_unit()
-    assert run.told(0, before)[:2] == ["joined 1", "changed 1"]
-    assert set(run.told(0, before)[2:]) <= {"changed", "changed 1"}, "for its own write, and the newcomer's"
-    newcomer = run.told(1)
+    assert run.hook_names(0, before)[:2] == ["joined 1", "changed 1"]
+    assert set(run.hook_names(0, before)[2:]) <= {"changed", "changed 1"}, "for its own write, and the newcomer's"
+    newcomer = run.hook_names(1)
     assert newcomer[:5] == ["install", "created", "leader-settings-changed", "config-changed", "start"]
     assert newcomer[5:8] == ["changed", "joined 0", "changed 0"], "the application's bag comes first"
     assert set(newcomer[8:]) <= {"changed", "changed 0"}
@@ -51,13 +51,13 @@ def test_hook_order_from_deploy_to_removal(run):
     assert run.bags(1)["app"]["members"] == '["controller/0", "controller/1"]'
 
     # The leader leaves in order: its peer is told at once, and no event follows when it is gone.
-    after_0, after_1 = len(run.told(0)), len(run.told(1))
+    after_0, after_1 = len(run.hook_names(0)), len(run.hook_names(1))
     hold = run.disk(0) / "var/lib/pulse/hold"
     hold.write_text("remove")
     run.client.call("remove-unit", units=["controller/0"])
     run.wait_held(0)
-    pulserun.until(lambda: "departed 0" in run.told(1, after_1), 20, "the peer to be told")
-    leaving = run.told(0, after_0)
+    pulserun.until(lambda: "departed 0" in run.hook_names(1, after_1), 20, "the peer to be told")
+    leaving = run.hook_names(0, after_0)
     goodbye = run.hooks(0)[after_0:]
     hold.unlink()
     assert leaving == ["departed 1", "stop", "remove"]
@@ -68,7 +68,7 @@ def test_hook_order_from_deploy_to_removal(run):
     assert not run.disk(0).exists()
     run.client.wait(lambda s: run.leader() == "controller/1", 30, "the other to lead")
     run.settle()
-    told = run.told(1, after_1)
+    told = run.hook_names(1, after_1)
     assert [t for t in told if t != "changed"] == ["departed 0", "leader-elected"]
     departed = next(h for h in run.hooks(1)[after_1:] if h["hook"].endswith("departed"))
     assert (departed["departing"], departed["members"]) == ("controller/0", [])
@@ -79,7 +79,7 @@ def test_hook_order_from_deploy_to_removal(run):
     run.add_unit()
     assert list(run.client.units("controller")) == ["controller/2"]
     assert run.leader() == "controller/2"
-    assert run.told(2) == ["install", "created", "leader-elected", "config-changed", "start", "changed"]
+    assert run.hook_names(2) == ["install", "created", "leader-elected", "config-changed", "start", "changed"]
 
 
 def test_forced_removal_kills_the_host_without_hooks(run):
@@ -89,7 +89,7 @@ def test_forced_removal_kills_the_host_without_hooks(run):
     run.hold(leader, "update-status")
     run.client.call("update-status", unit=f"controller/{leader}")
     run.wait_held(leader)  # Even in the middle of a hook.
-    since = len(run.told(other))
+    since = len(run.hook_names(other))
 
     run.client.call("model-config", changes={"forced-removal": "4"})
     run.client.call("remove-unit", units=[f"controller/{leader}"], force=True)
@@ -99,7 +99,9 @@ def test_forced_removal_kills_the_host_without_hooks(run):
     run.client.wait(lambda s: run.leader() == f"controller/{other}", 10, "the lease of the dead leader to run out")
     run.settle()
     assert list(run.client.units("controller")) == [f"controller/{other}"]
-    assert run.told(other, since) == [f"departed {leader}", "leader-elected", "changed"], "the last for its own write"
+    assert run.hook_names(other, since) == [f"departed {leader}", "leader-elected", "changed"], (
+        "the last for its own write"
+    )
     assert run.hooks(other)[since]["departing"] == f"controller/{leader}"
 
     run.client.call("remove-unit", units=[f"controller/{other}"], force=True, no_wait=True)
@@ -113,9 +115,9 @@ def test_resolve_retries_now_and_with_no_retry_takes_the_hook_as_done(run):
     with pytest.raises(ClientError, match="not found"):
         run.client.call("resolve", unit="controller/9")
 
-    tries = run.told(0).count("start")
+    tries = run.hook_names(0).count("start")
     run.client.call("resolve", unit="controller/0")
-    pulserun.until(lambda: run.told(0).count("start") > tries, 30, "another start")
+    pulserun.until(lambda: run.hook_names(0).count("start") > tries, 30, "another start")
     run.client.wait(lambda s: run.workload(0)[0] == "error", 30, "it to fail again")
     pulserun.until(lambda: not _resolve(run, retry=False), 10, "the hook to be given up")
     run.settle()
@@ -149,7 +151,7 @@ def test_killed_hook_fails_and_is_retried(run):
     run.let_go(follower)
 
     run.settle()
-    assert run.told(follower).count("config-changed") >= 3, "at deploy, killed, again"
+    assert run.hook_names(follower).count("config-changed") >= 3, "at deploy, killed, again"
     assert run.bags(follower)["unit"]["greeting"] == "killed"
 
 
@@ -196,7 +198,7 @@ def test_databag_changes_merge_into_one_relation_changed(run):
     run.hold(leader, "update-status")
     run.client.call("update-status", unit=f"controller/{leader}")
     run.wait_held(leader)  # While the leader is busy, the follower's bag changes twice.
-    since = len(run.told(leader))
+    since = len(run.hook_names(leader))
     for greeting in ("one", "two"):
         run.client.call("config", app="controller", changes={"greeting": greeting})
         run.client.wait(
@@ -206,7 +208,7 @@ def test_databag_changes_merge_into_one_relation_changed(run):
     run.let_go(leader)
     run.settle()
 
-    assert run.told(leader, since) == ["config-changed", f"changed {follower}"]
+    assert run.hook_names(leader, since) == ["config-changed", f"changed {follower}"]
 
 
 @pytest.mark.long
@@ -216,28 +218,28 @@ def test_hook_interrupted_by_a_power_cut_runs_first_after_boot(run):
     run.hold(0, "update-status")
     run.client.call("update-status", unit="controller/0")
     run.wait_held(0)
-    since = len(run.told(0))
+    since = len(run.hook_names(0))
 
     run.client.call("restart-all")
     run.wait_held(0)
     run.let_go(0)
-    pulserun.until(lambda: len(run.told(0)) >= since + 2, 30, "the hooks after the boot")
+    pulserun.until(lambda: len(run.hook_names(0)) >= since + 2, 30, "the hooks after the boot")
     run.settle()
 
-    assert run.told(0, since) == ["update-status", "start"]
+    assert run.hook_names(0, since) == ["update-status", "start"]
 
 
 @pytest.mark.long
 def test_update_status_comes_by_interval_and_on_demand(tmp_path):
     with pulserun.pulse_run(tmp_path, update_status_interval=1.0) as run:
         run.deploy()
-        pulserun.until(lambda: run.told(0).count("update-status") >= 2, 30, "two update-status hooks")
+        pulserun.until(lambda: run.hook_names(0).count("update-status") >= 2, 30, "two update-status hooks")
 
         run.client.call("model-config", changes={"update-status-hook-interval": "3600"})
         run.settle()
-        since = len(run.told(0))
+        since = len(run.hook_names(0))
         run.client.call("update-status", unit="controller/0")
-        pulserun.until(lambda: run.told(0, since) == ["update-status"], 30, "the one that was asked for")
+        pulserun.until(lambda: run.hook_names(0, since) == ["update-status"], 30, "the one that was asked for")
 
 
 @pytest.mark.long
@@ -252,9 +254,9 @@ def test_new_secret_revision_runs_secret_changed_on_readers(run):
 
     assert secret(leader, do="add")["id"].startswith("secret:")
     assert secret(follower, do="get")["value"] == "one"
-    since = len(run.told(follower))
+    since = len(run.hook_names(follower))
     secret(leader, do="set", value="two")
-    pulserun.until(lambda: "secret-changed" in run.told(follower, since), 30, "secret-changed")
+    pulserun.until(lambda: "secret-changed" in run.hook_names(follower, since), 30, "secret-changed")
     assert secret(follower, do="get")["value"] == "one", "the old revision is tracked until it is refreshed"
     assert secret(follower, do="refresh")["value"] == "two"
     assert secret(follower, do="get")["value"] == "two"

@@ -35,16 +35,16 @@ def test_a_packed_charm_runs_its_own_dispatch_and_refresh_replaces_it(run, tmp_p
     run.settle()
     charm = run.disk(0) / "var/lib/juju/agents/unit-controller-0/charm"
     assert "# packed" in (charm / "dispatch").read_text()
-    since = len(run.told(0))
+    since = len(run.hook_names(0))
 
     source = tmp_path / "source"
     shutil.copytree(pulserun.CHARM, source)
     (source / "version").write_text("2")
     run.client.call("refresh", app="controller", path=str(source))
-    pulserun.until(lambda: "upgrade-charm" in run.told(0, since), 30, "upgrade-charm")
+    pulserun.until(lambda: "upgrade-charm" in run.hook_names(0, since), 30, "upgrade-charm")
     run.settle()
 
-    assert run.told(0, since) == ["upgrade-charm", "config-changed"]
+    assert run.hook_names(0, since) == ["upgrade-charm", "config-changed"]
     assert (charm / "version").read_text() == "2"
 
 

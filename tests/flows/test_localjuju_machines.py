@@ -37,4 +37,4 @@ def test_remove_machine_with_a_unit_needs_force(tmp_path):
         run.settle()
 
         assert list(run.client.status()["machines"]) == ["0"]
-        assert "departed 1" in run.told(0)
+        assert "departed 1" in run.hook_names(0)

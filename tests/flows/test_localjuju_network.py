@@ -98,7 +98,7 @@ def test_a_binding_chooses_among_the_addresses_of_a_unit(run):
 
     run.client.call("bind", app="controller", bindings={"db-cluster": "db"})
     run.client.wait(lambda s: run.workload(0) == ("active", "10.88.0.5"), 30, "the binding to narrow it down")
-    assert run.told(0)[-1] == "config-changed"
+    assert run.hook_names(0)[-1] == "config-changed"
 
     # A new unit without an address in that space gets Juju's own words, and is told when there is one.
     run.add_unit()

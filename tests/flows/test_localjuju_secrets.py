@@ -24,7 +24,7 @@ def test_a_charm_reads_a_users_secret_while_it_is_granted(tmp_path):
 
         terminal.type(f"juju update-secret {uri} word=second --name renamed --auto-prune")
         run.settle()
-        assert run.told(0)[-1] == "secret-changed"
+        assert run.hook_names(0)[-1] == "secret-changed"
         assert "word: first" in terminal.type("juju show-secret renamed --reveal --revision 1")
         assert json.loads(terminal.type(read)) == {"word": "second"}
         assert "revision 1 not found" in terminal.type("! juju show-secret renamed --reveal --revision 1 2>&1")

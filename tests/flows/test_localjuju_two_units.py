@@ -91,8 +91,8 @@ def test_failed_hook_discards_writes_shows_in_status_and_is_retried(run):
     run.client.wait(lambda s: run.workload(follower)[0] == "error", 30, "the unit to show the failed hook")
     assert run.workload(follower) == ("error", 'hook failed: "config-changed"')
     assert run.bags(follower)["unit"]["greeting"] == "hello", "what a failed hook wrote is dropped"
-    failures = run.told(follower).count("config-changed")
-    pulserun.until(lambda: run.told(follower).count("config-changed") > failures, 30, "a retry")
+    failures = run.hook_names(follower).count("config-changed")
+    pulserun.until(lambda: run.hook_names(follower).count("config-changed") > failures, 30, "a retry")
 
     run.client.call("config", app="controller", changes={"fail-hook": ""})
     run.client.wait(lambda s: run.workload(follower)[0] == "active", 30, "the retry to succeed")
@@ -115,9 +115,9 @@ def test_juju_exec_has_a_hook_context_and_is_serialised_with_hooks(run):
     assert out == f"True\n{unit}\n"
 
     # The form that a workload uses to ask for a hook of its own, writes included.
-    since = len(run.told(number))
+    since = len(run.hook_names(number))
     run.exec(number, "juju-exec", "-u", unit, "JUJU_DISPATCH_PATH=hooks/update-status", "$JUJU_CHARM_DIR/dispatch")
-    assert run.told(number, since) == ["update-status"]
+    assert run.hook_names(number, since) == ["update-status"]
 
     written = ["juju-exec", "-u", unit, "relation-set -r db-cluster:0 note=yes; exit 3"]
     assert run.client.exec(unit, written).returncode == 3
@@ -276,15 +276,15 @@ def _doing(status):
 
 def test_power_cut_runs_start_hook_and_keeps_data(run):
     run.exec(0, "sh", "-c", "echo kept > /var/lib/pulse/data; echo gone > /run/data")
-    since = [len(run.told(n)) for n in (0, 1)]
+    since = [len(run.hook_names(n)) for n in (0, 1)]
     boots = [_boot_id(run, n) for n in (0, 1)]
 
     run.client.call("restart-all")
     pulserun.until(lambda: all(_boot_id(run, n) not in ("", boots[n]) for n in (0, 1)), 30, "both hosts to boot")
-    pulserun.until(lambda: all(len(run.told(n)) > since[n] for n in (0, 1)), 30, "their hooks")
+    pulserun.until(lambda: all(len(run.hook_names(n)) > since[n] for n in (0, 1)), 30, "their hooks")
     run.settle()
 
-    assert sorted(run.told(n, since[n]) for n in (0, 1)) == [["start"], ["start", "leader-settings-changed"]]
+    assert sorted(run.hook_names(n, since[n]) for n in (0, 1)) == [["start"], ["start", "leader-settings-changed"]]
     assert run.exec(0, "cat", "/var/lib/pulse/data") == "kept\n"
     assert run.exec(0, "ls", "/run") == "systemd\n"
     assert "active" in run.exec(0, "systemctl", "is-active", "pulse")

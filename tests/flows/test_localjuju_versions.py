@@ -79,5 +79,5 @@ def test_juju_4_0_cuts_off_the_stop_hook_of_a_unit_whose_agent_has_restarted(tmp
         run.client.call("remove-unit", units=["controller/0"])
         run.wait_held(0)
 
-        assert run.told(0)[-2:] == ["broken", "stop"]
+        assert run.hook_names(0)[-2:] == ["broken", "stop"]
         pulserun.until(lambda: not run.client.units("controller"), 30, "the unit is gone while its hook is held")

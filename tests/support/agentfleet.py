@@ -23,7 +23,7 @@ from controller.api.agent.runner import Agent
 _POLL_SECONDS = 0.1
 
 
-class Seen(msgspec.Struct):
+class AgentState(msgspec.Struct):
     """One agent: where it is connected ("": nowhere) for the how manieth time, what its file says, its changes."""
 
     address: str = ""
@@ -36,7 +36,7 @@ class Seen(msgspec.Struct):
 class Fleet(msgspec.Struct):
     """What the process shows of all of them."""
 
-    agents: dict[str, Seen] = {}
+    agents: dict[str, AgentState] = {}
     broken: list[str] = []
     looks: int = 0
 
@@ -51,7 +51,7 @@ class Watcher:
         self._marks: dict[str, tuple[int, int, int]] = {}
         self._texts: dict[str, str] = dict.fromkeys(self._paths, "")
         self._known: dict[str, set[str]] = {tag: set() for tag in self._paths}
-        self._fleet = Fleet({tag: Seen() for tag in self._paths})
+        self._fleet = Fleet({tag: AgentState() for tag in self._paths})
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as group:
@@ -82,7 +82,7 @@ class Watcher:
         seen.connections = int(report["connections"])
         seen.writes = int(self._agents[tag].updater.report()["writes"])
 
-    def _read(self, tag: str, seen: Seen, text: str) -> None:
+    def _read(self, tag: str, seen: AgentState, text: str) -> None:
         if text == self._texts[tag]:
             self._break(f"{tag}: rewritten without a change")
         self._texts[tag] = text

@@ -112,7 +112,7 @@ class Run:
         unit = self.model.add_unit(self.app, [])
         host = cast(Host, NoHost(unit.machine, self._dice, self._folder))
         self._agents[unit.name] = Agent(self.model, unit, host, mock.Mock())
-        self._tasks[unit.name] = asyncio.create_task(self._look_after(self._agents[unit.name]))
+        self._tasks[unit.name] = asyncio.create_task(self._run_and_remove(self._agents[unit.name]))
 
     async def force(self, unit: Unit) -> None:
         agent, task = self._agents.pop(unit.name, None), self._tasks.pop(unit.name, None)
@@ -133,7 +133,7 @@ class Run:
                 self._agents[name].unit.agent = self.model.status("lost")
         self.model.touch()
 
-    async def _look_after(self, agent: Agent) -> None:
+    async def _run_and_remove(self, agent: Agent) -> None:
         await agent.run()
         await asyncio.sleep(self._dice.uniform(0, 8))  # Its disk is removed, on a machine with other work.
         self._agents.pop(agent.unit.name, None)

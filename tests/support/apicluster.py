@@ -45,6 +45,8 @@ async def register(cluster: Cluster, n: int, told: Registration, password: str) 
         await made.call("Registration", 1, "Complete", asked)
 
 
-async def enter(cluster: Cluster, n: int, told: Registration, password: str) -> tuple[Connection, messages.LoginResult]:
+async def log_in(
+    cluster: Cluster, n: int, told: Registration, password: str
+) -> tuple[Connection, messages.LoginResult]:
     made = await dial(cluster, n, told.ca_cert)
     return made, await made.login(LoginParams(auth_tag=f"user-{told.user}", credentials=password))

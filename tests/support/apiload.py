@@ -1,7 +1,7 @@
 """An API client that reconnects, reads and writes in an endless loop: `python apiload.py DATA STATE`.
 
 DATA is the folder of a registered client. A second client connects as python-libjuju does: by address, with the same
-trusted authorities, and without a server name. STATE gets a `Seen` after each round.
+trusted authorities, and without a server name. STATE gets a `LoadReport` after each round.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from controller.api.client.store import Store
 KEY = "local-provider"  # Any setting that may have many values.
 
 
-class Seen(msgspec.Struct):
+class LoadReport(msgspec.Struct):
     """What happened so far. `authorities` has the signer of the certificate at each address, as seen last."""
 
     rounds: int = 0
@@ -29,7 +29,7 @@ class Seen(msgspec.Struct):
     authorities: dict[str, str] = {}
 
 
-async def work(store: Store, seen: Seen) -> None:
+async def work(store: Store, seen: LoadReport) -> None:
     """Do one round. Every connection is a new one."""
     async with await Client.connect(store) as client:
         found = await client.call("Controller", 11, "ControllerConfig", None, dict)
@@ -52,7 +52,7 @@ def _value(number: int) -> str:
 
 
 async def main(data: Path, state: Path) -> None:
-    store, seen = Store(data), Seen()
+    store, seen = Store(data), LoadReport()
     while True:
         try:
             await work(store, seen)

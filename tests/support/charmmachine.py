@@ -338,7 +338,7 @@ def _subnet(address: str) -> str:
 
 KEY = signing.new_key()
 REQUEST = signing.request(KEY)
-PAPERS, AUTHORITY, _ = certificates.issue(
+PUBLISHED, AUTHORITY, _ = certificates.issue(
     certificates.PublishedCertificates(),
     None,
     {
@@ -355,7 +355,7 @@ FOUNDED = AppBag(
     bootstrapped=True,
     addresses={"0": "10.0.0.4", "1": "10.0.0.5"},
     units={"0": f"{APP}/0", "1": f"{APP}/1"},
-    pki=PAPERS,
+    pki=PUBLISHED,
 )
 OWN = UnitBag("0", "10.0.0.4")
 # What is in the application's secret when FOUNDED is what was published.

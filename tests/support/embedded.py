@@ -43,7 +43,7 @@ async def insert(accessor: DbAccessor, name: str, number: int) -> None:
     await accessor.database(name).run(write)
 
 
-class Overtaken:
+class PrecededDatabase:
     """A database before whose first transaction something else happens."""
 
     def __init__(self, database: Database, before: Callable[[], Awaitable[None]]) -> None:

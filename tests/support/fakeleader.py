@@ -46,7 +46,7 @@ def request(operation: str, n: int, dqlite_id: int | None = None) -> MembershipR
 class Leader:
     """Controller 0 leads these members, as the role manager and `Membership` see it.
 
-    `told` has the requests to its node. A member stores each change of the configuration after a moment.
+    `requests` has the requests to its node. A member stores each change of the configuration after a moment.
     """
 
     def __init__(self, members: list[Member], alive: set[int] | None = None) -> None:
@@ -54,7 +54,7 @@ class Leader:
         self.alive = {m.dqlite_id for m in members} if alive is None else {100 + n for n in alive}
         self.died: set[int] = set()  # Since they were asked last.
         self.retiring: set[int] = set()
-        self.told: list[str] = []
+        self.requests: list[str] = []
         self.conf = CONF
         self.leads = True
         self.refusal: errors.DbAccessorError | None = None
@@ -72,7 +72,7 @@ class Leader:
         return Survey(100, tuple(self.members), reports, None, self.timing) if self.leads else None
 
     def remember_unlisted(self, controller_id: str, address: str, generation: int) -> None:
-        self.told.append(f"remember {controller_id} at {address}, generation {generation}")
+        self.requests.append(f"remember {controller_id} at {address}, generation {generation}")
 
     async def poll(self) -> None:
         self.alive -= self.died
@@ -97,13 +97,13 @@ class Leader:
         self._change(f"assign {dqlite_id} {role}", members)
 
     async def transfer(self, dqlite_id: int) -> None:
-        self.told.append(f"transfer {dqlite_id}")
+        self.requests.append(f"transfer {dqlite_id}")
         self.leads = False
 
     def _change(self, request: str, members: list[Member]) -> None:
         if self.refusal is not None:
             raise self.refusal
-        self.told.append(request)
+        self.requests.append(request)
         self.members = members
         asyncio.get_running_loop().call_later(0.15, setattr, self, "_stored", tuple(members))
 

@@ -20,7 +20,7 @@ from dbaccessor.network.raftterms import TermReport
 
 
 @dataclass(frozen=True)
-class Asked:
+class Request:
     """One request as it arrived: its type, and its text where it has one (a statement, a name)."""
 
     type: int
@@ -39,7 +39,7 @@ class Cut:
     data: bytes
 
 
-Script = Callable[[Asked], object]
+Script = Callable[[Request], object]
 
 
 def message(kind: int, body: bytes) -> bytes:
@@ -82,7 +82,7 @@ def leader(dqlite_id: int = 7, name: str = "controller-0-7") -> bytes:
     return message(1, words(dqlite_id) + text(name))
 
 
-def obliging(asked: Asked) -> object:
+def healthy_leader(asked: Request) -> object:
     """Answer everything as a healthy leader would that is the only voter and has nothing to tell."""
     return {3: DATABASE, 8: result(), 9: rows(1), 0: leader(), 16: members((7, "controller-0-7", 0))}.get(
         asked.type, EMPTY
@@ -99,7 +99,7 @@ class FakeNode:
 
     name = "controller-0-7"
 
-    def __init__(self, script: Script = obliging) -> None:
+    def __init__(self, script: Script = healthy_leader) -> None:
         self.identity: object = "epoch 1"
         self.own_name = ""
         self.silent_nodes: set[str] = set()
@@ -107,7 +107,7 @@ class FakeNode:
         self.script = script
         self.report: Callable[[], object] | None = None
         self.terms_asked = self.asked_who_leads = 0
-        self.asked: list[Asked] = []
+        self.asked: list[Request] = []
         self.connections: list[Connection] = []
         self.ended = 0
         self._serving: set[asyncio.Task[None]] = set()
@@ -181,7 +181,7 @@ class FakeNode:
             while True:
                 count, kind, _schema, _extra = struct.unpack("<IBBH", await reader.readexactly(8))
                 body = await reader.readexactly(8 * count)
-                asked = Asked(kind, _text_of(kind, body))
+                asked = Request(kind, _text_of(kind, body))
                 if asked.text == "PRAGMA cache_spill = OFF":  # Part of opening a connection, and no test's subject.
                     writer.write(result())
                     continue
@@ -235,7 +235,7 @@ def _text_of(kind: int, body: bytes) -> str:
 Play = Callable[[FakeNode, Connection], Awaitable[None]]
 
 
-def hold(play: Play, script: Script = obliging) -> None:
+def hold(play: Play, script: Script = healthy_leader) -> None:
     async def run() -> None:
         async with FakeNode(script) as node:
             await play(node, await node.connect())

@@ -11,7 +11,7 @@ import pytest
 import fakenode
 from dbaccessor import errors
 from dbaccessor.database.database import Database
-from fakenode import Asked, FakeNode, leader, members
+from fakenode import FakeNode, Request, leader, members
 
 VOTER, STANDBY, SPARE = 0, 1, 2
 Play = Callable[[FakeNode, list[FakeNode], Database], Awaitable[None]]
@@ -46,26 +46,26 @@ def hold(play: Play, voters: int = 3, extra: tuple[tuple[int, str, int], ...] = 
 
 def cluster_of(node: FakeNode, rest: list[FakeNode], extra: tuple[tuple[int, str, int], ...] = ()) -> fakenode.Script:
     told = members((7, node.name, VOTER), *((i, other.name, VOTER) for i, other in enumerate(rest, 1)), *extra)
-    return lambda asked: told if asked.type == 16 else fakenode.obliging(asked)
+    return lambda asked: told if asked.type == 16 else fakenode.healthy_leader(asked)
 
 
-def naming(dqlite_id: int, name: str) -> fakenode.Script:
+def reporting_leader(dqlite_id: int, name: str) -> fakenode.Script:
     return lambda asked: leader(dqlite_id, name)
 
 
-def asked_of(nodes: list[FakeNode]) -> int:
+def count_requests(nodes: list[FakeNode]) -> int:
     return sum(len(node.asked) for node in nodes)
 
 
-def noting(node: FakeNode, rest: list[FakeNode]) -> list[str]:
+def record_requests(node: FakeNode, rest: list[FakeNode]) -> list[str]:
     """Return the list of what is asked from now on, of the leader and of the voters, who go on as before.
 
     "voter": whom it follows; "terms": its terms.
     """
     order: list[str] = []
 
-    def note(script: fakenode.Script, word: Callable[[Asked], str]) -> fakenode.Script:
-        def noted(asked: Asked) -> object:
+    def note(script: fakenode.Script, word: Callable[[Request], str]) -> fakenode.Script:
+        def noted(asked: Request) -> object:
             order.append(word(asked))
             return script(asked)
 

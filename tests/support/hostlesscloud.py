@@ -60,7 +60,7 @@ async def served(log: Path, hosts: NoHosts | None = None) -> AsyncIterator[str]:
 
 
 @contextlib.contextmanager
-def beside(log: Path, hosts: NoHosts | None = None) -> Iterator[str]:
+def serving_in_thread(log: Path, hosts: NoHosts | None = None) -> Iterator[str]:
     """The service on a thread of its own; yields its address."""
     loop = asyncio.new_event_loop()
     ready, stop, url = threading.Event(), asyncio.Event(), ""
@@ -85,7 +85,7 @@ def beside(log: Path, hosts: NoHosts | None = None) -> Iterator[str]:
         thread.join(10)
 
 
-def lives(log: Path) -> dict[str, list[str]]:
+def instance_events(log: Path) -> dict[str, list[str]]:
     """Return by uuid what became of its instances: the events, without who asked."""
     found: dict[str, list[str]] = {}
     for event in cloudlog.read(log):

@@ -50,7 +50,7 @@ SLACK_SECONDS = 30.0
 ROLES_SECONDS = 60.0
 
 
-class Acts:
+class HolderRecords:
     """What all controllers wrote down, read on from where it was read to."""
 
     def __init__(self, folder: Path) -> None:
@@ -100,7 +100,7 @@ def wait(fact: Any, what: str, seconds: float) -> Any:
 class Story:
     """One fault after another, each met by whoever holds the lease then, and what must come of it."""
 
-    def __init__(self, cluster: CutCluster, acts: Acts, bystander: Bystander, plan: dict[str, Any]) -> None:
+    def __init__(self, cluster: CutCluster, acts: HolderRecords, bystander: Bystander, plan: dict[str, Any]) -> None:
         self._cluster = cluster
         self._acts = acts
         self._bystander = bystander
@@ -240,7 +240,7 @@ def main(folder: Path, plan: dict[str, Any]) -> None:
         cluster.program = [str(Path(__file__).with_name("actingcontrollerd.py")), str(folder), json.dumps(inside)]
         cluster.paths = PATHS
         cluster.form(count)
-        acts = Acts(folder)
+        acts = HolderRecords(folder)
         wait(acts.latest, "somebody acts", 30)
         # Under TLS an outsider shows the certificate of the first one it is given, and low numbers act first.
         with Bystander(cluster.connector(*reversed(range(count))), ACT) as bystander:

@@ -32,7 +32,7 @@ from dbaccessor import errors
 from dbaccessor.database.database import Database, Transaction
 from dbaccessor.state.identity import Epoch
 from dqlitenodes import DEADLINE_SECONDS, LATENCY_MS, Processes
-from lossyway import LossyWay
+from lossyproxy import LossyProxy
 
 KEY = Key("singular-controller", "m", "m")
 MODEL = "model-m"
@@ -58,7 +58,7 @@ class Holders:
         self.seconds = seconds
         self.children: dict[int, preloaded.Process] = {}
         self.bystander = Bystander(nodes.from_outside(), KEY)
-        self._ways: dict[int, LossyWay] = {}
+        self._proxies: dict[int, LossyProxy] = {}
         self._stack = contextlib.ExitStack()
         self._file = nodes.folder / "acts"
         self._file.touch()
@@ -73,18 +73,18 @@ class Holders:
             child.wait(DEADLINE_SECONDS)
         self._stack.close()
 
-    def way(self, n: int) -> LossyWay:
-        """Return the way of this one to the cluster's nodes."""
-        if n not in self._ways:
-            self._ways[n] = self._stack.enter_context(LossyWay(self.nodes.ports))
-        return self._ways[n]
+    def proxy(self, n: int) -> LossyProxy:
+        """Return the proxy between this holder and the cluster's nodes."""
+        if n not in self._proxies:
+            self._proxies[n] = self._stack.enter_context(LossyProxy(self.nodes.ports))
+        return self._proxies[n]
 
     def start(self, *numbers: int, wall_offset: float = 0.0, more_leases: int = 0) -> None:
         """`more_leases`: each claims so many of its own as well."""
         for n in numbers:
             described = {
                 "ids": self.nodes.ids,
-                "ports": self.way(n).ports,
+                "ports": self.proxy(n).ports,
                 "holder": str(n),
                 "seconds": self.seconds,
                 "acts": str(self._file),
@@ -162,7 +162,7 @@ def judge(acts: list[Act]) -> None:
         assert before.token != after.token or before.holder == after.holder, f"{after} shares its token with {before}"
 
 
-class _More:
+class _ExtraLeases:
     """Claims leases of this holder's own, and writes the manager's report down again and again."""
 
     def __init__(self, manager: Manager, described: dict[str, Any]) -> None:
@@ -298,7 +298,9 @@ async def _live(described: dict[str, Any]) -> None:
             "lease-manager": Manifold(manage),
             "is-responsible": singular("lease-manager", KEY, seconds),
             "actor": is_responsible()(Manifold(act)),
-            "more": Manifold(lambda get: _More(get("lease-manager", Manager), described), inputs=("lease-manager",)),
+            "more": Manifold(
+                lambda get: _ExtraLeases(get("lease-manager", Manager), described), inputs=("lease-manager",)
+            ),
         }
     )
     running = asyncio.create_task(engine.run())

@@ -18,7 +18,7 @@ TIMING = timings.for_latency()
 DURATION = TIMING.duration_seconds
 
 
-class One:
+class ManagerUnderTest:
     """A manager, its store, and its clocks, which can be set off against each other."""
 
     def __init__(self, table: Table, holder: str, *, epoch: Epoch | None = None) -> None:
@@ -29,7 +29,7 @@ class One:
         clock = Clock(lambda: 1000 + loop.time() + self.suspended, lambda: 50 + loop.time(), lambda: 1.7e9)
         self.manager = Manager(self.store, holder, lambda: self.epoch, timing=TIMING, clock=clock)
 
-    def __enter__(self) -> One:
+    def __enter__(self) -> ManagerUnderTest:
         self.task = asyncio.get_running_loop().create_task(self.manager.run())
         return self
 
@@ -48,15 +48,15 @@ class One:
 
 
 @contextlib.asynccontextmanager
-async def several(count: int) -> AsyncIterator[list[One]]:
+async def running_managers(count: int) -> AsyncIterator[list[ManagerUnderTest]]:
     table = Table()
     with contextlib.ExitStack() as stack:
-        yield [stack.enter_context(One(table, str(n))) for n in range(count)]
+        yield [stack.enter_context(ManagerUnderTest(table, str(n))) for n in range(count)]
 
 
 def play(count: int, story: Callable[..., Awaitable[None]]) -> None:
     async def run() -> None:
-        async with several(count) as ones:
+        async with running_managers(count) as ones:
             await story(*ones)
 
     jumpingloop.run(run())

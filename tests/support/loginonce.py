@@ -11,7 +11,7 @@ from controller.api.client.store import Store
 from controller.hactl.verbs.client import PACE
 
 
-async def come_in(folder: str) -> None:
+async def log_in(folder: str) -> None:
     store = Store(Path(folder))
     sys.stdin.read()  # All begin at once.
     first = store.find("prod").entry.api_endpoints[0]
@@ -21,4 +21,4 @@ async def come_in(folder: str) -> None:
 
 
 if __name__ == "__main__":
-    asyncio.run(come_in(sys.argv[1]))
+    asyncio.run(log_in(sys.argv[1]))

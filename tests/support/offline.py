@@ -13,7 +13,7 @@ from typing import Any
 import preloaded
 from dbaccessor.database.database import Database
 from loopback import Cluster
-from rows import surely
+from rows import retry_transaction
 
 CRASHING = Path(__file__).parent / "crashing_hactl.py"
 
@@ -25,7 +25,7 @@ def hactl(*words: str | Path, crash: int | None = None, timeout_seconds: float =
     return preloaded.Run(module, [*first, *map(str, words)], environment).end(timeout_seconds)
 
 
-def told(done: subprocess.CompletedProcess) -> dict[str, Any]:
+def json_output(done: subprocess.CompletedProcess) -> dict[str, Any]:
     """The JSON that hactl printed."""
     assert done.stdout, done.stderr
     document: dict[str, Any] = json.loads(done.stdout)
@@ -45,13 +45,13 @@ def insert(cluster: Cluster, numbers: Iterable[int], values: Iterable[int]) -> N
             await tx.execute("CREATE TABLE IF NOT EXISTS t (n INTEGER NOT NULL PRIMARY KEY)")
 
         with contextlib.closing(database(cluster, numbers)) as where:
-            await surely(where, create)
+            await retry_transaction(where, create)
             for value in values:
 
                 async def add(tx, value=value):
                     await tx.execute("INSERT OR IGNORE INTO t (n) VALUES (?)", (value,))
 
-                await surely(where, add)
+                await retry_transaction(where, add)
 
     asyncio.run(inside())
 

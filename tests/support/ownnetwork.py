@@ -19,7 +19,7 @@ def address(change: str, address: str) -> None:
     subprocess.run(["ip", "address", change, f"{address}/32", "dev", "lo"], check=True)
 
 
-def tell(story: str, *arguments: object) -> str:
+def run_isolated(story: str, *arguments: object) -> str:
     """Run this program where nothing but loopback is, and return what it printed. Fails unless it ends well."""
     done = subprocess.run(
         ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$0" - "$@"', sys.executable, *map(str, arguments)],

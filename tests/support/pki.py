@@ -12,7 +12,7 @@ NOW = datetime.datetime.now(datetime.UTC)
 YEAR = datetime.timedelta(days=365)
 
 
-def applicant() -> CertificateRequest:
+def certificate_request() -> CertificateRequest:
     return CertificateRequest(signing.request(signing.new_key()))
 
 

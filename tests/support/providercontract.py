@@ -140,7 +140,7 @@ async def refusal(work: Awaitable[object]) -> type:
     return type(await outcome(work))
 
 
-class Patient(LocalProvider):
+class RetryingProvider(LocalProvider):
     """Asks again where it is told to, as everybody who starts machines has to: a host may fail to boot."""
 
     async def start(self, uuid: str, spec: Spec) -> Instance:
@@ -154,7 +154,7 @@ class Patient(LocalProvider):
 
 async def _main(url: str) -> None:
     for check in CHECKS:
-        await check(lambda tag: Patient(url, {"model": tag}, "the contract"))
+        await check(lambda tag: RetryingProvider(url, {"model": tag}, "the contract"))
         print(check.__name__, flush=True)
 
 

@@ -103,7 +103,7 @@ def raw(controller: Controller) -> socket.socket:
     return socket.create_connection(controller.proxy.listening, timeout=5)
 
 
-def told(caplog: pytest.LogCaptureFixture, words: str) -> None:
+def wait_for_log(caplog: pytest.LogCaptureFixture, words: str) -> None:
     """Wait until the log says this: the other side of a connection writes it in its own time."""
     deadline = time.monotonic() + 5
     while words not in caplog.text:

@@ -50,8 +50,8 @@ class PulseRun:
         path = self.disk(number) / "var/lib/pulse/hooks"
         return [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []
 
-    def told(self, number: int, skip: int = 0) -> list[str]:
-        """The hooks in short: the name, and the remote unit's number behind it."""
+    def hook_names(self, number: int, skip: int = 0) -> list[str]:
+        """Return each hook's short name, followed by the number of its remote unit."""
         short = []
         for line in self.hooks(number)[skip:]:
             name = line["hook"].removeprefix("db-cluster-relation-")

@@ -259,7 +259,7 @@ class World:
 READING = 41
 
 
-def needed(voters: frozenset[int], leader: int) -> int:
+def quorum_size(voters: frozenset[int], leader: int) -> int:
     return len(voters) // 2 + (leader not in voters)
 
 
@@ -328,7 +328,7 @@ class _Reader:
                 self.learn(server)
             if server.heard <= self._floor:
                 self._vouching.add(number)
-            if len(self._vouching) >= needed(self._guess, self._leader.number):
+            if len(self._vouching) >= quorum_size(self._guess, self._leader.number):
                 break
         if self._leaves_out == "asking again":
             self._vouching = self._remembered
@@ -357,7 +357,7 @@ class _Reader:
             voters = self._guess
         if len(voters) < (1 if self._leaves_out == "three voters" else 3):
             return False
-        enough = needed(voters, self._leader.number)
+        enough = quorum_size(voters, self._leader.number)
         return self._leaves_out == "asking" or len(self._vouching & voters - {self._leader.number}) >= enough
 
     def _leads(self) -> bool:

@@ -13,14 +13,14 @@ from typing import Any
 
 
 @dataclass(frozen=True)
-class Asked:
+class Request:
     """One request: its path, and its body, parsed."""
 
     target: str
     body: Any
 
 
-Answer = Callable[[Asked], bytes]
+Answer = Callable[[Request], bytes]
 
 # The connection ends, and nothing was answered.
 TORN = b""
@@ -32,9 +32,9 @@ def answer(document: object, status: int = 200) -> bytes:
 
 
 @contextlib.contextmanager
-def rawsocket(path: Path, answers: Answer) -> Iterator[list[Asked]]:
+def rawsocket(path: Path, answers: Answer) -> Iterator[list[Request]]:
     """Serve on `path`; yield what was asked, one after the other."""
-    everything: list[Asked] = []
+    everything: list[Request] = []
 
     class Handler(socketserver.StreamRequestHandler):
         def handle(self) -> None:
@@ -43,7 +43,7 @@ def rawsocket(path: Path, answers: Answer) -> Iterator[list[Asked]]:
             while line := self.rfile.readline().strip():
                 name, _, value = line.decode().partition(": ")
                 length = int(value) if name.lower() == "content-length" else length
-            asked = Asked(head.split()[1], json.loads(self.rfile.read(length) or b"null"))
+            asked = Request(head.split()[1], json.loads(self.rfile.read(length) or b"null"))
             everything.append(asked)
             with contextlib.suppress(OSError):
                 self.wfile.write(answers(asked))

@@ -16,7 +16,9 @@ def database(cluster: Cluster, *numbers: int) -> Database:
     return Database(cluster.connector(*numbers), "t")
 
 
-async def surely(where: Database, fn: Callable[[Transaction], Awaitable[object]], seconds: float = 20) -> None:
+async def retry_transaction(
+    where: Database, fn: Callable[[Transaction], Awaitable[object]], seconds: float = 20
+) -> None:
     """Run what may be done twice until it is done, for tests that a change of leader in between is not about."""
     deadline = asyncio.get_running_loop().time() + seconds
     await retry.run_idempotent(lambda: where.run(fn, deadline_seconds=max(0.1, retry.left(deadline))), deadline)
@@ -31,7 +33,7 @@ def write(cluster: Cluster, *numbers: int, value: int) -> None:
             await tx.execute("INSERT OR IGNORE INTO t (n) VALUES (?)", (value,))
 
         with contextlib.closing(database(cluster, *numbers)) as where:
-            await surely(where, insert)
+            await retry_transaction(where, insert)
 
     asyncio.run(inside())
 

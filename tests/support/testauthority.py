@@ -60,7 +60,7 @@ def put(path: Path, content: bytes) -> None:
     temporary.rename(path)
 
 
-def shake_hands(caller: Contexts, called: Contexts) -> tuple[Peer, Peer]:
+def run_handshake(caller: Contexts, called: Contexts) -> tuple[Peer, Peer]:
     """Return whom the caller and the called one see. Raises ssl.SSLError, as the first side that refuses does."""
     inward, outward = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = caller.client.wrap_bio(inward, outward)

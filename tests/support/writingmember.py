@@ -26,7 +26,7 @@ async def settle(accessor: DbAccessor) -> None:
         await asyncio.sleep(0.05)
 
 
-async def obey(order: str, database: Database) -> None:
+async def run_command(order: str, database: Database) -> None:
     async def write(transaction: Transaction) -> None:
         await transaction.execute("INSERT INTO t VALUES (?)", (order,))
 
@@ -51,7 +51,7 @@ async def serve(state_dir: Path) -> None:
                 if order == "settle\n":
                     await settle(accessor)
                 else:
-                    await obey(order.strip(), accessor.database("data"))
+                    await run_command(order.strip(), accessor.database("data"))
             except DbAccessorError as error:
                 print(f"{type(error).__name__}: {error}", flush=True)
             else:

@@ -194,11 +194,11 @@ class Fleet:
         while True:
             self.looks += 1
             for tag in self.agents:
-                self.look_at(tag)
+                self.check_conf(tag)
                 await asyncio.sleep(0)  # The agents are tasks of this very loop.
             await asyncio.sleep(_POLL_SECONDS)
 
-    def look_at(self, tag: str) -> None:
+    def check_conf(self, tag: str) -> None:
         """It is never torn, empty, rewritten without a change, or without an address that lives or just lived."""
         self.note_living()
         before = self.seen.setdefault(tag, Seen())

@@ -11,7 +11,7 @@ import pytest
 from demo import pace
 
 import hactl
-from apicluster import PORT, api, enter, form, opened, register
+from apicluster import PORT, api, form, log_in, opened, register
 from controller.api.connection import Connection
 from controller.api.messages import RPCError
 from loopback import Cluster
@@ -37,7 +37,7 @@ def test_registered_user_logs_in_at_any_surviving_controller(cluster: Cluster):
         with pytest.raises(RPCError, match="not valid"):
             await register(cluster, 2, told, "other")
         for n in range(3):
-            made, result = await enter(cluster, n, told, "s3cret")
+            made, result = await log_in(cluster, n, told, "s3cret")
             assert made.controller_id == str(n)
             assert result.controller_tag == "controller-loopback"
             assert result.epoch is not None
@@ -50,7 +50,7 @@ def test_registered_user_logs_in_at_any_surviving_controller(cluster: Cluster):
                 await made.call("Controller", 11, "ConfigSet", {"config": {"cluster-uuid": "x"}})
             opened_before.append(made)
         with pytest.raises(RPCError, match="invalid entity name or password"):
-            await enter(cluster, 0, told, "wrong")
+            await log_in(cluster, 0, told, "wrong")
 
         # An operator resets the password on one controller: the old one opens nothing any more, anywhere.
         again = opened(cluster, 0)
@@ -64,7 +64,7 @@ def test_registered_user_logs_in_at_any_surviving_controller(cluster: Cluster):
         assert leader is not None
         cluster.kill(leader)
         left = next(n for n in range(3) if n != leader)
-        made, _ = await enter(cluster, left, told, "n3w")
+        made, _ = await log_in(cluster, left, told, "n3w")
         config = await made.call("Controller", 11, "ControllerConfig", None, dict[str, Any])
         assert config["config"]["juju-mgmt-space"] == "space-2"
         await made.close()
@@ -80,7 +80,7 @@ def test_removing_a_controller_ends_its_api_connections(cluster: Cluster):
 
     async def play() -> None:
         await register(cluster, 0, told, "pw")
-        made, _ = await enter(cluster, removed, told, "pw")
+        made, _ = await log_in(cluster, removed, told, "pw")
         cluster.configure([n for n in range(3) if n != removed], departed=[str(removed)])
         await asyncio.to_thread(cluster.wait, lambda: len(cluster.roles(cluster.leader(0) or 0)) == 2, "it is removed")
         async with asyncio.timeout(5 * pace.slowness()):

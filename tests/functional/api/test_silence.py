@@ -38,7 +38,7 @@ asyncio.run(play(sys.argv[1]))
 
 
 def test_a_controller_that_is_cut_off_is_noticed_long_before_a_ping(tmp_path: Path):
-    told = ownnetwork.tell(STORY, tmp_path)
+    told = ownnetwork.run_isolated(STORY, tmp_path)
 
     assert told.startswith("over after"), told
     print(told)

@@ -28,13 +28,13 @@ class Provided:
     hosts: hostlesscloud.NoHosts
 
     def lives(self) -> dict[str, list[str]]:
-        return hostlesscloud.lives(self.log)
+        return hostlesscloud.instance_events(self.log)
 
 
 @pytest.fixture
 def cloud(tmp_path: Path) -> Iterator[Provided]:
     hosts = hostlesscloud.NoHosts()
-    with hostlesscloud.beside(tmp_path / "cloud.log", hosts) as url:
+    with hostlesscloud.serving_in_thread(tmp_path / "cloud.log", hosts) as url:
         yield Provided(url, tmp_path / "cloud.log", hosts)
 
 

@@ -20,7 +20,7 @@ from dbaccessor.schema import Patch
 from embedded import OnHandles
 from libraryversion import missing_databases_refused
 from loopback import Cluster
-from offline import database, hactl, insert, rows, told
+from offline import database, hactl, insert, json_output, rows
 from stepwise import enumerate_steps
 
 
@@ -171,7 +171,7 @@ def test_restored_cluster_has_the_backup_rows_and_grows(cluster, tmp_path: Path)
     assert (unasked.returncode, "--put-aside" in unasked.stderr) == (1, True)
     ran = hactl("restore", file, "--into", cluster.state_dir(0), "--put-aside", "--format", "json")
     assert "hactl controller-config local-provider= keeps them running" in ran.stderr
-    done = told(ran)
+    done = json_output(ran)
     assert done["cluster-uuid"] == "loopback"
     assert done["epoch"]["number"] == 2
     assert done["rows"]["t"] > 1500
@@ -204,7 +204,7 @@ def test_restore_epoch_exceeds_the_configured_db_epoch(cluster, tmp_path: Path):
     cluster.configure(range(2), **{"db-epoch": cluster.epoch(1)})
     cluster.terminate(1)
 
-    restored = told(
+    restored = json_output(
         hactl("restore", file, "--into", cluster.state_dir(0), "--put-aside", "--format", "json"),
     )
 
@@ -223,7 +223,7 @@ def test_forced_restore_supersedes_the_epoch_of_a_live_cluster(cluster, tmp_path
     refused = hactl(*words)
     assert (refused.returncode, "that cluster lives" in refused.stderr) == (1, True), refused.stderr
 
-    restored = told(hactl(*words, "--force"))
+    restored = json_output(hactl(*words, "--force"))
 
     assert restored["epoch"]["number"] == 3
     cluster.start(0)
@@ -261,12 +261,12 @@ def test_listed_but_uncreated_database_is_backed_up_empty(cluster, tmp_path: Pat
     file = tmp_path / "b.tar"
 
     def patches_of_ghost(file: Path) -> list[int | None]:
-        made = told(hactl("--state-dir", cluster.state_dir(0), "backup", file, "--format", "json"))
+        made = json_output(hactl("--state-dir", cluster.state_dir(0), "backup", file, "--format", "json"))
         return [d["patches"] for d in made["databases"] if d["name"] == "ghost"]
 
     assert patches_of_ghost(file) == [None]
     cluster.kill(0)
-    done = told(hactl("restore", file, "--into", cluster.state_dir(0), "--put-aside", "--format", "json"))
+    done = json_output(hactl("restore", file, "--into", cluster.state_dir(0), "--put-aside", "--format", "json"))
     assert (done["rows"]["ghost"], done["rows"]["t"]) == (0, 1)
     cluster.start(0)
     cluster.wait(lambda: cluster.serving(0), "it serves")
@@ -311,11 +311,11 @@ def test_database_missing_from_archive_list_is_usable_after_restore(cluster, tmp
 
     ran = hactl("restore", tmp_path / "b.tar", "--into", cluster.state_dir(0), "--put-aside", "--format", "json")
 
-    assert told(ran)["rows"].keys() == set(wanted)
+    assert json_output(ran)["rows"].keys() == set(wanted)
     assert "acts: added to the list of databases" in ran.stderr
     cluster.start(0)
     cluster.wait(lambda: cluster.serving(0), "it serves")
-    listed = told(hactl("--state-dir", cluster.state_dir(0), "sql", "--format", "json", ".namespaces"))
+    listed = json_output(hactl("--state-dir", cluster.state_dir(0), "sql", "--format", "json", ".namespaces"))
     assert "acts" in str(listed)
     assert asyncio.run(acts(cluster, [ACTS, LATER])) == [(1, "x"), (2, "x")]
 
@@ -350,7 +350,7 @@ def test_restore_accepts_special_characters_in_the_directory_name(cluster, tmp_p
     insert(cluster, [0], range(4))
     file = back_up(cluster, 0, tmp_path / "b.tar")
 
-    done = told(hactl("restore", file, "--into", tmp_path / "a%20b#c?d", "--format", "json"))
+    done = json_output(hactl("restore", file, "--into", tmp_path / "a%20b#c?d", "--format", "json"))
 
     assert done["rows"]["t"] == 4
     assert done["rows"]["controller"] > 0

@@ -14,7 +14,7 @@ import pytest
 
 from dbaccessor.database.database import Database
 from loopback import Cluster
-from rows import read, surely, write
+from rows import read, retry_transaction, write
 
 
 def identity(cluster: Cluster, n: int) -> dict:
@@ -170,7 +170,7 @@ def test_leader_deletes_the_row_of_a_departed_member(cluster):
             await tx.execute("INSERT OR IGNORE INTO controller_node VALUES (?, ?, ?, ?, ?, 0, 0)", row)
 
         with contextlib.closing(Database(cluster.connector(0, 1), "controller")) as where:
-            await surely(where, insert)
+            await retry_transaction(where, insert)
 
     def rows() -> list[str]:
         question = {"sql": "SELECT controller_id FROM controller_node ORDER BY controller_id"}

@@ -12,9 +12,9 @@ from dbaccessor import errors
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.database.database import Database, Transaction
 from dbaccessor.schema import Patch
-from embedded import FIRST, SECOND, OnHandles, Overtaken, insert, on_one
+from embedded import FIRST, SECOND, OnHandles, PrecededDatabase, insert, on_one
 from loopback import Cluster
-from rows import surely
+from rows import retry_transaction
 
 
 @pytest.fixture
@@ -151,7 +151,7 @@ def test_a_deletion_that_was_interrupted_is_completed_by_the_next(cluster: Clust
         async def kill() -> None:
             raise ConnectionError("its caller is killed here")
 
-        killed = Overtaken(database, kill)
+        killed = PrecededDatabase(database, kill)
         with pytest.raises(ConnectionError):
             await OnHandles(lambda n: cast(Any, killed) if n == "m" else accessor.database(n)).delete("m")
         assert await accessor.databases() == ("controller",)
@@ -173,7 +173,7 @@ def test_completing_a_deletion_spares_a_database_recreated_meanwhile(cluster: Cl
             await insert(accessor, "m", 1)
 
         database = accessor._running.databases._open("m")
-        overtaken = Overtaken(database, made_by_somebody_else)
+        overtaken = PrecededDatabase(database, made_by_somebody_else)
         await OnHandles(lambda n: cast(Any, overtaken) if n == "m" else accessor.database(n)).delete("m")
 
         database.close()
@@ -199,7 +199,7 @@ def test_deleting_a_large_database_causes_no_leader_change(cluster: Cluster):
             )
 
         for _ in range(35):
-            await surely(databases["large"], fill)
+            await retry_transaction(databases["large"], fill)
         before = cluster.status(0)["leader-changes"]
         await namespaces.delete("large")
         for database in databases.values():

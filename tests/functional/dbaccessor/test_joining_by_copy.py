@@ -9,7 +9,7 @@ import json
 import pytest
 
 from loopback import Cluster
-from rows import database, read, surely, write
+from rows import database, read, retry_transaction, write
 
 LEAST = "dbaccessor.dqlite.workarounds.datacopy.MIN_BYTES"
 LARGEST = "dbaccessor.dqlite.raft.protocol.MAX_PAYLOAD"
@@ -18,7 +18,7 @@ LARGEST = "dbaccessor.dqlite.raft.protocol.MAX_PAYLOAD"
 def write_large_value(cluster: Cluster, *numbers: int) -> None:
     async def inside() -> None:
         with contextlib.closing(database(cluster, *numbers)) as where:
-            await surely(where, lambda tx: tx.execute("CREATE TABLE large AS SELECT randomblob(1000000)"))
+            await retry_transaction(where, lambda tx: tx.execute("CREATE TABLE large AS SELECT randomblob(1000000)"))
 
     asyncio.run(inside())
 

@@ -39,4 +39,4 @@ with Cluster(folder, tls=True) as cluster:
 @pytest.mark.long
 @pytest.mark.parametrize(("megabytes", "mbits"), [(30, 1000), (8, 200)])
 def test_a_large_value_is_committed_at_the_first_try(tmp_path: Path, megabytes: int, mbits: int):
-    ownnetwork.tell(STORY, tmp_path, megabytes, mbits)
+    ownnetwork.run_isolated(STORY, tmp_path, megabytes, mbits)

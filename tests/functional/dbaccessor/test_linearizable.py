@@ -19,7 +19,7 @@ from dbaccessor.dqlite import wire
 from dbaccessor.dqlite.connection import Connection, Question
 from dbaccessor.state.identity import controller_of
 from loopback import Cluster
-from rows import surely
+from rows import retry_transaction
 
 TRIALS = 3
 # A controller looks at its node four times a second.
@@ -93,7 +93,7 @@ async def set_value(where: Database, value: int) -> None:
         await tx.execute("CREATE TABLE IF NOT EXISTS t (k INTEGER NOT NULL PRIMARY KEY, v INTEGER NOT NULL)")
         await tx.execute("INSERT INTO t (k, v) VALUES (1, ?) ON CONFLICT (k) DO UPDATE SET v = excluded.v", (value,))
 
-    await surely(where, write)
+    await retry_transaction(where, write)
 
 
 async def eventually(fact: Callable[[], bool]) -> None:

@@ -14,7 +14,7 @@ from dbaccessor import errors, unixhttp
 from dbaccessor.database.database import Database
 from dbaccessor.dqlite.workarounds import walwatch
 from loopback import Cluster
-from rows import surely
+from rows import retry_transaction
 
 # Each write changes a page for every fourth row.
 _ROWS = 1000
@@ -39,9 +39,9 @@ async def fill(database: Database) -> None:
             " SELECT i, hex(zeroblob(1800)) FROM s"
         )
 
-    await surely(database, create)
+    await retry_transaction(database, create)
     for _ in range(_ROWS // 250):
-        await surely(database, insert)
+        await retry_transaction(database, insert)
 
 
 async def read_on(database: Database) -> None:

@@ -16,7 +16,7 @@ from dbaccessor.dqlite.raft import disklog
 from dbaccessor.state.identity import node_name
 from dbaccessor.state.store import Store
 from loopback import Cluster
-from offline import database, hactl, insert, rows, told
+from offline import database, hactl, insert, json_output, rows
 from stepwise import enumerate_steps
 
 
@@ -55,7 +55,7 @@ def test_recover_picks_the_newest_log_and_the_cluster_regrows(cluster):
     directories = [cluster.state_dir(n) for n in range(3)]
     before = [state(d) for d in directories]
 
-    plan = told(hactl("recover", *directories, "--format", "json"))
+    plan = json_output(hactl("recover", *directories, "--format", "json"))
 
     assert [state(d) for d in directories] == before, "a dry run changes nothing"
     (chosen,) = [d for d in plan["directories"] if d["chosen"]]
@@ -104,7 +104,7 @@ def test_recover_reads_last_index_of_log_with_large_entry(cluster):
     last = node.last_entry(data, known["dqlite-id"], node_name(known["controller-id"], known["dqlite-id"]))
     assert before < running < last
     assert disklog.last_entry_on_disk(data) == last
-    (found,) = told(hactl("recover", cluster.state_dir(0), "--format", "json"))["directories"]
+    (found,) = json_output(hactl("recover", cluster.state_dir(0), "--format", "json"))["directories"]
     assert (found["term"], found["index"], found["damage"]) == (last.term, last.index, "")
 
 
@@ -122,11 +122,11 @@ def test_recover_from_an_older_log_reports_what_is_lost(cluster):
     cluster.kill(*others)
 
     directories = [cluster.state_dir(behind), cluster.state_dir(others[0])]
-    refused = told(hactl("recover", *directories, "--format", "json"))
+    refused = json_output(hactl("recover", *directories, "--format", "json"))
     (newest,) = [d for d in refused["directories"] if d["chosen"]]
     assert newest["controller-id"] == str(others[0])
 
-    plan = told(hactl("recover", *directories, "--use", directories[0], "--format", "json"))
+    plan = json_output(hactl("recover", *directories, "--use", directories[0], "--format", "json"))
     (loss,) = plan["losses"]
     assert loss["directory"] == str(directories[1])
     assert loss["entries"] >= 25
@@ -249,7 +249,7 @@ def test_a_recovery_killed_at_any_step_is_completed_or_undone_by_the_next_start(
         if cluster.epoch(0) == 2:
             # What there was lies aside, whole, and says so itself.
             (aside,) = (cluster.state_dir(0) / "aside").iterdir()
-            (found,) = told(hactl("recover", aside, "--into", tmp_path / "x", "--format", "json"))["directories"]
+            (found,) = json_output(hactl("recover", aside, "--into", tmp_path / "x", "--format", "json"))["directories"]
             assert (found["epoch"]["number"], found["damage"], found["problem"]) == (1, "", "")
         return crashed
 

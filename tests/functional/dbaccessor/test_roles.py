@@ -119,7 +119,7 @@ print("told")
 
 @pytest.mark.long
 def test_member_losing_large_packets_is_reported_and_leaves_no_margin(tmp_path):
-    assert ownnetwork.tell(SMALL_PACKETS_ONLY, tmp_path) == "told\n"
+    assert ownnetwork.run_isolated(SMALL_PACKETS_ONLY, tmp_path) == "told\n"
 
 
 async def change_roles_as_fast_as_it_goes(cluster: Cluster, count: int, seconds: float) -> int:

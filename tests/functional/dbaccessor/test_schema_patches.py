@@ -12,7 +12,7 @@ from dbaccessor import errors, schema
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.database.database import Database, Transaction
 from dbaccessor.schema import Patch
-from embedded import CONTRACT, FIRST, SECOND, OnHandles, Overtaken, insert, on_one
+from embedded import CONTRACT, FIRST, SECOND, OnHandles, PrecededDatabase, insert, on_one
 from loopback import Cluster
 
 
@@ -161,7 +161,7 @@ def test_old_controller_joining_just_before_a_patch_is_refused(cluster: Cluster)
             with pytest.raises(errors.Refused, match="needs version 2, but this is version 1"):
                 await OnHandles(accessor.database, version=1).create("m", [FIRST, SECOND])
 
-        between = Overtaken(accessor.database("m"), an_old_one_comes)
+        between = PrecededDatabase(accessor.database("m"), an_old_one_comes)
         namespaces = OnHandles(lambda n: cast(Any, between) if n == "m" else accessor.database(n), version=2)
         assert await namespaces.create("m", [FIRST, SECOND, CONTRACT]) == ()
         assert between.overtaken

@@ -73,4 +73,4 @@ asyncio.run(play(Path(sys.argv[1]), sys.argv[2] == "tls"))
 
 @pytest.mark.parametrize("how", [pytest.param("clear", marks=pytest.mark.long), "tls"])
 def test_a_raft_connection_on_which_nothing_arrives_ends_soon(tmp_path: Path, how: str):
-    print(ownnetwork.tell(STORY, tmp_path, how))
+    print(ownnetwork.run_isolated(STORY, tmp_path, how))

@@ -17,7 +17,7 @@ import pytest
 from dbaccessor import errors, unixhttp
 from libraryversion import queries_on_threads
 from loopback import LIB, Cluster
-from offline import database, hactl, insert, rows, told
+from offline import database, hactl, insert, json_output, rows
 
 ENDLESS = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELECT count(*) FROM c"
 
@@ -77,7 +77,7 @@ def test_sql_shell_reads_and_writes_only_when_allowed(cluster):
     def ask(*words: str, **more):
         return hactl("--state-dir", cluster.state_dir(0), "sql", *words, **more)
 
-    assert told(ask("--format", "json", ".namespaces"))["rows"][0] == ["controller"]
+    assert json_output(ask("--format", "json", ".namespaces"))["rows"][0] == ["controller"]
     assert "controller_node" in ask(".tables").stdout
     assert "CREATE TABLE controller_node" in ask(".ddl controller_node").stdout
     assert "answers, leader, here" in ask(".cluster").stdout
@@ -88,7 +88,7 @@ def test_sql_shell_reads_and_writes_only_when_allowed(cluster):
     found = ask(*here, "--limit", "2", "SELECT n FROM t ORDER BY n DESC")
     assert found.stdout.split() == ["n", "-", "4", "3"]
     assert "only the first 2 rows" in found.stderr
-    assert told(ask(*here, "--format", "json", "SELECT x'00' AS b, 9e999 AS r, NULL"))["rows"] == [
+    assert json_output(ask(*here, "--format", "json", "SELECT x'00' AS b, 9e999 AS r, NULL"))["rows"] == [
         [{"blob": "00"}, {"real": "inf"}, None]
     ]
     refused = ask(*here, "DELETE FROM t")

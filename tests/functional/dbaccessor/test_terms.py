@@ -13,7 +13,7 @@ from dbaccessor.dqlite.connection import Member
 from dbaccessor.network.raftterms import TermReport
 from dbaccessor.state.identity import controller_of
 from loopback import Cluster
-from rows import surely
+from rows import retry_transaction
 
 BIG = "x" * (3 << 20)
 
@@ -60,9 +60,9 @@ async def all_tell_of(cluster: Cluster, *numbers: int) -> int:
 
 async def write(cluster: Cluster, *numbers: int, rows: int = 20, value: str = "x") -> None:
     database = Database(cluster.connector(*numbers), "t")
-    await surely(database, lambda tx: tx.execute("CREATE TABLE IF NOT EXISTS t (v TEXT)"))
+    await retry_transaction(database, lambda tx: tx.execute("CREATE TABLE IF NOT EXISTS t (v TEXT)"))
     for _ in range(rows):  # A large value may cost a busy machine its leader several times.
-        await surely(database, lambda tx: tx.execute("INSERT INTO t VALUES (?)", (value,)), 60)
+        await retry_transaction(database, lambda tx: tx.execute("INSERT INTO t VALUES (?)", (value,)), 60)
     database.close()
 
 

@@ -21,7 +21,7 @@ from dbaccessor.state.identity import Epoch
 from dbaccessor.tls import certfiles
 from dbaccessor.tls.handshake import Keyring
 from loopback import Cluster
-from rows import surely
+from rows import retry_transaction
 from testauthority import TestAuthority
 
 PORT = 17666
@@ -194,7 +194,7 @@ def test_an_answer_of_megabytes_comes_through_whole(cluster: Cluster):
 
     async def big() -> int:
         database = Database(cluster.connector(0, 1, 2), "t")
-        await surely(
+        await retry_transaction(
             database, lambda tx: tx.execute("CREATE TABLE IF NOT EXISTS b (n INTEGER NOT NULL PRIMARY KEY, t TEXT)")
         )
         for first in range(0, 60, 10):
@@ -203,7 +203,7 @@ def test_an_answer_of_megabytes_comes_through_whole(cluster: Cluster):
                 for n in range(first, first + 10):
                     await tx.execute("INSERT OR IGNORE INTO b (n, t) VALUES (?, ?)", (n, text))
 
-            await surely(database, insert)
+            await retry_transaction(database, insert)
         found = await database.read("SELECT t FROM b", deadline_seconds=10)
         database.close()
         return sum(len(str(row[0])) for row in found.rows if row[0] == text)

@@ -15,7 +15,7 @@ import libraryversion
 from dbaccessor import dbapi
 from dbaccessor.blocking import session
 from embeddedmembers import Members
-from rows import surely
+from rows import retry_transaction
 
 
 @pytest.fixture
@@ -111,7 +111,9 @@ def test_a_watch_misses_no_change_while_leaders_die(members):
             for key in range(3):
                 leader = await asyncio.to_thread(members.leader)
                 members.kill(leader)
-                await surely(db, lambda tx, key=key: tx.execute("INSERT OR IGNORE INTO t VALUES (?)", (key,)))
+                await retry_transaction(
+                    db, lambda tx, key=key: tx.execute("INSERT OR IGNORE INTO t VALUES (?)", (key,))
+                )
                 members.start(leader)
                 assert await asyncio.to_thread(members.said, leader) == "ready"
             return await following

@@ -100,7 +100,7 @@ def test_a_holder_that_is_cut_off_stops_before_another_acts(
 ):
     def story(holders: Holders) -> None:
         first = holder(holders)
-        holders.way(first).cut(requests=requests, answers=answers)
+        holders.proxy(first).cut(requests=requests, answers=answers)
         cut = time.monotonic()
         other = holders.wait_for_other(str(first), cut)
         last = max(act.at for act in holders.acts() if act.holder == str(first))
@@ -114,7 +114,7 @@ def test_a_holder_that_is_cut_off_stops_before_another_acts(
         # with a row which is gone.
         more = 0.0 if requests else TIMING.renew_seconds(seconds)
         assert change <= cut + more + SOON_SECONDS + limit - seconds - 1
-        holders.way(first).heal()
+        holders.proxy(first).heal()
         healed = time.monotonic()
         holders.wait(lambda acts: acts[-1].at > healed + seconds / 2, "the other goes on")
         assert holders.acts()[-1].token == other.token

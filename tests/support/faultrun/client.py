@@ -95,7 +95,7 @@ class Client:
     async def record(self, op: str, question: Callable[[], Awaitable[dict[str, Any]]], **facts: Any) -> None:
         """Write down the question, ask it, and write down what came of it; `question` returns what it learnt."""
         self._asked += 1
-        tell("invoke", client=self.name, id=self._asked, op=op, sent=time.monotonic(), **facts)
+        record_event("invoke", client=self.name, id=self._asked, op=op, sent=time.monotonic(), **facts)
         learnt: dict[str, Any] = {}
         outcome, reason = "acknowledged", ""
         try:
@@ -104,7 +104,7 @@ class Client:
             outcome, reason = "indefinite", str(error)
         except errors.DbAccessorError as error:
             outcome, reason = "refused", f"{type(error).__name__}: {error}"
-        tell(
+        record_event(
             "result", client=self.name, id=self._asked, outcome=outcome, reason=reason, done=time.monotonic(), **learnt
         )
 
@@ -323,10 +323,10 @@ class Frozen(Bank):
     def _halfway(self) -> None:
         if self._freezes:
             self._freezes = False  # The next attempt at this transfer goes through.
-            tell("fault", name="freeze in a transaction", victim=self.name, at=time.monotonic())
+            record_event("fault", name="freeze in a transaction", victim=self.name, at=time.monotonic())
             with subprocess.Popen(["sh", "-c", f"sleep {self.rng.uniform(0.5, 2.5):.1f}; kill -CONT {os.getpid()}"]):
                 os.kill(os.getpid(), signal.SIGSTOP)
-            tell("over", name="freeze in a transaction", victim=self.name, at=time.monotonic())
+            record_event("over", name="freeze in a transaction", victim=self.name, at=time.monotonic())
 
 
 KINDS: dict[str, type[Client]] = {
@@ -360,10 +360,10 @@ async def read_everything(to: Callable[[str], Database]) -> None:
                 if time.monotonic() > deadline:
                     raise
         database.close()
-    tell("last", **found)
+    record_event("last", **found)
 
 
-def tell(event: str, **facts: Any) -> None:
+def record_event(event: str, **facts: Any) -> None:
     os.write(1, history.line(event, **facts))
 
 

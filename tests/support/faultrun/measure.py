@@ -52,7 +52,7 @@ def planned_stop(folder: Path, runs: int) -> dict[str, Any]:
                 assert cluster.terminate(leader) == 0
                 cluster.wait(lambda begun=begun: writer.acknowledged(begun), "the writer goes on")
                 cluster.start(leader)
-                cluster.wait(lambda: whole(cluster), "three voters again", 40)
+                cluster.wait(lambda: all_are_voters(cluster), "three voters again", 40)
                 gap = history.gap_ms(writer.attempts, history.Outage(begun, time.monotonic()))
                 assert gap is not None
                 gaps.append(gap)
@@ -124,7 +124,7 @@ def _cut_off_leader(folder: Path, runs: int) -> dict[str, Any]:
                 # What came just before the cut may be told after it.
                 cluster.wait(lambda: writer.acknowledged(time.monotonic() - 0.05), "the writer goes on")
                 cluster.heal()
-                cluster.wait(lambda: whole(cluster), "three voters again", 150)
+                cluster.wait(lambda: all_are_voters(cluster), "three voters again", 150)
                 gap = history.gap_ms(writer.attempts, history.Outage(begun, time.monotonic()))
                 assert gap is not None
                 gaps.append(gap)
@@ -192,7 +192,7 @@ def _slowed(
         done = writer.acknowledged()
         normal += [a.done - a.sent for a in done if a.done < began]
         slowed += [a.done - a.sent for a in done if began + _FROZEN_SECONDS / 2 < a.sent and a.done < ended]
-        cluster.wait(lambda: whole(cluster), "three voters again", 40)
+        cluster.wait(lambda: all_are_voters(cluster), "three voters again", 40)
     before, during = statistics.median(normal) * 1000, statistics.median(slowed) * 1000
     return {"unit": "ms", "normal": round(before, 2), "slowed": round(during, 2), "ratio": round(during / before, 2)}
 
@@ -205,7 +205,7 @@ MEASURES: dict[str, Callable[[Path, int], dict[str, Any]]] = {
 }
 
 
-def whole(cluster: Cluster) -> bool:
+def all_are_voters(cluster: Cluster) -> bool:
     """Whether all three serve and are voters, as each of them sees it."""
     return cluster.serving(0, 1, 2) and all(cluster.role_counts(n) == (3, 0, 0) for n in range(3))
 

@@ -34,7 +34,7 @@ class Stage(Protocol):
         ...
 
 
-class Travelling(Stage, Protocol):
+class ScalableStage(Stage, Protocol):
     """A stage whose number of controllers can be set."""
 
     def resize(self, rng: random.Random, count: int) -> None:
@@ -53,7 +53,7 @@ _BESIDE_CHANCE = 0.7
 _TOGETHER_CHANCE = 0.35
 
 
-def torment(stage: Stage, seed: int, seconds: float) -> None:
+def inject_faults(stage: Stage, seed: int, seconds: float) -> None:
     """Let faults happen for `seconds`; what began is undone when this returns."""
     rng = random.Random(seed)
     end = time.monotonic() + seconds
@@ -71,13 +71,13 @@ def torment(stage: Stage, seed: int, seconds: float) -> None:
             time.sleep(rng.uniform(0.1, 1.5))
 
 
-# 1 -> 3 -> 5 -> 3 -> 1, and what one of a journey's faults can be at each size.
+# 1 -> 3 -> 5 -> 3 -> 1, and the faults that are possible at each size.
 SIZES = (1, 3, 5, 3, 1)
 _EVERY = ("kill", "pause", "cut", "one-way cut", "power cut")
 _ALONE = ("kill", "pause", "power cut")
 
 
-def journey(seed: int) -> list[str]:
+def faults_by_size(seed: int) -> list[str]:
     """Return the fault for each of SIZES, each kind once, by the seed; at the ends one that a lone unit can have."""
     rng = random.Random(seed)
     first, last = rng.sample(_ALONE, 2)
@@ -85,10 +85,10 @@ def journey(seed: int) -> list[str]:
     return [first, *rng.sample(between, 3), last]
 
 
-def travel(stage: Travelling, seed: int) -> None:
-    """Go through SIZES with a journey's faults, each while the change before it is still under way, or just done."""
+def scale_under_faults(stage: ScalableStage, seed: int) -> None:
+    """Scale through SIZES with one fault at each size, while the change of size is under way or just done."""
     rng = random.Random(seed)
-    for count, name in zip(SIZES, journey(seed), strict=True):
+    for count, name in zip(SIZES, faults_by_size(seed), strict=True):
         stage.resize(rng, count)
         if rng.random() < 0.5:
             stage.until_whole(count)

@@ -27,7 +27,7 @@ from dbaccessor import errors, unixhttp
 from faultrun import client, verdict
 from faultrun.clients import OPS, WITH_DBAPI, Clients
 from faultrun.powerloss import Disks
-from rows import surely
+from rows import retry_transaction
 
 _PATIENCE_SECONDS = 15
 _DISK_BYTES = 2 << 30
@@ -144,7 +144,7 @@ def seconds_to_write(cluster, count):
         with contextlib.closing(offline.database(cluster, range(count), "progress")) as database:
             while time.monotonic() - began < _PATIENCE_SECONDS:
                 with contextlib.suppress(errors.DbAccessorError):
-                    await surely(database, write, seconds=3)
+                    await retry_transaction(database, write, seconds=3)
                     return time.monotonic() - began
         return None
 
@@ -169,7 +169,7 @@ def choose_fault(rng, count, active, leader):
     return fault if fault not in active else Fault("killed", (victim,))
 
 
-def torment(cluster, stage, count, rng, seconds):
+def inject_faults(cluster, stage, count, rng, seconds):
     """Inflict faults, and check progress after each step. Return the counts. All faults are over at the end."""
     active, counts, slowest, leader = {}, Counter(), 0.0, 0
     end = time.monotonic() + seconds
@@ -220,7 +220,7 @@ def main(folder, count, seed, seconds):
         addresses, certificates = {str(n): cluster.address(n) for n in everybody}, str(cluster.state_dir(0) / "tls")
         clients.start(addresses, WITH_DBAPI, certificates=certificates)
         clients.until_asking()
-        counts = torment(cluster, Stage(cluster, folder, count), count, random.Random(seed), seconds)
+        counts = inject_faults(cluster, Stage(cluster, folder, count), count, random.Random(seed), seconds)
 
         def is_healthy():
             cluster.start(*(n for n in everybody if not cluster.alive(n)))

@@ -15,7 +15,7 @@ from faultrun.linearizable import NEVER, Op
 
 
 @dataclass(frozen=True)
-class Done:
+class Operation:
     """One question with what came of it. A question whose result was never written down is indefinite for ever."""
 
     client: str
@@ -47,7 +47,7 @@ class Verdict:
         return "\n".join([*self.problems, "; ".join(told)])
 
 
-def pair(events: Iterable[Mapping[str, Any]]) -> list[Done]:
+def pair(events: Iterable[Mapping[str, Any]]) -> list[Operation]:
     """Join each question with its result, in the order in which they were asked."""
     asked: dict[tuple[str, int], Mapping[str, Any]] = {}
     results: dict[tuple[str, int], Mapping[str, Any]] = {}
@@ -59,7 +59,7 @@ def pair(events: Iterable[Mapping[str, Any]]) -> list[Done]:
         result = results.get(key, {"outcome": "indefinite", "done": NEVER, "reason": "its client ended first"})
         facts = {k: v for k, v in {**question, **result}.items() if k not in _ENVELOPE}
         made.append(
-            Done(
+            Operation(
                 question["client"],
                 question["op"],
                 result["outcome"],
@@ -96,7 +96,7 @@ def judge(events: Sequence[Mapping[str, Any]], balance: int) -> Verdict:
     return Verdict(tuple(problems), counts)
 
 
-def entries(made: Sequence[Done], rows: Sequence[Sequence[Any]]) -> list[str]:
+def entries(made: Sequence[Operation], rows: Sequence[Sequence[Any]]) -> list[str]:
     """Acknowledged rows are there, refused ones are not, and none is there twice."""
     problems = []
     for writer in sorted({d.client for d in made if d.op == "append"} | {row[0] for row in rows}):
@@ -111,7 +111,7 @@ def entries(made: Sequence[Done], rows: Sequence[Sequence[Any]]) -> list[str]:
     return problems
 
 
-def tickets(made: Sequence[Done], rows: Sequence[Sequence[Any]]) -> list[str]:
+def tickets(made: Sequence[Operation], rows: Sequence[Sequence[Any]]) -> list[str]:
     """All writes have one order, which agrees with real time: no two leaders acknowledged side by side."""
     problems = []
     found = [ticket for _, _, ticket in rows]
@@ -119,7 +119,7 @@ def tickets(made: Sequence[Done], rows: Sequence[Sequence[Any]]) -> list[str]:
         problems.append(f"the tickets at the end are not 1 to {len(found)}: a row is lost, or has a place twice")
     kept = {(writer, number): ticket for writer, number, ticket in rows}
     acknowledged = [d for d in made if d.op == "append" and d.outcome == "acknowledged" and d.facts["ticket"]]
-    taken: dict[int, Done] = {}
+    taken: dict[int, Operation] = {}
     for one in acknowledged:
         ticket = one.facts["ticket"]
         if ticket in taken:
@@ -139,7 +139,7 @@ def tickets(made: Sequence[Done], rows: Sequence[Sequence[Any]]) -> list[str]:
     return problems
 
 
-def counted(made: Sequence[Done]) -> list[str]:
+def counted(made: Sequence[Operation]) -> list[str]:
     """A count shows every row that was acknowledged before it was asked for, and none that was not sent yet."""
     appends = [d for d in made if d.op == "append" and d.outcome != "refused"]
     acknowledged = sorted(d.done for d in appends if d.outcome == "acknowledged")
@@ -154,7 +154,7 @@ def counted(made: Sequence[Done]) -> list[str]:
     return problems
 
 
-def registers(made: Sequence[Done], at_the_end: Mapping[str, str]) -> list[str]:
+def registers(made: Sequence[Operation], at_the_end: Mapping[str, str]) -> list[str]:
     """Each register's history is linearizable, the value at the end included."""
     by_key: dict[str, list[Op]] = defaultdict(list)
     for one in made:
@@ -170,7 +170,7 @@ def registers(made: Sequence[Done], at_the_end: Mapping[str, str]) -> list[str]:
     return problems
 
 
-def _operation(one: Done) -> Op:
+def _operation(one: Operation) -> Op:
     facts = one.facts
     if one.op == "swap" and not (one.outcome == "acknowledged" and not facts["swapped"]):
         return Op("swap", facts["new"], one.outcome, one.sent, one.done, facts["expected"], one.client)
@@ -178,7 +178,7 @@ def _operation(one: Done) -> Op:
     return Op(kind, facts.get("value"), one.outcome, one.sent, one.done, client=one.client)
 
 
-def bank(made: Sequence[Done], at_the_end: Sequence[int], balance: int) -> list[str]:
+def bank(made: Sequence[Operation], at_the_end: Sequence[int], balance: int) -> list[str]:
     """Money is neither made nor lost, in any read; no account is overdrawn."""
     read = [(str(d), d.facts["balances"]) for d in made if d.op == "balances" and d.outcome == "acknowledged"]
     return [

@@ -354,7 +354,7 @@ async def changed(dialer, member, address):
         "a frozen client keeps the write lock that others wait for",
         "dbaccessor.network.revocation:Admitted._end_frozen_writers",
         "lambda self, limit_seconds: None",
-        "tests/unit/dbaccessor/network/proxy/test_carrying.py"
+        "tests/unit/dbaccessor/network/proxy/test_forwarding.py"
         "::test_silent_holder_of_the_write_lock_is_disconnected_for_a_waiter",
     ),
     Change(
@@ -535,7 +535,7 @@ def changed(ca_cert):
         "tests/unit/controller/machines/test_service.py::test_a_revoked_login_is_announced_after_the_change",
     ),
     Change(
-        "a crowd of handshakes blocks the event loop that renews the leases",
+        "a flood of handshakes blocks the event loop that renews the leases",
         "controller.apiserver.server:Server._until_turn",
         "lambda self, accepted: __import__('asyncio').sleep(0, 5.0)",
         "tests/unit/controller/apiserver/test_server_hostile.py::test_concurrent_handshakes_yield_to_the_event_loop",

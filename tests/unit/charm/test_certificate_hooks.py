@@ -18,7 +18,7 @@ from charmmachine import (
     FOUNDED,
     KEY,
     OWN,
-    PAPERS,
+    PUBLISHED,
     REQUEST,
     SECRET,
     Machine,
@@ -30,7 +30,7 @@ from charmmachine import (
 )
 from dbaccessor.tls import certfiles, signing
 from dbcluster import UnitBag
-from pki import NOW, YEAR, applicant, controller_in, issue
+from pki import NOW, YEAR, certificate_request, controller_in, issue
 from tls import certificates, certificatesecret
 from tls.certificates import CertificateRequest, PublishedCertificates
 
@@ -44,7 +44,9 @@ def fits(request: str, key: str) -> bool:
 def lead(machine: Machine, *numbers: int) -> testing.State:
     """The first hook of the leader of a new application with so many units, and then what it left behind."""
     machine.units(*numbers)
-    peers = {f"unit{n}": UnitBag(str(n), f"10.0.0.{n + 4}", request=applicant().request) for n in numbers if n}
+    peers = {
+        f"unit{n}": UnitBag(str(n), f"10.0.0.{n + 4}", request=certificate_request().request) for n in numbers if n
+    }
     return machine.run(machine.context.on.config_changed(), state(relation(**peers), "10.0.0.4/24"))
 
 
@@ -93,7 +95,7 @@ def test_a_hook_that_fails_leaves_neither_authority_nor_certificate_behind(machi
 
 def test_new_leader_keeps_the_existing_authority(machine: Machine):
     machine.units(0, 1, 2)
-    asking = UnitBag("2", "10.0.0.6", request=applicant().request)
+    asking = UnitBag("2", "10.0.0.6", request=certificate_request().request)
     given = state(relation(FOUNDED, OWN, unit1=UnitBag("1", "10.0.0.5"), unit2=asking), "10.0.0.4/24")
     given = dataclasses.replace(given, secrets={SECRET})
 
@@ -101,7 +103,7 @@ def test_new_leader_keeps_the_existing_authority(machine: Machine):
 
     pki = app_bag(out).pki
     assert pki.authority == AUTHORITY.id
-    assert pki.issued["0"] == PAPERS.issued["0"]
+    assert pki.issued["0"] == PUBLISHED.issued["0"]
     assert controller_in(pki, "2") == "2"
     assert secret_of(out) == AUTHORITY
 
@@ -112,7 +114,7 @@ def test_a_follower_never_asks_for_the_secret(machine: Machine):
     out = machine.run(machine.context.on.config_changed(), given)
 
     assert out.secrets == frozenset()
-    assert own_bag(out).certificate == certificates.digest(PAPERS.issued["0"].certificate)
+    assert own_bag(out).certificate == certificates.digest(PUBLISHED.issued["0"].certificate)
 
 
 def test_lost_unit_makes_all_units_use_a_new_authority(machine: Machine):
@@ -124,7 +126,7 @@ def test_lost_unit_makes_all_units_use_a_new_authority(machine: Machine):
     assert secret_of(out) != AUTHORITY
     assert app_bag(out).pki.trusted == (secret_of(out).certificate, AUTHORITY.certificate)
     assert machine.asked_for_hooks == 1  # Nobody else would tell the leader to use its own.
-    assert (machine.tls / "cert.pem").read_text().startswith(PAPERS.issued["0"].certificate)
+    assert (machine.tls / "cert.pem").read_text().startswith(PUBLISHED.issued["0"].certificate)
 
     out = machine.settle(machine.context.on.update_status(), out)
     assert app_bag(out).pki.trusted == (secret_of(out).certificate,)
@@ -138,8 +140,10 @@ def test_a_renewed_certificate_is_put_in_place_without_waiting_for_the_node(
     def follower(pki: PublishedCertificates, own: UnitBag) -> testing.State:
         return state(relation(dataclasses.replace(FOUNDED, pki=pki), own), "10.0.0.4/24", leader=False)
 
-    first = own_bag(machine.run(machine.context.on.config_changed(), follower(PAPERS, OWN)))
-    renewed, _, _ = issue(PAPERS, AUTHORITY, {"0": CertificateRequest(first.request), "1": applicant()}, ("1",))
+    first = own_bag(machine.run(machine.context.on.config_changed(), follower(PUBLISHED, OWN)))
+    renewed, _, _ = issue(
+        PUBLISHED, AUTHORITY, {"0": CertificateRequest(first.request), "1": certificate_request()}, ("1",)
+    )
     waited = []
     monkeypatch.setattr("controlsocket.wait_until_serving", lambda *_: waited.append(1))
 
@@ -180,7 +184,7 @@ def test_dying_unit_does_not_replace_the_authority_yet(machine: Machine):
 
     out = machine.run(machine.context.on.config_changed(), dataclasses.replace(given, secrets={SECRET}))
 
-    assert app_bag(out).pki.trusted == PAPERS.trusted  # It still is a member: nothing is replaced yet.
+    assert app_bag(out).pki.trusted == PUBLISHED.trusted  # It still is a member: nothing is replaced yet.
 
 
 def test_unit_waits_until_the_leader_signs_its_certificate(machine: Machine):
@@ -226,7 +230,7 @@ def test_mismatched_certificates_replace_no_file(machine: Machine):
     before = {file.name: file.read_bytes() for file in machine.tls.iterdir()}
     foreign = dataclasses.replace(
         FOUNDED,
-        pki=PublishedCertificates.parse(PAPERS.dump().replace(json.dumps(AUTHORITY.certificate)[1:-1], "garbage")),
+        pki=PublishedCertificates.parse(PUBLISHED.dump().replace(json.dumps(AUTHORITY.certificate)[1:-1], "garbage")),
     )
 
     out = machine.run(machine.context.on.start(), state(relation(foreign, OWN), "10.0.0.4/24", leader=False))
@@ -264,7 +268,7 @@ def test_tls_files_are_readable_only_by_root(machine: Machine):
 def test_no_key_is_in_any_databag_log_or_status(machine: Machine, caplog: pytest.LogCaptureFixture):
     caplog.set_level(logging.DEBUG)
     machine.units(0, 1)
-    peer = UnitBag("1", "10.0.0.5", request=applicant().request)
+    peer = UnitBag("1", "10.0.0.5", request=certificate_request().request)
     out = machine.run(machine.context.on.config_changed(), state(relation(unit1=peer), "10.0.0.4/24"))
     out = machine.settle(machine.context.on.update_status(), out)
 
@@ -293,12 +297,12 @@ def test_leader_with_wrong_clock_reports_it_and_signs_nothing(machine: Machine, 
 
     monkeypatch.setattr("leader.datetime.datetime", Past)
     machine.units(0, 1, 2)
-    asking = UnitBag("2", "10.0.0.6", request=applicant().request)
+    asking = UnitBag("2", "10.0.0.6", request=certificate_request().request)
     given = state(relation(FOUNDED, OWN, unit1=UnitBag("1", "10.0.0.5"), unit2=asking), "10.0.0.4/24")
 
     out = machine.run(machine.context.on.start(), dataclasses.replace(given, secrets={SECRET}))
 
-    assert app_bag(out).pki == PAPERS
+    assert app_bag(out).pki == PUBLISHED
     assert isinstance(out.unit_status, ops.WaitingStatus)
     assert f"{APP}/0" not in app_bag(out).pki.issued
 

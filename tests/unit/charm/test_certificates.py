@@ -6,9 +6,9 @@ import datetime
 import pytest
 from cryptography import x509
 
-from charmmachine import AUTHORITY, PAPERS, REQUEST
+from charmmachine import AUTHORITY, PUBLISHED, REQUEST
 from dbaccessor.tls import certfiles, signing
-from pki import NOW, YEAR, applicant, issue
+from pki import NOW, YEAR, certificate_request, issue
 from tls import certificates
 from tls.certificates import CertificateRequest, PublishedCertificates
 
@@ -45,7 +45,9 @@ def test_certificate_names_controller_from_the_map_not_the_request():
 
 @pytest.mark.parametrize("garbage", ["garbage", REQUEST[: len(REQUEST) // 2], REQUEST.replace("M", "N")])
 def test_invalid_request_is_reported_and_others_are_signed(garbage):
-    pki, _, problems = issue(PublishedCertificates(), None, {"0": CertificateRequest(garbage), "1": applicant()})
+    pki, _, problems = issue(
+        PublishedCertificates(), None, {"0": CertificateRequest(garbage), "1": certificate_request()}
+    )
 
     assert set(pki.issued) == {"1"}
     assert len(problems) == 1
@@ -65,11 +67,11 @@ def test_a_request_with_a_key_of_another_kind_is_refused():
 
 
 def test_issued_certificate_stays_until_its_request_changes():
-    units = {"0": applicant(), "1": applicant()}
+    units = {"0": certificate_request(), "1": certificate_request()}
     pki, authority, _ = issue(PublishedCertificates(), None, units)
     assert certificates.due(pki, units, (), NOW) == []
 
-    changed = {**units, "1": applicant()}
+    changed = {**units, "1": certificate_request()}
     assert certificates.due(pki, changed, (), NOW) == ["controller 1 has another key"]
     after, same, _ = issue(pki, authority, changed)
 
@@ -79,7 +81,7 @@ def test_issued_certificate_stays_until_its_request_changes():
 
 
 def test_certificate_is_renewed_with_a_third_of_its_lifetime_left():
-    units = {"0": applicant()}
+    units = {"0": certificate_request()}
     pki, authority, _ = issue(PublishedCertificates(), None, units)
     early, late = NOW + datetime.timedelta(days=200), NOW + datetime.timedelta(days=250)
 
@@ -107,18 +109,18 @@ def test_successor_authority_is_valid_at_once_despite_a_fast_clock():
 
 
 def test_authority_replacing_a_lost_secret_is_valid_at_once():
-    units = {"0": applicant()}
+    units = {"0": certificate_request()}
     pki, _, _ = issue(PublishedCertificates(), None, units)
 
-    after, new, _ = issue(pki, None, {**units, "1": applicant()}, now=NOW + datetime.timedelta(days=3))
+    after, new, _ = issue(pki, None, {**units, "1": certificate_request()}, now=NOW + datetime.timedelta(days=3))
 
     assert new.id != pki.authority
     assert x509.load_pem_x509_certificate(after.issued["0"].certificate.encode()).not_valid_before_utc < NOW
-    assert issue(after, new, {"2": applicant()})[0].issued["2"]
+    assert issue(after, new, {"2": certificate_request()})[0].issued["2"]
 
 
 def test_an_authority_is_replaced_long_before_its_own_end():
-    units = {"0": applicant()}
+    units = {"0": certificate_request()}
     pki, authority, _ = issue(PublishedCertificates(), None, units)
     late = NOW + 9 * YEAR
 
@@ -134,7 +136,7 @@ def test_an_authority_is_replaced_long_before_its_own_end():
 
 class TestRotation:
     def test_a_departed_controller_makes_a_new_authority_take_over(self):
-        units = {"0": applicant(), "1": applicant()}
+        units = {"0": certificate_request(), "1": certificate_request()}
         before, old, _ = issue(PublishedCertificates(), None, units)
         del units["1"]
 
@@ -149,8 +151,8 @@ class TestRotation:
         assert certificates.due(after, units, ("1",), NOW) == []
 
     def test_old_authority_is_retired_once_all_units_use_the_new(self):
-        units = {"0": applicant(), "2": applicant()}
-        before, old, _ = issue(PublishedCertificates(), None, {**units, "1": applicant()})
+        units = {"0": certificate_request(), "2": certificate_request()}
+        before, old, _ = issue(PublishedCertificates(), None, {**units, "1": certificate_request()})
         after, new, _ = issue(before, old, units, ("1",))
 
         half = {**use(before, units), "0": use(after, units)["0"]}
@@ -163,7 +165,7 @@ class TestRotation:
         assert certificates.settle(settled, use(after, units)) == settled
 
     def test_departure_during_rotation_creates_another_authority(self):
-        units = {str(n): applicant() for n in range(3)}
+        units = {str(n): certificate_request() for n in range(3)}
         one, first, _ = issue(PublishedCertificates(), None, units)
         del units["2"]
         two, second, _ = issue(one, first, units, ("2",))
@@ -176,10 +178,10 @@ class TestRotation:
         assert settled.retired == (second.certificate, first.certificate)
 
     def test_departure_rotates_authority_although_another_unit_was_signed_meanwhile(self):
-        units = {str(n): applicant() for n in range(3)}
+        units = {str(n): certificate_request() for n in range(3)}
         before, old, _ = issue(PublishedCertificates(), None, units)
         del units["2"]
-        units["3"] = applicant()
+        units["3"] = certificate_request()
         meanwhile, same, _ = issue(before, old, units)
         assert same == old
 
@@ -192,37 +194,37 @@ class TestRotation:
         assert certificates.due(after, units, ("2",), NOW) == []
 
     def test_retired_authorities_are_capped_at_max_authorities(self):
-        units = {"0": applicant()}
+        units = {"0": certificate_request()}
         pki, authority, _ = issue(PublishedCertificates(), None, units)
         for n in range(1, 2 * certificates.MAX_AUTHORITIES):
-            pki, authority, _ = issue(pki, authority, {**units, str(n): applicant()})
+            pki, authority, _ = issue(pki, authority, {**units, str(n): certificate_request()})
             pki, authority, _ = issue(pki, authority, units, (str(n),))
             pki = certificates.settle(pki, use(pki, units))
 
         assert len(pki.retired) == len(pki.chain) == certificates.MAX_AUTHORITIES
 
     def test_authority_in_secret_wins_over_older_published_certificates(self):
-        units = {"0": applicant()}
+        units = {"0": certificate_request()}
         pki, old, _ = issue(PublishedCertificates(), None, units)
         ahead = signing.succeed(old, NOW, 8)
 
-        after, same, _ = issue(pki, ahead, {**units, "1": applicant()})
+        after, same, _ = issue(pki, ahead, {**units, "1": certificate_request()})
 
         assert same == ahead
         assert after.trusted == (ahead.certificate, old.certificate)
         assert {i.authority for i in after.issued.values()} == {ahead.id}
 
     def test_a_secret_that_is_gone_makes_a_new_authority_and_both_are_trusted(self):
-        units = {"0": applicant()}
+        units = {"0": certificate_request()}
         pki, old, _ = issue(PublishedCertificates(), None, units)
 
-        after, new, _ = issue(pki, None, {**units, "1": applicant()})
+        after, new, _ = issue(pki, None, {**units, "1": certificate_request()})
 
         assert after.trusted == (new.certificate, old.certificate)
         assert {i.authority for i in after.issued.values()} == {new.id}
 
 
 def test_published_certificates_survive_dump_and_parse():
-    assert PublishedCertificates.parse(PAPERS.dump()) == PAPERS
+    assert PublishedCertificates.parse(PUBLISHED.dump()) == PUBLISHED
     assert PublishedCertificates.parse("") == PublishedCertificates()
     assert PublishedCertificates().dump() == ""

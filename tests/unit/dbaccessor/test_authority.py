@@ -14,7 +14,7 @@ from dbaccessor import authority
 from dbaccessor.authority import NotDone
 from dbaccessor.tls import certfiles, signing
 from dbaccessor.tls.handshake import Keyring, Peer
-from testauthority import shake_hands
+from testauthority import run_handshake
 
 YEAR = datetime.timedelta(days=365)
 
@@ -39,8 +39,8 @@ def test_members_and_clients_recognise_each_other(own: Path, tmp_path: Path):
     authority.sign_client(own, tmp_path / "reports")
     client = Keyring(tmp_path / "reports").current()
 
-    assert shake_hands(zero, one) == (Peer("1"), Peer("0"))
-    assert shake_hands(client, one) == (Peer("1"), Peer(""))
+    assert run_handshake(zero, one) == (Peer("1"), Peer("0"))
+    assert run_handshake(client, one) == (Peer("1"), Peer(""))
 
 
 def test_files_and_folders_are_for_their_owner_only(own: Path):
@@ -70,10 +70,10 @@ def test_old_and_new_certificates_work_together_until_retire(own: Path):
 
     authority.rotate(own)
     authority.sign(own, "0", own.parent / "0")
-    assert shake_hands(zero.current(), one.current()) == (Peer("1"), Peer("0"))
+    assert run_handshake(zero.current(), one.current()) == (Peer("1"), Peer("0"))
     authority.sign(own, "1", own.parent / "1")
-    assert shake_hands(zero.current(), one.current()) == (Peer("1"), Peer("0"))
-    assert shake_hands(stale, one.current()) == (Peer("1"), Peer("2"))
+    assert run_handshake(zero.current(), one.current()) == (Peer("1"), Peer("0"))
+    assert run_handshake(stale, one.current()) == (Peer("1"), Peer("2"))
 
     authority.retire(own)
     before = (own / authority.FILE_NAME).read_bytes()
@@ -81,15 +81,15 @@ def test_old_and_new_certificates_work_together_until_retire(own: Path):
     assert (own / authority.FILE_NAME).read_bytes() == before
     for i in ("0", "1"):
         authority.sign(own, i, own.parent / i)
-    assert shake_hands(zero.current(), one.current()) == (Peer("1"), Peer("0"))
-    assert shake_hands(stale, one.current()) == (Peer("1"), Peer("2", retired=True))
+    assert run_handshake(zero.current(), one.current()) == (Peer("1"), Peer("0"))
+    assert run_handshake(stale, one.current()) == (Peer("1"), Peer("2", retired=True))
 
 
 def test_certificate_of_another_authority_is_refused(own: Path, tmp_path: Path):
     authority.found(tmp_path / "other" / "ca")
 
     with pytest.raises(ssl.SSLCertVerificationError):
-        shake_hands(keyring(own, "0").current(), keyring(tmp_path / "other" / "ca", "1").current())
+        run_handshake(keyring(own, "0").current(), keyring(tmp_path / "other" / "ca", "1").current())
 
 
 def test_sign_is_refused_if_the_clock_is_behind(own: Path, monkeypatch: pytest.MonkeyPatch):

@@ -42,7 +42,7 @@ def listening(path: Path) -> Iterator[socket.socket]:
 
 
 @contextlib.contextmanager
-def crowd(path: Path) -> Iterator[None]:
+def flood(path: Path) -> Iterator[None]:
     """Fill the listen backlog with earlier callers."""
     with contextlib.ExitStack() as stack:
         while True:
@@ -98,7 +98,7 @@ def test_server_closing_during_the_request_raises_connection_lost(path: Path):
 
 
 def test_full_backlog_raises_socket_timeout_with_nothing_sent(path: Path):
-    with listening(path), crowd(path):
+    with listening(path), flood(path):
         began = time.monotonic()
         with pytest.raises(unixhttp.SocketTimeout) as told:
             unixhttp.request(path, "GET", "/status", timeout_seconds=0.3)
@@ -125,7 +125,7 @@ def test_request_waits_for_room_in_a_full_backlog(path: Path):
                         caller.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
 
     with listening(path) as listener:
-        with crowd(path):
+        with flood(path):
             pass  # They hung up, and still stand in the queue.
         thread = threading.Thread(target=accept, args=(listener,))
         thread.start()

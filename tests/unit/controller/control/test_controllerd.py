@@ -14,7 +14,7 @@ from controller.control import controllerd, routes
 from controller.hactl.app import app
 from controller.hactl.verbs import sql
 from dbaccessor import errors, unixhttp
-from rawsocket import TORN, Asked, answer, rawsocket
+from rawsocket import TORN, Request, answer, rawsocket
 
 DOUBT = "outcome unknown, check before you retry"
 NOT_READY = answer({"error": "NotReady", "reason": "no leader"}, 503)
@@ -135,7 +135,7 @@ def test_each_error_maps_to_a_status_and_a_message(kind: type[Exception], status
     assert (found, str(controllerd.refusal(found, body))) == (status, told)
 
 
-def models(asked: Asked) -> bytes | None:
+def models(asked: Request) -> bytes | None:
     """Answer a request for the list of models. Return None for any other request."""
     return answer({"models": [STAGING]}) if asked.target == "/models" else None
 
@@ -190,7 +190,7 @@ def test_unsent_request_is_not_indefinite(state_dir: Path):
     assert DOUBT not in done.stderr
 
 
-def tried(asked: Asked) -> bytes | None:
+def tried(asked: Request) -> bytes | None:
     """Answer the dry run of a write. Return None for a write that is to be applied."""
     return None if asked.body["apply"] else answer({"rows-affected": 1, "applied": False})
 
@@ -212,7 +212,7 @@ def test_sql_write_that_times_out_is_indefinite(state_dir: Path, monkeypatch: py
     monkeypatch.setattr(sql, "_GRACE_SECONDS", 0.2)
     over = threading.Event()
 
-    def answers(asked: Asked) -> bytes:
+    def answers(asked: Request) -> bytes:
         known = tried(asked)
         if known is None:
             over.wait(30)

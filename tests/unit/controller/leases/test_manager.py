@@ -9,11 +9,11 @@ import pytest
 from controller.leases import Denied, InvalidLease, Key, Lost, Token
 from controller.leases.store import Heartbeat
 from dbaccessor.state.identity import Epoch
-from leasemanagers import DURATION, KEY, One, now, play
+from leasemanagers import DURATION, KEY, ManagerUnderTest, now, play
 
 
 def test_second_claim_is_denied_and_names_the_holder():
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         mine = await a.manager.claim(KEY, DURATION)
         with pytest.raises(Denied) as denied:
             await b.manager.claim(KEY, DURATION)
@@ -25,7 +25,7 @@ def test_second_claim_is_denied_and_names_the_holder():
 
 
 def test_held_lease_is_renewed_automatically():
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         mine = await a.manager.claim(KEY, DURATION)
         await asyncio.sleep(20 * DURATION)
         mine.check()
@@ -40,7 +40,7 @@ def test_held_lease_is_renewed_automatically():
 
 
 def test_claim_of_a_held_lease_returns_the_same_responsibility():
-    async def story(a: One) -> None:
+    async def story(a: ManagerUnderTest) -> None:
         mine = await a.manager.claim(KEY, DURATION)
         asked = a.store.asked
         assert await a.manager.claim(KEY, 4 * DURATION) is mine
@@ -50,7 +50,7 @@ def test_claim_of_a_held_lease_returns_the_same_responsibility():
 
 
 def test_one_heartbeat_renews_all_leases_at_the_shortest_interval():
-    async def story(a: One) -> None:
+    async def story(a: ManagerUnderTest) -> None:
         keys = [Key("singular-controller", str(n), str(n)) for n in range(50)]
         for n, key in enumerate(keys):
             await a.manager.claim(key, DURATION if n else 10 * DURATION)
@@ -69,7 +69,7 @@ def test_one_heartbeat_renews_all_leases_at_the_shortest_interval():
 
 
 def test_short_lease_is_lost_while_the_long_one_stays():
-    async def story(a: One) -> None:
+    async def story(a: ManagerUnderTest) -> None:
         long = Key("singular-controller", "long", "long")
         short, kept = await a.manager.claim(KEY, DURATION), await a.manager.claim(long, 4 * DURATION)
         a.store.cut = True
@@ -84,7 +84,7 @@ def test_short_lease_is_lost_while_the_long_one_stays():
 
 
 def test_heartbeat_answer_read_after_a_pause_does_not_renew():
-    async def story(a: One) -> None:
+    async def story(a: ManagerUnderTest) -> None:
         mine = await a.manager.claim(KEY, DURATION)
         beat = a.store.beat
 
@@ -103,8 +103,8 @@ def test_heartbeat_answer_read_after_a_pause_does_not_renew():
 
 
 def test_takeover_after_a_kill_takes_about_one_duration():
-    async def story(a: One, b: One, c: One) -> None:
-        async def wait(one: One) -> str:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest, c: ManagerUnderTest) -> None:
+        async def wait(one: ManagerUnderTest) -> str:
             while True:
                 await one.manager.wait_until_free(KEY)
                 try:
@@ -128,7 +128,7 @@ def test_takeover_after_a_kill_takes_about_one_duration():
 
 
 def test_new_claim_waits_for_the_work_of_the_lost_lease():
-    async def story(a: One) -> None:
+    async def story(a: ManagerUnderTest) -> None:
         mine = await a.manager.claim(KEY, DURATION)
         with mine.in_use():
             a.store.cut = True
@@ -143,7 +143,7 @@ def test_new_claim_waits_for_the_work_of_the_lost_lease():
 
 
 def test_lost_lease_is_forgotten_once_it_is_not_in_use():
-    async def story(a: One) -> None:
+    async def story(a: ManagerUnderTest) -> None:
         keys = [Key("singular-controller", str(n), str(n)) for n in range(20)]
         first, *_ = await asyncio.gather(*(a.manager.claim(key, DURATION) for key in keys))
         keeper = a.manager._keeper
@@ -159,7 +159,7 @@ def test_lost_lease_is_forgotten_once_it_is_not_in_use():
 
 
 def test_holder_with_hanging_renewals_stops_before_a_takeover():
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         mine = await a.manager.claim(KEY, DURATION)
         await asyncio.sleep(9.5)
         a.store.cut = True
@@ -174,7 +174,7 @@ def test_holder_with_hanging_renewals_stops_before_a_takeover():
 
 
 def test_time_during_a_suspend_counts_for_the_holder():
-    async def story(a: One) -> None:
+    async def story(a: ManagerUnderTest) -> None:
         mine = await a.manager.claim(KEY, DURATION)
         a.suspended += DURATION
         # No timer has run yet: it is the clock that is asked.
@@ -186,10 +186,10 @@ def test_time_during_a_suspend_counts_for_the_holder():
 
 
 def test_restarted_controller_waits_for_its_old_lease_to_expire():
-    async def story(a: One) -> None:
+    async def story(a: ManagerUnderTest) -> None:
         await a.manager.claim(KEY, DURATION)
         a.kill()
-        with One(a.store.table, "0") as again:
+        with ManagerUnderTest(a.store.table, "0") as again:
             with pytest.raises(Denied):
                 await again.manager.claim(KEY, DURATION)
             await again.manager.wait_until_free(KEY)
@@ -200,7 +200,7 @@ def test_restarted_controller_waits_for_its_old_lease_to_expire():
 
 
 def test_new_epoch_restarts_the_wait_for_expiry():
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         await a.manager.claim(KEY, DURATION)
         await asyncio.sleep(1.5)
         before = dict(a.store.table.heartbeats)
@@ -224,7 +224,7 @@ def test_a_token_of_a_later_epoch_is_higher_than_all_before_it():
 
 
 def test_emptied_table_ends_held_leases():
-    async def story(a: One) -> None:
+    async def story(a: ManagerUnderTest) -> None:
         mine = await a.manager.claim(KEY, DURATION)
         a.store.table.rows.clear()
         await mine.lost()
@@ -246,7 +246,7 @@ def test_emptied_table_ends_held_leases():
     ],
 )
 def test_a_wrong_claim_is_refused_with_the_reason(key: Key, seconds: float, words: str):
-    async def story(a: One) -> None:
+    async def story(a: ManagerUnderTest) -> None:
         with pytest.raises(InvalidLease, match=words):
             await a.manager.claim(key, seconds)
         assert a.store.asked == 0
@@ -255,7 +255,7 @@ def test_a_wrong_claim_is_refused_with_the_reason(key: Key, seconds: float, word
 
 
 def test_hundreds_of_leases_need_no_task_each():
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         keys = [Key("singular-controller", str(n), str(n)) for n in range(300)]
         await asyncio.gather(*(a.manager.claim(key, DURATION) for key in keys))
         assert len(asyncio.all_tasks()) < 20
@@ -270,7 +270,7 @@ def test_hundreds_of_leases_need_no_task_each():
 
 
 def test_report_shows_holder_token_and_since():
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         await a.manager.claim(KEY, DURATION)
         with pytest.raises(Denied):
             await b.manager.claim(KEY, DURATION)

@@ -9,14 +9,14 @@ import pytest
 from controller.leases import Denied, Token
 from controller.leases.store import Row
 from dbaccessor import errors
-from leasemanagers import DURATION, KEY, TIMING, One, now, play
+from leasemanagers import DURATION, KEY, TIMING, ManagerUnderTest, now, play
 
 LOST = errors.Indefinite("leadership lost", code=10506)
 BUSY = errors.NotReady("busy", code=5)
 
 
 def test_indefinite_renewal_is_resolved_from_the_row():
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         mine = await a.manager.claim(KEY, DURATION)
         sent = mine.deadline
         a.store.troubles = iter([("after", LOST), ("before", LOST), ("before", BUSY), None])
@@ -31,7 +31,7 @@ def test_indefinite_renewal_is_resolved_from_the_row():
 
 
 def test_only_the_attempt_that_committed_moves_the_deadline():
-    async def story(a: One) -> None:
+    async def story(a: ManagerUnderTest) -> None:
         mine = await a.manager.claim(KEY, DURATION)
         begun = mine.deadline
         # The first heartbeat commits, but its answer is lost. The later ones do not arrive.
@@ -44,7 +44,7 @@ def test_only_the_attempt_that_committed_moves_the_deadline():
 
 @pytest.mark.parametrize("when", ["before", "after"])
 def test_indefinite_claim_is_resolved_and_granted(when: str):
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         a.store.troubles = iter([(when, LOST)])
         mine = await a.manager.claim(KEY, DURATION)
         mine.check()
@@ -57,7 +57,7 @@ def test_indefinite_claim_is_resolved_and_granted(when: str):
 
 
 def test_claim_with_lost_answers_is_granted_from_the_polled_row():
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         a.store.troubles = iter([("after", LOST)] * 1000)
         mine = await a.manager.claim(KEY, DURATION)
         assert (mine.token, len(a.store.table.history)) == (Token(0, 1), 1)
@@ -70,7 +70,7 @@ def test_claim_with_lost_answers_is_granted_from_the_polled_row():
 
 
 def test_indefinite_claim_is_granted_by_the_answer_to_its_retry():
-    async def story(a: One) -> None:
+    async def story(a: ManagerUnderTest) -> None:
         move, late = a.store.move, list[tuple[Row | None, Row]]()
 
         async def slow(seen: Row | None, new: Row, *, deadline_seconds: float) -> Row | None:
@@ -91,7 +91,7 @@ def test_indefinite_claim_is_granted_by_the_answer_to_its_retry():
 
 
 def test_claim_confirmed_after_its_deadline_is_repeated():
-    async def story(a: One) -> None:
+    async def story(a: ManagerUnderTest) -> None:
         a.store.troubles = iter([("after", LOST), None])
         task = asyncio.create_task(a.manager.claim(KEY, DURATION))
         await asyncio.sleep(0.002)
@@ -104,7 +104,7 @@ def test_claim_confirmed_after_its_deadline_is_repeated():
 
 
 def test_unresolved_claim_raises_indefinite_and_is_freed_at_stop():
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         await asyncio.sleep(1)
         a.store.deaf = True
         with pytest.raises(errors.Indefinite):
@@ -121,7 +121,7 @@ def test_unresolved_claim_raises_indefinite_and_is_freed_at_stop():
 
 @pytest.mark.parametrize("kind", [errors.NotReady, errors.Overloaded, errors.Refused])
 def test_claim_stays_indefinite_after_any_later_error(kind: type[errors.DbAccessorError]):
-    async def story(a: One) -> None:
+    async def story(a: ManagerUnderTest) -> None:
         a.store.troubles = iter([("before", LOST)] + [("before", kind("not now"))] * 1000)
         with pytest.raises(errors.Indefinite, match="not now"):
             await a.manager.claim(KEY, DURATION)
@@ -130,7 +130,7 @@ def test_claim_stays_indefinite_after_any_later_error(kind: type[errors.DbAccess
 
 
 def test_claim_retries_overloaded_only_after_indefinite():
-    async def story(a: One) -> None:
+    async def story(a: ManagerUnderTest) -> None:
         full = ("before", errors.Overloaded("the queue is full"))
         a.store.troubles = iter([full, ("before", LOST), full, full])
         with pytest.raises(errors.Overloaded):
@@ -141,7 +141,7 @@ def test_claim_retries_overloaded_only_after_indefinite():
 
 
 def test_revoke_retries_overloaded():
-    async def story(a: One) -> None:
+    async def story(a: ManagerUnderTest) -> None:
         await a.manager.claim(KEY, DURATION)
         a.store.troubles = iter([("before", errors.Overloaded("the queue is full"))] * 3)
         await a.manager.revoke(KEY)
@@ -151,7 +151,7 @@ def test_revoke_retries_overloaded():
 
 
 def test_claim_without_a_leader_raises_not_ready_at_its_deadline():
-    async def story(a: One) -> None:
+    async def story(a: ManagerUnderTest) -> None:
         a.store.cut = True
         with pytest.raises(errors.NotReady, match="no leader could be reached"):
             await a.manager.claim(KEY, DURATION)

@@ -8,11 +8,11 @@ import pytest
 
 from controller.leases import Denied, Key, Lost, Token
 from dbaccessor import errors
-from leasemanagers import DURATION, KEY, One, now, play
+from leasemanagers import DURATION, KEY, ManagerUnderTest, now, play
 
 
 def test_a_clean_stop_gives_the_lease_up_at_once():
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         mine = await a.manager.claim(KEY, DURATION)
         waiting = asyncio.create_task(b.manager.wait_until_free(KEY))
         await asyncio.sleep(3)
@@ -28,7 +28,7 @@ def test_a_clean_stop_gives_the_lease_up_at_once():
 
 
 def test_stop_frees_unused_leases_at_once_and_used_ones_later():
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         other = Key("singular-controller", "n", "n")
         mine, _ = await a.manager.claim(KEY, DURATION), await a.manager.claim(other, DURATION)
         with mine.in_use():
@@ -44,7 +44,7 @@ def test_stop_frees_unused_leases_at_once_and_used_ones_later():
 
 
 def test_give_up_frees_the_lease_soon_after_its_worker_ends():
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         mine = await a.manager.claim(KEY, DURATION)
         with mine.in_use():
             a.manager.give_up(mine)
@@ -59,7 +59,7 @@ def test_give_up_frees_the_lease_soon_after_its_worker_ends():
 
 
 def test_revoked_lease_is_claimable_at_once_with_the_next_token():
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         for count in range(1, 6):
             one = (a, b)[count % 2]
             mine = await one.manager.claim(KEY, DURATION)
@@ -75,7 +75,7 @@ def test_revoked_lease_is_claimable_at_once_with_the_next_token():
 
 
 def test_revoke_waits_while_the_lease_is_in_use():
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         mine = await a.manager.claim(KEY, DURATION)
         with mine.in_use():
             task = asyncio.create_task(a.manager.revoke(KEY))
@@ -91,7 +91,7 @@ def test_revoke_waits_while_the_lease_is_in_use():
 
 
 def test_revoked_lease_expires_even_if_its_worker_never_ends():
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         mine = await a.manager.claim(KEY, DURATION)
         with mine.in_use():
             task = asyncio.create_task(a.manager.revoke(KEY))
@@ -106,7 +106,7 @@ def test_revoked_lease_expires_even_if_its_worker_never_ends():
 
 
 def test_a_claim_that_is_granted_while_the_manager_ends_is_given_up():
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         await asyncio.sleep(1)
         a.store.seconds = 0.5
         claiming = asyncio.create_task(a.manager.claim(KEY, DURATION))
@@ -121,7 +121,7 @@ def test_a_claim_that_is_granted_while_the_manager_ends_is_given_up():
 
 
 def test_give_up_during_stop_frees_the_lease_once():
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         mine = await a.manager.claim(KEY, DURATION)
         a.task.cancel()
         # give_up must not fail, either before or after the manager's tasks have ended.

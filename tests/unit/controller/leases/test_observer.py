@@ -11,13 +11,13 @@ from controller.leases import Denied, Key, Token, observer
 from controller.leases.observer import ALL_SECONDS
 from controller.leases.sightings import Sightings
 from dbaccessor import errors
-from leasemanagers import DURATION, KEY, TIMING, One, now, play
+from leasemanagers import DURATION, KEY, TIMING, ManagerUnderTest, now, play
 
 
 def test_waiters_over_max_waiting_are_refused(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("controller.leases.observer.MAX_WAITING", 3)
 
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         await a.manager.claim(KEY, DURATION)
         waiting = [asyncio.create_task(b.manager.wait_until_free(KEY)) for _ in range(3)]
         await asyncio.sleep(1)
@@ -75,7 +75,7 @@ def test_awaited_leases_are_not_checked_one_by_one_while_their_holder_renews_the
 
 
 def test_deleted_row_leaves_the_reports_and_can_be_claimed_again():
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         kept = Key("singular-controller", "kept", "kept")
         await a.manager.claim(KEY, DURATION)
         await a.manager.revoke(KEY)
@@ -97,7 +97,7 @@ def test_deleted_row_leaves_the_reports_and_can_be_claimed_again():
 def test_full_poll_does_not_delay_a_takeover(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("controller.leases.observer.ALL_SECONDS", 0.5)
 
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         await a.manager.claim(KEY, DURATION)
         a.kill()
         began = now()
@@ -109,7 +109,7 @@ def test_full_poll_does_not_delay_a_takeover(monkeypatch: pytest.MonkeyPatch):
 
 
 def test_ended_manager_raises_not_ready_to_waiters():
-    async def story(a: One, b: One) -> None:
+    async def story(a: ManagerUnderTest, b: ManagerUnderTest) -> None:
         await a.manager.claim(KEY, DURATION)
         waiting = asyncio.create_task(b.manager.wait_until_free(KEY))
         await asyncio.sleep(1)

@@ -14,7 +14,7 @@ from dbaccessor.backup import streaming
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.network.dial import DialError
 from dbaccessor.state.identity import Epoch
-from fakenode import FakeNode, obliging
+from fakenode import FakeNode, healthy_leader
 
 MANIFEST = Manifest(
     made="t", version="1", dqlite_version="1.18", controller_id="0", cluster_uuid="u", epoch=Epoch(1, "a")
@@ -45,7 +45,7 @@ def test_leader_that_refuses_the_copy_raises_not_ready():
         raise DialError(f"{name} refuses")
 
     async def play() -> None:
-        async with FakeNode(obliging) as node:
+        async with FakeNode(healthy_leader) as node:
             dialer = SimpleNamespace(caller=SimpleNamespace(name="another"), open_stream=open_stream)
             with pytest.raises(errors.NotReady, match="could not be copied: .* refuses"):
                 await read(node, dialer)

@@ -12,7 +12,7 @@ from dbaccessor.database import voterpoll
 from dbaccessor.database.confirm import Confirmer
 from dbaccessor.database.database import Database, Transaction
 from fakenode import END, SILENCE, FakeNode, failure, leader, result, rows
-from fakevoters import SPARE, STANDBY, asked_of, cluster_of, hold, naming, noting, unconfirmed
+from fakevoters import SPARE, STANDBY, cluster_of, count_requests, hold, record_requests, reporting_leader, unconfirmed
 
 INSERT = "INSERT INTO t VALUES(1)"
 
@@ -21,10 +21,10 @@ INSERT = "INSERT INTO t VALUES(1)"
 def test_read_needs_confirmation_by_half_of_the_other_voters(voters: int, needed: int):
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         for silent in rest[needed:]:
-            silent.script = naming(0, "")
+            silent.script = reporting_leader(0, "")
         assert (await database.read("SELECT n FROM t", deadline_seconds=2)).rows == ((1,),)
         if needed:
-            rest[0].script = naming(1, "controller-1-1")
+            rest[0].script = reporting_leader(1, "controller-1-1")
             with unconfirmed():
                 await database.read("SELECT n FROM t", deadline_seconds=0.1)
 
@@ -33,7 +33,7 @@ def test_read_needs_confirmation_by_half_of_the_other_voters(voters: int, needed
 
 def test_standby_and_spare_do_not_confirm_a_read():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
-        rest[0].script = naming(0, "")
+        rest[0].script = reporting_leader(0, "")
         with unconfirmed():
             await database.read("SELECT n FROM t", deadline_seconds=0.1)
 
@@ -42,7 +42,7 @@ def test_standby_and_spare_do_not_confirm_a_read():
 
 def test_first_read_asks_voters_afterwards_then_the_leader_again():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
-        order = noting(node, rest)
+        order = record_requests(node, rest)
         await database.read("SELECT n FROM t")
         assert order == ["open", "members", "SELECT n FROM t", "voter", "still?"]
 
@@ -130,7 +130,7 @@ def test_concurrent_reads_share_confirmation_requests():
             for _ in range(100):
                 group.create_task(database.read("SELECT n FROM t"))
         assert node.statements.count("SELECT n FROM t") == 100
-        assert asked_of(rest) < 100
+        assert count_requests(rest) < 100
 
     hold(play, 2)
 
@@ -144,10 +144,10 @@ def test_confirmation_in_flight_does_not_count_for_a_later_read():
         told = await first.cluster()
         deadline = asyncio.get_running_loop().time() + 2
         early = asyncio.create_task(confirmer.confirm(first, told, deadline=deadline))
-        while not asked_of(rest):
+        while not count_requests(rest):
             await asyncio.sleep(0)
         # The first request has arrived and is answered; a later read needs another.
-        rest[0].script = naming(0, "")
+        rest[0].script = reporting_leader(0, "")
         late = asyncio.create_task(confirmer.confirm(second, told, deadline=deadline))
         await early
         with unconfirmed():
@@ -184,7 +184,7 @@ def test_epoch_change_closes_voter_and_idle_connections():
 def test_leader_consistency_asks_no_voter():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await database.read("SELECT n FROM t", consistency="leader")
-        assert asked_of(rest) == 0
+        assert count_requests(rest) == 0
         assert node.statements == ["SELECT n FROM t"]
 
     hold(play)
@@ -192,7 +192,7 @@ def test_leader_consistency_asks_no_voter():
 
 def deposed(rest: list[FakeNode]) -> None:
     for other in rest:
-        other.script = naming(1, "controller-1-1")
+        other.script = reporting_leader(1, "controller-1-1")
 
 
 @pytest.mark.parametrize(
@@ -304,7 +304,7 @@ def test_empty_transaction_asks_no_voter():
         deposed(rest)
         async with database.transaction():
             pass
-        assert asked_of(rest) == 0
+        assert count_requests(rest) == 0
 
     hold(play)
 

@@ -19,7 +19,7 @@ from dbaccessor.dqlite.connection import Connection, Member, Question, Role
 from dbaccessor.dqlite.results import Rows
 from dbaccessor.network.raftterms import TermReport
 from fakenode import END, SILENCE, FakeNode, FakeTerms, failure, members, rows
-from fakevoters import SPARE, VOTER, Play, cluster_of, naming, noting, unconfirmed
+from fakevoters import SPARE, VOTER, Play, cluster_of, record_requests, reporting_leader, unconfirmed
 
 SQL = "SELECT n FROM t"
 READ = ["members", SQL]
@@ -68,7 +68,7 @@ def telling(nodes: list[FakeNode], word: object) -> None:
 def denying(nodes: list[FakeNode]) -> None:
     """Make these nodes follow another leader, also when they are asked after the read."""
     for node in nodes:
-        node.script = naming(1, "controller-1-1")
+        node.script = reporting_leader(1, "controller-1-1")
 
 
 def naming_nine(node: FakeNode, rest: list[FakeNode]) -> tuple[Member, ...]:
@@ -91,7 +91,7 @@ async def met(database: Database) -> None:
 def test_read_takes_one_round_trip_once_voters_and_term_are_known():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
-        order = noting(node, rest)
+        order = record_requests(node, rest)
         for _ in range(3):
             await database.read(SQL)
         assert order == BESIDE * 3
@@ -101,7 +101,7 @@ def test_read_takes_one_round_trip_once_voters_and_term_are_known():
 
 def test_reads_are_confirmed_afterwards_until_voters_report_a_term():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
-        order = noting(node, rest)
+        order = record_requests(node, rest)
         await database.read(SQL)
         assert once(order) == ["open", *READ, *AFTER]
         telling(rest, TermReport(4, 7, 4))
@@ -116,7 +116,7 @@ def test_reads_are_confirmed_afterwards_until_voters_report_a_term():
 def test_two_voter_cluster_always_confirms_after_the_read():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
-        order = noting(node, rest)
+        order = record_requests(node, rest)
         await database.read(SQL)
         assert order == [*READ, *AFTER]
 
@@ -125,7 +125,7 @@ def test_two_voter_cluster_always_confirms_after_the_read():
 
 def test_single_voter_read_takes_one_round_trip():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
-        order = noting(node, rest)
+        order = record_requests(node, rest)
         await database.read(SQL)
         assert order == ["open", *READ]
 
@@ -147,7 +147,7 @@ def test_voter_with_a_later_term_does_not_confirm():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
         rest[0].report = lambda: TermReport(2)
-        order = noting(node, rest)
+        order = record_requests(node, rest)
         await database.read(SQL)
         assert sorted(order) == sorted([*BESIDE, "terms"])
 
@@ -160,7 +160,7 @@ def test_newly_reported_term_counts_from_the_next_read_on():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
         telling(rest, TermReport(3, 7, 3))
-        order = noting(node, rest)
+        order = record_requests(node, rest)
         await database.read(SQL)
         assert once(order) == [*READ, "still?"]
         order.clear()
@@ -192,8 +192,8 @@ def test_known_term_is_forgotten_when_the_leader_changes():
         node.name = "controller-9-9"
         node.script = cluster_of(node, rest)
         for other in rest:
-            other.script = naming(9, "controller-9-9")
-        order = noting(node, rest)
+            other.script = reporting_leader(9, "controller-9-9")
+        order = record_requests(node, rest)
         await database.read(SQL)
         assert once(order) == ["open", *READ, *AFTER]
         await met(database)
@@ -228,7 +228,7 @@ def test_voters_added_during_a_read_raise_the_needed_confirmations():
         denying(rest[1:])
         with unconfirmed():
             await database.read(SQL, deadline_seconds=0.1)
-        rest[3].script = naming(7, node.name)
+        rest[3].script = reporting_leader(7, node.name)
         assert (await database.read(SQL, deadline_seconds=2)).rows == ((1,),)
 
     hold(play, 5)
@@ -256,7 +256,7 @@ def test_a_leader_that_leaves_the_voters_needs_a_majority_without_itself(count: 
         told = node.script
         node.script = lambda asked: gone if asked.type == 16 else told(asked)
         denying(rest)
-        rest[1].script = naming(7, node.name)
+        rest[1].script = reporting_leader(7, node.name)
         telling([rest[0], rest[2]], TermReport(2))
         with unconfirmed():
             await database.read(SQL, deadline_seconds=0.1)
@@ -341,7 +341,7 @@ def test_late_term_report_about_the_previous_leader_is_ignored():
         new = await node.connect()
         node.script = cluster_of(node, rest)
         for other in rest:
-            other.script = naming(9, "controller-9-9")
+            other.script = reporting_leader(9, "controller-9-9")
         deadline = asyncio.get_running_loop().time() + 5
         await confirmer.confirm(new, naming_nine(node, rest), deadline=deadline)
         late[0].set_result(TermReport(5, 7, 5))
@@ -430,7 +430,7 @@ def test_refused_read_is_confirmed_beside_too():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
         answering(node, rest, query=failure(1, "no such table"))
-        order = noting(node, rest)
+        order = record_requests(node, rest)
         with pytest.raises(errors.Refused, match="no such table"):
             await database.read(SQL)
         assert order == BESIDE
@@ -452,7 +452,7 @@ def test_rows_of_several_parts_are_read_in_the_same_round_trip():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
         answering(node, rest, query=rows(1, 2, done=False) + rows(3))
-        order = noting(node, rest)
+        order = record_requests(node, rest)
         assert (await database.read(SQL)).rows == ((1,), (2,), (3,))
         assert order == BESIDE
 

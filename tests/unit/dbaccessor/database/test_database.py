@@ -13,7 +13,7 @@ from dbaccessor.database import pool
 from dbaccessor.database.database import Database, Transaction
 from dbaccessor.dqlite.connection import Connection
 from dbaccessor.dqlite.results import Rows
-from fakenode import END, SILENCE, Asked, FakeNode, failure, hold_database, rows
+from fakenode import END, SILENCE, FakeNode, Request, failure, hold_database, rows
 
 INSERT = "INSERT INTO t VALUES(1)"
 # How a node is asked whether it has led without a break.
@@ -24,11 +24,11 @@ def answering(**answers: object) -> fakenode.Script:
     """Answer normally, but give these answers to statements by their first word: once, or once for each list item."""
     left = {word: list(told) if isinstance(told, list) else [told] for word, told in answers.items()}
 
-    def script(asked: Asked) -> object:
+    def script(asked: Request) -> object:
         word = asked.text.split(" ")[0]
         if asked.type in (8, 9) and left.get(word):
             return left[word].pop(0)
-        return fakenode.obliging(asked)
+        return fakenode.healthy_leader(asked)
 
     return script
 

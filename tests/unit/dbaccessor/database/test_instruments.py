@@ -16,7 +16,7 @@ from dbaccessor import errors
 from dbaccessor.database import instruments
 from dbaccessor.database.database import Database, Transaction
 from dbaccessor.member.reporting.metrics import Metrics
-from fakenode import FakeNode, failure, obliging
+from fakenode import FakeNode, failure, healthy_leader
 
 PAGE = Path(__file__).parents[4] / "docs" / "reference" / "metrics.md"
 
@@ -119,7 +119,7 @@ def test_a_database_counts_its_transactions_reads_retries_and_connections():
             if asked.text == "BEGIN IMMEDIATE" and deposed:
                 deposed -= 1
                 return failure(10250, "not leader")
-            return obliging(asked)
+            return healthy_leader(asked)
 
         async with FakeNode(script) as node:
             database = Database(node, "data").measure(counted.databases["data"])

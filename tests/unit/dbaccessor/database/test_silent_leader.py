@@ -45,9 +45,9 @@ def play_with_a_frozen_leader(silent_at: str, play: PlayDatabase) -> None:
         async with FakeNode() as successor:
             successor.name = "controller-1-8"
             told = members((8, successor.name, 0))
-            successor.script = lambda asked: told if asked.type == 16 else fakenode.obliging(asked)
+            successor.script = lambda asked: told if asked.type == 16 else fakenode.healthy_leader(asked)
             async with Deposed(successor) as frozen:
-                frozen.script = lambda asked: SILENCE if asked.text == silent_at else fakenode.obliging(asked)
+                frozen.script = lambda asked: SILENCE if asked.text == silent_at else fakenode.healthy_leader(asked)
                 database = Database(frozen, "data")
                 await play(successor, database)
                 database.close()
@@ -158,7 +158,7 @@ def test_a_leader_that_is_only_slow_is_waited_for(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(pool, "_ASK_PAUSE_SECONDS", 0.02)
 
     async def play(node: FakeNode, database: Database) -> None:
-        node.script = lambda asked: SILENCE if asked.text == INSERT else fakenode.obliging(asked)
+        node.script = lambda asked: SILENCE if asked.text == INSERT else fakenode.healthy_leader(asked)
         with pytest.raises(errors.NotReady):
             await database.run(insert, deadline_seconds=0.5)
         # It was asked for again and again, found to lead, and left in peace.

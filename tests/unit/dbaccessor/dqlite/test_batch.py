@@ -8,7 +8,7 @@ import fakenode
 from dbaccessor import errors
 from dbaccessor.dqlite.connection import Connection
 from dbaccessor.dqlite.results import Result, Rows
-from fakenode import END, SILENCE, Asked, FakeNode, always, failure, hold, rows
+from fakenode import END, SILENCE, FakeNode, Request, always, failure, hold, rows
 
 WRITE, ASK = "INSERT INTO t SELECT value FROM json_each(?)", "SELECT n FROM t, json_each(?)"
 TOGETHER = f"BEGIN IMMEDIATE; {WRITE}"
@@ -22,7 +22,7 @@ class OfEarlier:
         self.written = written or fakenode.result(0, 1)
         self.inside = False
 
-    def __call__(self, asked: Asked) -> object:
+    def __call__(self, asked: Request) -> object:
         match asked.text:
             case "BEGIN IMMEDIATE":
                 self.inside = self.begun == fakenode.result()
@@ -77,7 +77,7 @@ def test_batch_written_outside_a_transaction_raises_indefinite():
             await connection.group(WRITE, ASK, "[]")
         assert not connection.usable
 
-    def ended_between(asked: Asked) -> object:
+    def ended_between(asked: Request) -> object:
         return failure(errors.ERROR, "no transaction is active") if asked.text == "COMMIT" else earlier(asked)
 
     earlier = OfEarlier()
@@ -112,7 +112,7 @@ def test_unwritten_batch_raises_not_ready_regardless_of_later_answers(written: b
             await connection.group(WRITE, ASK, "[]", deadline_seconds=0.05)
         assert not connection.usable
 
-    def script(asked: Asked) -> object:
+    def script(asked: Request) -> object:
         return {TOGETHER: written, ASK: asked_then, "COMMIT": SILENCE}[asked.text]
 
     hold(play, script)
@@ -130,7 +130,7 @@ def test_refused_batch_stays_refused_if_its_commit_fails(ended: object):
         # A transaction may be open still.
         assert not connection.usable
 
-    def script(asked: Asked) -> object:
+    def script(asked: Request) -> object:
         return {TOGETHER: failure(19, "UNIQUE constraint failed"), ASK: rows(7), "COMMIT": ended}[asked.text]
 
     hold(play, script)

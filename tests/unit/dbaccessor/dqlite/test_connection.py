@@ -16,7 +16,7 @@ from dbaccessor.dqlite import wire
 from dbaccessor.dqlite.connection import Connection, Member, Role
 from dbaccessor.dqlite.results import Result, Rows
 from dbaccessor.dqlite.workarounds import draining
-from fakenode import END, SILENCE, Asked, FakeNode, always, failure, hold, message, rows, text, words
+from fakenode import END, SILENCE, FakeNode, Request, always, failure, hold, message, rows, text, words
 
 # How to ask each kind of request, and whether it can change anything.
 READS: dict[str, Callable[[Connection], Awaitable[object]]] = {
@@ -169,7 +169,7 @@ def test_abandoned_query_is_drained_to_its_end():
     async def play(node: FakeNode, connection: Connection) -> None:
         parts = 0
 
-        def part(asked: Asked) -> object:
+        def part(asked: Request) -> object:
             nonlocal parts
             parts += 1
             return rows(*range(1000), done=False) * 200

@@ -9,7 +9,7 @@ import pytest
 from dbaccessor.dqlite import localnode
 from dbaccessor.dqlite.connection import Connection
 from dbaccessor.dqlite.localnode import LocalNode, MemberFact, Probe
-from fakenode import END, SILENCE, Asked, FakeNode, failure, leader, obliging
+from fakenode import END, SILENCE, FakeNode, Request, failure, healthy_leader, leader
 
 # The types of the two requests on the wire.
 LEADER, MEMBERS = 0, 16
@@ -31,9 +31,9 @@ def test_probe_returns_none_if_closed_during_the_first_request():
         async with FakeNode() as node:
             local = Faked(node)
 
-            def stopped_after_the_first_question(asked: Asked) -> object:
+            def stopped_after_the_first_question(asked: Request) -> object:
                 local.close()
-                return obliging(asked)
+                return healthy_leader(asked)
 
             node.script = stopped_after_the_first_question
             assert await local.probe(2) is None
@@ -46,10 +46,10 @@ def test_probe_returns_none_if_closed_during_the_second_request():
         async with FakeNode() as node:
             local = Faked(node)
 
-            def stopped_at_the_second_question(asked: Asked) -> object:
+            def stopped_at_the_second_question(asked: Request) -> object:
                 if asked.type == MEMBERS:
                     local.close()
-                return obliging(asked)
+                return healthy_leader(asked)
 
             node.script = stopped_at_the_second_question
             assert await local.probe(2) is None
@@ -77,10 +77,10 @@ def test_half_answered_probe_returns_none_and_reconnects(second: object, monkeyp
     async def run() -> None:
         async with FakeNode() as node:
             local = Faked(node)
-            node.script = lambda asked: second if asked.type == MEMBERS else obliging(asked)
+            node.script = lambda asked: second if asked.type == MEMBERS else healthy_leader(asked)
             assert await local.probe(2) is None
 
-            node.script = obliging
+            node.script = healthy_leader
             assert await local.probe(2) is not None
             assert len(node.connections) == 2
 
@@ -90,7 +90,7 @@ def test_half_answered_probe_returns_none_and_reconnects(second: object, monkeyp
 def test_probe_of_a_leaderless_node_returns_its_members():
     async def run() -> None:
         async with FakeNode() as node:
-            node.script = lambda asked: leader(0, "") if asked.type == LEADER else obliging(asked)
+            node.script = lambda asked: leader(0, "") if asked.type == LEADER else healthy_leader(asked)
 
             said = await Faked(node).probe(2)
 
@@ -104,9 +104,9 @@ def test_a_slow_node_is_asked_once_however_many_callers_give_up():
         async with FakeNode() as node:
             awake = asyncio.Event()
 
-            async def answer_when_awake(asked: Asked) -> object:
+            async def answer_when_awake(asked: Request) -> object:
                 await awake.wait()
-                return obliging(asked)
+                return healthy_leader(asked)
 
             node.script = answer_when_awake
             local = Faked(node)
@@ -141,7 +141,9 @@ def test_later_probe_gets_a_fresh_answer():
             local = Faked(node)
             for n in range(3):
                 name = f"controller-{n}-7"
-                node.script = lambda asked, name=name: leader(7, name) if asked.type == LEADER else obliging(asked)
+                node.script = lambda asked, name=name: (
+                    leader(7, name) if asked.type == LEADER else healthy_leader(asked)
+                )
                 said = await asyncio.gather(local.probe(5), local.probe(5))
                 assert [s and s.leader for s in said] == [name] * 2
 

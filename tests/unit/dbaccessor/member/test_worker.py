@@ -28,7 +28,7 @@ def play(state_dir: Path, poll: Callable[[Worker], Any], steps: Callable[[Worker
     async def inside() -> None:
         worker, done = Worker(state_dir), asyncio.Event()
 
-        async def looks() -> Any:
+        async def fake_poll() -> Any:
             return poll(worker)
 
         async def listen() -> None:
@@ -38,7 +38,7 @@ def play(state_dir: Path, poll: Callable[[Worker], Any], steps: Callable[[Worker
             await steps(worker)
             done.set()
 
-        worker._monitor.poll = looks  # type: ignore[method-assign,assignment]
+        worker._monitor.poll = fake_poll  # type: ignore[method-assign,assignment]
         worker._presence.listen = listen  # type: ignore[method-assign]
         worker._keep_deciding = loop  # type: ignore[method-assign]
         task = asyncio.create_task(worker.run())

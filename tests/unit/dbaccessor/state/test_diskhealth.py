@@ -18,7 +18,7 @@ def _without_pauses(monkeypatch):
     monkeypatch.setattr(diskhealth, "_WRITE_PERIOD_SECONDS", 0.0)
 
 
-def look_until(disk, holds):
+def poll_until(disk, holds):
     deadline = time.monotonic() + 30
     while not holds():
         assert time.monotonic() < deadline, disk.fault
@@ -41,17 +41,17 @@ def test_failed_write_is_a_fault_until_a_write_succeeds(tmp_path, monkeypatch):
     disk = Disk(tmp_path)
     with monkeypatch.context() as broken:
         failing_with(broken, errno.EROFS)
-        look_until(disk, lambda: disk.fault)
+        poll_until(disk, lambda: disk.fault)
     assert disk.problem == f"the disk of {tmp_path} takes no writes: Read-only file system"
 
-    look_until(disk, lambda: disk.fault is None)
+    poll_until(disk, lambda: disk.fault is None)
     assert list(tmp_path.iterdir()) == []
 
 
 def test_a_lack_of_file_descriptors_is_no_fault_of_the_disk(tmp_path, monkeypatch):
     disk, calls = Disk(tmp_path), failing_with(monkeypatch, errno.EMFILE)
 
-    look_until(disk, lambda: len(calls) > 1)
+    poll_until(disk, lambda: len(calls) > 1)
 
     assert disk.fault is None
 
@@ -61,9 +61,9 @@ def test_a_write_that_hangs_is_a_fault_and_blocks_one_thread_only(tmp_path, monk
     monkeypatch.setattr(os, "fdatasync", lambda _: (calls.append(1), thawed.wait(30)))
     monkeypatch.setattr(diskhealth, "_HANG_SECONDS", 0.05)
 
-    look_until(disk, lambda: disk.fault and calls)
+    poll_until(disk, lambda: disk.fault and calls)
     assert "hangs" in disk.problem
     assert len(calls) == 1
 
     thawed.set()
-    look_until(disk, lambda: disk.fault is None)
+    poll_until(disk, lambda: disk.fault is None)

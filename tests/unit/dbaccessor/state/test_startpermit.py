@@ -9,7 +9,7 @@ from dbaccessor.state.startpermit import StartPermit
 from situations import ME
 
 
-def looked(file: Path | None, *, running: bool = False) -> StartPermit:
+def polled_permit(file: Path | None, *, running: bool = False) -> StartPermit:
     """Return the permit after one poll."""
     permit = StartPermit(file, Path("/nowhere"))
     asyncio.run(permit.poll(ME, running=running))
@@ -17,12 +17,12 @@ def looked(file: Path | None, *, running: bool = False) -> StartPermit:
 
 
 def test_a_node_that_no_charm_starts_needs_no_permit():
-    assert looked(None).given
+    assert polled_permit(None).given
 
 
 def test_a_hook_gives_the_permit_by_creating_the_file(tmp_path: Path):
     file = tmp_path / "start-permit"
-    permit = looked(file)
+    permit = polled_permit(file)
     assert not permit.given
 
     file.touch()
@@ -34,11 +34,11 @@ def test_a_hook_gives_the_permit_by_creating_the_file(tmp_path: Path):
 def test_permit_survives_a_process_restart_in_the_same_boot(tmp_path: Path):
     file = tmp_path / "run" / "start-permit"
 
-    assert looked(file, running=True).given
-    assert looked(file).given
+    assert polled_permit(file, running=True).given
+    assert polled_permit(file).given
 
 
 def test_unwritable_permit_does_not_stop_a_running_node(tmp_path: Path):
     (tmp_path / "run").touch()
 
-    assert looked(tmp_path / "run" / "start-permit", running=True).given
+    assert polled_permit(tmp_path / "run" / "start-permit", running=True).given

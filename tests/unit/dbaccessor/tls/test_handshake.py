@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from dbaccessor.tls import certfiles, handshake, signing
 from dbaccessor.tls.certfiles import BadCredentials
 from dbaccessor.tls.handshake import Keyring, Peer
-from testauthority import NOW, TestAuthority, put, shake_hands
+from testauthority import NOW, TestAuthority, put, run_handshake
 
 YEAR = datetime.timedelta(days=365)
 
@@ -32,7 +32,7 @@ def keyring(authority: TestAuthority, folder: Path, controller_id: str) -> Keyri
 def test_each_side_learns_which_controller_the_other_is(authority: TestAuthority, tmp_path: Path):
     zero, one = (keyring(authority, tmp_path, i).current() for i in ("0", "1"))
 
-    assert shake_hands(zero, one) == (Peer("1"), Peer("0"))
+    assert run_handshake(zero, one) == (Peer("1"), Peer("0"))
 
 
 def test_a_certificate_of_another_authority_is_refused_by_either_side(authority: TestAuthority, tmp_path: Path):
@@ -41,7 +41,7 @@ def test_a_certificate_of_another_authority_is_refused_by_either_side(authority:
 
     for pair in ((ours, theirs), (theirs, ours)):
         with pytest.raises(ssl.SSLCertVerificationError) as refused:
-            shake_hands(*pair)
+            run_handshake(*pair)
         assert "not of a trusted authority" in handshake.explain(refused.value)
 
 
@@ -84,8 +84,8 @@ class TestRotation:
         authority.rotate()
         new = keyring(authority, tmp_path, "1").current()
 
-        assert shake_hands(old, new) == (Peer("1"), Peer("0"))
-        assert shake_hands(new, old) == (Peer("0"), Peer("1"))
+        assert run_handshake(old, new) == (Peer("1"), Peer("0"))
+        assert run_handshake(new, old) == (Peer("0"), Peer("1"))
 
     @pytest.mark.parametrize("times", [1, 2, 5])
     def test_retired_certificate_identifies_its_peer_as_retired(self, authority, tmp_path, times):
@@ -94,8 +94,8 @@ class TestRotation:
             authority.rotate(retire=True)
         survivor = keyring(authority, tmp_path, "1").current()
 
-        assert shake_hands(lost, survivor) == (Peer("1"), Peer("0", retired=True))
-        assert shake_hands(survivor, lost) == (Peer("0", retired=True), Peer("1"))
+        assert run_handshake(lost, survivor) == (Peer("1"), Peer("0", retired=True))
+        assert run_handshake(survivor, lost) == (Peer("0", retired=True), Peer("1"))
 
     def test_retired_authority_key_cannot_sign_current_certificates(self, authority, tmp_path):
         thief = TestAuthority()
@@ -106,7 +106,7 @@ class TestRotation:
         thief.rotate()
         forged = Keyring(thief.write(tmp_path / "forged", "2"), "2").current()
 
-        assert shake_hands(forged, survivor)[1] == Peer("2", retired=True)
+        assert run_handshake(forged, survivor)[1] == Peer("2", retired=True)
 
     def test_outside_client_does_not_trust_a_retired_certificate(self, authority, tmp_path):
         lost = keyring(authority, tmp_path, "0").current()
@@ -114,7 +114,7 @@ class TestRotation:
         outsider = Keyring(authority.write(tmp_path / "1", "1")).current()
 
         with pytest.raises(ssl.SSLCertVerificationError):
-            shake_hands(outsider, lost)
+            run_handshake(outsider, lost)
 
 
 def without(name: str) -> Callable[[dict[str, bytes]], dict[str, bytes]]:
@@ -250,7 +250,7 @@ class TestReload:
             authority.write(tmp_path / i, i)
 
         assert ring.current() is not before
-        assert shake_hands(ring.current(), other.current()) == (Peer("1"), Peer("0"))
+        assert run_handshake(ring.current(), other.current()) == (Peer("1"), Peer("0"))
 
     @pytest.mark.parametrize("name", ["ca.pem", "cert.pem", "key.pem"])
     def test_corrupt_files_keep_the_last_good_ones_and_are_reported(self, authority, tmp_path, name):

@@ -27,7 +27,7 @@ def signed(authority: CompanyCA, *names: x509.GeneralName, **more: object) -> ou
     return outside.chain(entry["certificate"], entry["chain"])
 
 
-def shake_hands(shown: str, trusted: str, *, member: str = "") -> str:
+def run_handshake(shown: str, trusted: str, *, member: str = "") -> str:
     """Let a client that checks no host name connect. With `member`, the shown certificate is the client's instead.
 
     Return "" or why the handshake failed.
@@ -65,10 +65,10 @@ def test_clients_of_either_authority_accept_the_linked_certificate_after_rotatio
         link = signing.link_to(own.current, chain.root, chain.certificate)
         shown = "".join((chain.pem, link, *own.current.chain, KEY))
         for trusted in (before, own.current.certificate, pem(COMPANY.certificate)):
-            assert shake_hands(shown, trusted) == ""
+            assert run_handshake(shown, trusted) == ""
         own.rotate(retire=True)
 
-    assert shake_hands(chain.pem + KEY, before) != "", "without the link the handshake fails"
+    assert run_handshake(chain.pem + KEY, before) != "", "without the link the handshake fails"
 
 
 def test_the_link_permits_no_other_names_and_no_member_of_the_cluster():
@@ -83,9 +83,9 @@ def test_the_link_permits_no_other_names_and_no_member_of_the_cluster():
         x509.DNSName("other.example.com"),
         x509.UniformResourceIdentifier(certfiles.uri("1")),
     ):
-        assert shake_hands(signed(COMPANY, name).pem + link + KEY, trusted) != "", name
-    assert shake_hands(signed(COMPANY).pem + link + KEY, trusted, member=member) == "unsuitable certificate purpose"
-    assert shake_hands(member, trusted, member=member) == "", "a member's certificate is accepted"
+        assert run_handshake(signed(COMPANY, name).pem + link + KEY, trusted) != "", name
+    assert run_handshake(signed(COMPANY).pem + link + KEY, trusted, member=member) == "unsuitable certificate purpose"
+    assert run_handshake(member, trusted, member=member) == "", "a member's certificate is accepted"
 
 
 def test_link_for_addresses_permits_no_host_name_and_vice_versa():
@@ -94,8 +94,8 @@ def test_link_for_addresses_permits_no_host_name_and_vice_versa():
 
     for given, other in ((address, domain), (domain, address)):
         link = signing.link_to(own.current, COMPANY.certificate, signed(COMPANY, given).certificate)
-        assert shake_hands(signed(COMPANY, given).pem + link + KEY, own.current.certificate) == ""
-        assert shake_hands(signed(COMPANY, other).pem + link + KEY, own.current.certificate) != ""
+        assert run_handshake(signed(COMPANY, given).pem + link + KEY, own.current.certificate) == ""
+        assert run_handshake(signed(COMPANY, other).pem + link + KEY, own.current.certificate) != ""
 
 
 def test_a_certificate_that_cannot_be_used_is_refused_with_the_reason():

@@ -24,7 +24,7 @@ def test_spares_become_standbys_and_then_voters():
     run(leader, 2)
 
     assert leader.members == [named(0), named(1), named(2)]
-    assert leader.told.index("assign 102 stand-by") < leader.told.index("assign 102 voter")
+    assert leader.requests.index("assign 102 stand-by") < leader.requests.index("assign 102 voter")
     assert leader.roles.pending == ""
 
 
@@ -33,7 +33,7 @@ def test_dead_voter_without_a_replacement_keeps_its_vote():
 
     run(leader, 50)
 
-    assert (leader.told, leader.connected) == ([], 0)
+    assert (leader.requests, leader.connected) == ([], 0)
 
 
 def test_a_standby_that_has_died_since_the_last_poll_is_not_promoted():
@@ -42,7 +42,7 @@ def test_a_standby_that_has_died_since_the_last_poll_is_not_promoted():
 
     run(leader, 10)
 
-    assert leader.told == []
+    assert leader.requests == []
 
 
 def test_a_refused_change_is_shown_logged_once_and_tried_again(caplog):
@@ -55,7 +55,7 @@ def test_a_refused_change_is_shown_logged_once_and_tried_again(caplog):
     assert caplog.text.count("cannot change the roles") == 1
     leader.refusal = None
     play(leader, lambda _: leader.roles.settle(0))
-    assert leader.told == ["assign 102 voter"]
+    assert leader.requests == ["assign 102 voter"]
 
 
 def test_a_retiring_leader_hands_leadership_over():
@@ -64,4 +64,4 @@ def test_a_retiring_leader_hands_leadership_over():
 
     run(leader, 2)
 
-    assert leader.told == ["transfer 101"]
+    assert leader.requests == ["transfer 101"]

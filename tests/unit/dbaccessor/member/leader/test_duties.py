@@ -17,10 +17,10 @@ from fakeleader import CONF, named
 
 
 class Follower:
-    """Controller 2, a follower. `told` records the leader that it connects to, and the requests that it sends."""
+    """Controller 2, a follower. `requests` records the leader that it connects to, and the requests that it sends."""
 
     def __init__(self, leader: str = "controller-1-101", role: str = "voter") -> None:
-        self.told: list[object] = []
+        self.requests: list[object] = []
         identity = SimpleNamespace(dqlite_id=102, name="controller-2-102", controller_id="2")
         self.conf = msgspec.structs.replace(CONF, generation=9)
         joins = Answer(accepted=True, dqlite_id=103)
@@ -39,22 +39,22 @@ class Follower:
         return self.view
 
     async def to_member(self, name: str, *, deadline: float) -> Follower:
-        self.told.append(name)
+        self.requests.append(name)
         return self
 
     async def transfer(self, dqlite_id: int) -> None:
-        self.told.append(dqlite_id)
+        self.requests.append(dqlite_id)
         if self.refuses:
             raise errors.NotLeader("it leads no longer")
 
     def close(self) -> None:
-        self.told.append("closed")
+        self.requests.append("closed")
 
 
 TAKEN = ["controller-1-101", 102, "closed"]
 
 
-def looks(follower: Follower, seconds: float) -> list[object]:
+def requests_after_polls(follower: Follower, seconds: float) -> list[object]:
     """Return the requests that the leader got while the follower polled twice a second."""
 
     async def work() -> None:
@@ -65,7 +65,7 @@ def looks(follower: Follower, seconds: float) -> list[object]:
             await asyncio.sleep(0.5)
 
     jumpingloop.run(work())
-    return follower.told
+    return follower.requests
 
 
 @pytest.mark.parametrize(
@@ -89,16 +89,16 @@ def test_voter_takes_leadership_only_from_a_departed_leader(
 
     if taken and refuses:
         with pytest.raises(errors.NotLeader):
-            looks(follower, 1)
+            requests_after_polls(follower, 1)
     else:
-        looks(follower, 1)
-    assert follower.told == (TAKEN if taken else [])
+        requests_after_polls(follower, 1)
+    assert follower.requests == (TAKEN if taken else [])
 
 
 def test_voter_replaces_a_leader_whose_outdated_configuration_blocks_a_join():
-    assert looks(Follower(), 5) == []
-    assert looks(Follower(), 6) == TAKEN
-    assert looks(Follower(role="stand-by"), 60) == []
+    assert requests_after_polls(Follower(), 5) == []
+    assert requests_after_polls(Follower(), 6) == TAKEN
+    assert requests_after_polls(Follower(role="stand-by"), 60) == []
 
 
 def test_leader_is_kept_unless_its_outdated_configuration_blocks_a_join():
@@ -108,4 +108,4 @@ def test_leader_is_kept_unless_its_outdated_configuration_blocks_a_join():
     departed.conf = msgspec.structs.replace(departed.conf, db_bind_addresses={"1": "10.0.0.11", "2": "10.0.0.12"})
     silent.view.leader_answer = None
 
-    assert [looks(each, 60) for each in (nobody_waits, as_new, departed, silent)] == [[], [], [], []]
+    assert [requests_after_polls(each, 60) for each in (nobody_waits, as_new, departed, silent)] == [[], [], [], []]

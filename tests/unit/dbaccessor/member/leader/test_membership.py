@@ -33,7 +33,7 @@ def test_a_voter_that_leaves_is_replaced_before_it_is_removed():
 
     assert play(leader, lambda made: made.handle(request("leave", 1))).done
 
-    assert leader.told == ["assign 103 voter", "assign 101 stand-by", "remove 101"]
+    assert leader.requests == ["assign 103 voter", "assign 101 stand-by", "remove 101"]
 
 
 def test_departed_members_are_removed_one_at_a_time_the_silent_first():
@@ -42,13 +42,13 @@ def test_departed_members_are_removed_one_at_a_time_the_silent_first():
 
     async def work(made: Membership) -> None:
         await made.remove_departed()
-        assert leader.told == ["remove 102"]
+        assert leader.requests == ["remove 102"]
         for _ in range(5):
             await made.remove_departed()
 
     play(leader, work)
 
-    assert leader.told == ["remove 102", "assign 103 voter", "remove 101", "remove 104"]
+    assert leader.requests == ["remove 102", "assign 103 voter", "remove 101", "remove 104"]
 
 
 def test_departed_voters_that_answer_are_all_replaced_before_one_is_removed():
@@ -76,7 +76,7 @@ def test_repeated_join_succeeds_and_adds_the_member_once():
         return [await made.handle(request("join", 1)) for _ in range(2)]
 
     assert [o.done for o in play(leader, work)] == [True, True]
-    assert [what for what in leader.told if what.startswith("add")] == ["add controller-1-101"]
+    assert [what for what in leader.requests if what.startswith("add")] == ["add controller-1-101"]
 
 
 def test_join_removes_the_earlier_node_of_the_same_controller(rows: set[str]):
@@ -84,7 +84,7 @@ def test_join_removes_the_earlier_node_of_the_same_controller(rows: set[str]):
 
     assert play(leader, lambda made: made.handle(request("join", 2, 999))).done
 
-    assert leader.told == ["remove 102", "add controller-2-999"]
+    assert leader.requests == ["remove 102", "add controller-2-999"]
     assert rows == {"controller-2-999"}
 
 
@@ -117,7 +117,7 @@ def test_departed_or_unlisted_joiner_and_non_leader_are_refused():
         assert reason in outcome.reason
     leader.leads = False
     assert "does not lead" in play(leader, lambda made: made.handle(request("leave", 1))).reason
-    assert leader.told == []
+    assert leader.requests == []
 
 
 @pytest.mark.parametrize(
@@ -132,7 +132,7 @@ def test_a_unit_joins_although_the_leaders_configuration_does_not_list_it(change
     asked = msgspec.structs.replace(request("join", 1), address="10.0.0.11")
 
     assert play(leader, lambda made: made.handle(asked)).done == is_added
-    assert leader.told[:2] == ["remember 1 at 10.0.0.11, generation 5", "add controller-1-101"] * is_added
+    assert leader.requests[:2] == ["remember 1 at 10.0.0.11, generation 5", "add controller-1-101"] * is_added
 
 
 def test_removal_problem_refuses_exactly_the_removals_that_lose_quorum():
@@ -158,7 +158,7 @@ def test_leave_is_refused_only_if_it_would_lose_the_quorum():
     assert play(leader, lambda made: made.handle(request("leave", 1))).done
     assert play(leader, lambda made: made.handle(request("leave", 1))).reason == "is no member"
     assert not play(leader, lambda made: made.handle(request("leave", 0))).done, "not the leader itself"
-    assert leader.told == ["remove 102", "remove 101"]
+    assert leader.requests == ["remove 102", "remove 101"]
 
 
 @pytest.mark.parametrize("departed", [False, True])
@@ -173,7 +173,7 @@ def test_voter_is_not_removed_if_another_has_just_died(departed: bool):
         outcome = play(leader, lambda made: made.handle(request("leave", 1)))
         assert outcome.reason == "of the 2 voters that would remain, 1 can be reached, but 2 are needed"
 
-    assert leader.told == []
+    assert leader.requests == []
 
 
 class Meanwhile(Leader):
@@ -202,7 +202,7 @@ def test_leave_checks_the_quorum_after_the_roles_have_settled(seen: bool):
     outcome = play(leader, lambda made: made.handle(request("leave", 1)))
 
     assert outcome.reason == "of the 2 voters that would remain, 1 can be reached, but 2 are needed"
-    assert leader.told == []
+    assert leader.requests == []
 
 
 def test_a_leader_that_is_deposed_while_the_roles_settle_changes_nothing():
@@ -212,7 +212,7 @@ def test_a_leader_that_is_deposed_while_the_roles_settle_changes_nothing():
     outcome = play(leader, lambda made: made.handle(request("leave", 1)))
 
     assert outcome.reason == "this node does not lead now"
-    assert leader.told == []
+    assert leader.requests == []
 
 
 def test_repeated_leave_deletes_a_leftover_row(rows: set[str], monkeypatch: pytest.MonkeyPatch):

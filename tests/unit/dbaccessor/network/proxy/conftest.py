@@ -17,7 +17,7 @@ from testauthority import TestAuthority
 
 
 @pytest.fixture(autouse=True)
-def _looks_often(monkeypatch: pytest.MonkeyPatch) -> None:
+def _short_poll_interval(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the proxy's check of admitted connections, which runs once a second by default."""
     monkeypatch.setattr(revocation, "POLL_SECONDS", 0.1)
 

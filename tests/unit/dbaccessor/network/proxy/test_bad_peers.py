@@ -17,7 +17,7 @@ from dbaccessor.network import preamble, proxy
 from dbaccessor.network.dial import AddressBook, DialError
 from dbaccessor.state.identity import node_name
 from dbaccessor.tls.handshake import Keyring
-from proxypair import Controller, ask, connect, raw, told
+from proxypair import Controller, ask, connect, raw, wait_for_log
 
 
 def test_nothing_readable_is_on_the_wire(pair):
@@ -69,7 +69,7 @@ def test_caller_without_a_preamble_in_time_is_disconnected(pair, says, monkeypat
             while stream.recv(1000):
                 pass
     if says != b"HAC1":
-        told(caplog, "sent no complete preamble within 0.3 s")
+        wait_for_log(caplog, "sent no complete preamble within 0.3 s")
 
 
 def test_tls_handshake_without_a_hello_is_disconnected(pair, monkeypatch, caplog):
@@ -80,7 +80,7 @@ def test_tls_handshake_without_a_hello_is_disconnected(pair, monkeypatch, caplog
     with raw(one) as stream, zero.dialer.keyring.current().client.wrap_socket(stream) as secured:
         assert secured.version() == "TLSv1.3"
         assert secured.recv(100) == b""
-    told(caplog, "sent no complete preamble within 0.5 s")
+    wait_for_log(caplog, "sent no complete preamble within 0.5 s")
 
 
 def test_reset_during_the_handshake_is_counted_without_a_traceback(pair, caplog):
@@ -101,7 +101,7 @@ def test_reset_during_the_handshake_is_counted_without_a_traceback(pair, caplog)
 
     assert words == ["tls"] * 10
     assert [r.getMessage() for r in caplog.records if r.levelno >= logging.ERROR] == []
-    told(caplog, "127.0.0.1: refused: it closed the connection during the handshake")
+    wait_for_log(caplog, "127.0.0.1: refused: it closed the connection during the handshake")
     assert ask(zero).controller_id == "1"
 
 
@@ -156,4 +156,4 @@ def test_garbage_under_tls_is_refused(pair, caplog):
         secured.sendall(b"GET / HTTP/1.1\r\n\r\n")
         with contextlib.suppress(ssl.SSLError, ConnectionResetError):
             assert secured.recv(100) == b""
-    told(caplog, "the other side does not speak the preamble of this program")
+    wait_for_log(caplog, "the other side does not speak the preamble of this program")

@@ -11,7 +11,7 @@ import pytest
 
 from dbaccessor.network.dial import DialError, RefusedByPeer
 from dbaccessor.tls.handshake import Keyring
-from proxypair import Controller, ask, connect, joining, told
+from proxypair import Controller, ask, connect, joining, wait_for_log
 from testauthority import TestAuthority
 
 
@@ -34,7 +34,7 @@ def test_foreign_certificate_is_refused_with_a_reason_on_both_sides(pair, tmp_pa
 
     for words in every_way(zero, one):
         assert "its certificate is not of a trusted authority" in words
-    told(caplog, "127.0.0.1: refused: it does not trust the authority of this controller's certificate")
+    wait_for_log(caplog, "127.0.0.1: refused: it does not trust the authority of this controller's certificate")
 
 
 def test_untrusted_caller_that_trusts_the_server_gets_the_reason(pair, authority, tmp_path, caplog):
@@ -45,7 +45,7 @@ def test_untrusted_caller_that_trusts_the_server_gets_the_reason(pair, authority
 
     for words in every_way(zero, one):
         assert "it does not trust the authority of this controller's certificate" in words
-    told(caplog, "127.0.0.1: refused: its certificate is not of a trusted authority")
+    wait_for_log(caplog, "127.0.0.1: refused: its certificate is not of a trusted authority")
 
 
 def test_a_caller_with_the_certificate_of_another_controller_is_refused(pair, authority, tmp_path, caplog):
@@ -55,7 +55,7 @@ def test_a_caller_with_the_certificate_of_another_controller_is_refused(pair, au
 
     for refusal in every_way(zero, one):
         assert words in refusal
-    told(caplog, words)
+    wait_for_log(caplog, words)
     assert one.hellos == []  # What it says of itself counts for nothing.
 
 
@@ -76,7 +76,7 @@ def test_caller_without_tls_is_refused_with_a_reason_on_both_sides(start, caplog
 
     for words in every_way(zero, one):
         assert "refuses: this controller requires TLS" in words
-    told(caplog, "127.0.0.1: refused: it does not speak TLS")
+    wait_for_log(caplog, "127.0.0.1: refused: it does not speak TLS")
 
 
 def test_dialling_a_controller_without_tls_fails(start, caplog):
@@ -85,7 +85,7 @@ def test_dialling_a_controller_without_tls_fails(start, caplog):
 
     for words in every_way(zero, one):
         assert "it closed the connection during the handshake" in words or "it does not speak TLS" in words
-    told(caplog, "127.0.0.1: refused: the other side speaks TLS, but TLS is off here")
+    wait_for_log(caplog, "127.0.0.1: refused: the other side speaks TLS, but TLS is off here")
 
 
 def test_dialling_without_a_certificate_names_the_missing_file(pair, tmp_path):
@@ -127,7 +127,7 @@ def test_batches_purpose_of_the_previous_version_is_refused(start, caplog, tls):
         asyncio.run(zero.dialer.open_stream(one.name, "batches"))
 
     assert refused.value.answer == msgspec.structs.replace(one.proxy.facts, accepted=False, reason=ANY)
-    told(caplog, "refused controller 0 (batches)")
+    wait_for_log(caplog, "refused controller 0 (batches)")
     near, far = connect(zero, one)  # All else goes on between them.
     near.close()
     far.close()

@@ -9,7 +9,7 @@ import time
 import pytest
 
 from dbaccessor.network.raftterms import RemoteTerms, TermReport
-from proxypair import Controller, connect, told
+from proxypair import Controller, connect, wait_for_log
 from rafttalk import append_entries, append_entries_result, opening
 
 
@@ -68,7 +68,7 @@ def test_unparsable_bytes_still_arrive_and_end_term_reports(pair, caplog):
         near.sendall(b"something else")
         assert far.recv(100) == b"something else"
         assert ask_terms(zero, one) == [None]
-        told(caplog, "cannot parse raft messages")
+        wait_for_log(caplog, "cannot parse raft messages")
 
 
 def test_node_restart_closes_the_terms_connection(pair):

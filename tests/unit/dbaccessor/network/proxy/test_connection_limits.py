@@ -11,7 +11,7 @@ import pytest
 
 from dbaccessor.network import preamble, proxy
 from dbaccessor.network.dial import Caller, Conversation, Dialer, DialError, RefusedByPeer
-from proxypair import Controller, ask, connect, frame, joining, raw, told
+from proxypair import Controller, ask, connect, frame, joining, raw, wait_for_log
 
 
 def test_silent_connections_do_not_keep_a_controller_out(pair):
@@ -87,7 +87,7 @@ def test_more_connections_than_the_limit_are_refused_at_once(pair, monkeypatch, 
 
     with pytest.raises(DialError):
         ask(zero)
-    told(caplog, "more than 1 connections; one more was refused")
+    wait_for_log(caplog, "more than 1 connections; one more was refused")
     near.close()
     far.close()
 
@@ -101,7 +101,7 @@ def test_client_limit_does_not_keep_raft_out(start, monkeypatch, caplog, tls):
     zero.meet(one)
     words = one.refused
 
-    async def crowd() -> None:
+    async def flood() -> None:
         writers = [(await zero.dialer.open_client(one.name))[1] for _ in range(2)]
         writers.append((await zero.dialer.open_stream(one.name, "terms"))[1])
         for purpose in ("client", "terms") * 3:
@@ -119,10 +119,10 @@ def test_client_limit_does_not_keep_raft_out(start, monkeypatch, caplog, tls):
             writer.transport.abort()
         await asyncio.sleep(0.05)  # What was aborted is closed in a later turn.
 
-    asyncio.run(asyncio.wait_for(crowd(), 20))
+    asyncio.run(asyncio.wait_for(flood(), 20))
 
     assert words == ["crowded"] * 6
-    told(caplog, "refused controller 0 (client): this node has 3 clients")
+    wait_for_log(caplog, "refused controller 0 (client): this node has 3 clients")
 
 
 def test_leader_searches_over_the_limit_never_evict_a_controller(pair, monkeypatch):
@@ -131,7 +131,7 @@ def test_leader_searches_over_the_limit_never_evict_a_controller(pair, monkeypat
     outside = Dialer(Caller(), zero.dialer.book, zero.dialer.timing)
     outside.keyring = zero.dialer.keyring
 
-    async def crowd() -> None:
+    async def flood() -> None:
         searchers = [Conversation(outside, "127.0.0.1") for _ in range(10)]
         member = Conversation(zero.dialer, "127.0.0.1")
         for each in [*searchers, member, *searchers]:
@@ -146,7 +146,7 @@ def test_leader_searches_over_the_limit_never_evict_a_controller(pair, monkeypat
             each.close()
         await asyncio.sleep(0.05)  # What was aborted is closed in a later turn.
 
-    asyncio.run(crowd())
+    asyncio.run(flood())
 
 
 def test_idle_conversation_is_closed_without_a_log_line(pair, monkeypatch, caplog):

@@ -11,7 +11,7 @@ import threading
 from collections.abc import Mapping
 
 
-class LossyWay:
+class LossyProxy:
     """Runs on a thread of its own. `ports`: where each target is reached through this. A context manager."""
 
     def __init__(self, targets: Mapping[int, int]) -> None:
@@ -24,7 +24,7 @@ class LossyWay:
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
         self._tasks: set[asyncio.Task[None]] = set()
 
-    def __enter__(self) -> LossyWay:
+    def __enter__(self) -> LossyProxy:
         self._thread.start()
         asyncio.run_coroutine_threadsafe(self._listen(), self._loop).result(10)
         return self
