@@ -8,7 +8,7 @@ import msgspec
 
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite.raft.disklog import LastEntry
-from dbaccessor.policy.situation import Disk, Peer, Running
+from dbaccessor.policy.situation import Disk, Peer, Running, View
 from dbaccessor.state.identity import Epoch, Identity
 
 UUID = "u"
@@ -47,3 +47,8 @@ def silent(controller_id: str, seconds: float | None = 10.0) -> Peer:
 
 def blank(controller_id: str) -> Peer:
     return Peer(controller_id, answers=True, holds_data=False)
+
+
+SURVIVOR = View(
+    conf=ALONE, disk=GOOD, running=LONELY, peers=(silent("1"), silent("2")), members=NAMES, recorded_generation=3
+)

@@ -110,19 +110,22 @@ CLUSTER = (
         "a node goes on alone though the configuration names others",
         "dbaccessor.policy.goingalone:_configuration_names_others",
         "lambda view, conf: None",
-        "tests/unit/dbaccessor/policy/test_decide.py::test_each_missing_reconfigure_condition_waits_with_its_reason",
+        "tests/unit/dbaccessor/policy/test_decide_reconfigure.py"
+        "::test_each_missing_reconfigure_condition_waits_with_its_reason",
     ),
     Change(
         "a node goes on alone though another member may live",
         "dbaccessor.policy.goingalone:_members_not_silent",
         "lambda view, others: None",
-        "tests/unit/dbaccessor/policy/test_decide.py::test_each_missing_reconfigure_condition_waits_with_its_reason",
+        "tests/unit/dbaccessor/policy/test_decide_reconfigure.py"
+        "::test_each_missing_reconfigure_condition_waits_with_its_reason",
     ),
     Change(
         "a node goes on alone with an old log",
         "dbaccessor.policy.goingalone:_log_may_be_old",
         "lambda conf, identity, running: None",
-        "tests/unit/dbaccessor/policy/test_decide.py::test_each_missing_reconfigure_condition_waits_with_its_reason",
+        "tests/unit/dbaccessor/policy/test_decide_reconfigure.py"
+        "::test_each_missing_reconfigure_condition_waits_with_its_reason",
     ),
     Change(
         "data that a newer epoch has replaced is used again",
