@@ -7,7 +7,6 @@ wait for their answers at the same time. Pings detect a controller that has stop
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import functools
 import ssl
 from collections.abc import Callable, Coroutine
@@ -173,9 +172,10 @@ class Connection:
         """Close the connection within two seconds. Requests under way raise ConnectionEnded."""
         self._end("it was closed")
         self._reader.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await self._reader
-        await self._websocket.close()
+        try:
+            await asyncio.wait([self._reader])  # Raises CancelledError only if the caller itself is cancelled.
+        finally:
+            await self._websocket.close()
 
     async def _read(self) -> None:
         try:

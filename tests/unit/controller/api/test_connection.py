@@ -23,6 +23,7 @@ class Ending:
     def __init__(self) -> None:
         self.sending = asyncio.Event()
         self.ends = asyncio.Event()
+        self.closed = False
         self._end = websockets.ConnectionClosedError(None, Close(1011, "keepalive ping timeout"))
 
     async def send(self, _: Any, *, text: bool) -> None:
@@ -36,7 +37,7 @@ class Ending:
         raise self._end
 
     async def close(self, code: int = 1000) -> None:
-        pass
+        self.closed = True
 
 
 def test_close_during_send_raises_once_and_leaks_no_exception():
@@ -59,6 +60,24 @@ def test_close_during_send_raises_once_and_leaks_no_exception():
     gc.collect()
 
     assert complaints == []
+
+
+def test_cancelled_close_raises_cancelled_error_and_closes_the_websocket():
+    """An agent that is stopped while it closes a connection must end, and not dial again."""
+
+    async def play() -> None:
+        socket = Ending()
+        connection = Connection(HostPort("10.0.0.1", 17070), "0", socket)  # type: ignore[arg-type]
+        closing = asyncio.create_task(connection.close())
+        await asyncio.sleep(0)  # `close` now waits for the end of its reader.
+
+        closing.cancel()
+        await asyncio.wait([closing])
+
+        assert closing.cancelled()
+        assert socket.closed
+
+    asyncio.run(play())
 
 
 @pytest.mark.parametrize("host", ["a" * 64 + ".example", "a..b", "ä" * 64, "x\0y"])
