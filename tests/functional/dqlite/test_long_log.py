@@ -99,7 +99,7 @@ async def led_on(three: Processes, length: int) -> None:
                 assert await three.wait_for_leader(other_than=giver) == taker
                 async with await opened(three, taker) as connection:
                     assert await sum_and_count(connection) == wanted
-    assert await asyncio.to_thread(three.command, leader, "stop") == "stopped"
+    assert await asyncio.to_thread(three.stop, leader) == "stopped"
     assert await asyncio.to_thread(three.children[leader].wait, 10) == 0
 
 

@@ -4,7 +4,7 @@ import ipaddress
 import itertools
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from addresses import bindaddress
@@ -163,11 +163,11 @@ def test_order_and_repetition_of_the_reply_do_not_matter():
 
 
 @given(st.lists(st.ip_addresses() | st.ip_addresses(network="10.0.0.0/30") | st.ip_addresses(network="fc00::/126")))
+@example([ipaddress.ip_address("10.0.0.0"), ipaddress.ip_address("::ffff:172.16.0.0")])
 def test_choose_returns_only_local_cloud_addresses_of_the_binding(addresses: list[object]):
-    texts = [str(a) for a in addresses]
+    choice = bindaddress.choose(Candidate(str(a)) for a in addresses)
 
-    choice = bindaddress.choose(map(Candidate, texts))
-
+    texts = [str(getattr(a, "ipv4_mapped", None) or a) for a in addresses]
     local = {a for a in texts if bindaddress.scope_of(a) is Scope.LOCAL_CLOUD}
     v4 = {a for a in local if ipaddress.ip_address(a).version == 4}
     match choice:
