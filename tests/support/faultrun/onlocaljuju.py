@@ -148,7 +148,17 @@ class JujuStage:
                 self.introduce()
                 return time.monotonic() - started
             time.sleep(0.2)
-        raise AssertionError(f"not whole within {timeout_seconds} s: {seen}")
+        self._keep_evidence()
+        raise AssertionError(f"not whole within {timeout_seconds} s: {seen}; see {self._folder}/controller-*")
+
+    def _keep_evidence(self) -> None:
+        """Copy each unit's status and journal, because the units' disks end with the run."""
+        for unit in self.controllers():
+            name = unit.replace("/", "-")
+            (self._folder / f"{name}.json").write_text(json.dumps(self.status(unit), indent=1))
+            with contextlib.suppress(ClientError):
+                journal = self._juju.exec(unit, ["journalctl", "-u", "ha-controller"])
+                (self._folder / f"{name}.journal").write_text(journal.stdout)
 
     # Faults
 
