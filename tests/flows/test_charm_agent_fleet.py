@@ -21,6 +21,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from demo import pace
 from localjuju.client import Client
 
 import pulserun
@@ -140,12 +141,14 @@ class Run:
 
         Those that were cut off have to have come in once more: a connection that is shown may be one that is no more.
         """
-        began = time.monotonic()
+        began, limit_seconds = time.monotonic(), seconds
         while late := self.late():
+            if time.monotonic() - began > limit_seconds == seconds:
+                limit_seconds *= pace.slowness()  # One process does the handshakes of a hundred machines.
             assert self._process is not None
             assert self._process.poll() is None, "the fleet's process has ended"
             some = dict(list(late.items())[:3])
-            assert time.monotonic() - began < seconds, f"{len(late)} are late, wanted is {self.wanted()}: {some}"
+            assert time.monotonic() - began < limit_seconds, f"{len(late)} are late, wanted is {self.wanted()}: {some}"
             select.select([], [], [], 0.1)
         took = time.monotonic() - began
         print(f"settled after {took:.1f} s, {len(self.cut_off)} had been cut off")
