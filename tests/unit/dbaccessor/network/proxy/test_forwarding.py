@@ -71,44 +71,43 @@ def test_megabytes_arrive_whole_while_the_reader_is_slow(pair, answering):
     assert seen.digest() == hashlib.sha256(data).digest()
 
 
-def test_client_that_reads_nothing_is_disconnected_and_the_node_drained(pair, monkeypatch, caplog):
-    monkeypatch.setattr(revocation, "STUCK_SECONDS", 0.4)
+@contextlib.contextmanager
+def admitted_client(pair):
+    """Yield both ends of a client's connection through the proxy: the client's socket, and the node's."""
     zero, one = pair
     ip, port = one.proxy.listening
-    client = zero.dialer.keyring.current().client.wrap_socket(socket.create_connection((ip, port), timeout=5))
-    with client:
+    with zero.dialer.keyring.current().client.wrap_socket(socket.create_connection((ip, port), timeout=5)) as client:
         client.sendall(preamble.encode(zero.dialer.caller.hello("client", target=one.name)))
         assert preamble.decode(preamble.Answer, frame(client)).accepted
         far, _ = one.node.accept()
-        far.settimeout(0.2)
         with far:
-            with contextlib.suppress(TimeoutError):
-                while True:
-                    far.sendall(bytes(1 << 20))
-            wait_for_log(caplog, "it has read nothing of a response for 0.4 s")
-            # The node can say all that it has, and is told that nothing more is asked.
-            far.settimeout(5)
-            far.sendall(bytes(MEGABYTES))
-            assert far.recv(1) == b""
+            yield client, far
+
+
+def test_client_that_reads_nothing_is_disconnected_and_the_node_drained(pair, monkeypatch, caplog):
+    monkeypatch.setattr(revocation, "STUCK_SECONDS", 0.4)
+    with admitted_client(pair) as (_, far):
+        far.settimeout(0.2)
+        with contextlib.suppress(TimeoutError):
+            while True:
+                far.sendall(bytes(1 << 20))
+        wait_for_log(caplog, "it has read nothing of a response for 0.4 s")
+        # The node can say all that it has, and is told that nothing more is asked.
+        far.settimeout(5)
+        far.sendall(bytes(MEGABYTES))
+        assert far.recv(1) == b""
 
 
 def test_idle_client_is_disconnected(pair, monkeypatch, caplog):
     monkeypatch.setattr(revocation, "IDLE_CLIENT_SECONDS", 0.5)
-    zero, one = pair
-    ip, port = one.proxy.listening
-    client = zero.dialer.keyring.current().client.wrap_socket(socket.create_connection((ip, port), timeout=5))
-    with client:
-        client.sendall(preamble.encode(zero.dialer.caller.hello("client", target=one.name)))
-        assert preamble.decode(preamble.Answer, frame(client)).accepted
-        far, _ = one.node.accept()
+    with admitted_client(pair) as (client, far):
         far.settimeout(5)
-        with far:
-            client.sendall(wire.HELLO + _BEGIN)
-            assert far.recv(1 << 16)
-            far.sendall(fakenode.result())
-            assert client.recv(1 << 16)
-            assert far.recv(1) == b""
-            wait_for_log(caplog, "no request was pending, and none came for 0.5 s")
+        client.sendall(wire.HELLO + _BEGIN)
+        assert far.recv(1 << 16)
+        far.sendall(fakenode.result())
+        assert client.recv(1 << 16)
+        assert far.recv(1) == b""
+        wait_for_log(caplog, "no request was pending, and none came for 0.5 s")
 
 
 def test_silent_holder_of_the_write_lock_is_disconnected_for_a_waiter(pair, monkeypatch, caplog):
