@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from teeth import __main__ as teeth
-from teeth.changes import CHANGES, Change
+from teeth.change import Change
+from teeth.changes import CHANGES
 
 ROOT = Path(__file__).parents[2]
 REPORT = '<testsuites><testsuite><testcase><{} message="{}"/></testcase></testsuite></testsuites>'
@@ -17,7 +18,7 @@ REPORT = '<testsuites><testsuite><testcase><{} message="{}"/></testcase></testsu
 
 @pytest.mark.parametrize("change", CHANGES, ids=lambda change: change.breaks)
 def test_a_known_bad_change_names_what_exists(change: Change):
-    """Where something was renamed, rename it in tests/support/teeth/changes.py."""
+    """Where something was renamed, rename it in tests/support/teeth/changes/."""
     file, _, test = change.test.partition("::")
     name = re.escape(change.where.rpartition(":")[2].rpartition(".")[2])
 

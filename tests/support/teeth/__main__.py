@@ -1,4 +1,4 @@
-"""`tox -e teeth`: whether the default suite notices known-bad changes of the product. The changes are in changes.py.
+"""`tox -e teeth`: whether the default suite notices known-bad changes of the product. The changes are in changes/.
 
 Each is made in a throwaway copy of the tree, at the end of its module, so that every importer and every process that a
 test starts gets it. Then the named test runs, and has to fail.
@@ -22,7 +22,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from xml.etree import ElementTree
 
-from teeth.changes import CHANGES, Change
+from teeth.change import Change
+from teeth.changes import CHANGES
 
 ROOT = Path(__file__).parents[3]
 TREES = ("lib", "src", ".")

@@ -1,0 +1,24 @@
+"""Deliberate bugs in the removal of units."""
+
+from teeth.change import Change
+
+CHANGES = (
+    Change(
+        "a unit with the last copy goes although another unit stays",
+        "removal.lastcopy:may_go",
+        "lambda view: True",
+        "tests/unit/charm/test_lastcopy.py::test_stop_fails_at_its_deadline_and_leaves_controllerd_running",
+    ),
+    Change(
+        "a new unit waits for a leader unit that waits for it",
+        "removal.earlyjoin:_has_leaving_member",
+        "lambda now: False",
+        "tests/unit/charm/test_earlyjoin.py::test_the_unit_gives_itself_an_address_and_a_certificate",
+    ),
+    Change(
+        "the charm uses a storage only where Juju 3.6 mounts it",
+        "storage:adopt",
+        "lambda model: Path('/var/lib/juju/storage/data').exists() and original(model)",
+        "tests/unit/charm/test_storage.py::test_a_new_unit_keeps_its_state_directory_in_its_storage",
+    ),
+)
