@@ -23,13 +23,14 @@ from dbaccessor.dqlite.localnode import LocalNode
 from dbaccessor.dqlite.raft import logcomparison
 from dbaccessor.dqlite.unanswered import PendingResponses
 from dbaccessor.dqlite.workarounds import datacopy, interrupts
+from dbaccessor.dqlite.workarounds.oldentries import OldEntries
 from dbaccessor.dqlite.workarounds.raftaliases import Aliases
 from dbaccessor.network import admission, listener, preamble, succession
 from dbaccessor.network.admission import Refusal
 from dbaccessor.network.dial import prepare
 from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcome
 from dbaccessor.network.proxythread import ProxyThread
-from dbaccessor.network.pump import Pump
+from dbaccessor.network.pump import Filter, Pump
 from dbaccessor.network.raftterms import Listener, Terms, TermServer
 from dbaccessor.network.revocation import Accepted, Admitted
 from dbaccessor.network.succession import Succession
@@ -228,12 +229,11 @@ class Proxy:
         inner = await localnode.open_socket(dqlite_id)
         terms, hearing, arriving, stale_seconds = None, None, None, math.inf
         if hello.purpose == "raft":
-            arriving, stale_seconds = Aliases().rewrite, _STALE_SECONDS
             # Get the terms only after `inner` is open. Otherwise they could be from an earlier run of the node.
             if (terms := self._terms_of(dqlite_id)) is None:
                 inner.close()
                 return
-            hearing = Listener(terms, hello.dqlite_id)
+            hearing, arriving, stale_seconds = Listener(terms, hello.dqlite_id), self._mending(terms), _STALE_SECONDS
         owed = PendingResponses(self.thread.loop.time) if hello.purpose == "client" else None
         guest.pump = Pump(
             stream, inner, node=True, listener=hearing, stale_seconds=stale_seconds, owed=owed, arriving=arriving
@@ -244,6 +244,11 @@ class Proxy:
             interrupts.abandon(hello.token, self.thread.loop)
         if terms is not None and hearing is not None and hearing.end() and self._succession is not None:
             await self._succession.arrange(terms)
+
+    def _mending(self, terms: Terms) -> Filter:
+        """Return the workarounds that change the messages of one raft connection before the node gets them."""
+        aliases, old = Aliases(), OldEntries(self._data_dir, lambda: terms.following.offered > 0)
+        return lambda data: old.without(aliases.rewrite(data))
 
     def _terms_of(self, dqlite_id: int) -> Terms | None:
         """Return the raft terms of the local node. None if it is stopping, or no longer has this Dqlite id."""

@@ -23,6 +23,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, cast
 
 from dbaccessor import transports
+from dbaccessor.dqlite.raft.following import Following
 from dbaccessor.dqlite.raft.progress import Progress
 from dbaccessor.dqlite.raft.protocol import LogEnd, Traffic, UnknownMessage
 from dbaccessor.network.tlsstream import NOT_NOW, Stream, forget_failure
@@ -68,6 +69,7 @@ class Terms:
         # The connection on which the leader of the newest term sent its last message. Only the proxy's thread uses it.
         self.leading: Listener | None = None
         self.progress = Progress()
+        self.following = Following()
         self._lock = threading.Lock()
 
     def begin(self, stored: int | None) -> None:
@@ -112,7 +114,9 @@ class Listener:
         self.silent = False
         self._sender = sender
         self._terms = terms
-        self._traffic = Traffic(self._record_message, self._record_stored, terms._record_candidate)
+        self._traffic = Traffic(
+            self._record_message, self._record_stored, terms._record_candidate, terms.following.record_received
+        )
 
     @property
     def log_end(self) -> LogEnd | None:

@@ -16,10 +16,10 @@ from typing import Final, NamedTuple
 
 from dbaccessor.dqlite import wire
 
-APPEND_ENTRIES, _APPEND_ENTRIES_RESULT, REQUEST_VOTE, _REQUEST_VOTE_RESULT, _INSTALL_SNAPSHOT, TIMEOUT_NOW = range(1, 7)
+APPEND_ENTRIES, APPEND_ENTRIES_RESULT, REQUEST_VOTE, _REQUEST_VOTE_RESULT, INSTALL_SNAPSHOT, TIMEOUT_NOW = range(1, 7)
 # The messages without a payload, and the known lengths of their headers.
 _BARE: Final = {
-    _APPEND_ENTRIES_RESULT: (24, 32),
+    APPEND_ENTRIES_RESULT: (24, 32),
     REQUEST_VOTE: (32, 40),
     _REQUEST_VOTE_RESULT: (16, 24),
     TIMEOUT_NOW: (24,),
@@ -63,7 +63,7 @@ def _read_message(kind: int, header: bytearray) -> Message:
     # An AppendEntries header has five words, and two for each entry. Also accept the unused word that libdqlite adds.
     if kind == APPEND_ENTRIES and len(words) >= 5 and len(words) - 5 - 2 * words[4] in (0, 1):
         return Message(kind, words, sum(word >> 32 for word in words[6 : 5 + 2 * words[4] : 2]))
-    if kind == _INSTALL_SNAPSHOT and len(words) >= 6 and 6 * 8 + words[4] == len(header):
+    if kind == INSTALL_SNAPSHOT and len(words) >= 6 and 6 * 8 + words[4] == len(header):
         return Message(kind, words, words[-1])
     raise UnknownMessage(f"a message of type {kind} has a header of {len(header)} bytes")
 
@@ -139,6 +139,7 @@ class Traffic:
     - `heard` gets the term of each AppendEntries, its result or InstallSnapshot, and whether the sender is the leader.
     - `followed` gets the term and the sender's last stored index, whenever it accepts entries or a heartbeat.
     - `asked` gets each term in which the sender asks for the receiver's vote.
+    - `on_message` gets every message.
     """
 
     def __init__(
@@ -146,7 +147,9 @@ class Traffic:
         heard: Callable[[int, bool], None],
         followed: Callable[[int, int], None] = lambda _term, _index: None,
         asked: Callable[[int], None] = lambda _: None,
+        on_message: Callable[[Message], None] = lambda _: None,
     ) -> None:
+        self._on_message = on_message
         self._heard = heard
         self._followed = followed
         self._asked = asked
@@ -172,16 +175,17 @@ class Traffic:
                 self._report(message)
 
     def _report(self, message: Message) -> None:
+        self._on_message(message)
         term, index, *_ = message.words
         self.too_large = self.too_large or message.payload_bytes > MAX_PAYLOAD
         if message.kind == APPEND_ENTRIES:
             self._heard(term, True)
             if count := message.words[4]:
                 self._earlier_end, self._log_end = self._log_end, (message.words[3 + 2 * count], index + count)
-        elif message.kind == _INSTALL_SNAPSHOT:
+        elif message.kind == INSTALL_SNAPSHOT:
             self._heard(term, True)
             self._earlier_end = self._log_end = None
-        elif message.kind == _APPEND_ENTRIES_RESULT:
+        elif message.kind == APPEND_ENTRIES_RESULT:
             self._heard(term, False)
             if not index:
                 self._followed(term, message.words[2])
