@@ -200,7 +200,13 @@ def test_c_is_declared_where_the_library_is_loaded_and_guarded_only():
 
     assert declaring == {
         f"dbaccessor.dqlite.{name}"
-        for name in ("native", "functions", "workarounds.walguard", "workarounds.sqlitehooks")
+        for name in (
+            "native",
+            "functions",
+            "workarounds.walguard",
+            "workarounds.sqlitehooks",
+            "workarounds.snapshotcheck",
+        )
     }
 
 

@@ -7,12 +7,10 @@ end, and the manifest comes last. If the end of an archive was cut off, the mani
 from __future__ import annotations
 
 import errno
-import functools
 import gzip
 import hashlib
 import lzma
 import os
-import re
 import shutil
 import sqlite3
 import tarfile
@@ -25,10 +23,11 @@ from typing import IO, Any
 import msgspec
 
 from dbaccessor import decoding
-from dbaccessor.dqlite import statements
+from dbaccessor.dqlite import pagecheck, statements
 from dbaccessor.epoch import Epoch
 
 SCHEMA = 1
+PAGE_BYTES = 4096  # libdqlite knows no other size.
 _MANIFEST = "manifest.json"
 _CHECKSUM = "manifest.json.sha256"
 _FOLDER = "databases/"
@@ -142,15 +141,6 @@ def scratch_folder(within: Path | None = None) -> tempfile.TemporaryDirectory[st
     return tempfile.TemporaryDirectory(prefix=".check-", dir=within or default)
 
 
-def check(path: Path, scratch: Path | None = None) -> Manifest:
-    """Check the whole archive, and let SQLite check a copy of each database in `scratch`. Raises as `unpack`."""
-    with scratch_folder(scratch) as folder:
-        manifest, files = unpack(path, Path(folder))
-        for name, file in files.items():
-            check_database(name, file)
-        return manifest
-
-
 def _manifest(path: Path, texts: dict[str, bytes]) -> Manifest:
     if _MANIFEST not in texts or _CHECKSUM not in texts:
         raise BadArchive(f"{path} is not complete: its end, the manifest, is missing")
@@ -167,47 +157,19 @@ def _manifest(path: Path, texts: dict[str, bytes]) -> Manifest:
 
 
 def check_database(name: str, path: Path) -> None:
+    """Raise BadArchive if a node could not load this unpacked database. Needs write access, but changes nothing."""
     if path.stat().st_size == 0:
         return
     try:
-        with closing(open_database(path)) as database:
-            found = _check_integrity(database)
-    except sqlite3.Error as error:
+        with closing(sqlite3.connect(path, isolation_level=None)) as database:
+            found = pagecheck.damage(lambda sql: (database.execute(sql).fetchone() or (None,))[0])
+            (page_bytes,) = database.execute("PRAGMA page_size").fetchone()
+    except (sqlite3.Error, UnicodeError) as error:
         raise BadArchive(f"the database {name} cannot be opened: {error}") from error
-    if found != "ok":
+    if found is not None:
         raise BadArchive(f"the database {name} is damaged: {found}")
-
-
-def _check_integrity(database: sqlite3.Connection) -> str:
-    called = declare_missing_functions(database)
-    for check in ("integrity_check", "quick_check"):
-        called.clear()
-        try:
-            return str(database.execute(f"PRAGMA {check}(1)").fetchone()[0])
-        except sqlite3.OperationalError:
-            if not called:
-                raise
-        # An index or a constraint needs a function that only the service has. The quick check reads no index.
-        database.execute("PRAGMA ignore_check_constraints = ON")
-    return "ok"  # A generated column needs one too. SQLite has checked the pages before it came to the rows.
-
-
-def declare_missing_functions(database: sqlite3.Connection) -> list[str]:
-    """Declare the functions that the schema may use but SQLite lacks, such as Django's, so that it can be copied.
-
-    Calling one of them fails the statement, and appends its name to the returned list.
-    """
-    called: list[str] = []
-
-    def fail(name: str, *_: object) -> None:
-        called.append(name)
-        raise NotImplementedError(name)
-
-    schema = b" ".join(sql for (sql,) in database.execute("SELECT CAST(sql AS BLOB) FROM sqlite_schema") if sql)
-    used = {name.decode().lower() for name in re.findall(rb"\b(\w{1,64})\s*\(", schema)} | {"regexp"}
-    for name in used - {name for (name,) in database.execute("SELECT lower(name) FROM pragma_function_list")}:
-        database.create_function(name, -1, functools.partial(fail, name), deterministic=True)
-    return called
+    if page_bytes != PAGE_BYTES:
+        raise BadArchive(f"the database {name} has pages of {page_bytes} bytes, and a node needs {PAGE_BYTES}")
 
 
 def open_database(path: Path) -> sqlite3.Connection:

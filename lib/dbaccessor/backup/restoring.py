@@ -2,23 +2,19 @@
 
 from __future__ import annotations
 
-import sqlite3
 import uuid
 from collections.abc import Callable
-from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
 import msgspec
 
-from dbaccessor.backup import archive, databaselist
+from dbaccessor.backup import archive, checking, sqlitefiles
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.dqlite import localnode, node
 from dbaccessor.dqlite.raft import newlog
 from dbaccessor.recover import newcluster
 from dbaccessor.recover.newcluster import CannotRecover, Target
-from dbaccessor.schema import quoted
-from dbaccessor.schema.namespaces import CONTROLLER
 from dbaccessor.state.identity import Identity, Known
 
 
@@ -51,55 +47,17 @@ def restore(
     rows: dict[str, dict[str, int]] = {}
 
     def build(staging: Path, identity: Identity) -> tuple[Known, ...]:
-        _, files = archive.unpack(file, where.store.make_unpacked())
-        for name, path in files.items():
-            archive.check_database(name, path)
-            rows[name] = _count_rows(path)
-        databases, entered = databaselist.complete(files, where.store.unpacked_dir / f"{CONTROLLER}.sqlite")
-        for name in entered:
+        content = checking.unpack(file, where.store.make_unpacked())
+        rows.update(content.rows)
+        for name in content.entered:
             progress(f"{name}: added to the list of databases, because the backup's list has no correct row for it")
-        members = _take_members(files[CONTROLLER]) if "controller_node" in rows.get(CONTROLLER, ()) else ()
-        # A database that was listed, but had no content yet, is an empty file in the archive.
-        content = {name: _compact(path) for name, path in databases.items() if path.stat().st_size}
-        newlog.write(staging, identity.dqlite_id, identity.name, content)
+        compacted = {name: sqlitefiles.compact(name, path) for name, path in content.databases.items()}
+        newlog.write(staging, identity.dqlite_id, identity.name, compacted)
         _try(staging, identity)
-        return () if new_cluster else tuple(k for k in members if k.controller_id != identity.controller_id)
+        return () if new_cluster else tuple(k for k in content.members if k.controller_id != identity.controller_id)
 
     number = manifest.epoch.number + 1
     return Restored(newcluster.begin_anew(where, "restore", number, build, f"{file} cannot be restored"), rows)
-
-
-def _count_rows(path: Path) -> dict[str, int]:
-    """Return the number of rows in each table, except virtual tables, whose rows are in other tables."""
-    if not path.stat().st_size:
-        return {}
-    with closing(archive.open_database(path)) as database:
-        names = database.execute(
-            "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\'"
-            " AND sql NOT LIKE 'CREATE VIRTUAL%'"
-        ).fetchall()
-        return {n: database.execute(f"SELECT count(*) FROM {quoted(n)}").fetchone()[0] for (n,) in names}
-
-
-def _take_members(controller: Path) -> tuple[Known, ...]:
-    """Delete the old members from this database, and return them. The restored controller adds itself at its start."""
-    with closing(sqlite3.connect(controller, isolation_level=None)) as database:
-        found = database.execute("SELECT controller_id, name, dqlite_bind_address FROM controller_node").fetchall()
-        database.execute("DELETE FROM controller_node")
-        database.execute("DELETE FROM controller_dropped")
-    return tuple(Known(str(i), str(n), str(a)) for i, n, a in found)
-
-
-def _compact(path: Path) -> Path:
-    """Replace the database by a copy without free pages, and return its path. Keep the rowids; use WAL, as nodes do."""
-    copy = path.with_suffix(".compact")
-    with closing(archive.open_database(path)) as database:
-        archive.declare_missing_functions(database)
-        database.execute("VACUUM INTO ?", (str(copy),))
-    path.unlink()
-    with closing(sqlite3.connect(copy)) as database:
-        database.execute("PRAGMA journal_mode = WAL")
-    return copy
 
 
 def _try(directory: Path, identity: Identity) -> None:

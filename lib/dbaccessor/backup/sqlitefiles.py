@@ -1,13 +1,15 @@
-"""Turns a plain SQLite file into a backup with one database, and a backup's database into a plain SQLite file."""
+"""Converts SQLite files: a plain one into a backup, and a backup's database into a node's or into a plain one."""
 
 from __future__ import annotations
 
 import hashlib
+import re
 import secrets
 import shutil
 import sqlite3
 from contextlib import closing
 from pathlib import Path
+from typing import Final
 
 import msgspec
 
@@ -20,7 +22,7 @@ from dbaccessor.dqlite.tokens import quoted
 from dbaccessor.schema import LEDGER_TABLES
 from dbaccessor.schema.namespaces import CREATE_FENCE, FENCE, OWN_TABLES
 
-_PAGE_BYTES = 4096  # libdqlite knows no other size.
+_WAL_MODE: Final = 18, b"\2\2"  # A place in the header of a SQLite file, and its bytes in WAL mode.
 
 
 def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path:
@@ -29,9 +31,7 @@ def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path
     try:
         # Not immutable, because the source's write-ahead log may have committed rows.
         with closing(sqlite3.connect(f"{source.resolve().as_uri()}?mode=ro", uri=True)) as database:
-            archive.declare_missing_functions(database)
-            database.execute(f"PRAGMA page_size = {_PAGE_BYTES}")
-            database.execute("VACUUM INTO ?", (str(copy),))
+            _copy(database, copy)
         with closing(sqlite3.connect(copy, isolation_level=None)) as database:
             _adapt(database)
     except (sqlite3.Error, errors.Refused) as error:
@@ -57,6 +57,36 @@ def _adapt(database: sqlite3.Connection) -> None:
     for row, sql in database.execute("SELECT rowid, sql FROM sqlite_schema WHERE sql IS NOT NULL").fetchall():
         if (safe := statements.read(sql).sql) != sql:
             database.execute("UPDATE sqlite_schema SET sql = ? WHERE rowid = ?", (safe, row))
+
+
+def compact(name: str, path: Path) -> Path:
+    """Return an unpacked database in WAL mode, as nodes need it, and if possible without free pages. Rowids stay."""
+    copy = path.with_suffix(".compact")
+    try:
+        with closing(archive.open_database(path)) as database:
+            _copy(database, copy)
+        archive.check_database(name, copy)
+        copy.replace(path)
+    except (sqlite3.Error, UnicodeError, archive.BadArchive):
+        copy.unlink(missing_ok=True)  # VACUUM runs each CREATE again, which can fail on a sound database.
+    with path.open("r+b") as file:
+        file.seek(_WAL_MODE[0])
+        file.write(_WAL_MODE[1])
+    return path
+
+
+def _copy(database: sqlite3.Connection, target: Path) -> None:
+    """Copy the database without its free pages. Declare the functions that only its service has, such as Django's."""
+
+    def fail(*_: object) -> None:
+        raise NotImplementedError
+
+    schema = b" ".join(sql for (sql,) in database.execute("SELECT CAST(sql AS BLOB) FROM sqlite_schema") if sql)
+    used = {name.decode().lower() for name in re.findall(rb"\b(\w{1,64})\s*\(", schema)} | {"regexp"}
+    for name in used - {name for (name,) in database.execute("SELECT lower(name) FROM pragma_function_list")}:
+        database.create_function(name, -1, fail, deterministic=True)
+    database.execute(f"PRAGMA page_size = {archive.PAGE_BYTES}")
+    database.execute("VACUUM INTO ?", (str(target),))
 
 
 def make_plain(path: Path) -> None:

@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 
 from dbaccessor import errors, files
-from dbaccessor.backup import archive, logcontent
+from dbaccessor.backup import archive, checking, logcontent
 from dbaccessor.backup.archive import Entry, Manifest
 from dbaccessor.backup.logcontent import Content
 from dbaccessor.database import retry
@@ -72,7 +72,7 @@ async def to_file(file: Path, parts: AsyncIterator[bytes]) -> Manifest:
             await asyncio.to_thread(out.write, part)
         out.flush()
         await asyncio.to_thread(os.fsync, out.fileno())  # Otherwise the fsync in `replacing` would block the loop.
-        return await asyncio.to_thread(archive.check, Path(out.name), file.parent)
+        return await asyncio.to_thread(checking.check, Path(out.name), file.parent)
 
 
 async def _take(connector: Connector, dialer: Dialer, own_data: Path, folder: Path) -> Content:

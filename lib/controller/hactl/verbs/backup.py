@@ -15,7 +15,7 @@ from controller.hactl import output, unitservice
 from controller.hactl.output import Format, FormatOption
 from controller.history import events
 from dbaccessor import files, unixhttp
-from dbaccessor.backup import archive
+from dbaccessor.backup import archive, checking
 from dbaccessor.backup.archive import BadArchive, Manifest
 from dbaccessor.shell import interrupts
 
@@ -102,7 +102,7 @@ def _download(state_dir: Path, wanted: dict[str, Any], write: Callable[[bytes], 
 
 def _check(file: Path, scratch: Path | None = None) -> Manifest:
     try:
-        return archive.check(file, scratch)
+        return checking.check(file, scratch)
     except BadArchive as error:
         raise Failure(str(error)) from error
     except OSError as error:

@@ -15,7 +15,7 @@ Our callbacks run on the node's threads, which must first acquire the GIL. They 
 
 Versions: from 1.18.2 on
 Test: tests/functional/dqlite/test_long_log.py
-Remove when: the library maps the parts of a wal-index in any order. `sqlitehooks` then needs its own entry point
+Remove when: the library maps the parts of a wal-index in any order. The other hooks then need their own entry point
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from typing import Any, Final
 
 import cffi
 
-from dbaccessor.dqlite.workarounds import sqlitehooks
+from dbaccessor.dqlite.workarounds import snapshotcheck, sqlitehooks
 
 log = logging.getLogger(__name__)
 
@@ -36,7 +36,9 @@ typedef struct { int iVersion, szOsFile, mxPathname; void *pNext; const char *zN
 typedef struct sqlite3_file sqlite3_file;
 typedef struct {
     int iVersion;
-    void *basic[12];
+    void *before[9];
+    int (*xFileControl)(sqlite3_file *, int op, void *arg);
+    void *after[2];
     int (*xShmMap)(sqlite3_file *, int part, int size, int extend, void **out);
     void *xShmLock;
     void *xShmBarrier;
@@ -49,21 +51,26 @@ int sqlite3_file_control(void *db, const char *name, int op, void *arg);
 """
 _ENTRY: Final = "int (*)(void *, const char **, const void *)"
 _SHM_MAP: Final = "int (*)(sqlite3_file *, int, int, int, void **)"
+_CONTROL: Final = "int (*)(sqlite3_file *, int, void *)"
 
 # `install` parses these types in advance, because cffi takes a lock when a type is first used. If another thread forked
 # the process at that moment, the child would wait for this lock for ever when it opens its first connection.
-_SQLITE_TYPES: Final = ("uintptr_t", "sqlite3_vfs *", "sqlite3_file *", "io_methods_2 *", _ENTRY, _SHM_MAP)
+_SQLITE_TYPES: Final = ("uintptr_t", "sqlite3_vfs *", "sqlite3_file *", "io_methods_2 *", _ENTRY, _SHM_MAP, _CONTROL)
 
 _OK: Final = 0
+_IOERR: Final = 10
 _IOERR_SHMMAP: Final = 5386
+_PART_BYTES: Final = 32768
 _FCNTL_FILE_POINTER: Final = 7
+_FCNTL_PRAGMA: Final = 14
+_FCNTL_COMMIT_PHASETWO: Final = 22
 _FCNTL_VFS_POINTER: Final = 27
 # The name of each node's VFS (SQLite's interface to files) begins with this.
 _DQLITE: Final = b"dqlite-"
 
 
 def install(path: str) -> bool:
-    """Wrap xShmMap on every connection that the libdqlite at `path` opens from now on, and attach `sqlitehooks`.
+    """Wrap xShmMap on every connection that the libdqlite at `path` opens from now on, and attach the other hooks.
 
     Call this once per process. Return False, and change nothing, if the library gives no access to SQLite, for example
     because SQLite is linked into it statically.
@@ -80,7 +87,7 @@ def install(path: str) -> bool:
         log.warning("large transactions can abort this process: %s gives no access to SQLite: %s", path, error)
         return False
     file_control.argtypes = (ctypes.c_void_p, ctypes.c_char_p, ctypes.c_int, ctypes.c_void_p)
-    hooks = sqlitehooks.Hooks(path)
+    hooks, check = sqlitehooks.Hooks(path), snapshotcheck.Check(path)
     # Our copy of each table of file methods, by the address of the original table.
     tables: dict[int, Any] = {}
 
@@ -98,9 +105,11 @@ def install(path: str) -> bool:
             file = pointer("sqlite3_file *", db, _FCNTL_FILE_POINTER)
             address = int(sqlite.cast("uintptr_t", file.pMethods))
             if address not in tables:
-                tables[address] = _in_order(sqlite, file.pMethods)
+                tables[address] = _wrap(sqlite, file.pMethods, check)
             file.pMethods = tables[address]
-            return hooks.attach(int(sqlite.cast("uintptr_t", db)))
+            connection = int(sqlite.cast("uintptr_t", db))
+            check.note_opened(int(sqlite.cast("uintptr_t", file)), connection, name)
+            return hooks.attach(connection)
         return _OK
 
     entry = sqlite.callback(_ENTRY, opened, error=_OK)
@@ -108,27 +117,50 @@ def install(path: str) -> bool:
     return bool(auto_extension(entry) == _OK)
 
 
-def _in_order(sqlite: Any, methods: Any) -> Any:
-    """Return a copy of `methods` whose xShmMap accepts the parts in any order."""
-    c_types = ctypes.c_int, ctypes.c_void_p, ctypes.c_int, ctypes.c_int, ctypes.c_int, ctypes.c_void_p
-    original = ctypes.PYFUNCTYPE(*c_types)(int(sqlite.cast("uintptr_t", methods.xShmMap)))
+def _wrap(sqlite: Any, methods: Any, check: snapshotcheck.Check) -> Any:
+    """Return a copy of `methods` whose xShmMap accepts the parts in any order.
+
+    From its first xShmMap to its first commit, a file also offers its pragmas to `check`. Doing that all the time would
+    cost a call of Python for each commit, and for each entry that a follower applies.
+    """
+
+    def address(pointer: Any) -> int:
+        return int(sqlite.cast("uintptr_t", pointer))
+
+    integer, void = ctypes.c_int, ctypes.c_void_p
+    original_map = ctypes.PYFUNCTYPE(integer, void, integer, integer, integer, void)(address(methods.xShmMap))
+    original_control = ctypes.PYFUNCTYPE(integer, void, integer, void)(address(methods.xFileControl))
 
     def shm_map(file: Any, part: int, size: int, extend: int, out: Any) -> int:
-        where, found = int(sqlite.cast("uintptr_t", file)), int(sqlite.cast("uintptr_t", out))
+        file.pMethods = offering
         for each in range(part + 1):
-            code: int = original(where, each, size, extend, found)
+            code: int = original_map(address(file), each, size, extend, address(out))
             # `out` is NULL if this part does not exist and must not be created. Then no later part exists either.
             if code != _OK or out[0] == sqlite.NULL:
                 return code
         return _OK
 
-    callback = sqlite.callback(_SHM_MAP, shm_map, error=_IOERR_SHMMAP)
-    copy = sqlite.new("io_methods_2 *", methods[0])
+    def first_part(file: Any) -> int:
+        out = ctypes.c_void_p()
+        original_map(address(file), 0, _PART_BYTES, False, ctypes.byref(out))
+        return out.value or 0
+
+    def control(file: Any, op: int, argument: Any) -> int:
+        code = check.answer(address(file), address(argument), lambda: first_part(file)) if op == _FCNTL_PRAGMA else None
+        if op == _FCNTL_COMMIT_PHASETWO:
+            file.pMethods = plain
+        return int(original_control(address(file), op, address(argument))) if code is None else code
+
+    on_map = sqlite.callback(_SHM_MAP, shm_map, error=_IOERR_SHMMAP)
+    on_control = sqlite.callback(_CONTROL, control, error=_IOERR)
+    plain = sqlite.new("io_methods_2 *", methods[0])
     # The copy omits the methods of version 3. They are for memory-mapped database files, which Dqlite does not have.
-    copy.iVersion = 2
-    copy.xShmMap = callback
-    _keep_for_ever(callback, copy)
-    return copy
+    plain.iVersion = 2
+    plain.xShmMap = on_map
+    offering = sqlite.new("io_methods_2 *", plain[0])
+    offering.xFileControl = on_control
+    _keep_for_ever(on_map, on_control, plain, offering)
+    return plain
 
 
 def _keep_for_ever(*called_by_c: Any) -> None:

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from dbaccessor.backup import archive
+from dbaccessor.backup import archive, checking
 from dbaccessor.backup.archive import BadArchive, Entry, Epoch, Manifest
 
 
@@ -132,6 +132,6 @@ def test_check_writes_nothing_beside_the_archive(tmp_path: Path):
     (tmp_path / "a.tar").write_bytes(whole({"t": b""}))
     os.utime(tmp_path, ns=(1, 1))
 
-    archive.check(tmp_path / "a.tar")
+    checking.check(tmp_path / "a.tar")
 
     assert tmp_path.stat().st_mtime_ns == 1

@@ -5,7 +5,7 @@ import sqlite3
 
 import pytest
 
-from dbaccessor.backup import archive, restoring, sqlitefiles
+from dbaccessor.backup import archive, checking, sqlitefiles
 from dbaccessor.epoch import Epoch
 
 MANIFEST = archive.Manifest(
@@ -36,8 +36,8 @@ def source(request, tmp_path):
 def test_database_with_custom_function_is_imported_checked_and_restored(source, tmp_path):
     backup = sqlitefiles.to_backup(source, "main", MANIFEST, tmp_path)
 
-    archive.check(backup)
-    restored = restoring._compact(archive.unpack(backup, tmp_path)[1]["main"])
+    checking.check(backup)
+    restored = sqlitefiles.compact("main", archive.unpack(backup, tmp_path)[1]["main"])
 
     with connect(restored) as database:
         assert database.execute("SELECT day FROM t WHERE year(day) = 2026").fetchall() == [("2026-01-02",)]

@@ -1,0 +1,82 @@
+"""Checks a backup. A restore begins with the same steps, so a backup that passes can be restored.
+
+No step depends on the constraints, functions, collations or virtual tables of a database.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Mapping
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from dbaccessor import errors
+from dbaccessor.backup import archive, databaselist
+from dbaccessor.backup.archive import BadArchive, Manifest
+from dbaccessor.dqlite.tokens import quoted
+from dbaccessor.schema.namespaces import CONTROLLER
+from dbaccessor.state.identity import Known
+
+
+@dataclass(frozen=True)
+class Content:
+    """What a restore gets from a backup.
+
+    `databases` are the files that have content. `rows` counts the rows of each table in the archive. `entered` names
+    the databases that were missing in the list of databases, and `members` the cluster's members at the time.
+    """
+
+    manifest: Manifest
+    databases: dict[str, Path]
+    rows: dict[str, dict[str, int]]
+    entered: tuple[str, ...]
+    members: tuple[Known, ...]
+
+
+def check(path: Path, scratch: Path | None = None) -> Manifest:
+    """Check the whole archive, on a copy in `scratch`. Raises BadArchive or OSError."""
+    with archive.scratch_folder(scratch) as folder:
+        return unpack(path, Path(folder)).manifest
+
+
+def unpack(path: Path, folder: Path) -> Content:
+    """Check the archive, and write its databases into `folder`, ready for a restore. Raises BadArchive or OSError."""
+    manifest, files = archive.unpack(path, folder)
+    for name, file in files.items():
+        archive.check_database(name, file)
+    try:
+        rows = {name: _count_rows(file) for name, file in files.items()}
+        databases, entered = databaselist.complete(files, folder / f"{CONTROLLER}.sqlite")
+        members = _take_members(files, rows)
+    except (sqlite3.Error, errors.Refused) as error:
+        raise BadArchive(f"{path} cannot be restored: {error}") from error
+    # A database that was listed, but had no content yet, is an empty file in the archive.
+    return Content(
+        manifest, {name: file for name, file in databases.items() if file.stat().st_size}, rows, entered, members
+    )
+
+
+def _count_rows(path: Path) -> dict[str, int]:
+    """Return the number of rows in each table, except virtual tables, whose rows are in other tables."""
+    if not path.stat().st_size:
+        return {}
+    counts = {}
+    with closing(archive.open_database(path)) as database:
+        for (name,) in database.execute(
+            "SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage AND name NOT GLOB 'sqlite_*'"
+        ).fetchall():
+            with suppress(sqlite3.OperationalError):  # Its primary key needs a collation that this process lacks.
+                (counts[name],) = database.execute(f"SELECT count(*) FROM {quoted(name)} NOT INDEXED").fetchone()
+    return counts
+
+
+def _take_members(files: Mapping[str, Path], rows: Mapping[str, Mapping[str, int]]) -> tuple[Known, ...]:
+    """Delete the old members from the database, and return them. The restored controller adds itself at its start."""
+    if "controller_node" not in rows.get(CONTROLLER, ()):
+        return ()
+    with closing(sqlite3.connect(files[CONTROLLER], isolation_level=None)) as database:
+        found = database.execute("SELECT controller_id, name, dqlite_bind_address FROM controller_node").fetchall()
+        database.execute("DELETE FROM controller_node")
+        database.execute("DELETE FROM controller_dropped")
+    return tuple(Known(str(i), str(n), str(a)) for i, n, a in found)

@@ -1,0 +1,82 @@
+"""A backup passes the check exactly if it can be restored."""
+
+from __future__ import annotations
+
+import hashlib
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+import awkwardcontent
+from dbaccessor.backup import archive, checking, restoring
+from dbaccessor.backup.archive import BadArchive, Entry, Manifest
+from dbaccessor.epoch import Epoch
+from dbaccessor.recover import newcluster
+
+
+def pack(path: Path, databases: dict[str, Path]) -> Path:
+    content = {name: file.read_bytes() for name, file in databases.items()}
+    entries = tuple(Entry(name=n, size=len(d), sha256=hashlib.sha256(d).hexdigest()) for n, d in content.items())
+    manifest = Manifest(
+        made="",
+        version="",
+        dqlite_version="",
+        controller_id="0",
+        cluster_uuid="c",
+        epoch=Epoch(0, ""),
+        databases=entries,
+    )
+    files = b"".join(archive.header(n, len(d)) + d + archive.padding(len(d)) for n, d in content.items())
+    path.write_bytes(files + archive.ending(manifest))
+    return path
+
+
+def restore(backup: Path) -> restoring.Restored:
+    (into := backup.with_name("state")).mkdir()
+    with newcluster.owning([into]):
+        return restoring.restore(backup, into, put_aside=False, new_cluster=False, force=False, progress=print)
+
+
+def test_no_content_fails_the_check_or_the_restore(tmp_path: Path):
+    scripts = {name.replace(" ", "-"): script for name, script in awkwardcontent.SOUND.items()}
+    backup = pack(tmp_path / "a.tar", {n: awkwardcontent.write(tmp_path / n, script) for n, script in scripts.items()})
+
+    checking.check(backup)
+
+    assert {name: tables["t"] for name, tables in restore(backup).rows.items()} == dict.fromkeys(scripts, 1)
+
+
+@pytest.mark.parametrize("damage", awkwardcontent.DAMAGES)
+def test_damaged_page_fails_the_check_and_the_restore(tmp_path: Path, damage: str):
+    backup = pack(tmp_path / "a.tar", {"bad": awkwardcontent.write_damaged(tmp_path / "bad", damage)})
+
+    for step in (checking.check, restore):
+        with pytest.raises(BadArchive, match="the database bad"):
+            step(backup)
+
+
+@pytest.mark.parametrize(
+    ("name", "script", "reason"),
+    [
+        ("main", "PRAGMA page_size = 1024; CREATE TABLE t (a)", "has pages of 1024 bytes"),
+        ("controller", "CREATE TABLE controller_node (a)", "no such column"),
+    ],
+)
+def test_sound_pages_that_cannot_be_restored_fail_the_check(tmp_path: Path, name: str, script: str, reason: str):
+    with closing(sqlite3.connect(tmp_path / name)) as database:
+        database.executescript(script)
+    backup = pack(tmp_path / "a.tar", {name: tmp_path / name})
+
+    for step in (checking.check, restore):
+        with pytest.raises(BadArchive, match=reason):
+            step(backup)
+
+
+def test_check_database_leaves_the_file_unchanged(tmp_path: Path):
+    before = awkwardcontent.write_damaged(tmp_path / "sound", None).read_bytes()
+
+    archive.check_database("sound", tmp_path / "sound")
+
+    assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == {"sound": before}
