@@ -22,7 +22,7 @@ from typing import Any, TypeVar
 import freezing
 import preloaded
 from dbaccessor import errors
-from dbaccessor.dqlite import node, quorum
+from dbaccessor.dqlite import node, quorum, wire
 from dbaccessor.dqlite.connection import Connection, Member, Role
 from dbaccessor.dqlite.raft import newlog
 from dbaccessor.dqlite.workarounds import walguard
@@ -51,6 +51,20 @@ async def until(ask: Callable[[], Awaitable[_T]], what: str, seconds: float = DE
             last = answer
         await asyncio.sleep(0.01)
     raise AssertionError(f"{what} did not come about within {seconds:g} s; last seen: {last!r}")
+
+
+async def add(connection: Connection, dqlite_id: int, name: str) -> None:
+    """Send the bare request, which libdqlite also accepts when raft forbids it. `assign` and `remove` do the same."""
+    await connection.ask(wire.Request(wire.RequestType.ADD, (dqlite_id, name)), wire.Empty, None, changes=True)
+
+
+async def assign(connection: Connection, dqlite_id: int, role: Role, *, deadline_seconds: float | None = None) -> None:
+    request = wire.Request(wire.RequestType.ASSIGN, (dqlite_id, int(role)))
+    await connection.ask(request, wire.Empty, deadline_seconds, changes=True)
+
+
+async def remove(connection: Connection, dqlite_id: int) -> None:
+    await connection.ask(wire.Request(wire.RequestType.REMOVE, (dqlite_id,)), wire.Empty, None, changes=True)
 
 
 class Cluster:
@@ -118,7 +132,7 @@ class Cluster:
         async def ask() -> bool:
             async with self.connect(await self.wait_for_leader()) as connection:
                 try:
-                    await connection.add(self.ids[index], self.name(index))
+                    await add(connection, self.ids[index], self.name(index))
                 except errors.Refused as error:
                     return "already in use" in str(error)
                 return True
@@ -131,7 +145,7 @@ class Cluster:
                 want = quorum.targets(len(members))
                 role = Role.SPARE if want.spares else Role.STANDBY if want.standbys else Role.VOTER
                 if Member(self.ids[index], self.name(index), role) not in members:
-                    await connection.assign(self.ids[index], role)
+                    await assign(connection, self.ids[index], role)
                 return True
 
         await until(promote, f"{self.name(index)} getting its role")

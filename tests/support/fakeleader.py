@@ -60,7 +60,7 @@ class Leader:
         self.refusal: errors.DbAccessorError | None = None
         self.connected = 0
         self.timing = TIMING
-        self.roles = RoleManager(cast(Any, self))
+        self.roles = RoleManager(cast(Any, self), self.assign)
         self._stored = tuple(members)
 
     def leading(self) -> Leading | None:
@@ -111,10 +111,21 @@ class Leader:
         pass
 
 
+class Gate:
+    """The way to the node for the changes of `Membership`."""
+
+    def __init__(self, leader: Leader) -> None:
+        self.add, self.remove = leader.add, leader.remove
+        self._leader = leader
+
+    async def members(self) -> tuple[Member, ...]:
+        return await (await self._leader.connect()).cluster()
+
+
 def play(leader: Leader, work: Callable[[Membership], Awaitable[Any]]) -> Any:
     async def inside() -> Any:
         async with asyncio.timeout(60):
-            return await work(Membership(leader, leader.roles, leader, None))
+            return await work(Membership(leader, Gate(leader), leader.roles, leader, None))
 
     return jumpingloop.run(inside())
 

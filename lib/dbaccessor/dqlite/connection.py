@@ -1,6 +1,7 @@
 """A client's connection to one node, with one method for each request.
 
-`dbaccessor.dqlite.channel` sends the requests, and decides which errors end the connection.
+`dbaccessor.dqlite.channel` sends the requests, and decides which errors end the connection. Only
+`dbaccessor.member.leader.changegate` changes members and roles.
 """
 
 from __future__ import annotations
@@ -109,19 +110,6 @@ class Connection(Channel):
             leader = self.expect(first, wire.Server, changes=False)
             members = self.expect(second, wire.Members, changes=False).members
             return (leader.dqlite_id, leader.name) if leader.dqlite_id and leader.name else None, members
-
-    async def add(self, dqlite_id: int, name: str, *, deadline_seconds: float | None = None) -> None:
-        """Add a node to the cluster, as a spare. Only the leader can do this."""
-        await self.ask(wire.Request(RequestType.ADD, (dqlite_id, name)), wire.Empty, deadline_seconds, changes=True)
-
-    async def assign(self, dqlite_id: int, role: Role, *, deadline_seconds: float | None = None) -> None:
-        """Give a member another role. Only the leader can do this."""
-        request = wire.Request(RequestType.ASSIGN, (dqlite_id, int(role)))
-        await self.ask(request, wire.Empty, deadline_seconds, changes=True)
-
-    async def remove(self, dqlite_id: int, *, deadline_seconds: float | None = None) -> None:
-        """Remove a member, whatever its role. Only the leader can do this; it may remove itself."""
-        await self.ask(wire.Request(RequestType.REMOVE, (dqlite_id,)), wire.Empty, deadline_seconds, changes=True)
 
     async def transfer(self, dqlite_id: int, *, deadline_seconds: float | None = None) -> None:
         """Hand leadership over to another voter. Only the leader can do this."""

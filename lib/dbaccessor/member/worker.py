@@ -35,6 +35,8 @@ from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.member.commands import Commands
 from dbaccessor.member.executor import Executor
 from dbaccessor.member.knownmembers import KnownMembers
+from dbaccessor.member.leader import localleader
+from dbaccessor.member.leader.changegate import ChangeGate
 from dbaccessor.member.leader.duties import LeaderDuties
 from dbaccessor.member.leader.localleader import LocalLeader
 from dbaccessor.member.leader.membership import Membership
@@ -93,6 +95,7 @@ class Worker:
         self._own = own = OwnNode(store.data_dir)
         self.metrics = metrics = Metrics()
         disk, view = Disk(state_dir), self._cluster_view
+        gate = ChangeGate(lambda: localleader.connect(own))
 
         # The other controllers.
         self._presence = presence = Presence(
@@ -103,6 +106,7 @@ class Worker:
             terms=lambda: own.terms,
             data_dir=store.data_dir,
             on_refused=metrics.refused,
+            is_changing=gate.is_changing,
         )
         dialer = presence.dialer
         self._peers = peers = PeerWatch(dialer, presence.targets, wake.set)
@@ -131,8 +135,8 @@ class Worker:
 
         # What a leader does.
         leader = LocalLeader(own=own, peers=peers, dialer=dialer, roster=roster, departure=departure, cluster_view=view)
-        roles = RoleManager(leader)
-        self._membership = Membership(leader, roles, roster, database)
+        roles = RoleManager(leader, gate.assign)
+        self._membership = Membership(leader, gate, roles, roster, database)
         duties = LeaderDuties(self._membership, roster, connector, disk, view)
 
         # The steps of the loop, and the commands between them.

@@ -16,7 +16,7 @@ import msgspec
 from dbaccessor import timing
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite import native
-from dbaccessor.dqlite.raft.protocol import Message
+from dbaccessor.dqlite.raft.protocol import REQUEST_VOTE, Message
 from dbaccessor.dqlite.workarounds import newterm
 from dbaccessor.network import dial, succession
 from dbaccessor.network.listener import CannotListen
@@ -36,7 +36,8 @@ class Presence:
 
     The proxy's loop calls `on_request` to carry out a membership request, and `on_member` with the Hello of each
     known controller that connects and is in this node's epoch. `wake` is called when the worker has to decide again.
-    `Proxy` describes the keyword arguments.
+    While `is_changing` returns true, no vote request leaves the node (`dbaccessor.member.leader.changegate`). `Proxy`
+    describes the other keyword arguments.
     """
 
     def __init__(
@@ -49,6 +50,7 @@ class Presence:
         terms: Callable[[], Terms | None] = lambda: None,
         data_dir: Path = Path(),
         on_refused: Callable[[str], None] = lambda _: None,
+        is_changing: Callable[[], bool] = lambda: False,
     ) -> None:
         self.identity: Identity | None = None
         # The newest epoch of this cluster that any controller has reported, if it is newer than this node's own.
@@ -67,6 +69,7 @@ class Presence:
         if early is not None:
             self.proxy.thread.background.append(lambda: early.watch(terms))
         self._terms = terms
+        self._is_changing = is_changing
         self._credentials = credentials
         self._conf: ControllerConf | None = None
         self._on_member = on_member
@@ -182,6 +185,9 @@ class Presence:
         return (terms.dqlite_id, terms.asked_in) if terms is not None and terms.asked_in else None
 
     def _sent(self, message: Message) -> None:
+        """Take note of a raft message from the node before it is forwarded. An OSError ends its connection instead."""
+        if message.kind == REQUEST_VOTE and self._is_changing():
+            raise ConnectionAbortedError("the node must not win an election during its change of members")
         if (terms := self._terms()) is not None:
             terms.progress.record_sent(message)
 

@@ -11,6 +11,7 @@ import time
 
 import pytest
 
+import dqlitenodes
 import ownnetwork
 from dbaccessor import errors
 from dbaccessor.database.connectors import OutsideConnector
@@ -134,7 +135,7 @@ async def change_roles_as_fast_as_it_goes(cluster: Cluster, count: int, seconds:
             followers = [m for m in await connection.cluster() if (m.dqlite_id, m.name) != leader]
             for member, role in itertools.product(followers, (Role.SPARE, Role.STANDBY, Role.VOTER, Role.SPARE)):
                 with contextlib.suppress(errors.Refused):
-                    await connection.assign(member.dqlite_id, role, deadline_seconds=1)
+                    await dqlitenodes.assign(connection, member.dqlite_id, role, deadline_seconds=1)
                     changes += 1
         except errors.DbAccessorError:
             pass  # Its leader has changed; the next one is found above.
@@ -206,13 +207,13 @@ async def make_a_voter_that_does_not_hear_of_it(cluster: Cluster) -> int:
             number = int(controller_of(other.name))
             # Raft refuses this while an earlier change is not committed, or if the member is a stand-by already.
             with contextlib.suppress(errors.NotReady, errors.Refused):
-                await leader.assign(other.dqlite_id, Role.STANDBY)
+                await dqlitenodes.assign(leader, other.dqlite_id, Role.STANDBY)
             await asyncio.sleep(0.1)
             if not all([await has_role(connector, other, Role.STANDBY, by=by) for by in (leader.name, other.name)]):
                 continue
             cluster.freeze(number)
             with pytest.raises(errors.DbAccessorError):
-                await leader.assign(other.dqlite_id, Role.VOTER, deadline_seconds=2)
+                await dqlitenodes.assign(leader, other.dqlite_id, Role.VOTER, deadline_seconds=2)
         if await has_role(connector, other, Role.VOTER, by=leader.name):
             return number
         # Something was written in between, which it would have to catch up with first.

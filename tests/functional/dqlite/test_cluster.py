@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+import dqlitenodes
 from dbaccessor import errors
 from dbaccessor.dqlite import node
 from dqlitenodes import InProcess, Processes, until
@@ -21,8 +22,8 @@ def test_leader_removes_all_other_members_and_still_writes(nodes: InProcess):
         for index in {0, 1, 2} - {leader}:
             async with nodes.connect(leader) as connection:
                 with pytest.raises(errors.Refused):
-                    await connection.remove(4711)  # No member has this id.
-                await connection.remove(nodes.ids[index])
+                    await dqlitenodes.remove(connection, 4711)  # No member has this id.
+                await dqlitenodes.remove(connection, nodes.ids[index])
             await asyncio.to_thread(nodes.stop, index)
         assert [m.dqlite_id for m in await nodes.members()] == [nodes.ids[leader]]
         async with nodes.connect(leader) as connection:
@@ -124,7 +125,7 @@ def test_lost_quorum_raises_indefinite_for_requests_in_flight(nodes: InProcess):
                 await connection.open_database("data")
                 await connection.query("SELECT 1")  # Older libraries open it, and say so only now.
             with pytest.raises(errors.NotLeader):
-                await connection.add(node.new_id(), "controller-9-9")
+                await dqlitenodes.add(connection, node.new_id(), "controller-9-9")
 
     asyncio.run(play())
 

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
+import dqlitenodes
 from dbaccessor import errors
 from dbaccessor.dqlite import wire
 from dbaccessor.dqlite.connection import Connection
@@ -133,7 +134,7 @@ def test_plain_errors_leave_the_connection_usable(nodes: InProcess):
         with pytest.raises(errors.Refused, match="no such table"):
             await connection.query("SELECT * FROM nowhere")
         with pytest.raises(errors.Refused, match="already in use"):
-            await connection.add(2, (await connection.cluster())[0].name)
+            await dqlitenodes.add(connection, 2, (await connection.cluster())[0].name)
         assert connection.usable
         assert (await connection.query("SELECT a FROM t")).rows == ((1,),)
 

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+import dqlitenodes
 from dbaccessor import errors
 from dbaccessor.dqlite import native, node, nodedir
 from dbaccessor.dqlite.connection import Member, Role
@@ -194,8 +195,8 @@ def test_error_in_connect_function_is_logged_and_contained(nodes: InProcess, cap
         await asyncio.to_thread(nodes.found, 0, connect=broken)
         await asyncio.to_thread(nodes.start, 1)
         async with nodes.connect(await nodes.wait_for_leader()) as connection:
-            await connection.add(nodes.ids[1], nodes.name(1))
-            await connection.assign(nodes.ids[1], Role.STANDBY)
+            await dqlitenodes.add(connection, nodes.ids[1], nodes.name(1))
+            await dqlitenodes.assign(connection, nodes.ids[1], Role.STANDBY)
 
         async def logged() -> bool:
             return any("unexpected" in record.message for record in caplog.records)

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import logging
+from collections.abc import Awaitable, Callable
 from contextlib import closing
 from typing import Protocol
 
 from dbaccessor import errors, ticks
-from dbaccessor.dqlite.connection import Connection
+from dbaccessor.dqlite.connection import Connection, Role
 from dbaccessor.dqlite.roles import changes
 from dbaccessor.dqlite.roles.changes import Assign, Change, Transfer, Wait
 from dbaccessor.dqlite.roles.health import HealthWatch, Survey
@@ -39,13 +40,15 @@ class RoleManager:
     """Hold `lock` to add or remove a member, because raft accepts only one change of the configuration at a time.
 
     `pending` says which change is under way or what it waits for, and is "" if there is none. `health` has the
-    latest judgement of the members, and is empty while the node does not lead.
+    latest judgement of the members, and is empty while the node does not lead. `assign` gives the member with
+    this Dqlite id another role.
     """
 
-    def __init__(self, leader: Leader) -> None:
+    def __init__(self, leader: Leader, assign: Callable[[int, Role], Awaitable[None]]) -> None:
         self.lock = asyncio.Lock()
         self.pending = ""
         self._leader = leader
+        self._assign = assign
         self.health = HealthWatch()
         self._urgent = asyncio.Event()
         self._failure = ""
@@ -86,7 +89,7 @@ class RoleManager:
         with closing(await self._leader.connect()) as connection:
             change = self._plan(dataclasses.replace(survey, members=await connection.cluster()))
             if isinstance(change, Assign):
-                await connection.assign(change.member.dqlite_id, change.role)
+                await self._assign(change.member.dqlite_id, change.role)
                 log.info("%s is a %s now: %s", change.member.name, change.role, change.reason)
             elif isinstance(change, Transfer):
                 await connection.transfer(change.member.dqlite_id)

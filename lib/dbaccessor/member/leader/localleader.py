@@ -73,6 +73,11 @@ class LocalLeader:
         await self.peers.round()
 
     async def connect(self) -> Connection:
-        if self.own.local is None:
-            raise errors.NotReady("the node has stopped")
-        return await self.own.local.connect(_CHANGE_SECONDS)
+        return await connect(self.own)
+
+
+async def connect(own: OwnNode) -> Connection:
+    """Return a new connection to the local node. Raises NotReady or OSError."""
+    if own.local is None:
+        raise errors.NotReady("the node has stopped")
+    return await own.local.connect(_CHANGE_SECONDS)

@@ -2,7 +2,7 @@
 
 A node that wants to join or leave asks the leader's worker, over a connection with the purpose *membership*. So one
 process makes all changes, one after another. Before it removes a member that answers, the worker lets the role manager
-give that member's vote to another one. If the leader is deposed meanwhile, raft rejects the change.
+give that member's vote to another one. `changegate` sends each change when raft allows it.
 """
 
 from __future__ import annotations
@@ -11,13 +11,13 @@ import asyncio
 import dataclasses
 import logging
 from collections.abc import Iterable
-from contextlib import closing
 
 from dbaccessor import errors
 from dbaccessor.database.database import Database
 from dbaccessor.dqlite import quorum
-from dbaccessor.dqlite.connection import Connection, Member, Role
+from dbaccessor.dqlite.connection import Member, Role
 from dbaccessor.dqlite.roles.manager import RoleManager
+from dbaccessor.member.leader.changegate import ChangeGate
 from dbaccessor.member.leader.localleader import Leading, LocalLeader
 from dbaccessor.member.roster import Roster
 from dbaccessor.network.preamble import MembershipRequest, Outcome
@@ -34,6 +34,7 @@ class Membership:
     """Carries out requests, and removes departed members, while this node leads."""
 
     leader: LocalLeader
+    gate: ChangeGate
     roles: RoleManager
     roster: Roster
     database: Database
@@ -64,13 +65,12 @@ class Membership:
                 await self.roles.settle(self.leader.timing.settle_seconds)
             if (leading := self.leader.leading()) is None:
                 return
-            with closing(await self.leader.connect()) as connection:
-                leading = dataclasses.replace(leading, members=await connection.cluster())
-                for member in _departed(leading):
-                    if (problem := await self._remove(leading, connection, member)) is None:
-                        log.info("removed departed member %s", member.name)
-                        return
-                    log.warning("departed member %s stays for now: %s", member.name, problem)
+            leading = dataclasses.replace(leading, members=await self.gate.members())
+            for member in _departed(leading):
+                if (problem := await self._remove(leading, member)) is None:
+                    log.info("removed departed member %s", member.name)
+                    return
+                log.warning("departed member %s stays for now: %s", member.name, problem)
 
     async def _carry_out(self, request: MembershipRequest, settled_by: float) -> Outcome:
         if request.operation == "leave":
@@ -79,11 +79,10 @@ class Membership:
         leading = self._present(request)
         if isinstance(leading, Outcome):
             return leading
-        with closing(await self.leader.connect()) as connection:
-            leading = dataclasses.replace(leading, members=await connection.cluster())
-            if request.operation == "join":
-                return await self._join(leading, connection, request)
-            return await self._leave(leading, connection, request)
+        leading = dataclasses.replace(leading, members=await self.gate.members())
+        if request.operation == "join":
+            return await self._join(leading, request)
+        return await self._leave(leading, request)
 
     def _present(self, request: MembershipRequest) -> Leading | Outcome:
         """Return the current state, or the reason why the request cannot be carried out now."""
@@ -101,20 +100,20 @@ class Membership:
             return Outcome(False, f"the leader's configuration (generation {conf.generation}) {missing}")
         return leading
 
-    async def _join(self, leading: Leading, connection: Connection, request: MembershipRequest) -> Outcome:
+    async def _join(self, leading: Leading, request: MembershipRequest) -> Outcome:
         if any(m.dqlite_id == request.dqlite_id for m in leading.members):
             return Outcome(True, "is a member already")
         for old in leading.members:
             # A controller has only one node. So remove its earlier node, whose data is lost or was put aside.
             if controller_of(old.name) == request.controller_id:
-                await connection.remove(old.dqlite_id)
+                await self.gate.remove(old.dqlite_id)
                 log.info("removed %s, which %s replaces", old.name, request.name)
         generation = max(leading.conf.generation, request.generation)
         await noderows.record_joining(self.database, request, generation)
         if request.controller_id not in leading.conf.db_bind_addresses:
             self.roster.remember_unlisted(request.controller_id, request.address, generation)
         try:
-            await connection.add(request.dqlite_id, request.name)
+            await self.gate.add(request.dqlite_id, request.name)
         except (errors.NotReady, errors.NotLeader, errors.Refused):
             # The node was certainly not added. After any other error it may be a member, and its row must stay.
             await noderows.delete(self.database, request.name)
@@ -122,7 +121,7 @@ class Membership:
         self.roles.check_now()
         return Outcome(True, f"added at generation {generation}")
 
-    async def _leave(self, leading: Leading, connection: Connection, request: MembershipRequest) -> Outcome:
+    async def _leave(self, leading: Leading, request: MembershipRequest) -> Outcome:
         if request.dqlite_id == leading.dqlite_id:
             return Outcome(False, "a leader cannot remove itself: it first has to hand over leadership")
         member = next((m for m in leading.members if m.dqlite_id == request.dqlite_id), None)
@@ -131,10 +130,10 @@ class Membership:
             if all(m.name != request.name for m in leading.members):
                 await self._delete_row(request.name)
             return Outcome(True, "is no member")
-        problem = await self._remove(leading, connection, member)
+        problem = await self._remove(leading, member)
         return Outcome(True, "removed") if problem is None else Outcome(False, problem)
 
-    async def _remove(self, leading: Leading, connection: Connection, leaving: Member) -> str | None:
+    async def _remove(self, leading: Leading, leaving: Member) -> str | None:
         """Remove this member and its row. Return why the member has to stay, or None if it was removed."""
         problem = removal_problem(leading.members, leaving, leading.alive)
         if problem is None and leaving.role == Role.VOTER:
@@ -145,7 +144,7 @@ class Membership:
                 return "this node does not lead now"
             problem = removal_problem(leading.members, leaving, present.alive)
         if problem is None:
-            await connection.remove(leaving.dqlite_id)
+            await self.gate.remove(leaving.dqlite_id)
             self.roles.check_now()
             await self._delete_row(leaving.name)
         return problem

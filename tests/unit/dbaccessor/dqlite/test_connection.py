@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
+import dqlitenodes
 import fakenode
 from dbaccessor import errors
 from dbaccessor.dqlite import wire
@@ -27,8 +28,6 @@ READS: dict[str, Callable[[Connection], Awaitable[object]]] = {
 }
 CHANGES: dict[str, Callable[[Connection], Awaitable[object]]] = {
     "execute": lambda c: c.execute("DELETE FROM t", deadline_seconds=0.05),
-    "add": lambda c: c.add(7, "controller-0-7", deadline_seconds=0.05),
-    "remove": lambda c: c.remove(7, deadline_seconds=0.05),
     "transfer": lambda c: c.transfer(7, deadline_seconds=0.05),
 }
 
@@ -216,7 +215,7 @@ def test_refused_request_is_not_sent():
             with pytest.raises(errors.Refused, match="no name"):
                 await connection.open_database(name)
         with pytest.raises(errors.Refused, match="NUL"):
-            await connection.add(7, "a\0b")
+            await dqlitenodes.add(connection, 7, "a\0b")
         assert node.asked == []
         assert connection.usable
 

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+import dqlitenodes
 import fakenode
 from dbaccessor import errors
 from dbaccessor.dqlite.connection import Connection
@@ -33,8 +34,8 @@ QUESTIONS = {
         lambda c: c.query("SELECT n FROM t"), rows(1, 2, done=False) + rows(3, done=False) + rows(), False
     ),
     "execute": Question(lambda c: c.execute("DELETE FROM t"), result(1, 1), True),
-    "add": Question(lambda c: c.add(7, "controller-0-7"), EMPTY, True),
-    "remove": Question(lambda c: c.remove(7), EMPTY, True),
+    "add": Question(lambda c: dqlitenodes.add(c, 7, "controller-0-7"), EMPTY, True),
+    "remove": Question(lambda c: dqlitenodes.remove(c, 7), EMPTY, True),
     "transfer": Question(lambda c: c.transfer(7), EMPTY, True),
 }
 
