@@ -52,6 +52,7 @@ class Link:
         self._lock = threading.RLock()
         self._unsent = wire.HELLO
         self._unread_beats = 0
+        self._is_enlarged = False
         self._deadline = 0.0
         self._led_at = 0.0  # When the present request began, or the node last said that it leads.
         stream.settimeout(SLOW_SECONDS)
@@ -143,7 +144,10 @@ class Link:
             self._lock.release()
 
     def _narrow(self, statement: Statement, deadline: float) -> tuple[str, tuple[str, ...] | None]:
-        if statement.width is Width.FITS:
+        if statement.width is not Width.FITS and not self._is_enlarged:
+            self.query(widerows.ENLARGE, (), deadline)
+            self._is_enlarged = True
+        if statement.width in (Width.FITS, Width.MANY):
             return statement.sql, None
         try:
             described = self.query(widerows.QUERY, (statement.sql,), deadline).scalar()

@@ -70,6 +70,7 @@ class Connection(Channel):
         self.name = name
         self.dialled_as = dialled_as
         self._token = token
+        self._is_enlarged = False
         # HELLO has no response, so only the first request will show whether a node is at the other end.
         writer.write(wire.HELLO)
 
@@ -190,8 +191,11 @@ class Connection(Channel):
         return question.request if columns is None else _encode_query(sql, question.params), columns
 
     async def _narrow(self, statement: Statement, seconds: float | None) -> tuple[str, tuple[str, ...] | None]:
-        """Return what `widerows.narrow` returns. Ask the node for the column names only if they may be too long."""
-        if statement.width is Width.FITS:
+        """Return what `widerows.narrow` returns. Send only those requests of `widerows` that the statement needs."""
+        if statement.width is not Width.FITS and not self._is_enlarged:
+            await self._rows(_encode_query(widerows.ENLARGE, ()), seconds)
+            self._is_enlarged = True
+        if statement.width in (Width.FITS, Width.MANY):
             return statement.sql, None
         try:
             described = (await self._rows(_encode_query(widerows.QUERY, (statement.sql,)), seconds)).scalar()
@@ -238,6 +242,7 @@ class Connection(Channel):
         self, write: str, ask: str, argument: str, *, deadline_seconds: float | None = None
     ) -> tuple[Result, Rows]:
         """Commit `write` and the query `ask` in one transaction. Return the results of both. See `batch.commit`."""
+        ask, _ = await self._narrow(statements.read(ask), deadline_seconds)
         return await batch.commit(self, write, ask, argument, deadline_seconds)
 
 

@@ -26,7 +26,9 @@ from dbaccessor.dqlite.workarounds.widerows import Width
 
 # The allowed database names. "" and ":memory:" would end the node's process; "X-wal" and "X-journal" would open X.
 _DATABASE: Final = re.compile(r"(?!.*-(?:journal|shm|wal)$)[A-Za-z0-9][A-Za-z0-9._-]{0,127}", re.IGNORECASE)
-MAX_SQL_BYTES = 1_000_000  # SQLITE_MAX_SQL_LENGTH
+MAX_SQL_BYTES = 1_000_000  # The lowest SQLITE_MAX_SQL_LENGTH that SQLite has had as its default.
+# SQLite compiles a chain of common table expressions by recursion, without a limit, and overflows the node's stack.
+MAX_COMMON_TABLES: Final = 2000
 # Programs repeat their statements. The result of `_read` is cached for statements of up to this many characters.
 _MAX_KNOWN = 2000
 
@@ -88,7 +90,8 @@ _PRAGMAS_ALONE = frozenset(
 # Pragmas that list what SQLite supports. They are accepted only as tables, such as `pragma_function_list`.
 _LISTS = frozenset({"COLLATION_LIST", "FUNCTION_LIST", "MODULE_LIST", "PRAGMA_LIST"})
 _PRAGMA_TABLE: Final = re.compile("pragma_(.*)", re.IGNORECASE | re.DOTALL)
-_OWN_FUNCTIONS: Final = frozenset({interrupts.FUNCTION.upper(), widerows.FUNCTION.upper()})
+# FTS3's optimize() writes, and fts3_tokenizer() takes an address in the node's memory.
+_FUNCTIONS: Final = frozenset({"OPTIMIZE", "FTS3_TOKENIZER", interrupts.FUNCTION.upper(), widerows.FUNCTION.upper()})
 _AFTER_WITH = frozenset({"SELECT", "VALUES", "INSERT", "REPLACE", "UPDATE", "DELETE"})
 
 
@@ -160,6 +163,7 @@ def _read(sql: str) -> Statement:
     if verb == "EXPLAIN" and re.match("EXPLAIN (QUERY PLAN )?PRAGMA", " ".join(word.text for word in words[:4])):
         raise errors.Refused("EXPLAIN PRAGMA is not possible: SQLite executes many pragmas while it compiles them")
     _check_hidden_writes(tokens)
+    _check_common_tables(tokens)
     returning = verb in _COUNTED and any(word.text == "RETURNING" for word in words)
     updates = any(a.text == "DO" and b.text == "UPDATE" for a, b in itertools.pairwise(words))
     has_columns = returning or verb in ("SELECT", "VALUES")
@@ -211,6 +215,15 @@ def _check_hidden_writes(tokens: Sequence[Token]) -> None:
             continue
         pragma = _PRAGMA_TABLE.fullmatch(token.text)
         if (pragma and pragma[1].upper() not in _PRAGMAS_OF_A_NAME | _PRAGMAS_ALONE | _LISTS) or (
-            token.text.upper() in ("OPTIMIZE", *_OWN_FUNCTIONS) and after is not None and after.text == "("
+            token.text.upper() in _FUNCTIONS and after is not None and after.text == "("
         ):
             raise errors.Refused(f"{token.text.lower()} is not possible here; if it is only text, give it as a value")
+
+
+def _check_common_tables(tokens: Sequence[Token]) -> None:
+    count = sum(a.is_word("AS", "MATERIALIZED") and b.text == "(" for a, b in itertools.pairwise(tokens))
+    if count > MAX_COMMON_TABLES:
+        raise errors.Refused(
+            f"the statement has {count} common table expressions, and at most {MAX_COMMON_TABLES} are possible;"
+            " store partial results in a temporary table"
+        )

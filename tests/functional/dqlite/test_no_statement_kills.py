@@ -64,6 +64,11 @@ HOSTILE = [
     "DELETE FROM t WHERE a = 0x1RETURNING *",
     "SELECT * FROM (SELECT 1 AS " + "x" * 5000 + ")",
     "SELECT ha_controller_columns('PRAGMA delete_database')",
+    "CREATE TABLE misspelt (a, b DATE GENERATEDALWAYS AS (1.5))",
+    "INSERT INTO misspelt VALUES (1)",
+    "SELECT * FROM misspelt",
+    "SELECT fts3_tokenizer('broken', x'0100000000000000')",
+    "CREATE VIRTUAL TABLE words USING fts3(tokenize=broken)",
 ]
 
 

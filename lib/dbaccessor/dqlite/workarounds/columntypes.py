@@ -14,9 +14,11 @@ Remove when: the library sends each value with the type that SQLite gives it
 from __future__ import annotations
 
 import itertools
+import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from dbaccessor import errors
 from dbaccessor.dqlite.tokens import Token
 
 _SUFFIX: Final = "(0)"
@@ -27,14 +29,19 @@ _AFTER_TYPE: Final = (
     *("CONSTRAINT", "PRIMARY", "NOT", "NULL", "UNIQUE", "CHECK", "DEFAULT", "COLLATE", "REFERENCES", "DEFERRABLE"),
     *("GENERATED", "ALWAYS", "AS"),
 )
+# SQLite does so even without a space before GENERATED or ALWAYS.
+_MISSPELT: Final = re.compile(f"({'|'.join(_SPECIAL)})(GENERATED)?ALWAYS")
 
 
 def rewrite(sql: str, tokens: Sequence[Token]) -> str:
-    """Return a CREATE or ALTER statement with harmless column types. `tokens` are those of `sql`."""
+    """Return a CREATE or ALTER statement with harmless column types. `tokens` are those of `sql`. Raises Refused."""
     for column in reversed(list(_columns(tokens))):
         if len(column) < 2 or column[0].is_word(*_TABLE_CONSTRAINTS):
             continue
         declared, *rest = column[1:3]
+        if _MISSPELT.match("".join(token.text for token in column[1:3] if token.kind == "word")):
+            name = sql[column[0].start : column[0].end]
+            raise errors.Refused(f"the type of {name} is misspelt: write GENERATED ALWAYS as separate words")
         if not declared.text.isascii() or declared.text.upper() not in _SPECIAL:
             continue
         # Drop the quotes, because SQLite ignores the rest of a type after a quoted word.

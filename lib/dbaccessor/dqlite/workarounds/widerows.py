@@ -1,4 +1,9 @@
-"""Keeps the column names of a result within one page, by giving the columns short names on their way.
+"""Keeps a result with many columns, or with long column names, from damaging the node.
+
+A connection's answer buffer begins as one page of memory. The node clears the header of a row before it makes room for
+it (`tuple_encoder__init`), and a row may begin in the page's last word. With more than 16 columns, the header is longer
+than a word, and the node overwrites its heap. The buffer never shrinks, and rows begin only in its first page. So
+before a connection's first wide result, the client asks for an answer that is larger than a page.
 
 Each part of a result begins with the names. If they fill its 4 KiB, the node repeats a part without rows for ever, and
 never releases the statement's locks. Only the node knows what `*` stands for. So before such a statement, the client
@@ -7,8 +12,8 @@ asks the node for the names, through an SQL function that `sqlitehooks` provides
 A table that is widened between the two requests escapes this check.
 
 Versions: all
-Test: tests/functional/dqlite/test_sql_features.py
-Remove when: the library puts at least one row into each part of a result
+Test: tests/functional/dbapi/test_limits.py
+Remove when: the library makes room for a row's header first, and puts at least one row into each part of a result
 """
 
 from __future__ import annotations
@@ -25,16 +30,21 @@ from dbaccessor.dqlite.tokens import Token, split
 FUNCTION: Final = "ha_controller_columns"
 # Reading sqlite_schema makes SQLite notice what other connections have changed.
 QUERY: Final = f"SELECT {FUNCTION}(?), (SELECT 1 FROM sqlite_schema)"
-# Each name takes at least 8 bytes, and a part has a header.
+# The node's machine may have pages of up to 64 KiB.
+ENLARGE: Final = "SELECT zeroblob(65536)"
+# A row's header has four bits for each column, so this many fit into one word.
+_MAX_NARROW_COLUMNS: Final = 16
+# Each name takes at least 8 bytes. With the 16 bytes before them, they must be shorter than the smallest page.
 MAX_COLUMNS: Final = 500
 _MAX_NAMES_BYTES: Final = 8 * MAX_COLUMNS
 _AFTER_COLUMNS: Final = ("FROM", "WHERE", "GROUP", "HAVING", "ORDER", "LIMIT", "UNION", "EXCEPT", "INTERSECT")
 
 
 class Width(enum.Enum):
-    """What a statement's text says about the length of its column names."""
+    """What a statement's text says about the number of its columns, and the length of their names."""
 
     FITS = "fits"
+    MANY = "many"  # The names fit, but the rows need ENLARGE. The next two need it as well.
     UNKNOWN = "unknown"
     EXCEEDS = "exceeds"
 
@@ -52,7 +62,13 @@ def estimate(sql: str, keyword: str, tokens: Sequence[Token]) -> Width:
             after = bisect.bisect_left(tokens, column[-1].end, key=lambda token: token.start)
             names.append(sql[column[0].start : tokens[after].start if after < len(tokens) else None].rstrip())
             is_known = is_known and (column[-1].kind, column[-1].text) != ("other", "*")
-    return Width.EXCEEDS if not _fit(names) else Width.FITS if is_known else Width.UNKNOWN
+            # A rowid gets the name of the table's INTEGER PRIMARY KEY.
+            is_known = is_known and not any(token.text.upper() in ("ROWID", "_ROWID_", "OID") for token in column)
+    if not _fit(names):
+        return Width.EXCEEDS
+    if not is_known:
+        return Width.UNKNOWN
+    return Width.FITS if len(names) <= _MAX_NARROW_COLUMNS else Width.MANY
 
 
 def narrow(sql: str, described: bytes | None, *, is_query: bool) -> tuple[str, tuple[str, ...] | None]:

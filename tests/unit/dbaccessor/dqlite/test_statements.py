@@ -305,6 +305,13 @@ def test_width_fits_for_long_statements_with_short_names(sql: str):
 
 
 @pytest.mark.parametrize(
+    "form", ["SELECT {}", "VALUES ({})", "DELETE FROM t RETURNING {}", "WITH c AS (SELECT 1) SELECT {}"]
+)
+def test_width_is_many_once_the_header_of_a_row_is_longer_than_a_word(form: str):
+    assert [statements.read(form.format(",".join("a" * n))).width for n in (16, 17)] == [Width.FITS, Width.MANY]
+
+
+@pytest.mark.parametrize(
     ("sql", "name"),
     [
         ("DROP TABLE t", "t"),

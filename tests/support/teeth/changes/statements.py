@@ -1,0 +1,27 @@
+"""Deliberate bugs in the guards against statements that end a node."""
+
+from teeth.change import Change
+
+_LIMITS = "tests/functional/dbapi/test_limits.py"
+
+CHANGES = (
+    Change(
+        "a wide row at the end of a page overwrites the leader's heap",
+        "dbaccessor.dqlite.workarounds.widerows:ENLARGE",
+        '"SELECT 1"',
+        f"{_LIMITS}::test_a_wide_row_may_begin_at_the_end_of_a_page",
+    ),
+    Change(
+        "a result with 17 columns counts as narrow",
+        "dbaccessor.dqlite.workarounds.widerows:_MAX_NARROW_COLUMNS",
+        "17",
+        "tests/unit/dbaccessor/dqlite/test_statements.py"
+        "::test_width_is_many_once_the_header_of_a_row_is_longer_than_a_word",
+    ),
+    Change(
+        "a group commit asks for wide rows without a guard",
+        "dbaccessor.dqlite.connection:Connection.group",
+        "lambda self, *request, deadline_seconds: batch.commit(self, *request, deadline_seconds)",
+        f"{_LIMITS}::test_a_batch_may_ask_for_wide_rows",
+    ),
+)
