@@ -9,7 +9,7 @@
  * - It has no logs. They only make a node refuse a request, which is the same here as a lost request.
  * - A pre-vote can always succeed. It changes no vote, and neither does the proxy's `connection_probe`.
  *
- * It leaves out changes of membership, and disks that lose data.
+ * It leaves out changes of members, which memberchanges.pml has, and disks that lose data.
  *
  * Set with -D:
  *   ID_1, ID_2, ID_3  the candidate's id in each node's vote requests, after the proxies (raftaliases.py)

@@ -1,4 +1,4 @@
-"""spin searches all orders of events in tests/support/elections.pml for a term with two leaders."""
+"""spin searches all orders of events for a term with two leaders, and for a change of members that loses an entry."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 import rafttalk
 from dbaccessor.dqlite.workarounds.raftaliases import Aliases
 
-MODEL = Path(rafttalk.__file__).with_name("elections.pml")
+MODELS = Path(rafttalk.__file__).parent
 IDS = (1, 2, 3)
 
 
@@ -28,11 +28,10 @@ def ids_after_a_proxy() -> list[int]:
     return found
 
 
-def search(folder: Path, ids: Sequence[int], last_term: int) -> str:
+def verify(folder: Path, model: str, **settings: int) -> str:
     """Return the report of spin's verifier."""
-    settings = [f"-DID_{node}={dqlite_id}" for node, dqlite_id in zip(IDS, ids, strict=True)]
     for command in (
-        ["spin", "-a", *settings, f"-DLAST_TERM={last_term}", str(MODEL)],
+        ["spin", "-a", *(f"-D{name}={value}" for name, value in settings.items()), str(MODELS / model)],
         ["gcc", "-w", "-DSAFETY", "-DNOREDUCE", "-o", "pan", "pan.c"],
         ["./pan", "-w20"],
     ):
@@ -41,14 +40,46 @@ def search(folder: Path, ids: Sequence[int], last_term: int) -> str:
     return done.stdout
 
 
-@pytest.mark.parametrize("last_term", [2, pytest.param(3, marks=pytest.mark.long)])
-def test_no_term_has_two_leaders(tmp_path: Path, last_term: int):
-    report = search(tmp_path, ids_after_a_proxy(), last_term)
+def search(folder: Path, ids: Sequence[int], last_term: int) -> str:
+    settings = {f"ID_{node}": dqlite_id for node, dqlite_id in zip(IDS, ids, strict=True)}
+    return verify(folder, "elections.pml", LAST_TERM=last_term, **settings)
 
+
+def search_changes(folder: Path, **settings: int) -> str:
+    usual = {"AWAITS_COMMIT": 1, "HOLDS_VOTES": 1, "VOTERS": 4, "LAST_TERM": 2, "CHANGES": 2}
+    return verify(folder, "memberchanges.pml", **(usual | settings))
+
+
+def assert_complete_and_safe(report: str) -> None:
     assert "errors: 0" in report, report
     assert "too small" not in report and "not completed" not in report, report
-    assert re.search(r"unreached in proctype voter\n(.*-end-.*\n)?\s*\([01] of \d+ states\)", report), report
+    assert re.search(r"unreached in proctype (voter|member)\n(.*-end-.*\n)?\s*\([01] of \d+ states\)", report), report
+
+
+@pytest.mark.parametrize("last_term", [2, pytest.param(3, marks=pytest.mark.long)])
+def test_no_term_has_two_leaders(tmp_path: Path, last_term: int):
+    assert_complete_and_safe(search(tmp_path, ids_after_a_proxy(), last_term))
 
 
 def test_without_aliases_a_handover_gives_a_term_two_leaders(tmp_path: Path):
     assert "assertion violated (sent[node[id].term].leader==0)" in search(tmp_path, IDS, 2)
+
+
+@pytest.mark.parametrize(
+    ("voters", "last_term", "changes"),
+    [(4, 2, 2), pytest.param(4, 3, 2, marks=pytest.mark.long), pytest.param(3, 2, 4, marks=pytest.mark.long)],
+)
+def test_no_change_of_members_loses_a_committed_entry(tmp_path: Path, voters: int, last_term: int, changes: int):
+    assert_complete_and_safe(search_changes(tmp_path, VOTERS=voters, LAST_TERM=last_term, CHANGES=changes))
+
+
+def test_change_before_the_first_commit_of_a_term_loses_an_entry(tmp_path: Path):
+    report = search_changes(tmp_path, AWAITS_COMMIT=0)
+
+    assert "assertion violated  !(wins_without_a_committed_entry)" in report, report
+
+
+def test_election_between_the_commit_and_the_change_loses_an_entry(tmp_path: Path):
+    report = search_changes(tmp_path, HOLDS_VOTES=0, LAST_TERM=3)
+
+    assert "assertion violated  !(wins_without_a_committed_entry)" in report, report
