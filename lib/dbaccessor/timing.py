@@ -13,6 +13,8 @@ from typing import Final
 # The smallest setting with which three controllers can commit 30 MB in one transaction over 1 Gbit/s
 # (docs/reference/database.md).
 LATENCY_DEFAULT_MS: Final = 60
+# A node may need several attempts, a second apart, to connect to its leader and answer it.
+_MUTE_SECONDS = 5.0
 
 
 @dataclass(frozen=True)
@@ -23,6 +25,9 @@ class Timing:
     election_seconds: float  # The longest election timeout.
     hold_seconds: float  # How long a fault must last before a voter is replaced, or a reconfiguration is forced.
     lag_seconds: float  # A member that takes this long to store an entry does not count as sound.
+    stall_seconds: float  # A stand-by that stores nothing for this long is replaced. A snapshot has to fit into it.
+    mute_seconds: float  # If a stand-by's node answers no raft message for this long, raft has stopped in it.
+    refusing_seconds: float  # A node that refuses all of its leader's messages for this long is restarted.
     silence_seconds: float  # If a majority has heard nothing from the leader for this long, it elects another one.
     ask_seconds: float  # The timeout for asking a peer about its state, including the time to connect.
     reach_seconds: float  # The timeout for one TCP connect to another host.
@@ -51,6 +56,9 @@ def for_latency(latency_ms: int = LATENCY_DEFAULT_MS) -> Timing:
         election_seconds=30 * latency,
         hold_seconds=2.5 * times,
         lag_seconds=7.5 * times,
+        stall_seconds=60 * times,
+        mute_seconds=_MUTE_SECONDS * times,
+        refusing_seconds=20 * times,
         # Shorter than Dqlite's shortest election timeout (0.9 s) at the default latency, but longer at a low latency.
         silence_seconds=0.72 * times,
         # Connecting takes two latencies, TLS two more, and a question and its answer another two.

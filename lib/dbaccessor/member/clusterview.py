@@ -22,6 +22,7 @@ from dbaccessor.state.identity import Identity
 _ROLES = {str(role): role for role in Role}
 _ASTRAY = "it does not follow the leader; if this stays, restart it"
 _LAGGING = "it does not store new writes; if this stays, check its disk, and whether large packets reach it (MTU)"
+_REFUSING = "it refuses new writes, because it waits for a snapshot or for older entries; if this stays, see its log"
 
 
 @dataclass(frozen=True)
@@ -85,6 +86,7 @@ class ClusterView:
         current = (a for controller_id, a in self.answers.items() if controller_id not in self.outdated)
         told = {a.dqlite_id: _ASTRAY for a in current if a.dqlite_id in self.alive and self._is_astray(a)}
         told |= dict.fromkeys(self.roles.lagging & self.alive, _LAGGING)
+        told |= dict.fromkeys(self.roles.refusing & self.alive, _REFUSING)
         if (me := self.identity) is not None:
             # A faulty disk may have stopped a member's node. Its controller still reports the cause.
             told |= {a.dqlite_id: a.ailing for a in self.answers.values() if a.ailing and a.epoch == me.epoch}

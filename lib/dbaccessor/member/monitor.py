@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from dbaccessor import __version__, naturalorder
+from dbaccessor.dqlite.localnode import MemberFact
 from dbaccessor.dqlite.roles.manager import RoleManager
 from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.member.ownnode import OwnNode
@@ -64,7 +65,7 @@ class Monitor:
         """Update what this controller tells other controllers about itself."""
         running, end = self.own.running, self._log_end.of(self.identity, running=self.own.running)
         leader = self.cluster_view().leader if running else ""
-        health = self.roles.health
+        health, fault = self.roles.health, self.own.raft.fault
         state = Answer(
             accepted=True,
             holds_data=running or self.store.has_files(),
@@ -73,9 +74,10 @@ class Monitor:
             last_term=end.last.term,
             last_index=end.last.index,
             empty=end.empty,
-            ailing=self.disk.problem or "",
+            ailing=self.disk.problem
+            or (f"{fault}; it restarts by itself; if this stays, see its log" if fault else ""),
             retiring=self.departure.stopping or self.departure.leaving,
-            roles=RolesReport(health.lagging, self.roles.pending, health.left_behind, health.lags),
+            roles=RolesReport(health.lagging, self.roles.pending, health.left_behind, health.lags, health.refusing),
             version=__version__,
             workers=self.workers(),
             copied=self._copied(),
@@ -89,6 +91,7 @@ class Monitor:
         await self.start_permit.poll(self.identity, running=self.own.running)
         cluster_view = self.cluster_view()
         self.own.record_leader(cluster_view.leader)
+        await self._watch_raft(cluster_view)
         removed = cluster_view.removed and self.identity is not None and self.identity.state == "member"
         self._removed_since = min(self._removed_since, time.monotonic()) if removed else math.inf
         await self._log_end.poll(
@@ -100,6 +103,14 @@ class Monitor:
         )
         self.publish()
         return cluster_view
+
+    async def _watch_raft(self, cluster_view: ClusterView) -> None:
+        own, answer = self.own, cluster_view.leader_answer
+        if own.local is not None and own.terms is not None:
+            leader = None if answer is None else MemberFact(answer.dqlite_id, answer.name, "voter")
+            await own.raft.poll(
+                own.local, own.terms, own.probe, cluster_view.own_role, leader, self.presence.dialer.timing
+            )
 
     def view(self, cluster_view: ClusterView, damage: str) -> situation.View:
         """Return everything that `decide` needs to know. `damage` is why the node could not start on its data."""

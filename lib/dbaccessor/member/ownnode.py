@@ -18,6 +18,7 @@ from dbaccessor.dqlite.localnode import LocalNode, Probe
 from dbaccessor.dqlite.node import Node
 from dbaccessor.dqlite.workarounds import commitlimit
 from dbaccessor.dqlite.workarounds.wallength import WalIndexes
+from dbaccessor.member.raftwatch import RaftWatch
 from dbaccessor.network.raftterms import Terms
 from dbaccessor.state.identity import Identity
 
@@ -25,10 +26,6 @@ log = logging.getLogger(__name__)
 
 _PROBE_SECONDS = 0.3
 _POLL_GAP_SECONDS = 1.5
-# A healthy node follows a leader as soon as it has received the leader's first message. That may take seconds if the
-# message is large. So a node counts as ignoring its leader only after this time and this many messages.
-_IGNORING_SECONDS = 2.0
-_IGNORED_MESSAGES = 10
 # A node stops within milliseconds, unless it runs a statement that never ends, and that cannot be interrupted.
 _STOP_SECONDS = 10.0
 # Nodes that did not stop. They must stay in memory, because their threads call back into this process.
@@ -57,15 +54,21 @@ class OwnNode:
         self._has_led = False
         # The whole worker shares this object, because finding the write-ahead logs takes a system call per descriptor.
         self.wal_indexes = WalIndexes()
-        # While this voter knows no leader: the time that began, and the count of leaders' messages at that time.
-        self._ignoring: tuple[float, int] | None = None
-        # True if the node has to restart from its log: raft has stopped in it, or it has lost leadership without the
-        # hooks that keep a dropped transaction out of its databases (docs/contribute/workarounds.md).
+        self.raft = RaftWatch()
+        # True if the node has lost leadership without the hooks that keep a dropped transaction out of its databases
+        # (docs/contribute/workarounds.md).
         self.deposed = False
 
     @property
     def running(self) -> bool:
         return self._node is not None
+
+    @property
+    def restart_reason(self) -> str | None:
+        """Return why the node has to restart from its log now, or None."""
+        if self.deposed:
+            return "the database may hold a transaction that raft dropped"
+        return f"this controller cannot follow the leader: {self.raft.fault}" if self.raft.restart_due else None
 
     def leads(self) -> bool | None:
         """Return whether the node led at the last look. None if it runs, but did not answer."""
@@ -121,29 +124,13 @@ class OwnNode:
         before = self.probe
         self.probe = await self.local.probe(_PROBE_SECONDS) if self.local is not None else None
         if self.probe is None:
-            self._ignoring = None  # A busy node may have followed the leader whose messages arrive meanwhile.
             return
         if before is None or before.leader != self.probe.leader:
             self.leader_since = time.monotonic()
         leads = self.probe.leader == self._name
         self._has_led |= leads
         self.deposed |= self._has_led and not leads and not self._has_hooks
-        self._note_whether_it_follows(self.probe)
         commitlimit.limit_bytes = commitlimit.choose(self._latency_ms, alone=len(self.probe.members) == 1)
-
-    def _note_whether_it_follows(self, probe: Probe) -> None:
-        """Set `deposed` if the node gets a leader's messages, but does not follow it: raft has stopped in the node.
-
-        Raft stops, for example, if the leader's log lacks entries that were committed here. This checks only voters,
-        because stand-bys and spares never say which leader they follow.
-        """
-        votes = any(m.name == self._name and m.role == "voter" for m in probe.members)
-        if self.terms is None or probe.leader or not votes:
-            self._ignoring = None
-            return
-        since, spoken = self._ignoring = self._ignoring or (time.monotonic(), self.terms.spoken)
-        ignored = self.terms.spoken - spoken
-        self.deposed |= ignored >= _IGNORED_MESSAGES and time.monotonic() - since >= _IGNORING_SECONDS
 
     def record_leader(self, leader: str) -> None:
         """Update `silent_seconds`; `leader` is "" for none. The count restarts if a probe failed or was not made."""
@@ -158,7 +145,8 @@ class OwnNode:
         if self.local is not None:
             self.local.close()
         self.local, self.probe, self.terms = None, None, None
-        self._has_led, self._ignoring, self.deposed = False, None, False
+        self._has_led = self.deposed = False
+        self.raft.record_stop()
         if node is None or self.stuck:
             return
         call = self._call(node, node.stop)

@@ -146,7 +146,7 @@ class Problems:
     certificate: BadCredentials | None
     distrusted: Mapping[str, str]
     registry: str = ""
-    # Why this node cannot do a restart that it needs: its databases may contain a transaction that raft has dropped.
+    # Why this node needs a restart, and why it cannot do it.
     restart: str | None = None
     # True if this controller cannot use its address or its certificate. Then the other controllers may seem silent
     # although they run.
@@ -166,8 +166,7 @@ class Problems:
         if self.certificate is not None:
             waits.append(("certificate", str(self.certificate), self.certificate.remedy))
         if self.restart:
-            reason = f"the database may hold a transaction that raft dropped; the node cannot restart: {self.restart}"
-            waits.append(("restart", reason, "remove that cause; the node then restarts by itself"))
+            waits.append(("restart", self.restart, "remove that cause; the node then restarts by itself"))
         for controller_id, problem in self.distrusted.items():
             remedy = "on both machines, compare the clock, and the authorities in ca.pem"
             waits.append((f"certificate of {controller_id}", f"controller {controller_id}: {problem}", remedy))

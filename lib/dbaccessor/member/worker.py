@@ -276,10 +276,11 @@ class Worker:
         if self._departure.leaving:
             return
         view, kept_from_restart = self._monitor.view(cluster_view, self._executor.damage), None
-        if self._own.deposed and not self._presence.unreachable:
-            kept_from_restart = decide.restart_problem(view)
-            if not kept_from_restart:
-                reason = "this node has lost the leadership or its leader; it restarts from its log"
+        if (why := self._own.restart_reason) and not self._presence.unreachable:
+            if problem := decide.restart_problem(view):
+                kept_from_restart = f"{why}; the node cannot restart: {problem}"
+            else:
+                reason = f"{why}; the node restarts from its log"
                 log.warning("%s", reason)
                 self._status_record.set_state("starting", reason)
                 await self._executor.stop_node()

@@ -90,6 +90,7 @@ class RolesReport(msgspec.Struct, frozen=True, rename="kebab"):
     pending: str = ""
     left_behind: frozenset[int] = frozenset()
     lags: tuple[tuple[int, int], ...] = ()
+    refusing: frozenset[int] = frozenset()
 
 
 class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):

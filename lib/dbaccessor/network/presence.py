@@ -190,6 +190,7 @@ class Presence:
             raise ConnectionAbortedError("the node must not win an election during its change of members")
         if (terms := self._terms()) is not None:
             terms.progress.record_sent(message)
+            terms.following.record_sent(message)
 
     def _on_answer(self, answer: Answer) -> None:
         """Take note of the epoch in another controller's answer. Any thread may call this."""

@@ -25,7 +25,7 @@ from typing import Final, NamedTuple, cast
 from dbaccessor import transports
 from dbaccessor.dqlite.raft.following import Following
 from dbaccessor.dqlite.raft.progress import Progress
-from dbaccessor.dqlite.raft.protocol import LogEnd, Traffic, UnknownMessage
+from dbaccessor.dqlite.raft.protocol import LogEnd, Message, Traffic, UnknownMessage
 from dbaccessor.network.tlsstream import NOT_NOW, Stream, forget_failure
 
 log = logging.getLogger(__name__)
@@ -114,9 +114,7 @@ class Listener:
         self.silent = False
         self._sender = sender
         self._terms = terms
-        self._traffic = Traffic(
-            self._record_message, self._record_stored, terms._record_candidate, terms.following.record_received
-        )
+        self._traffic = Traffic(self._record_message, self._record_stored, terms._record_candidate, self._record_any)
 
     @property
     def log_end(self) -> LogEnd | None:
@@ -138,6 +136,10 @@ class Listener:
         """Record that the connection has ended. Return whether it was the connection from the node's leader."""
         self.ended = True
         return self._terms.leading is self
+
+    def _record_any(self, message: Message) -> None:
+        self._terms.following.record_received(message)
+        self._terms.progress.record_received(self._sender, message)
 
     def _record_stored(self, term: int, last_index: int) -> None:
         self._terms._record_follower(term)

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import itertools
+import resource
+import signal
 import time
 
 import pytest
 
 from dbaccessor.dqlite.raft.fileformat import Listing
+from dbaccessor.member import raftwatch
 from loopback import Cluster
-from offline import insert, rows
+from offline import database, insert, rows
+from rows import retry_transaction
 
 SNAPSHOT_AFTER = "dbaccessor.dqlite.node._SNAPSHOT_AFTER"
 PERSIST = "dbaccessor.timing.Timing.__init__.persist_seconds"
@@ -81,3 +87,67 @@ def test_member_that_began_with_a_snapshot_follows_a_leader_that_it_has_missed(c
     assert cluster.alive(2)
     assert cluster.leader(2) == 1, "only a new election has helped"
     assert rows(cluster, [1, 2]) == writer.written
+
+
+def shown(cluster: Cluster, n: int) -> dict:
+    """Return what the status of controller 0 says about member n."""
+    members = (cluster.status(0).get("cluster") or {"members": []})["members"]
+    return next((m for m in members if m["controller-id"] == str(n)), {"problem": "", "lag": None})
+
+
+def is_current(cluster: Cluster, n: int) -> bool:
+    found = shown(cluster, n)
+    return found["lag"] == 0 and not found["problem"] and cluster.status(0)["cluster"]["health"] == "healthy"
+
+
+@pytest.mark.parametrize("role", ["stand-by", pytest.param("voter", marks=pytest.mark.long)])
+def test_member_whose_raft_has_stopped_says_so_and_restarts(cluster: Cluster, role: str):
+    cluster.constants = {"dbaccessor.timing._MUTE_SECONDS": 1}
+    cluster.form(4)
+    n = next(n for n, has in cluster.roles(0).items() if has == role and n not in (0, cluster.leader(0)))
+    heir = next(m for m, has in cluster.roles(0).items() if has == "voter" and m not in (n, cluster.leader(0)))
+    before = shown(cluster, n)["dqlite-id"]
+    # Raft stops in a node that cannot write a new term.
+    files = [cluster.state_dir(n) / "dqlite" / name for name in ("metadata1", "metadata2")]
+    kept = {file: file.read_bytes() for file in files if file.exists()}
+    for file in files:
+        file.unlink(missing_ok=True)
+        file.mkdir()
+
+    lead(cluster, heir)
+
+    cluster.wait(lambda: raftwatch.STOPPED in shown(cluster, n)["problem"], "the cause is named", 20)
+    cluster.freeze(n)
+    for file in files:
+        file.rmdir()
+    for file, content in kept.items():
+        file.write_bytes(content)
+    cluster.signal(n, signal.SIGCONT)
+    insert(cluster, range(4), [1])
+    cluster.wait(lambda: is_current(cluster, n), "it has caught up")
+    assert shown(cluster, n)["dqlite-id"] == before
+
+
+@pytest.mark.long
+def test_member_that_cannot_install_a_snapshot_says_so_and_gets_the_data_later(cluster: Cluster):
+    async def fill() -> None:
+        with contextlib.closing(database(cluster, [0])) as where:
+            await retry_transaction(where, lambda tx: tx.execute("CREATE TABLE large AS SELECT randomblob(12000000)"))
+
+    writer = Writer(cluster)
+    cluster.constants = {SNAPSHOT_AFTER: 64}
+    cluster.form(1)
+    asyncio.run(fill())
+    small = snapshot(cluster, 0)
+    writer.until(lambda: snapshot(cluster, 0) > small, "a large snapshot", [0])
+    cluster.start(1)
+    # There is room for a segment of the log, but not for the snapshot.
+    resource.prlimit(cluster.pid(1), resource.RLIMIT_FSIZE, (9 << 20, resource.RLIM_INFINITY))
+
+    cluster.configure([0, 1])
+
+    cluster.wait(lambda: raftwatch.NOT_INSTALLED in (cluster.root / "1.log").read_text(), "the cause is named")
+    resource.prlimit(cluster.pid(1), resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY,) * 2)
+    cluster.wait(lambda: cluster.role_counts(0)[0] == 2 and is_current(cluster, 1), "it has caught up", 90)
+    lead(cluster, 1)
+    assert rows(cluster, [0, 1]) == writer.written

@@ -1,19 +1,56 @@
-"""Follows what leaders send to the local node."""
+"""Follows how the local node answers its leaders. libdqlite does not report that it has failed as a follower.
+
+The node's proxy sees both the messages of the leaders, and the node's answers.
+"""
 
 from __future__ import annotations
 
-from dbaccessor.dqlite.raft.protocol import INSTALL_SNAPSHOT, Message
+import time
+from collections.abc import Callable
+
+from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, APPEND_ENTRIES_RESULT, INSTALL_SNAPSHOT, Message
 
 
 class Following:
     """Covers one run of the node. The proxy's thread updates this object, and any thread may read it.
 
-    `offered` is the index of the last snapshot that a leader has begun to send, 0 for none.
+    - `offered`: the index of the last snapshot that a leader has begun to send, 0 for none
+    - `install_failed`: the node has dropped its log for a snapshot, and could not write or load that snapshot
+    - `sent`: how many messages of any kind the node has sent
+    - `unanswered`: how many AppendEntries have come since the last of them
+    - `accepted`, `refused`: how many messages in a row the node has accepted, or refused
+    - `refusing_seconds`: the time from the first of these refusals to the last
     """
 
-    def __init__(self) -> None:
-        self.offered = 0
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self.offered = self.sent = self.unanswered = self.accepted = self.refused = 0
+        self.install_failed = False
+        self.refusing_seconds = 0.0
+        self._clock = clock
+        self._refusing_since = 0.0
+        self._is_installing = False
+        self._asked_index = 0  # The index before the entries of the last AppendEntries.
 
     def record_received(self, message: Message) -> None:
         if message.kind == INSTALL_SNAPSHOT:
-            self.offered = message.words[1]
+            self.offered, self._is_installing = message.words[1], True
+        elif message.kind == APPEND_ENTRIES:
+            self._asked_index = message.words[1]
+            self.unanswered += 1
+
+    def record_sent(self, message: Message) -> None:
+        self.sent, self.unanswered = self.sent + 1, 0
+        if message.kind != APPEND_ENTRIES_RESULT:
+            return
+        _, rejected, last_stored, *_ = message.words
+        if not rejected:
+            self._is_installing &= last_stored < self.offered
+            self.accepted, self.refused, self.refusing_seconds = self.accepted + 1, 0, 0.0
+        elif self._is_installing and rejected > self.offered:
+            pass  # Heartbeats name the end of the leader's log. The node refuses them for as long as it installs.
+        elif self._is_installing and (rejected, last_stored) == (self.offered, 0) and rejected != self._asked_index:
+            self.install_failed = True
+        else:
+            self._refusing_since = self._refusing_since if self.refused else self._clock()
+            self.accepted, self.refused = 0, self.refused + 1
+            self.refusing_seconds = self._clock() - self._refusing_since

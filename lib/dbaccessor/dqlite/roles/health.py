@@ -51,18 +51,23 @@ class _Record:
     # The member has stored everything that the leader's log held at this time.
     current_at: float = -math.inf
     faulty_since: float = math.inf
+    # The last index that the member has acknowledged, and the time at which that index last changed.
+    stored_index: int = 0
+    moved_at: float = -math.inf
 
 
 class HealthWatch:
     """Call `judge` about twice a second. It updates these attributes, which name members by Dqlite id:
 
     - `lagging`: the members that answer, but store no new entries
+    - `refusing`: those of them that keep refusing the leader's messages, so neither disk nor network is the cause
     - `left_behind`: the failed members without which the leader commits
     - `lags`: how many entries each member has not acknowledged, if that is known
     """
 
     def __init__(self) -> None:
         self.lagging: frozenset[int] = frozenset()
+        self.refusing: frozenset[int] = frozenset()
         self.left_behind: frozenset[int] = frozenset()
         self.lags: tuple[tuple[int, int], ...] = ()
         self._records: dict[int, _Record] = {}
@@ -81,6 +86,10 @@ class HealthWatch:
         self.lags = tuple((lags | {survey.leader_id: 0}).items())
         late = (i for i, record in self._records.items() if now - record.due_since >= survey.timing.lag_seconds)
         self.lagging = frozenset(late)
+        refused_at = survey.progress.refused_at if survey.progress is not None else {}
+        self.refusing = frozenset(
+            i for i in self.lagging if now - refused_at.get(i, -math.inf) < survey.timing.hold_seconds
+        )
         cluster = [self._standing(member, survey, now) for member in survey.members]
         self.left_behind = frozenset(
             s.member.dqlite_id for s in cluster if s.health is Health.FAILED and not s.replicates
@@ -96,6 +105,8 @@ class HealthWatch:
         else:
             # Require a new acknowledgement even if the log has not grown: heartbeats must reach the member too.
             stored = survey.progress.stored.get(dqlite_id)
+            if stored is not None and stored.last_index != record.stored_index:
+                record.stored_index, record.moved_at = stored.last_index, now
             if stored is not None and stored.at >= record.due_since and stored.last_index >= record.due_index:
                 record.due_since, record.current_at = math.inf, record.due_since
             if record.due_since == math.inf:
@@ -105,7 +116,8 @@ class HealthWatch:
         record, report = self._records[member.dqlite_id], survey.reports.get(member.dqlite_id)
         lags = member.dqlite_id in self.lagging
         # A stand-by that lags may be receiving a large snapshot. Its replacement would have to start from zero.
-        faulty = report is None or report.ailing or (lags and member.role is Role.VOTER)
+        stalls = now - max(record.due_since, record.moved_at) >= survey.timing.stall_seconds
+        faulty = report is None or report.ailing or stalls or (lags and member.role is Role.VOTER)
         record.faulty_since = min(record.faulty_since, now) if faulty else math.inf
         if now - record.faulty_since >= survey.timing.hold_seconds or (report is not None and report.retiring):
             health = Health.FAILED

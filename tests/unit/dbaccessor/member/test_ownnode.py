@@ -8,10 +8,8 @@ import threading
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.dqlite.localnode import MemberFact, Probe
-from dbaccessor.member import ownnode
+from dbaccessor.dqlite.localnode import Probe
 from dbaccessor.member.ownnode import OwnNode
-from dbaccessor.network.raftterms import Terms
 
 
 class NodeThatStops:
@@ -66,40 +64,12 @@ def test_failed_stop_raises_and_is_not_stuck(tmp_path):
     assert not own.stuck
 
 
-@pytest.mark.parametrize(("leader", "spoken", "restarts"), [("", 50, True), ("", 0, False), ("other", 50, False)])
-def test_a_voter_that_ignores_its_leader_restarts(tmp_path, monkeypatch, leader: str, spoken: int, restarts: bool):
-    own, node = OwnNode(tmp_path), NodeThatSays()
-    own.local, own.terms, own._name = node, Terms(7), "me"
-    node.probed = Probe(leader, (MemberFact(7, "me", "voter"),))
-    asyncio.run(own.poll())
-    own.terms.spoken = spoken
-    asyncio.run(own.poll())
-    assert not own.deposed, "it may be receiving a large message"
-    monkeypatch.setattr(ownnode, "_IGNORING_SECONDS", 0.0)
-
-    asyncio.run(own.poll())
-
-    assert own.deposed is restarts
-
-
 class NodeThatSays:
     def __init__(self) -> None:
         self.probed: Probe | None = None
 
     async def probe(self, deadline_seconds: float) -> Probe | None:
         return self.probed
-
-
-def test_a_voter_that_was_busy_while_its_leader_spoke_does_not_restart(tmp_path, monkeypatch):
-    """It has replayed its log for seconds, and the leader has stepped down meanwhile."""
-    monkeypatch.setattr(ownnode, "_IGNORING_SECONDS", 0.0)
-    own, node, leaderless = OwnNode(tmp_path), NodeThatSays(), Probe("", (MemberFact(7, "me", "voter"),))
-    own.local, own.terms, own._name = node, Terms(7), "me"
-
-    for node.probed, own.terms.spoken in ((leaderless, 0), (None, 50), (leaderless, 50)):
-        asyncio.run(own.poll())
-
-    assert not own.deposed
 
 
 @pytest.mark.parametrize(

@@ -165,6 +165,7 @@ def test_health_problem_and_advice_for_each_situation(
         ({2: {"ailing": "its disk takes no writes", "running": False}}, "its disk takes no writes"),
         ({0: {"roles": RolesReport(frozenset({102}))}, 2: {"ailing": "its disk hangs"}}, "its disk hangs"),
         ({0: {"roles": RolesReport(frozenset({102}))}, 2: {"leader": ""}}, "it does not store new writes"),
+        ({0: {"roles": RolesReport(frozenset({102}), refusing=frozenset({102}))}}, "it refuses new writes"),
     ],
 )
 def test_voter_that_stores_nothing_is_named_and_leaves_no_margin(answers, cause):

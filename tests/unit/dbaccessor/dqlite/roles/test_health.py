@@ -109,6 +109,37 @@ def test_member_that_answers_but_acknowledges_nothing_is_lagging(fault, leader_w
     assert follower.watch.lagging == set()
 
 
+def test_a_stand_by_that_stores_nothing_has_failed_after_the_stall_time():
+    follower = Follower(Role.STANDBY)
+    follower.after(1)
+    follower.stores = False
+
+    assert follower.after(55).health is Health.UNSURE
+    assert follower.after(10).health is Health.FAILED
+    follower.stores = True
+    assert follower.after(1).health is Health.SOUND
+
+
+def test_a_stand_by_that_is_far_behind_but_advances_has_not_failed():
+    follower = Follower(Role.STANDBY)
+    follower.stores, follower._index = False, 1000
+
+    for follower._stored in range(1, 5):
+        assert follower.after(50).health is Health.UNSURE
+
+
+def test_a_lagging_member_is_refusing_only_while_its_refusals_arrive():
+    follower = Follower()
+    follower.hears = False
+    follower.after(10)
+    follower.progress.refused_at[2] = 10.0
+
+    follower.after(1)
+    assert follower.watch.refusing == {2}
+    follower.after(3)
+    assert (follower.watch.lagging, follower.watch.refusing) == ({2}, set())
+
+
 def test_a_spare_gets_no_entries_and_does_not_lag():
     follower = Follower(Role.SPARE)
     follower.hears = False
@@ -136,3 +167,4 @@ def test_progress_reads_the_leaders_last_index_and_accepted_results_from_raft_me
     Listener(terms, 2)(memoryview(rafttalk.opening(2) + accepted + rejected))
 
     assert (terms.progress.sent, terms.progress.stored[2].last_index) == ((7, 40), 38)
+    assert list(terms.progress.refused_at) == [2]
