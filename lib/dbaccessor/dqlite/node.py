@@ -1,6 +1,6 @@
 """Runs one Dqlite node in this process, and changes a node's data directory while the node is stopped.
 
-All calls here block, and a node is not thread-safe.
+All calls here block. Only `Node.pace_snapshots` is thread-safe.
 
 To reach a member, the library calls our connect function, on threads of its own, at any time between start and stop.
 The library's own role management stays off: `dbaccessor.dqlite.roles` assigns the roles. docs/contribute/workarounds.md
@@ -12,15 +12,15 @@ from __future__ import annotations
 import contextlib
 import logging
 import secrets
+import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Final
 
 from dbaccessor import errors, timing
 from dbaccessor.dqlite import native
-from dbaccessor.dqlite.raft import disklog, fileformat, snapshotfile
+from dbaccessor.dqlite.raft import disklog, fileformat, snapshotpace
 from dbaccessor.dqlite.raft.disklog import LastEntry
-from dbaccessor.dqlite.raft.fileformat import Listing
 from dbaccessor.dqlite.workarounds import nodehandle
 
 log = logging.getLogger(__name__)
@@ -29,9 +29,6 @@ log = logging.getLogger(__name__)
 FOUNDING_IDS: Final = frozenset({1, 0x2DC171858C3155BE})
 
 _BUSY_TIMEOUT_MS: Final = 1000
-# The library's defaults: after how many transactions it writes a snapshot, and how many it keeps in its log.
-_SNAPSHOT_AFTER: Final = 1024
-_KEPT_TRANSACTIONS: Final = 8192
 
 
 def new_id() -> int:
@@ -69,6 +66,10 @@ class Node:
         self._library = native.load()
         self._handle: Any = None
         self._callback: Any = None
+        self._spread = secrets.SystemRandom().random()
+        # Points into the C object, and only while the node runs. Hold the lock to use or to change it.
+        self._snapshot_settings: Any = None
+        self._settings_lock = threading.Lock()
 
     @property
     def running(self) -> bool:
@@ -91,16 +92,26 @@ class Node:
             self.stored_term = disklog.stored_term(self.directory)
             code = c.dqlite_node_set_bind_address(handle, self.bind_address.encode())
             nodehandle.check(library, handle, f"binding {self.name} to {self.bind_address}", code, passes=True)
-            for operation, code in self._configure(handle):
+            settings = nodehandle.snapshot_settings(library, handle)
+            for operation, code in self._configure(handle, is_paced=settings is not None):
                 nodehandle.check(library, handle, f"{operation} of {self.name}", code)
             nodehandle.check(library, handle, f"start of {self.name}", c.dqlite_node_start(handle))
         except BaseException:
             c.dqlite_node_destroy(handle)
             self._callback = None
             raise
-        self._handle = handle
+        self._handle, self._snapshot_settings = handle, settings
+        self.pace_snapshots()
 
-    def _configure(self, handle: Any) -> Iterator[tuple[str, int]]:
+    def pace_snapshots(self) -> None:
+        """Adapt the time of the next snapshot to the node's files. Call this whenever their names have changed."""
+        with contextlib.suppress(OSError):  # The node has just deleted a file, so another call follows.
+            pace = snapshotpace.choose(snapshotpace.measure(self.directory), self._spread)
+            with self._settings_lock:
+                if (settings := self._snapshot_settings) is not None:
+                    settings[1], settings[0] = pace.trailing, pace.threshold
+
+    def _configure(self, handle: Any, *, is_paced: bool) -> Iterator[tuple[str, int]]:
         """Apply the settings. Yield the name of each, and the library's return code."""
         c = self._library.c
         self._callback = self._make_callback()
@@ -109,15 +120,19 @@ class Node:
         yield "setting the latency", c.dqlite_node_set_network_latency_ms(handle, self._latency_ms)
         if self._library.has("dqlite_node_set_busy_timeout"):
             yield "setting the busy timeout", c.dqlite_node_set_busy_timeout(handle, _BUSY_TIMEOUT_MS)
-        after = _snapshot_after(self.directory)
-        code = c.dqlite_node_set_snapshot_params(handle, after, _KEPT_TRANSACTIONS)
-        yield f"a snapshot after {after} transactions", code
+        # Take no snapshot within the start. After `recover`, it would get term 1, and so count as the oldest one.
+        after = kept = snapshotpace.MAX_KEPT_ENTRIES
+        if not is_paced:
+            log.warning("libdqlite %s takes snapshots only by the number of transactions", self._library.version)
+            after = snapshotpace.choose(snapshotpace.Sizes(), self._spread).threshold
+        yield f"a snapshot after {after} transactions", c.dqlite_node_set_snapshot_params(handle, after, kept)
 
     def stop(self) -> None:
         """Stop the node and wait until its threads have ended. Do nothing if it is not running."""
         if self._handle is None:
             return
-        handle, self._handle = self._handle, None
+        with self._settings_lock:
+            handle, self._handle, self._snapshot_settings = self._handle, None, None
         code = self._library.c.dqlite_node_stop(handle)
         if code != 0:
             log.warning("stop of %s returned %d: %s", self.name, code, nodehandle.message(self._library, handle))
@@ -140,15 +155,6 @@ class Node:
             return 0
 
         return ffi.callback("int(void *, const char *, int *)", connect, error=1)
-
-
-def _snapshot_after(directory: Path) -> int:
-    """Return the number of transactions between two snapshots of this node (see `workarounds.snapshotwriting`)."""
-    state_bytes = 0
-    with contextlib.suppress(OSError):  # Either no snapshot exists, or the library reports the error at the start.
-        state_bytes = snapshotfile.state_bytes(directory / Listing.of(directory).snapshot[3])
-    least = min(max(_SNAPSHOT_AFTER, state_bytes >> 17), _KEPT_TRANSACTIONS * 3 // 4)
-    return least + secrets.randbelow(least // 4)
 
 
 def _check_files(directory: Path, operation: str, dqlite_id: int) -> None:

@@ -132,6 +132,11 @@ class OwnNode:
         self.deposed |= self._has_led and not leads and not self._has_hooks
         commitlimit.limit_bytes = commitlimit.choose(self._latency_ms, alone=len(self.probe.members) == 1)
 
+    def pace_snapshots(self) -> None:
+        """Adapt the time of the node's next snapshot to its files. Blocks, and any thread may call it."""
+        if (node := self._node) is not None:
+            node.pace_snapshots()
+
     def record_leader(self, leader: str) -> None:
         """Update `silent_seconds`; `leader` is "" for none. The count restarts if a probe failed or was not made."""
         now = time.monotonic()

@@ -203,7 +203,8 @@ class Worker:
             status=self._document.build,
             notify=request_hook,
         )
-        self._beside = (peers, roles, records, duties, self.charm_hooks, wal, SnapshotWriting(store.data_dir))
+        snapshots = SnapshotWriting(store.data_dir, own.pace_snapshots)
+        self._beside = (peers, roles, records, duties, self.charm_hooks, wal, snapshots)
 
     async def run(self) -> None:
         """Run the node until cancelled. Raises only errors that need an operator or a new process."""

@@ -17,7 +17,8 @@ from loopback import Cluster
 from offline import database, insert, rows
 from rows import retry_transaction
 
-SNAPSHOT_AFTER = "dbaccessor.dqlite.node._SNAPSHOT_AFTER"
+PACE = "dbaccessor.dqlite.raft.snapshotpace"
+SNAPSHOT_AFTER = f"{PACE}.MIN_ENTRIES"
 PERSIST = "dbaccessor.timing.Timing.__init__.persist_seconds"
 # libdqlite gives up its queued messages when its second attempt to connect fails, a second after the first.
 FAILED_SEND_SECONDS = 1.5
@@ -151,3 +152,27 @@ def test_member_that_cannot_install_a_snapshot_says_so_and_gets_the_data_later(c
     cluster.wait(lambda: cluster.role_counts(0)[0] == 2 and is_current(cluster, 1), "it has caught up", 90)
     lead(cluster, 1)
     assert rows(cluster, [0, 1]) == writer.written
+
+
+def test_few_large_transactions_lead_to_snapshots_and_a_short_log(cluster: Cluster):
+    def first_index() -> int:
+        return Listing.of(cluster.state_dir(0) / "dqlite").closed[0][0]
+
+    async def rewrite_until_trimmed() -> int:
+        with contextlib.closing(database(cluster, [0])) as where:
+            await retry_transaction(where, lambda tx: tx.execute("CREATE TABLE t AS SELECT 0 n, x'' value"))
+            for n in range(1, 300):
+                change = f"UPDATE t SET n = {n}, value = randomblob(1000000)"
+                await retry_transaction(where, lambda tx, change=change: tx.execute(change))
+                if snapshot(cluster, 0) and first_index() > 30:
+                    return n
+        raise AssertionError("the log keeps 300 MB for a database of 1 MB")
+
+    cluster.constants = {f"{PACE}.MIN_BYTES": 4 << 20, f"{PACE}.MIN_KEPT_BYTES": 8 << 20}
+    cluster.form(1)
+
+    last = asyncio.run(rewrite_until_trimmed())
+
+    cluster.kill(0)
+    cluster.start(0)
+    assert rows(cluster, [0]) == [last]

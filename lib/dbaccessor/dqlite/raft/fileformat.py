@@ -85,6 +85,13 @@ class Listing:
         )
 
 
+def unfinished_snapshot(directory: Path) -> int:
+    """Return the index of the snapshot that is being written, 0 for none. The library writes the `.meta` file first."""
+    found = set(names(directory))
+    stems = (name.removesuffix(META_SUFFIX) for name in found)
+    return max((int(m[2]) for stem in stems if stem not in found and (m := _SNAPSHOT.fullmatch(stem))), default=0)
+
+
 def is_known(path: Path, word: int) -> bool:
     """Check `word`, the first word of a file. Return True if it is FORMAT, and False if the file is damaged.
 

@@ -1,8 +1,7 @@
-"""Makes the kernel write a new snapshot to the disk early.
+"""Makes the kernel write a new snapshot to the disk early, and reports changes of the node's files.
 
-The library flushes a snapshot only when it is complete, which blocks all writes. `dbaccessor.dqlite.node` also chooses
-the interval between snapshots when a node starts: 1,024 transactions up to 128 MB of data, and 6,144 for 1 GB. It adds
-up to 25 % at random, so that the members do not all write a snapshot at once.
+The library flushes a snapshot only when it is complete, which blocks all writes. `dbaccessor.dqlite.raft.snapshotpace`
+chooses the interval between snapshots.
 
 Versions: seen with 1.18.7
 Test: tests/unit/dbaccessor/dqlite/test_snapshotwriting.py
@@ -14,10 +13,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from dbaccessor import files, ticks
+from dbaccessor.dqlite.raft import fileformat
 
 _POLL_SECONDS = 0.5
 _WRITE_SECONDS = 0.1
@@ -27,15 +28,27 @@ _LARGE_BYTES: Final = 8 << 20
 
 
 class SnapshotWriting:
-    def __init__(self, directory: Path) -> None:
+    """Calls `on_change` in a thread when a file in `directory` has appeared or gone."""
+
+    def __init__(self, directory: Path, on_change: Callable[[], None] = lambda: None) -> None:
         self._directory = directory
+        self._on_change = on_change
+        self._names: set[str] = set()
 
     async def run(self) -> None:
         while True:
             await ticks.next_tick(_POLL_SECONDS)
+            await self._report_change()
             while growing := self._growing():
                 await asyncio.to_thread(_begin_writing, growing)
                 await asyncio.sleep(_WRITE_SECONDS)
+                await self._report_change()
+
+    async def _report_change(self) -> None:
+        with contextlib.suppress(OSError):
+            before, self._names = self._names, set(fileformat.names(self._directory))
+            if before != self._names:
+                await asyncio.to_thread(self._on_change)
 
     def _growing(self) -> list[str]:
         """Return the paths of the large snapshots that the node is writing."""

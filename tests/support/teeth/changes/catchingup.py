@@ -30,4 +30,10 @@ CHANGES = (
         "tests/unit/dbaccessor/dqlite/roles/test_health.py"
         "::test_a_stand_by_that_stores_nothing_has_failed_after_the_stall_time",
     ),
+    Change(
+        "large transactions lead to no snapshot, so that a start replays them all",
+        "dbaccessor.member.ownnode:OwnNode.pace_snapshots",
+        "lambda self: None",
+        "tests/functional/dbaccessor/test_catching_up.py::test_few_large_transactions_lead_to_snapshots_and_a_short_log",
+    ),
 )
