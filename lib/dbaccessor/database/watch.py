@@ -1,45 +1,43 @@
 """Tells a program of each change to a table, in commit order, on any member.
 
-Triggers append to a log table in the same transaction as the change, so the log is replicated and ordered like the
-data. A watcher polls it, because a follower's node cannot be read.
+Triggers append to a log (`changelog`) in the same transaction as the change, so the log is replicated and ordered like
+the data. A watcher polls it, because a follower's node cannot be read.
 """
 
 from __future__ import annotations
 
 import asyncio
 import collections
+import functools
 import json
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from dbaccessor import errors
-from dbaccessor.database import retry
-from dbaccessor.dqlite.tokens import quoted
+from dbaccessor.database import changelog, retry
+from dbaccessor.database.changelog import LOG as LOG
+from dbaccessor.database.changelog import Triggers
+from dbaccessor.dqlite.parameters import Parameters
+from dbaccessor.dqlite.rows import Rows
 
 if TYPE_CHECKING:
     from dbaccessor.database.database import Database
     from dbaccessor.database.transaction import Transaction
 
-LOG: Final = "schema_change"
-KEPT: Final = 100_000
 _POLL_SECONDS: Final = 0.05
-_OPERATIONS: Final = ("insert", "update", "delete")
-# An entry that says: the triggers were made now, so earlier changes to this table may be missing.
-_BEGAN: Final = "began"
-
-# `tag` tells an entry from another one with the same number, as after a restore.
-_CREATE_LOG: Final = (
-    f"CREATE TABLE IF NOT EXISTS {LOG} (seq INTEGER PRIMARY KEY, tag TEXT NOT NULL DEFAULT (hex(randomblob(6))),"
-    " name TEXT NOT NULL, operation TEXT NOT NULL, key TEXT)"
+_POLL_ENTRIES: Final = 1000
+# The objects of the user that have a name which the watch needs.
+_IN_THE_WAY: Final = (
+    "SELECT type, name FROM sqlite_schema WHERE name COLLATE NOCASE IN (SELECT value FROM json_each(:names)) AND CASE"
+    f" WHEN name = '{LOG}' COLLATE NOCASE THEN type <> 'trigger' AND sql IS NOT :create"
+    f" WHEN type = 'trigger' THEN NOT instr(sql, :append) ELSE type = 'index' AND tbl_name <> '{LOG}' END"
 )
-_TRIGGERS: Final = (
-    "SELECT count(*) FROM sqlite_schema WHERE type = 'trigger' AND tbl_name = :table COLLATE NOCASE"
-    f" AND name IN (SELECT '{LOG}_' || value || '_' || :table FROM json_each('{json.dumps(_OPERATIONS)}'))"
-)
-# The entries from a position on. The same statement counts the table's triggers, so that both are of one moment.
-_POLL: Final = (
-    f"SELECT ({_TRIGGERS}), seq || '-' || tag, name, operation, key FROM {LOG}"
-    " WHERE seq >= :seq ORDER BY seq LIMIT 1000"
+# Each column of a table with its place in the primary key, and its collation there.
+_COLUMNS: Final = (
+    "SELECT c.name, c.pk, coalesce((SELECT x.coll FROM pragma_index_list(:table) AS i, pragma_index_xinfo(i.name) AS x"
+    " WHERE i.origin = 'pk' AND x.key AND x.name = c.name), 'BINARY')"
+    " FROM pragma_table_xinfo(:table) AS c ORDER BY c.pk"
 )
 
 
@@ -63,6 +61,7 @@ class Watch:
             raise errors.Refused(f"{after!r} is not the position of a change")
         self._database = database
         self._table = "".join(c.lower() if c.isascii() else c for c in table)  # As SQLite compares names.
+        self._rowids = f"SELECT json_group_object(name, rowid) AS rowids {changelog.objects(self._table)}"
         self._position = after
         self._seconds = deadline_seconds
         self._ready: collections.deque[Change] = collections.deque()
@@ -73,10 +72,7 @@ class Watch:
         Call this before you read the table, so that no change falls between the read and the watch.
         """
         if self._position is None:
-            deadline = asyncio.get_running_loop().time() + self._seconds
-            self._position = await retry.run_idempotent(
-                lambda: self._database.run(self._install, deadline_seconds=retry.left(deadline)), deadline
-            )
+            self._position = await self._renew()
         return self._position
 
     def __aiter__(self) -> Watch:
@@ -90,70 +86,91 @@ class Watch:
 
     async def _poll(self, position: str) -> bool:
         """Read the entries after `position`. Return whether there were any."""
-        values = {"table": self._table, "seq": int(position.partition("-")[0])}
+        triggers, entries = await self._read(position)
+        if triggers is Triggers.OUTDATED:
+            await self._renew()
+        for at, name, operation, key in entries:
+            if problem := self._take(at, name, operation, key):
+                if self._ready:
+                    return True  # Deliver these first. The next poll raises.
+                raise self._missed(problem)
+            self._position = at
+        if triggers is Triggers.BROKEN and not self._ready and len(entries) < _POLL_ENTRIES:
+            raise self._missed("the table was rebuilt, renamed, dropped or restored, or its triggers were changed")
+        return bool(entries)
+
+    async def _read(self, position: str) -> tuple[Triggers, Sequence[tuple[Any, ...]]]:
+        """Return the state of the triggers, and the entries after `position`. Both are of one moment."""
+        sql = (
+            f"SELECT iif(seq = ?1, ({self._rowids}), NULL) AS rowids, seq || '-' || tag, name, operation, key"
+            f" FROM {LOG} WHERE seq >= ?1 ORDER BY seq LIMIT {1 + _POLL_ENTRIES}"
+        )
+        read = functools.partial(self._database.read, deadline_seconds=self._seconds)
         try:
-            found = (await self._database.read(_POLL, values, deadline_seconds=self._seconds)).rows
+            found = (await read(sql, (int(position.partition("-")[0]),))).rows
         except errors.Refused as error:
-            if f"no such table: {LOG}" not in str(error):
+            if "no such " not in str(error):
                 raise
             found = ()
         if not found or found[0][1] != position:
+            await self._check_names(read)
             raise self._missed(f"the log no longer has position {position}")
-        for _, at, name, operation, key in found[1:]:
-            if name == self._table and operation == _BEGAN:
-                if self._ready:
-                    return True  # Deliver these first. The next poll raises.
-                raise self._missed("the table was rebuilt")
-            if name == self._table:
-                self._ready.append(Change(operation, _decode(key), at))
-            self._position = at
-        if len(found) == 1 and found[0][0] != len(_OPERATIONS):
-            raise self._missed("the table was rebuilt, renamed or dropped")
-        return len(found) > 1
+        return changelog.judge(self._table, json.loads(found[0][0])), [row[1:] for row in found[1:]]
+
+    def _take(self, at: str, name: str, operation: Any, key: str) -> str | None:
+        """Queue the entry if it is a change to our table. Return the reason if it says that changes may be missing."""
+        if (name, operation, key) == (LOG, changelog.DOUBT, self._table):
+            return "another trigger ran before the watch's own, or the table was rebuilt"
+        if name != self._table:
+            return None
+        if operation == changelog.BEGAN:
+            return "the table was rebuilt"
+        if (values := changelog.decode(key)) is None:
+            return "a trigger of version 0.3.0 has recorded a key inexactly"
+        self._ready.append(Change(operation, values, at))
+        return None
 
     def _missed(self, reason: str) -> errors.ChangesMissed:
         return errors.ChangesMissed(
             f"changes to {self._table} may be missing, because {reason}: start a new watch, and read the table again"
         )
 
+    async def _renew(self) -> str:
+        deadline = asyncio.get_running_loop().time() + self._seconds
+        return await retry.run_idempotent(
+            lambda: self._database.run(self._install, deadline_seconds=retry.left(deadline)), deadline
+        )
+
     async def _install(self, tx: Transaction) -> str:
-        columns = await tx.query("SELECT name, pk FROM pragma_table_info(?) ORDER BY pk", (self._table,))
+        """Make the table's triggers current, and return the log's last position."""
+        await self._check_names(tx.query)
+        columns = await tx.query(_COLUMNS, {"table": self._table})
         if not columns or self._table == LOG:
             raise errors.Refused(f"there is no table {self._table} that could be watched")
-        await tx.execute(_CREATE_LOG)
-        if (await tx.query(_TRIGGERS, {"table": self._table})).scalar() != len(_OPERATIONS):
-            key = [quoted(name) for name, position in columns if position] or ["rowid"]
-            for operation in _OPERATIONS:
-                trigger = quoted(f"{LOG}_{operation}_{self._table}")
-                await tx.execute(f"DROP TRIGGER IF EXISTS {trigger}")
-                await tx.execute(f"CREATE TRIGGER {trigger} {_trigger(self._table, operation, key)}")
-            await tx.execute(f"INSERT INTO {LOG} (name, operation) VALUES (?, ?)", (self._table, _BEGAN))
-        return str((await tx.query(f"SELECT seq || '-' || tag FROM {LOG} ORDER BY seq DESC LIMIT 1")).scalar())
+        triggers = changelog.judge(self._table, json.loads((await tx.query(self._rowids)).scalar()))
+        if not await tx.query("SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = ?", (LOG,)):
+            await tx.execute(changelog.CREATE)
+            triggers = Triggers.BROKEN
+        if triggers is not Triggers.CURRENT:
+            for sql in changelog.renewal(self._table, self._key(columns)):
+                await tx.execute(sql)
+        last = f"SELECT seq || '-' || tag FROM {LOG} ORDER BY seq DESC LIMIT 1"
+        if triggers is Triggers.BROKEN or not await tx.query(last):
+            await tx.execute(f"{changelog.APPEND} VALUES (?, ?, NULL)", (self._table, changelog.BEGAN))
+        return str((await tx.query(last)).scalar())
 
+    def _key(self, columns: Rows) -> dict[str, str]:
+        """Return the columns that identify a row, each with its collation."""
+        if key := {name: collation for name, place, collation in columns if place}:
+            return key
+        taken = {name.lower() for name, *_ in columns}
+        for name in ("rowid", "_rowid_", "oid"):
+            if name not in taken:
+                return {name: "BINARY"}
+        raise errors.Refused(f"the columns of {self._table} hide its rowid: give the table a primary key")
 
-def _trigger(table: str, operation: str, key: list[str]) -> str:
-    """Return a trigger's definition. An update of the key is logged as a delete and an insert."""
-    name = "'" + table.replace("'", "''") + "'"
-    same_key = " AND ".join(f"old.{column} IS new.{column}" for column in key)
-
-    def log(what: str, row: str, condition: str = "true") -> str:
-        # JSON has no blobs, so each value is a pair: whether it is one, and the value or its hexadecimal form.
-        is_blob = [(f"typeof({row}.{column}) = 'blob'", f"{row}.{column}") for column in key]
-        values = ", ".join(f"{blob}, iif({blob}, hex({value}), {value})" for blob, value in is_blob)
-        entry = f"SELECT {name}, '{what}', json_array({values}) WHERE {condition}"
-        return f"INSERT INTO {LOG} (name, operation, key) {entry};"
-
-    if operation == "update":
-        moved = f"NOT ({same_key})"
-        body = log("update", "new", same_key) + log("delete", "old", moved) + log("insert", "new", moved)
-    else:
-        body = log(operation, "new" if operation == "insert" else "old")
-    trim = f"DELETE FROM {LOG} WHERE seq <= (SELECT max(seq) FROM {LOG}) - {KEPT};"
-    return f"AFTER {operation.upper()} ON {quoted(table)} BEGIN {body} {trim} END"
-
-
-def _decode(key: str) -> tuple[Any, ...]:
-    flat = json.loads(key)
-    return tuple(
-        bytes.fromhex(value) if is_blob else value for is_blob, value in zip(flat[::2], flat[1::2], strict=True)
-    )
+    async def _check_names(self, query: Callable[[str, Parameters], Awaitable[Rows]]) -> None:
+        names = json.dumps([LOG, changelog.mark(self._table), *changelog.trigger_names(self._table)])
+        values = {"names": names, "create": changelog.CREATE, "append": changelog.APPEND}
+        if (found := (await query(_IN_THE_WAY, values)).first()) is not None:
+            raise errors.Refused(f"a watch needs the name of your {found[0]} {found[1]}: give yours another name")
