@@ -115,6 +115,8 @@ def _issue(kept: Stored, controller_id: str, folder: Path) -> datetime.datetime:
 
 def _load(directory: Path) -> Stored:
     """Read the authority from its folder, or from a copy of its file."""
+    if pem.may_be_key(str(directory)):
+        raise NotDone("give the path of the authority's folder or file, not its content")
     path = directory if directory.is_file() else directory / FILE_NAME
     try:
         kept = decoding.from_json(reader.read(path), Stored)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import socket
 import ssl
 import time
@@ -12,7 +13,7 @@ from dataclasses import dataclass, field
 
 from dbaccessor import transports
 from dbaccessor.dqlite import localnode
-from dbaccessor.network import preamble
+from dbaccessor.network import peeruser, preamble
 from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcome, Purpose, newer_epoch
 from dbaccessor.state.identity import Epoch, controller_of, node_name
 from dbaccessor.timing import Timing
@@ -193,8 +194,18 @@ class Dialer:
         if peer is not None and answer.controller_id not in ("", peer.controller_id):
             claim = f"it says that it is controller {answer.controller_id}"
             raise preamble.WrongPeer(f"{claim}, but shows the certificate of {peer}")
+        self.check_user(writer.get_extra_info("socket"), answer)
         self.note(answer, peer)
         return answer
+
+    def check_user(self, stream: socket.socket, answer: Answer) -> None:
+        """Raise ConnectionError if, without TLS, another user's program has accepted this call.
+
+        It would get the rows, or could announce a newer epoch. A client of root may call any user's member.
+        """
+        is_exempt = self.keyring is not None or (os.geteuid() == 0 and not self.caller.dqlite_id)
+        if answer.accepted and not is_exempt and not peeruser.is_trusted(stream):
+            raise ConnectionError("it has closed the connection, or is another user's program")
 
     def note(self, answer: Answer, peer: handshake.Peer | None = None) -> None:
         """Pass the answer to `on_answer`. Raises DialError if the answer must not be believed."""

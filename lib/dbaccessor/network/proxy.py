@@ -25,7 +25,7 @@ from dbaccessor.dqlite.unanswered import PendingResponses
 from dbaccessor.dqlite.workarounds import datacopy, interrupts
 from dbaccessor.dqlite.workarounds.oldentries import OldEntries
 from dbaccessor.dqlite.workarounds.raftaliases import Aliases
-from dbaccessor.network import admission, listener, preamble, succession
+from dbaccessor.network import admission, listener, peeruser, preamble, succession
 from dbaccessor.network.admission import Refusal
 from dbaccessor.network.dial import prepare
 from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcome
@@ -256,8 +256,13 @@ class Proxy:
         return terms if terms is not None and terms.dqlite_id == dqlite_id else None
 
     async def _greet(self, stream: Stream, ip: str) -> handshake.Peer | None:
-        """Do the TLS handshake, and return the caller's identity. If TLS is off, return None. Raises OSError."""
+        """Do the TLS handshake, and return the caller's identity. Raises OSError.
+
+        If TLS is off, check the caller's user instead, and return None.
+        """
         if self.keyring is None:
+            if await stream.first_byte() and not peeruser.is_trusted(stream.socket):
+                await self._refuse_user(stream, ip)
             return None
         contexts = self.keyring.current()
         try:
@@ -270,6 +275,13 @@ class Proxy:
             await stream.close_gracefully()
             raise
         return contexts.identify(stream.socket)
+
+    async def _refuse_user(self, stream: Stream, ip: str) -> None:
+        if (user := peeruser.user_of(stream.socket)) is not None:
+            self._count_and_log(ip, "user", f"refused user {user}: {peeruser.REFUSAL}")
+        await stream.write(preamble.encode(Answer(accepted=False, reason=peeruser.REFUSAL)))
+        await stream.close_gracefully()
+        raise ConnectionRefusedError("it is another user")
 
     async def _next_hello(self, stream: Stream, ip: str) -> Hello:
         try:

@@ -110,6 +110,7 @@ class RaftDialer:
                 await stream.write(preamble.encode(dialer.caller.hello("raft", target=name)))
                 header = await stream.read_exactly(preamble.HEADER.size)
                 answer = preamble.decode(preamble.Answer, await stream.read_exactly(preamble.body_length(header)))
+            dialer.check_user(stream.socket, answer)
             dialer.note(answer, peer)
             if not answer.accepted:
                 raise RefusedByPeer(f"{name} at {ip} port {port} refuses: {answer.reason}", answer)

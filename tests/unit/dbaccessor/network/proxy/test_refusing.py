@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import socket
 from collections.abc import Iterator
 from unittest.mock import ANY
 
 import msgspec
 import pytest
 
+from dbaccessor.blocking import dialing
+from dbaccessor.network import peeruser, preamble
 from dbaccessor.network.dial import DialError, RefusedByPeer
+from dbaccessor.network.preamble import Answer, Hello
 from dbaccessor.tls.handshake import Keyring
-from proxypair import Controller, ask, connect, joining, wait_for_log
+from proxypair import EPOCH, Controller, ask, connect, joining, wait_for_log
 from testauthority import TestAuthority
 
 
@@ -131,3 +136,17 @@ def test_batches_purpose_of_the_previous_version_is_refused(start, caplog, tls):
     near, far = connect(zero, one)  # All else goes on between them.
     near.close()
     far.close()
+
+
+def test_without_tls_another_user_is_refused_and_learns_nothing(start):
+    one = start("1", tls=False)
+    with socket.socket() as stream:
+        os.fchown(stream.fileno(), 65534, 65534)
+        stream.settimeout(10)
+        stream.connect(one.proxy.listening)
+        stream.sendall(preamble.encode(Hello(purpose="client", cluster_uuid="u", epoch=EPOCH)))
+        length = preamble.body_length(dialing.read_exactly(stream, preamble.HEADER.size))
+        answer = preamble.decode(Answer, dialing.read_exactly(stream, length))
+
+    assert answer == Answer(accepted=False, reason=peeruser.REFUSAL)
+    assert (one.refused, one.hellos) == (["user"], [])
