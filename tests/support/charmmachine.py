@@ -108,7 +108,7 @@ class FakeControllerd:
         """Become one of so many members of a healthy cluster, the first unless said otherwise."""
         self.status = {
             "state": "serving",
-            "version": "0.3.0",
+            "version": "0.4.0",
             "dqlite-version": "1.18.7",
             "conf": {"generation": 1, "problem": None},
             "cluster": {
