@@ -35,7 +35,7 @@ def write(
 
     - `addresses` has the address of each member by controller id, this controller included.
     - `departed` are the members that have left for good.
-    - `cluster` is the cluster's name. All its members use this name, and no other cluster does.
+    - `cluster` is the cluster's name. All its members use this name.
     - `found` lets this controller create the cluster, unless its state directory belongs to a cluster already. Without
       `found`, a controller with an empty disk waits for the others and joins them.
     - `failure_domain` names this controller's zone or rack. The voters spread over the members' domains.
@@ -60,6 +60,11 @@ def write(
             )
         if lost := naturalorder.sort(old.db_bind_addresses.keys() - addresses.keys() - gone):
             raise BadConf(f"{path} has controller {lost[0]} as a member: add its address, or name it as departed")
+    elif identity is not None and identity.cluster_uuid != cluster:
+        raise BadConf(
+            f"{state_dir} has the data of cluster {identity.cluster_uuid}, not of {cluster}: give that name, or use"
+            " another state directory"
+        )
     if not cluster:
         raise BadConf("the cluster has no name: give it one, the same for all its members")
     if controller_id not in {*addresses, *gone}:

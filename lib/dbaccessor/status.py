@@ -68,6 +68,7 @@ class Cluster(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     """The cluster of this controller. `may_lose` is how many of the answering voters may fail at once."""
 
     uuid: str = ""
+    id: str = ""  # Tells clusters of the same name apart.
     epoch: Epoch = Epoch(0, "")
     leader: str | None = None
     health: Health = "down"

@@ -9,6 +9,7 @@ import time
 import dbaccessor
 import preloaded
 from dbaccessor import authority, dbapi
+from dbaccessor.member.reporting import statussocket
 
 
 class Members:
@@ -33,10 +34,28 @@ class Members:
         place = {"directory": str(self.root / str(n)), "address": self.addresses[n], "members": self.addresses}
         return {**place, "secret": str(self.root / "authority" / authority.FILE_NAME)}
 
-    def start(self, *numbers, imports=(), **options):
+    def start(self, *numbers, imports=(), library=None, **options):
+        """`library` is the folder with another version's packages."""
+        environment = preloaded.environment()
+        if library is not None:
+            environment["PYTHONPATH"] = os.pathsep.join([str(library), environment["PYTHONPATH"]])
         for n in numbers:
             words = [json.dumps({**self.arguments(n), **options}), *imports]
-            self.processes[n] = preloaded.converse("embeddedmembers", words, preloaded.environment())
+            self.processes[n] = preloaded.converse("embeddedmembers", words, environment)
+
+    def status(self, n):
+        """Return the member's status document, {} if it does not answer."""
+        try:
+            return json.loads(statussocket.ask(self.root / str(n)))
+        except (OSError, ValueError):
+            return {}
+
+    def wait_for_status(self, n, fact):
+        deadline = time.monotonic() + 60
+        while not ((status := self.status(n)) and fact(status)):
+            assert time.monotonic() < deadline, status
+            time.sleep(0.1)
+        return status
 
     def said(self, n):
         """Return "ready" when the member's call has returned, or else its error."""

@@ -60,6 +60,7 @@ class Manifest(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     cluster_uuid: str
     epoch: Epoch
     index: int = 0
+    port: int = 0  # On which the members listen, 0 if unknown.
     databases: tuple[Entry, ...] = ()
 
 

@@ -256,8 +256,8 @@ class OutsideConnector(Connector):
     - `cluster_uuid` is the cluster to accept. None accepts the cluster of the first leader that answers.
     - `keyring` holds a certificate of that cluster's authority. None switches TLS off, for loopback addresses only.
 
-    The connector never returns to an earlier epoch. If two epochs have the same number, it stays in the epoch that it
-    found first, and its errors name the other epoch.
+    The connector stays with the first cluster that it finds, even if another has the same name, and never returns to an
+    earlier epoch. If two epochs have the same number, it stays in the first, and its errors name the other.
     """
 
     def __init__(
@@ -282,6 +282,8 @@ class OutsideConnector(Connector):
         own, found = self._epoch, answer.epoch
         if found is None or (self._uuid is not None and answer.cluster_uuid != self._uuid):
             return _OTHER
+        if objection := self._other_cluster(answer, found):
+            return objection
         if own is not None and found != own and found.number <= own.number:
             if found.number < own.number:
                 return _OTHER
@@ -293,3 +295,10 @@ class OutsideConnector(Connector):
             self._uuid, self._epoch = answer.cluster_uuid, found
             self._dialer.caller = Caller(cluster_uuid=answer.cluster_uuid, epoch=found)
         return None
+
+    def _other_cluster(self, answer: Answer, epoch: Epoch) -> str | None:
+        """Return why an answer with the right cluster name is not from this program's cluster, None if it is."""
+        own = self._epoch
+        if own is None or epoch.cluster_id == own.cluster_id or epoch.has_new_id:
+            return None
+        return f"is of another cluster: this program follows {own.cluster_id}, and that one is {epoch.cluster_id}"

@@ -41,6 +41,7 @@ class Cluster:
                 self.close()
                 raise
             try:
+                self.member.require_port(deadline)
                 self.client.call(lambda: self._create(database, min(deadline, time.monotonic() + _ATTEMPT_SECONDS)))
             except (*errors.LATER, errors.Indefinite) as error:
                 if time.monotonic() + _PAUSE_SECONDS >= deadline:

@@ -10,6 +10,7 @@ import contextlib
 import logging
 import math
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
@@ -22,6 +23,7 @@ from dbaccessor.dqlite import native
 from dbaccessor.embedded import founding
 from dbaccessor.embedded.settings import Settings
 from dbaccessor.member import forks
+from dbaccessor.network import listener
 from dbaccessor.state import directorylock
 from dbaccessor.status import Status
 
@@ -29,6 +31,9 @@ log = logging.getLogger(__name__)
 
 _LOCK = "member.lock"
 _LOCK_PAUSE_SECONDS = 0.1
+# A killed process may release its lock a moment before its port.
+_PORT_SECONDS = 2.0
+_PORT_REMEDY = "give an address of this machine, and a `port` that no other cluster or program uses there"
 _RENEWAL_SECONDS = 24 * 3600.0
 _STOP_SECONDS = 40.0
 
@@ -46,6 +51,8 @@ class Member:
         self._state_dir = state_dir
         self._failure: Exception | None = None
         self._wait = ""
+        # Set once this process has found the port free, or another process runs the member.
+        self._has_port = threading.Event()
         self._accessor: DbAccessor | None = None
         self._loop = asyncio.new_event_loop()
         self._loop.set_default_executor(_ExecutorUntilExit())
@@ -59,6 +66,11 @@ class Member:
             raise errors.Refused(f"the member cannot start: {self._failure}") from self._failure
         if self._failure is not None:
             raise self._failure
+
+    def require_port(self, deadline: float) -> None:
+        """Raise NotReady unless the member can listen. Waits briefly, at most until this time of `time.monotonic`."""
+        if not self._has_port.wait(min(_PORT_SECONDS / 4, deadline - time.monotonic())):
+            raise errors.NotReady("the member does not listen yet")
 
     def status(self) -> Status | None:
         """Return the node's status, or None while no node runs in this process."""
@@ -100,8 +112,10 @@ class Member:
     async def _run(self) -> None:
         self._state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         with contextlib.ExitStack() as lock:
-            while not self._take_lock(lock):  # noqa: ASYNC110
+            while not self._take_lock(lock):
+                self._has_port.set()
                 await asyncio.sleep(_LOCK_PAUSE_SECONDS)
+            await self._check_port()
             self._sign()
             found = await founding.may_found(self._settings, self._state_dir, self._record_wait)
             self._settings.write_conf(self._state_dir, found=found)
@@ -122,6 +136,22 @@ class Member:
         except directorylock.Owned:
             return False
         return True
+
+    async def _check_port(self) -> None:
+        """Raise Refused if the member cannot listen. A process that serves already lets the worker retry instead."""
+        address, port = self._settings.address or "", self._settings.port
+        deadline = self._loop.time() + _PORT_SECONDS
+        while not self.is_needed:
+            try:
+                listener.open_listener(address, port).close()
+                break
+            except listener.CannotListen as error:
+                self._wait = f"the member in {self._state_dir} cannot listen on {address} port {port}: {error.cause}"
+                if self._loop.time() >= deadline:
+                    raise errors.Refused(f"{self._wait}; {_PORT_REMEDY}") from error
+            await asyncio.sleep(_LOCK_PAUSE_SECONDS)
+        self._wait = ""
+        self._has_port.set()
 
     def _sign(self) -> None:
         if self._settings.secret is not None:

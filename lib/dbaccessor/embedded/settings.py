@@ -11,6 +11,8 @@ from typing import TypedDict, Unpack
 
 from dbaccessor import conf, errors, ownconf, timing
 from dbaccessor.database.connectors import OutsideConnector
+from dbaccessor.embedded.directoryconnector import DirectoryConnector
+from dbaccessor.text import pem
 from dbaccessor.tls import certfiles
 from dbaccessor.tls.handshake import Keyring
 
@@ -20,6 +22,7 @@ Members = str | Iterable[str] | Mapping[str, str]
 
 DEFAULT_CLUSTER = "embedded"
 _MAKE_SECRET = "make one with `python -m dbaccessor.authority found DIR`, and copy DIR/authority.json to every member"
+_MAKE_CLIENT = "make a client's files with `python -m dbaccessor.authority client`"
 
 
 class Options(TypedDict, total=False):
@@ -60,8 +63,10 @@ class Settings:
 
     def connector(self) -> OutsideConnector:
         """Return a new connector to the cluster. Raises Refused."""
-        if self.directory is None or self.members:
+        if self.directory is None:
             return OutsideConnector(lambda: dict(self.members), self.port, self.cluster, self.keyring)
+        if self.members:
+            return DirectoryConnector(self.directory, lambda: dict(self.members), self.port, self.cluster, self.keyring)
         reader = conf.ConfReader(self.directory / conf.FILE_NAME)
         reader.read()
         if (first := reader.conf) is None:
@@ -72,7 +77,9 @@ class Settings:
             return (reader.conf or first).db_bind_addresses
 
         keyring = None if first.tls == "off" else Keyring(self.directory / certfiles.DIRECTORY)
-        return OutsideConnector(addresses, first.dqlite_port, first.cluster_uuid or None, keyring)
+        if first.application and first.cluster_uuid:  # The charm's name for a cluster is random.
+            return OutsideConnector(addresses, first.dqlite_port, first.cluster_uuid, keyring)
+        return DirectoryConnector(self.directory, addresses, first.dqlite_port, first.cluster_uuid or None, keyring)
 
     def write_conf(self, state_dir: Path, *, found: bool) -> None:
         ownconf.write(
@@ -99,8 +106,8 @@ def parse(directory: Location | None, address: str | None, members: Members, **o
         _path(directory),
         own,
         tuple(sorted(addresses.items())),
-        secret=_path(options.get("secret")),
-        tls=_path(options.get("tls")),
+        secret=_private_path("secret", options.get("secret"), _MAKE_SECRET),
+        tls=_private_path("tls", options.get("tls"), _MAKE_CLIENT, must_exist=False),
         port=options.get("port", Settings.port),
         cluster=options.get("cluster", DEFAULT_CLUSTER if own else None),
         departed=tuple(_entries(options.get("departed", ()))),
@@ -121,7 +128,7 @@ def _problem(settings: Settings) -> str | None:
         if (settings.directory is None) == (not addresses):
             return "give directory, address and members for a member; for a client, only directory or only members"
         if settings.secret is not None:
-            return "only a member takes the secret: make a client's files with `python -m dbaccessor.authority client`"
+            return f"only a member takes the secret: {_MAKE_CLIENT}"
         return (
             f"{remote} is on another machine, so give tls, the folder of a client"
             if remote and not settings.tls
@@ -133,8 +140,6 @@ def _problem(settings: Settings) -> str | None:
         return f"this member's address {settings.address} is not among the members ({', '.join(addresses)})"
     if settings.tls is not None:
         return "a member takes secret, not tls: it makes its own certificate"
-    if settings.secret is not None and not settings.secret.exists():
-        return f"the secret {settings.secret} does not exist: {_MAKE_SECRET}"
     if remote and settings.secret is None:
         return f"{remote} is not a loopback address, so the members need TLS and a secret: {_MAKE_SECRET}"
     return None
@@ -155,10 +160,25 @@ def _ip(text: str) -> str:
     try:
         ip = ipaddress.ip_address(text.strip())
     except ValueError:
-        raise errors.Refused(f"{text!r} is not an IP address: give no host name, and the port in `port`") from None
+        raise errors.Refused(f"{text[:60]!r} is not an IP address: give no host name, and the port in `port`") from None
     if ip.is_unspecified:
         raise errors.Refused(f"{ip} names no machine: give the address at which the other members reach this one")
     return str(ip)
+
+
+def _private_path(argument: str, given: Location | None, remedy: str, *, must_exist: bool = True) -> Path | None:
+    """Like `_path`, but an error never quotes the value: it may be the key itself, in any encoding."""
+    if given is None:
+        return None
+    try:
+        path = _path(given)
+        if path is not None and (path.exists() or not (must_exist or pem.may_be_key(str(given)))):
+            return path
+    except PermissionError:
+        raise errors.Refused(f"this user may not read the path in `{argument}`") from None
+    except (OSError, ValueError, TypeError, RuntimeError):
+        pass
+    raise errors.Refused(f"`{argument}` takes a path, not a file's content, and this path does not exist: {remedy}")
 
 
 def _path(given: Location | None) -> Path | None:

@@ -20,6 +20,7 @@ from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.member.peerwatch import PeerWatch
 from dbaccessor.network import admission
 from dbaccessor.network.dial import Caller, Dialer, RefusedByPeer
+from dbaccessor.policy.owncluster import OwnCluster
 from dbaccessor.schema.namespaces import CONTROLLER
 from dbaccessor.state.identity import Identity
 
@@ -60,7 +61,7 @@ class LeaderProof:
             # A leader that was replaced has an old log. After the proof its log is current, so compare once more.
             await self.require(leader.name)
             return await logcomparison.contradiction(directory, identity.name, ask)
-        hold_seconds, peers = self.dialer.timing.hold_seconds, self.peers.peers(identity.cluster_uuid)
+        hold_seconds, peers = self.dialer.timing.hold_seconds, self.peers.peers(OwnCluster(identity.cluster_uuid))
         unclear = [p.controller_id for p in peers if not p.answers and (p.silent_seconds or 0.0) < hold_seconds]
         if unclear and await asyncio.to_thread(membership.voters, directory) == (identity.name,):
             # The node's log lists it as the only voter, so it would lead at once. But if its disk was rolled back, the

@@ -81,6 +81,8 @@ class Monitor:
             version=__version__,
             workers=self.workers(),
             copied=self._copied(),
+            gave_up_data=self.identity is None and self.presence.cluster.name in self.roster.known.members.held,
+            dropped=tuple(known.name for known in self.roster.known.dropped),
         )
         self.presence.publish(state)
 
@@ -114,8 +116,8 @@ class Monitor:
 
     def view(self, cluster_view: ClusterView, damage: str) -> situation.View:
         """Return everything that `decide` needs to know. `damage` is why the node could not start on its data."""
+        self.roster.remember_foreign(self.peers.answers())
         members, marked_id, copied = self.roster.known.members, self.store.marked_id(), self._copied()
-        cluster = self.identity or self.roster.conf
         end = self._log_end.of(self.identity, running=False)
         known = {k.name for k in members.known if not k.dropped} | {m.name for m in cluster_view.members}
         answer = cluster_view.leader_answer
@@ -143,9 +145,10 @@ class Monitor:
                 held=members.held,
             ),
             running=running if self.own.running else None,
-            peers=self.peers.peers(cluster.cluster_uuid if cluster is not None else ""),
+            peers=self.peers.peers(self.presence.cluster),
             members=tuple(naturalorder.sort(known)),
             strangers=self.presence.strangers,
+            foreign=frozenset(members.foreign),
             heard_epoch=self.presence.heard_epoch,
             recorded_generation=members.recorded,
             recorded_by=members.recorded_by,

@@ -17,6 +17,7 @@ from dbaccessor import naturalorder, ticks
 from dbaccessor.dqlite.raft.disklog import LastEntry
 from dbaccessor.network.dial import Conversation, Dialer, DialError, Distrusted
 from dbaccessor.network.preamble import Answer, Hello
+from dbaccessor.policy.owncluster import OwnCluster
 from dbaccessor.policy.situation import Peer
 
 _FRESH_ROUNDS = 3
@@ -112,10 +113,10 @@ class PeerWatch:
         """Return the ids of the controllers whose last answer was asked for before this monotonic time."""
         return frozenset(i for i, r in self._records.items() if r.asked_at < moment)
 
-    def peers(self, cluster_uuid: str) -> tuple[Peer, ...]:
+    def peers(self, cluster: OwnCluster) -> tuple[Peer, ...]:
         now = time.monotonic()
         fresh = self.answers()
-        return tuple(self._peer(i, r, fresh.get(i), cluster_uuid, now) for i, r in self._in_order())
+        return tuple(self._peer(i, r, fresh.get(i), cluster, now) for i, r in self._in_order())
 
     def last_answers(self) -> dict[str, Answer]:
         """Return the last answer of each controller, however old it is."""
@@ -147,13 +148,13 @@ class PeerWatch:
     def _in_order(self) -> list[tuple[str, _Record]]:
         return sorted(self._records.items(), key=lambda item: naturalorder.key(item[0]))
 
-    def _peer(self, controller_id: str, record: _Record, answer: Answer | None, uuid: str, now: float) -> Peer:
+    def _peer(self, controller_id: str, record: _Record, answer: Answer | None, own: OwnCluster, now: float) -> Peer:
         if answer is None:
             silent = None if record.silent_since is None else now - record.silent_since
             if silent is not None and record.unanswered < _QUESTIONS:
                 silent = 0.0
             return Peer(controller_id, silent_seconds=silent, absence=self.absences().get(controller_id, ""))
-        same = bool(answer.cluster_uuid) and answer.cluster_uuid == uuid
+        same = own.includes(answer.cluster_uuid, answer.epoch, answer.name, answer.dropped)
         return Peer(
             controller_id,
             answers=True,
@@ -168,6 +169,7 @@ class PeerWatch:
             name=answer.name,
             votes=next((m.role == "voter" for m in answer.members if m.dqlite_id == answer.dqlite_id), None),
             copied=answer.copied,
+            gave_up_data=answer.gave_up_data,
         )
 
     async def _ask(self, controller_id: str, ip: str) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from dbaccessor.conf import ConfReader, ControllerConf
 from dbaccessor.member.knownmembers import KnownMembers
+from dbaccessor.network.preamble import Answer
 from dbaccessor.network.presence import Presence
 
 log = logging.getLogger(__name__)
@@ -59,7 +60,21 @@ class Roster:
     def update_addresses(self) -> None:
         members = self.known.members
         earlier = {k.controller_id: k.address for k in members.known if k.address}
-        self._presence.use_configuration(self.conf, {**earlier, **members.addresses})
+        self._presence.use_configuration(self.conf, {**earlier, **members.addresses}, (k.name for k in members.known))
+
+    def remember_foreign(self, answers: Mapping[str, Answer]) -> None:
+        """Record which listed controllers belong to another cluster. A silent one keeps its mark.
+
+        Otherwise a machine that once ran alone would start while the real cluster restarts.
+        """
+        if (conf := self.conf) is None:
+            return
+        marked = self.known.members.foreign
+        foreign = tuple(
+            i for i in conf.others if (self._presence.is_foreign(answers[i]) if i in answers else i in marked)
+        )
+        if foreign != marked:
+            self.known.save(foreign=foreign)
 
     def remember_unlisted(self, controller_id: str, address: str, generation: int) -> None:
         """Remember a controller that joins at this generation, although controller.conf does not list it.

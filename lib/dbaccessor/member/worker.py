@@ -228,7 +228,8 @@ class Worker:
         presence, role = self._presence, self._roster.known.members.role
         # The other members hear of a new leader within one heartbeat.
         outdated = self._peers.asked_before(self._own.leader_since + presence.dialer.timing.heartbeat_seconds)
-        answers, last, absences = self._peers.answers(), self._peers.last_answers(), self._peers.absences()
+        answers = {i: answer for i, answer in self._peers.answers().items() if not presence.is_foreign(answer)}
+        last, absences = self._peers.last_answers(), self._peers.absences()
         facts = presence.proxy.facts
         return ClusterView(presence.identity, self._own.probe, answers, role, facts, outdated, last, absences)
 
@@ -339,6 +340,7 @@ class Worker:
             controller_id=identity.controller_id,
             cluster_uuid=identity.cluster_uuid,
             epoch=identity.epoch,
+            port=self._presence.dialer.book.port,
         )
         dialer, data_dir = self._presence.dialer, self._store.data_dir
         return streaming.stream(self._connector, dialer, data_dir, wanted, listed, manifest)

@@ -10,11 +10,12 @@ class CannotListen(OSError):
     """This machine has lost the address, or cannot listen on it. `remedy` says what to do."""
 
     def __init__(self, ip: str, port: int, error: OSError) -> None:
+        self.cause = error.strerror or str(error)
         if error.errno == errno.EADDRNOTAVAIL:
             super().__init__(f"the address {ip} is not on this machine")
             self.remedy = "give this machine the address again; a new address is used once the configuration names it"
         else:
-            super().__init__(f"cannot listen on {ip} port {port}: {error.strerror or error}")
+            super().__init__(f"cannot listen on {ip} port {port}: {self.cause}")
             self.remedy = "check this machine's addresses, and what uses this port; the controller retries by itself"
 
 

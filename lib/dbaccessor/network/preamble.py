@@ -107,6 +107,8 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
       read completely, they stay 0.
     - `empty`: true if, after the hold time, the node has no log entry and no vote, like a spare.
     - `copied`: true if the data directory is a copy. Its node does not start in this epoch, so it does not vote.
+    - `gave_up_data`: true if the controller has no identity, and its disk records that it had data of this cluster.
+    - `dropped`: the raft names that this epoch has left behind, and that may not know it yet.
     - `log_end_without_leader`: where a running node's log ends, if it has lost touch with its leader; else None.
     - `entry`: the entry that the Hello asks for (`dbaccessor.dqlite.raft.logcomparison`).
     """
@@ -133,6 +135,8 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     failure_domain: str = ""
     roles: RolesReport | None = None
     copied: bool = False
+    gave_up_data: bool = False
+    dropped: tuple[str, ...] = ()
     version: str = ""
     workers: Workers = Workers()
     # In the JSON, this field is still called "bereft-at", because earlier versions know only that name.

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from pathlib import Path
 
 import msgspec
@@ -24,7 +24,8 @@ from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcom
 from dbaccessor.network.proxy import Proxy
 from dbaccessor.network.raftdial import RaftDialer
 from dbaccessor.network.raftterms import Terms
-from dbaccessor.state.identity import Epoch, Identity
+from dbaccessor.policy import owncluster
+from dbaccessor.state.identity import Epoch, Identity, node_name
 from dbaccessor.tls import handshake
 from dbaccessor.tls.certfiles import BadCredentials
 
@@ -53,6 +54,8 @@ class Presence:
         is_changing: Callable[[], bool] = lambda: False,
     ) -> None:
         self.identity: Identity | None = None
+        self.cluster = owncluster.OwnCluster()
+        self._nodes: tuple[str, ...] = ()
         # The newest epoch of this cluster that any controller has reported, if it is newer than this node's own.
         self.heard_epoch: Epoch | None = None
         # The ids of controllers in this node's epoch that have connected, although controller.conf never named them.
@@ -80,11 +83,18 @@ class Presence:
         """Use this identity from now on. Call `publish` afterwards."""
         self.identity = identity
         self.heard_epoch = None
+        self.cluster = owncluster.of(self._conf, identity, self._nodes)
         self._update_caller()
 
-    def use_configuration(self, conf: ControllerConf | None, earlier: Mapping[str, str]) -> None:
-        """Use this configuration. `earlier` has the last known addresses, also of controllers that `conf` omits."""
-        self._conf = conf
+    def use_configuration(
+        self, conf: ControllerConf | None, earlier: Mapping[str, str], nodes: Iterable[str] = ()
+    ) -> None:
+        """Use this configuration. `earlier` has the last known addresses, also of controllers that `conf` omits.
+
+        `nodes` are the raft names of the members that this node remembers.
+        """
+        self._conf, self._nodes = conf, tuple(nodes)
+        self.cluster = owncluster.of(conf, self.identity, self._nodes)
         self.proxy.departed = frozenset(conf.departed if conf is not None else ())
         self.dialer.keyring = self.proxy.keyring = self._keyring(conf)
         if conf is None:
@@ -103,7 +113,7 @@ class Presence:
         if identity is None:
             # Files without an identity may be this cluster's. Then no other node may continue as if they were gone.
             held = conf.cluster_uuid if conf is not None and conf.bootstrapped and state.holds_data else ""
-            state = Answer(accepted=True, cluster_uuid=held, holds_data=bool(held))
+            state = Answer(accepted=True, cluster_uuid=held, holds_data=bool(held), gave_up_data=state.gave_up_data)
         else:
             state = msgspec.structs.replace(
                 state,
@@ -119,6 +129,12 @@ class Presence:
             )
         self.proxy.facts = state
         self._update_caller()
+
+    def is_foreign(self, answer: Answer) -> bool:
+        """Return whether the answer comes from another cluster with the same name. Any thread may call this."""
+        own = self.cluster
+        named_alike = bool(own.name) and answer.cluster_uuid == own.name
+        return named_alike and not own.includes(answer.cluster_uuid, answer.epoch, answer.name, answer.dropped)
 
     def targets(self) -> dict[str, str]:
         """Return the id and IP address of every controller that was ever known, except this one."""
@@ -194,12 +210,13 @@ class Presence:
 
     def _on_answer(self, answer: Answer) -> None:
         """Take note of the epoch in another controller's answer. Any thread may call this."""
-        self._on_epoch(answer.cluster_uuid, answer.superseded or answer.epoch)
+        if not self.is_foreign(answer):
+            self._on_epoch(answer.cluster_uuid, answer.superseded or answer.epoch)
 
     def _hello(self, hello: Hello) -> None:
         """Take note of a caller's Hello, on the proxy's loop. Wakes the worker only if it names a newer epoch."""
-        identity = self.identity
-        if identity is None or hello.cluster_uuid != identity.cluster_uuid:
+        identity, caller = self.identity, node_name(hello.controller_id, hello.dqlite_id)
+        if identity is None or not self.cluster.includes(hello.cluster_uuid, hello.epoch, caller):
             return
         if hello.controller_id in self.targets():
             self.dialer.saw(hello.controller_id)

@@ -16,7 +16,7 @@ from typing import Final
 from dbaccessor import naturalorder
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite.raft.disklog import NO_ENTRY, LastEntry
-from dbaccessor.policy import remedies
+from dbaccessor.policy import owncluster, remedies, witnesses
 from dbaccessor.policy.actions import PutAside, Reconfigure, Wait
 from dbaccessor.policy.situation import View
 from dbaccessor.state.identity import Identity, controller_of
@@ -38,6 +38,9 @@ def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | R
     if silent := wanted - {p.controller_id for p in view.peers if p.answers}:
         remedy = f"start controller {_list(silent)}; if that is impossible, use {remedies.RECOVER}"
         return Wait("data", f"{COPY}; no answer from controller {_list(silent)}", remedy)
+    if doubt := witnesses.doubt(view, wanted):
+        remedy = f"mount its disk or put its data back, and restart it; if that is impossible, use {remedies.RECOVER}"
+        return owncluster.notice(view) or Wait("data", f"{COPY}; {doubt}", remedy)
     if not own.index or not all(p.last.index for p in logs):
         remedy = f"if this stays, use {remedies.RECOVER}"
         return Wait("data", f"{COPY}; the members are finding out which of them has the newest log", remedy)

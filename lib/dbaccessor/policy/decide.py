@@ -10,7 +10,7 @@ Three rules outrank all others:
 2. *Reconfigure*: a node without a leader makes itself the only member (`goingalone`) if three checks, the *witnesses*,
    pass: the configuration names no other controller that could have data; every other member has been silent for
    `hold_seconds`; nothing shows that this node's log is out of date. There is one exception: if one of two voters
-   answers but can never vote again, the other voter also goes on alone.
+   answers but can never vote again, the other voter also goes on alone. `witnesses` says when an empty disk counts.
 3. A node starts only on data that certainly belongs to this controller, cluster and epoch. Other data is put aside,
    but data that this cluster may need only after a leader has proved that it does not (`member.leaderproof`).
 """
@@ -21,7 +21,7 @@ import dataclasses
 
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite import quorum
-from dbaccessor.policy import afterreboot, copieddata, epochs, goingalone, remedies
+from dbaccessor.policy import afterreboot, copieddata, epochs, goingalone, owncluster, remedies
 from dbaccessor.policy.actions import Action, Bootstrap, Forget, Join, PutAside, Serve, Start, Supersede, Wait
 from dbaccessor.policy.remedies import RECOVER
 from dbaccessor.policy.situation import Peer, Running, View
@@ -151,6 +151,8 @@ def _stopped(view: View, conf: ControllerConf, identity: Identity) -> Action:
         return Wait("bind-address", *remedies.no_address(conf))
     if not view.peers_asked:
         return Wait("peers", "asking the other members whether a newer epoch exists")
+    if mixed := owncluster.start_problem(view, identity):
+        return mixed
     damaged = f"the node cannot start on its data: {view.disk.damage}" if view.disk.damage else ""
     if (damaged or view.disk.copied) and (led := _led_by_another(view, identity)):
         return PutAside(f"{damaged or copieddata.COPY}; the others have a leader", led[0].leader)
@@ -205,8 +207,13 @@ def _nothing_here(view: View, conf: ControllerConf) -> Action:
 
 
 def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
-    members = [p for p in view.holders if p.superseded is None]
+    holders = [p for p in view.holders if p.superseded is None]
+    members = holders if resuming else owncluster.to_join(conf, holders)
+    if isinstance(members, Wait):
+        return members
     if not members:
+        if mixed := owncluster.notice(view):
+            return mixed
         silent = ", ".join(p.controller_id for p in view.peers if not p.answers)
         if conf.cluster_uuid in view.disk.held and not resuming:
             remedy = f"start one of the others; if all have put their data aside, use {RECOVER} with those folders"
@@ -244,7 +251,7 @@ def _running(view: View, conf: ControllerConf, identity: Identity, running: Runn
         leader = led[0].leader
         return Join(leader, f"{identity.name} is so far behind that it copies the data of {leader}", anew=True)
     if running.leader:
-        notice = epochs.rival_notice(view, identity)
+        notice = epochs.rival_notice(view, identity) or owncluster.notice(view)
         if notice is None and (later := epochs.later_epoch(conf, identity)):
             remedy = f"before all controllers are stopped at one time, decide which data counts, with {RECOVER}"
             notice = Wait("epoch", later, remedy)

@@ -7,7 +7,7 @@ from typing import Final
 from dbaccessor import naturalorder
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite.raft.disklog import NO_ENTRY, LastEntry
-from dbaccessor.policy import epochs, remedies
+from dbaccessor.policy import epochs, owncluster, remedies, witnesses
 from dbaccessor.policy.actions import Reconfigure, Wait
 from dbaccessor.policy.remedies import RECOVER
 from dbaccessor.policy.situation import Peer, Running, View
@@ -50,14 +50,16 @@ def _why_only_this_node_votes(view: View, conf: ControllerConf, identity: Identi
     other = view.peer(controller_of(running.co_voter))
     if conf.own_address is None or _leader_or_rival(view, identity) or _behind(conf, identity, running):
         return None
-    if _surely_without_data(other):
+    if witnesses.has_no_entries(other, view):
         reason = f"controller {other.controller_id} no longer has the data of {running.co_voter}, the other voter"
     elif other.name == running.co_voter and other.votes is False and other.running and _is_older(other, view):
         reason = f"{running.co_voter} does not know that it is a voter, and its log is older than this node's"
     else:
         return None
     thirds = {controller_of(name) for name in view.members} - {conf.controller_id, other.controller_id}
-    harmless = all(_surely_without_data(p) or _is_older(p, view) or _is_gone(p, view) for p in map(view.peer, thirds))
+    harmless = all(
+        witnesses.has_no_entries(p, view) or _is_older(p, view) or _is_gone(p, view) for p in map(view.peer, thirds)
+    )
     return reason if harmless else None
 
 
@@ -102,10 +104,14 @@ def _configuration_names_others(view: View, conf: ControllerConf) -> Wait | None
         remedy = remedies.no_address(conf)[1]
         return Wait("leader", "no leader, and the configuration gives this controller no address", remedy)
     named = {*conf.others, *conf.db_unresolved} - {conf.controller_id}
-    if not all(_surely_without_data(view.peer(i)) for i in named):
+    if not all(witnesses.has_no_entries(view.peer(i), view) for i in named):
+        if mixed := owncluster.notice(view):
+            return mixed
         # The message also lists silent peers that are missing from the configuration, unless they have departed.
         asked = named | {p.controller_id for p in view.peers} - set(conf.departed)
         silent = [i for i in asked if not view.peer(i).answers]
+        if not silent and (doubt := witnesses.doubt(view, named)):
+            return Wait("leader", f"no quorum: {doubt}", witnesses.REMEDY)
         members, absences = [controller_of(name) for name in view.members], {i: view.peer(i).absence for i in silent}
         return Wait("leader", *remedies.no_quorum(conf, silent, members, absences))
     # Require a configuration newer than the last join, or it might omit the controller that joined. Accept the same
@@ -128,7 +134,7 @@ def _members_not_silent(view: View, others: tuple[str, ...]) -> Wait | None:
     """
     for name in others:
         peer = view.peer(controller_of(name))
-        if peer.answers and not _surely_without_data(peer) and peer.superseded is None:
+        if peer.answers and not witnesses.shows_no_entries(peer) and peer.superseded is None:
             return Wait(
                 "leader",
                 f"no leader; controller {peer.controller_id} is removed but still answers with data of this cluster",
@@ -165,11 +171,3 @@ def _behind(conf: ControllerConf, identity: Identity, running: Running) -> str |
     if conf.db_voters and not newest.term:
         return "the end of the newest log is not known"
     return f"this node's log ends at {own}, the newest known one at {newest}" if own < newest else None
-
-
-def _surely_without_data(peer: Peer) -> bool:
-    """Return whether `peer` certainly holds no log entries: it answers, and reports no data or an empty log.
-
-    Such a peer joins again when it hears of a new epoch.
-    """
-    return peer.answers and (peer.holds_data is False or (peer.same_cluster and peer.empty))

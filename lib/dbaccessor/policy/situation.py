@@ -62,6 +62,7 @@ class Peer:
     - `name`: its node's raft name
     - `votes`: whether it is a voter according to its own log; None if the log does not say
     - `copied`: its data directory is a copy, so its node does not start in this epoch
+    - `gave_up_data`: it has no identity, and its disk records that it gave up its data of this cluster
     - `absence`: what it announced before it went silent (`dbaccessor.status.Absence`). This only words the status
     """
 
@@ -79,6 +80,7 @@ class Peer:
     name: str = ""
     votes: bool | None = None
     copied: bool = False
+    gave_up_data: bool = False
     absence: str = ""
 
 
@@ -94,6 +96,8 @@ class View:
     members: tuple[str, ...] = ()
     # The controllers that have connected to this node and are in the same epoch, but that this node does not know.
     strangers: frozenset[str] = frozenset()
+    # The listed controllers whose last answer, however old, showed the data of another cluster with the same name.
+    foreign: frozenset[str] = frozenset()
     # The newest epoch of this cluster that any controller has reported, if it is newer than this node's.
     heard_epoch: Epoch | None = None
     # The highest generation of the configuration that another member recorded when it joined.

@@ -184,6 +184,9 @@ def _newest(candidates: tuple[Candidate, ...]) -> Candidate:
     clusters = sorted({own.cluster_uuid for _, own in known})
     if len(clusters) > 1:
         raise Undecided(f"these are of different clusters ({', '.join(clusters)}): name the one that counts with --use")
+    if not all(may_be_one_cluster(one, other) for _, one in known for _, other in known):
+        ids = ", ".join(sorted({own.epoch.cluster_id for _, own in known}))
+        raise Undecided(f"these are of different clusters with one name ({ids}): name the one that counts with --use")
     top = max((e for c in usable for e in c.epochs), key=lambda e: e.number)
     tags = sorted({e.tag for c in usable for e in c.epochs if e.number == top.number})
     at_top = [c for c, own in known if own.epoch.number == top.number]
@@ -200,6 +203,17 @@ def _newest(candidates: tuple[Candidate, ...]) -> Candidate:
     return max(at_top, key=lambda c: (c.reach, not c.log.damage))
 
 
+def may_be_one_cluster(one: Identity, other: Identity) -> bool:
+    """Return whether both have the same cluster name, and the same id as far as old versions let us know."""
+    earlier, later = sorted((one.epoch, other.epoch), key=lambda epoch: epoch.number)
+    return one.cluster_uuid == other.cluster_uuid and (earlier.cluster_id == later.cluster_id or later.has_new_id)
+
+
+def of_one_cluster(candidates: Iterable[Candidate], own: Identity | None) -> list[Candidate]:
+    """Return the candidates that are not known to belong to another cluster than `own`."""
+    return [c for c in candidates if own is None or c.identity is None or may_be_one_cluster(own, c.identity)]
+
+
 def _loss(chosen: Candidate, other: Candidate) -> Loss | None:
     """Return what `chosen` lacks of the data in `other`, None if `chosen` certainly has all of it."""
     mine, its = chosen.identity, other.identity
@@ -212,7 +226,7 @@ def _loss(chosen: Candidate, other: Candidate) -> Loss | None:
     if its is None or mine is None:
         return Loss(other.path, "its data cannot be compared, because its epoch is not known")
     if (its.cluster_uuid, its.epoch) != (mine.cluster_uuid, mine.epoch):
-        if its.cluster_uuid == mine.cluster_uuid and its.epoch.number < mine.epoch.number:
+        if may_be_one_cluster(its, mine) and its.epoch.number < mine.epoch.number:
             return None  # `other` is of an earlier epoch. Any loss was reported when that epoch was superseded.
         return Loss(other.path, f"all that was written to it in epoch {its.epoch} of cluster {its.cluster_uuid}")
     more = other.log.index - chosen.log.index

@@ -32,12 +32,16 @@ class CannotRecover(RuntimeError):
 
 @dataclass(frozen=True)
 class Target:
-    """The controller that gets the recovered data. `epoch_number` is the highest known epoch number."""
+    """The controller that gets the recovered data. `epoch_number` is the highest known epoch number.
+
+    The new epoch supersedes the members of the cluster with the id `cluster_id`. With "", it begins a new cluster.
+    """
 
     store: Store
     controller_id: str
     cluster_uuid: str
     epoch_number: int = 0
+    cluster_id: str = ""
 
 
 @contextlib.contextmanager
@@ -83,7 +87,11 @@ def target(into: Path, chosen: Identity | None, *, cluster_uuid: str | None = No
     controller_id = next((c.controller_id for c in (configuration, here, chosen) if c is not None), "")
     if not controller_id or not wanted:
         raise CannotRecover(f"{into} has no controller.conf, and the data does not name its controller and cluster")
-    return Target(store, controller_id, wanted, diskchanges.highest_epoch(into))
+    own = here if here is not None and here.cluster_uuid == wanted else None
+    # The directory's id may descend from that of the data, and then the other members have it too.
+    source = own if chosen is None or (own is not None and own.epoch.has_new_id) else chosen
+    cluster_id = "" if source is None else source.epoch.cluster_id
+    return Target(store, controller_id, wanted, diskchanges.highest_epoch(into), cluster_id)
 
 
 def configuration_of(into: Path) -> ControllerConf | None:
@@ -104,7 +112,8 @@ def carry_out(plan: Plan, where: Target) -> Identity:
         if chosen.log.damage:
             disklog.cut(staging, chosen.members.closed)
         node.recover(staging, identity.dqlite_id, identity.name)
-        return tuple(k for k in comparison.members_known(plan.candidates) if k.controller_id != where.controller_id)
+        known = comparison.members_known(comparison.of_one_cluster(plan.candidates, chosen.identity))
+        return tuple(k for k in known if k.controller_id != where.controller_id)
 
     taken = [diskchanges.highest_epoch(c.state_dir) for c in plan.candidates if c.state_dir is not None]
     number = max([plan.epoch_number, *(n + 1 for n in taken)])
@@ -127,7 +136,7 @@ def begin_anew(
         cluster_uuid=where.cluster_uuid,
         controller_id=where.controller_id,
         dqlite_id=node.new_id(),
-        epoch=new_epoch(max(number, where.epoch_number + 1)),
+        epoch=new_epoch(max(number, where.epoch_number + 1), where.cluster_id),
         state="member",
         log_ended_at=log_ended_at,
     )

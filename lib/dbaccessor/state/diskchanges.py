@@ -67,7 +67,7 @@ def go_on_alone(store: Store, identity: Identity, dropping: tuple[str, ...]) -> 
     the new epoch, a new process must call `finish`: libdqlite keeps the directory locked after a failed recovery.
     """
     last = node.last_entry(store.data_dir, identity.dqlite_id, identity.name)
-    epoch = new_epoch(max(identity.epoch.number, highest_epoch(store.state_dir)) + 1)
+    epoch = new_epoch(max(identity.epoch.number, highest_epoch(store.state_dir)) + 1, identity.epoch.cluster_id)
     journal = Journal(operation="reconfigure", dqlite_id=identity.dqlite_id, epoch=epoch, dropping=dropping)
     try:
         store.save_journal(journal)

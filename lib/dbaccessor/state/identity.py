@@ -15,8 +15,11 @@ SCHEMA = 1
 _NODE_NAME = re.compile(r"(?:controller-)?(.+)-(\d+)", re.DOTALL)
 
 
-def new_epoch(number: int) -> Epoch:
-    return Epoch(number, secrets.token_hex(8))
+def new_epoch(number: int, cluster_id: str = "") -> Epoch:
+    """Return a new epoch of the cluster with this id. Without an id, the epoch begins a new cluster."""
+    if number == 1 and not cluster_id:
+        return Epoch(number, secrets.token_hex(8))
+    return Epoch(number, f"{cluster_id or secrets.token_hex(8)}-{secrets.token_hex(8)}")
 
 
 class Identity(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
@@ -61,6 +64,7 @@ class Members(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `addresses` has the last known address for each controller id, also from old configurations.
     - `held` has the clusters whose data or identity this controller once had and gave up. The controller never
       bootstraps these clusters again.
+    - `foreign` are the listed controllers whose last answer showed the data of another cluster with the same name.
     """
 
     generation: int = 0
@@ -71,6 +75,7 @@ class Members(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     known: tuple[Known, ...] = ()
     addresses: dict[str, str] = {}
     held: tuple[str, ...] = ()
+    foreign: tuple[str, ...] = ()
     schema: int = SCHEMA
 
 

@@ -1,11 +1,13 @@
 """Three members from `dbaccessor.connect`, under TLS: how they found their cluster, and what faults do to a caller."""
 
 import asyncio
+import base64
 import contextlib
 import shutil
 import signal
 import threading
 import time
+import traceback
 
 import pytest
 
@@ -179,3 +181,15 @@ def test_a_leader_without_its_voters_answers_no_read(members, monkeypatch):
 def test_wrong_arguments_name_the_remedy(members, changes, reason):
     with pytest.raises(dbapi.ProgrammingError, match=reason):
         dbaccessor.connect(**{**members.arguments(0), **changes})
+
+
+@pytest.mark.parametrize("argument", ["secret", "tls"])
+@pytest.mark.parametrize("encode", [str, str.encode, lambda text: base64.b64encode(text.encode()).decode()])
+def test_no_error_quotes_a_key_that_was_given_instead_of_its_path(members, argument, encode):
+    value = encode((members.root / "authority" / "authority.json").read_text())
+
+    with pytest.raises(dbapi.ProgrammingError) as refused:
+        dbaccessor.connect(**{**members.arguments(0), argument: value})
+
+    assert str(value)[60:80] not in "".join(traceback.format_exception(refused.value))
+    assert "takes a path" in str(refused.value)

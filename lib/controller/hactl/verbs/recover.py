@@ -61,7 +61,7 @@ def recover(
       hactl recover $dir /mnt/1 /mnt/2 --into $dir
       hactl recover $dir/aside/dqlite-… --into $dir --apply
     """
-    from dbaccessor.recover import newcluster
+    from dbaccessor.recover import comparison, newcluster
 
     paths = list(dict.fromkeys(directories or [context.obj]))
     backup.require_access(paths)
@@ -84,7 +84,8 @@ def recover(
             done = newcluster.carry_out(plan, where)
             text = f"recover {plan.chosen.path if plan.chosen else ''}"
             events.spool(where.store.state_dir, events.new(events.Kind.RESTORE, text, unixhttp.actor()))
-            others = [c for c in plan.candidates if c.path.resolve() != where.store.state_dir.resolve()]
+            related = comparison.of_one_cluster(plan.candidates, plan.chosen.identity if plan.chosen else None)
+            others = [c for c in related if c.path.resolve() != where.store.state_dir.resolve()]
             newcluster.supersede(others, done)
     except newcluster.CannotRecover as error:
         raise Failure(str(error)) from error

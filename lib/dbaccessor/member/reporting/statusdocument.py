@@ -94,6 +94,8 @@ def _verdict(
         return "no-quorum", "", ""  # With a quorum, an election needs no help.
     if rivals := naturalorder.sort(view.rivals):
         return "degraded", *remedies.split(rivals)
+    if wait := next((w for w in waits if w["for"] == "cluster"), None):
+        return "degraded", wait["reason"], wait["remedy"]
     ailments = [f"controller {controller_of(m.name)}: {ailing[m.dqlite_id]}" for m in members if m.dqlite_id in ailing]
     if silent := [controller_of(m.name) for m in absent if m.dqlite_id not in ailing]:
         problem, remedy = remedies.silence(conf, silent, view.absences)
@@ -125,6 +127,7 @@ def _section(
     may_lose = quorum.may_lose(members, ids - ailing.keys()) if leader else 0
     return Cluster(
         uuid=identity.cluster_uuid,
+        id=identity.epoch.cluster_id,
         epoch=identity.epoch,
         leader=controller_of(leader) if leader else None,
         health=health,

@@ -15,7 +15,7 @@ from dbaccessor.network.preamble import Answer, Hello
 from dbaccessor.network.presence import Presence
 from dbaccessor.state.identity import Epoch, Identity
 
-EPOCH, NEWER, OLDER = Epoch(2, "b"), Epoch(3, "c"), Epoch(1, "a")
+EPOCH, NEWER, OLDER = Epoch(2, "a-b"), Epoch(3, "a-c"), Epoch(1, "a")
 ME = Identity(cluster_uuid="u", controller_id="0", dqlite_id=100, epoch=EPOCH, state="member")
 CONF = ControllerConf(
     controller_id="0", generation=1, cluster_uuid="u", db_bind_addresses={"0": "127.0.0.1", "1": "127.0.0.2"}, tls="off"
@@ -103,6 +103,16 @@ def test_hello_from_another_cluster_is_ignored(tmp_path: Path):
 
     assert (made.members, made.hops) == ([], 0)
     assert "1" not in made.presence.dialer._seen
+
+
+def test_a_newer_epoch_of_another_cluster_with_the_same_name_is_ignored(tmp_path: Path):
+    def work(presence: Presence) -> None:
+        for foreign in (Epoch(7, "x-y"), Epoch(7, "z")):
+            presence._hello(hello(foreign))
+            presence._on_answer(answer(foreign))
+            presence._on_answer(answer(Epoch(1, "x"), superseded=foreign))
+
+    assert play(tmp_path, work).presence.heard_epoch is None
 
 
 @pytest.mark.parametrize(("address", "lost"), [("127.0.0.1", False), ("192.0.2.1", True)])

@@ -213,3 +213,11 @@ def test_inspect_reports_a_missing_empty_or_newer_directory(tmp_path: Path):
     assert comparison.inspect(tmp_path).problem == "it holds no data"
     (tmp_path / "identity.json").write_text('{"schema": 99}')
     assert "identity.json has schema 99" in comparison.inspect(tmp_path).problem
+
+
+def test_directories_of_two_clusters_with_one_name_need_use():
+    ours, theirs = candidate(0), candidate(1, Epoch(5, "ff-ee"))
+
+    assert "different clusters with one name (aa, ff)" in compare([ours, theirs]).refusal
+    assert picked(ours, candidate(1, Epoch(5, "aa-ee"))) == 1
+    assert comparison.of_one_cluster([ours, theirs], ours.identity) == [ours]

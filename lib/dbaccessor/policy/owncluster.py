@@ -1,0 +1,85 @@
+"""Tells this node's cluster from other clusters of the same name, and decides what to do beside one. Pure.
+
+People choose the name, and most keep the default. So a cluster also has a random id, which every epoch carries
+(`Epoch.cluster_id`). docs/explanation/epochs.md has the whole rule.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
+
+from dbaccessor import naturalorder
+from dbaccessor.conf import ControllerConf
+from dbaccessor.policy.actions import Wait
+from dbaccessor.policy.situation import Peer, View
+from dbaccessor.state.identity import Epoch, Identity, controller_of
+
+_REMEDY = (
+    "stop the member whose data you do not want, move its state directory away, and start it again;"
+    " or correct the list of members"
+)
+
+
+@dataclass(frozen=True)
+class OwnCluster:
+    """`cluster_id` is None if the name is enough: the charm draws it at random, or this node has joined no cluster.
+
+    `nodes` are the raft names of the members that this node remembers, and `own_node` is its own.
+    """
+
+    name: str = ""
+    cluster_id: str | None = None
+    own_node: str = ""
+    nodes: frozenset[str] = frozenset()
+
+    def includes(self, name: str, epoch: Epoch | None, node: str = "", dropped: Collection[str] = ()) -> bool:
+        """Return whether the node `node`, in this epoch of the cluster `name`, belongs to this node's cluster.
+
+        `dropped` are the raft names that it has left behind. Versions up to 0.3.0 drew a new id with each epoch. A raft
+        name is random too, so it proves a common past where the ids differ.
+        """
+        if not name or name != self.name:
+            return False
+        if self.cluster_id is None or epoch is None or epoch.cluster_id == self.cluster_id:
+            return True
+        return node in self.nodes or self.own_node in dropped
+
+
+def of(conf: ControllerConf | None, identity: Identity | None, nodes: Iterable[str] = ()) -> OwnCluster:
+    if identity is None:
+        return OwnCluster("" if conf is None else conf.cluster_uuid)
+    cluster_id = None if conf is not None and conf.application else identity.epoch.cluster_id
+    return OwnCluster(identity.cluster_uuid, cluster_id, identity.name, frozenset(nodes))
+
+
+def notice(view: View) -> Wait | None:
+    """Return a Wait that names the listed members whose data belongs to another cluster, None if there are none."""
+    if not view.foreign:
+        return None
+    named = ", ".join(naturalorder.sort(view.foreign))
+    return Wait("cluster", f"controller {named} has the data of another cluster with the same name", _REMEDY)
+
+
+def start_problem(view: View, identity: Identity) -> Wait | None:
+    """Return a Wait if the list joins two clusters, and no other member of this node's cluster is left in it.
+
+    A machine that once ran alone looks exactly like the first machine of a cluster that grows. If both started, each
+    would serve its own data under one list of members.
+    """
+    others = {controller_of(name) for name in view.members} - {identity.controller_id}
+    departed = view.conf.departed if view.conf is not None else ()
+    return notice(view) if others <= {*view.foreign, *departed} else None
+
+
+def to_join(conf: ControllerConf, holders: list[Peer]) -> list[Peer] | Wait:
+    """Return the holders whose cluster a new node joins: all, or those of the cluster that most listed members have."""
+    ids = Counter(peer.epoch.cluster_id for peer in holders if peer.epoch is not None)
+    if conf.application or len(ids) <= 1:
+        return holders
+    ((most, count),) = ids.most_common(1)
+    if 2 * count > len(conf.others) and list(ids.values()).count(count) == 1:
+        return [peer for peer in holders if peer.epoch is not None and peer.epoch.cluster_id == most]
+    named = ", ".join(peer.controller_id for peer in holders)
+    return Wait("cluster", f"controller {named} have the data of {len(ids)} clusters with the same name", _REMEDY)
