@@ -48,12 +48,12 @@ def unpack(path: Path, folder: Path) -> Content:
     try:
         rows = {name: _count_rows(file) for name, file in files.items()}
         databases, entered = databaselist.complete(files, folder / f"{CONTROLLER}.sqlite")
-        members = _take_members(files, rows)
+        former = _take_members(files, rows)
     except (sqlite3.Error, errors.Refused) as error:
         raise BadArchive(f"{path} cannot be restored: {error}") from error
     # A database that was listed, but had no content yet, is an empty file in the archive.
     return Content(
-        manifest, {name: file for name, file in databases.items() if file.stat().st_size}, rows, entered, members
+        manifest, {name: file for name, file in databases.items() if file.stat().st_size}, rows, entered, former
     )
 
 
@@ -75,8 +75,20 @@ def _take_members(files: Mapping[str, Path], rows: Mapping[str, Mapping[str, int
     """Delete the old members from the database, and return them. The restored controller adds itself at its start."""
     if "controller_node" not in rows.get(CONTROLLER, ()):
         return ()
+    found = members(files[CONTROLLER])
     with closing(sqlite3.connect(files[CONTROLLER], isolation_level=None)) as database:
-        found = database.execute("SELECT controller_id, name, dqlite_bind_address FROM controller_node").fetchall()
         database.execute("DELETE FROM controller_node")
         database.execute("DELETE FROM controller_dropped")
-    return tuple(Known(str(i), str(n), str(a)) for i, n, a in found)
+    return found
+
+
+def members(controller: Path) -> tuple[Known, ...]:
+    """Return the members in a backup's database "controller". Raises BadArchive."""
+    try:
+        with closing(archive.open_database(controller)) as database:
+            if not database.execute("SELECT 1 FROM sqlite_schema WHERE name = 'controller_node'").fetchall():
+                return ()
+            rows = database.execute("SELECT controller_id, name, dqlite_bind_address FROM controller_node").fetchall()
+    except sqlite3.Error as error:
+        raise BadArchive(f"the backup's list of members cannot be read: {error}") from error
+    return tuple(Known(str(i), str(name), str(address or "")) for i, name, address in rows)

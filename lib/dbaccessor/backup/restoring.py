@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
+import dataclasses
 import uuid
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-import msgspec
-
-from dbaccessor.backup import archive, checking, sqlitefiles
+from dbaccessor.backup import archive, checking, original, sqlitefiles
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.dqlite import localnode, node
 from dbaccessor.dqlite.raft import newlog
-from dbaccessor.recover import newcluster
+from dbaccessor.recover import comparison, newcluster
 from dbaccessor.recover.newcluster import CannotRecover, Target
+from dbaccessor.schema.namespaces import CONTROLLER
 from dbaccessor.state.identity import Identity, Known
 
 
@@ -35,15 +35,20 @@ def restore(
     force: bool,
     progress: Callable[[str], None],
     member: str | None = None,
+    keep_name: bool = False,
 ) -> Restored:
     """Restore `file` into the state directory `into`, which the caller has locked.
 
     If `into` has no controller.conf, the data goes to the controller `member`, by default to the one that made `file`.
+    With `keep_name`, a new cluster may have the name of the backup's, and differ from it only by its id.
 
     Raises BadArchive, CannotRecover or OSError. After an error, nothing has changed. The only exception is a
     CannotRecover whose text says that the restore stopped half way.
     """
-    manifest, where = prepare(file, into, put_aside=put_aside, new_cluster=new_cluster, force=force, member=member)
+    manifest, where = prepare(
+        file, into, put_aside=put_aside, new_cluster=new_cluster, force=force, member=member, keep_name=keep_name
+    )
+    replaces_them = not new_cluster and _replaces_members(manifest, where, force)
     rows: dict[str, dict[str, int]] = {}
 
     def build(staging: Path, identity: Identity) -> tuple[Known, ...]:
@@ -54,10 +59,21 @@ def restore(
         compacted = {name: sqlitefiles.compact(name, path) for name, path in content.databases.items()}
         newlog.write(staging, identity.dqlite_id, identity.name, compacted)
         _try(staging, identity)
-        return () if new_cluster else tuple(k for k in content.members if k.controller_id != identity.controller_id)
+        return tuple(k for k in content.members if k.controller_id != identity.controller_id) if replaces_them else ()
 
     number = manifest.epoch.number + 1
     return Restored(newcluster.begin_anew(where, "restore", number, build, f"{file} cannot be restored"), rows)
+
+
+def _replaces_members(manifest: Manifest, where: Target, force: bool) -> bool:
+    """Return whether the restored node seeks out the backup's members, which then give up their data.
+
+    A spare machine must not do that to members that were merely out of reach when `prepare` asked them.
+    """
+    configuration, here = newcluster.configuration_of(where.store.state_dir), where.store.identity()
+    if configuration is not None and configuration.application:
+        return True
+    return force if here is None else here.epoch.cluster_id == manifest.epoch.cluster_id
 
 
 def _try(directory: Path, identity: Identity) -> None:
@@ -73,33 +89,74 @@ def _refuse(_name: str) -> int:
 
 
 def prepare(
-    file: Path, into: Path, *, put_aside: bool, new_cluster: bool, force: bool, member: str | None = None
+    file: Path,
+    into: Path,
+    *,
+    put_aside: bool,
+    new_cluster: bool,
+    force: bool,
+    member: str | None = None,
+    keep_name: bool = False,
 ) -> tuple[Manifest, Target]:
     """Check whether `restore` can work, and return what it restores, and where.
 
     Changes nothing, so it is safe while controllerd runs. Raises BadArchive, CannotRecover or OSError if `restore`
     would refuse.
     """
-    manifest, _ = archive.unpack(file, None)
-    where = _target(
-        into, msgspec.structs.replace(manifest, controller_id=member or manifest.controller_id), new_cluster
-    )
+    manifest, members = _read(file, with_members=not (new_cluster or force))
+    saved = _identity_of(manifest, member)
+    where = _new_cluster(into, saved, keep_name) if new_cluster else _same_cluster(into, saved)
     if where.store.has_files() and not put_aside:
         raise CannotRecover(f"{into} holds data: to move this data to {into / 'aside'}, add --put-aside")
-    return manifest, newcluster.ask_other_controllers(where, force=force)
-
-
-def _target(into: Path, manifest: Manifest, new_cluster: bool) -> Target:
-    if not new_cluster:
-        known = Identity(
-            cluster_uuid=manifest.cluster_uuid, controller_id=manifest.controller_id, dqlite_id=0, epoch=manifest.epoch
+    where = newcluster.ask_other_controllers(where, force=force)
+    if objection := original.objection(manifest, members, where):
+        raise CannotRecover(
+            f"{objection}: to make a separate copy, add --new-cluster; to replace their data, stop them all first, or"
+            " add --force"
         )
-        try:
-            return newcluster.target(into, known)
-        except CannotRecover as error:
-            raise CannotRecover(f"{error}; or add --new-cluster to create another cluster with this content") from error
+    return manifest, where
+
+
+def _read(file: Path, *, with_members: bool) -> tuple[Manifest, tuple[Known, ...]]:
+    if not with_members:
+        return archive.unpack(file, None)[0], ()
+    with archive.scratch_folder() as folder:
+        manifest, files = archive.unpack(file, Path(folder), only=CONTROLLER)
+        return manifest, checking.members(files[CONTROLLER]) if CONTROLLER in files else ()
+
+
+def _identity_of(manifest: Manifest, member: str | None = None) -> Identity:
+    controller_id = member or manifest.controller_id
+    return Identity(cluster_uuid=manifest.cluster_uuid, controller_id=controller_id, dqlite_id=0, epoch=manifest.epoch)
+
+
+def _same_cluster(into: Path, saved: Identity) -> Target:
+    """Return a target that continues the directory's cluster, or the backup's if the directory has none."""
+    try:
+        where = newcluster.target(into, saved)
+    except CannotRecover as error:
+        raise CannotRecover(f"{error}; or add --new-cluster to create another cluster with this content") from error
+    here = where.store.identity()
+    if here is None or here.cluster_uuid != where.cluster_uuid:
+        return where
+    return dataclasses.replace(where, cluster_id=here.epoch.cluster_id)
+
+
+def _new_cluster(into: Path, saved: Identity, keep_name: bool) -> Target:
+    """Return a target that continues the directory's cluster, which must not be the backup's, or that begins one."""
     configuration = newcluster.configuration_of(into)
-    wanted = (configuration.cluster_uuid if configuration is not None else "") or str(uuid.uuid4())
-    if wanted == manifest.cluster_uuid:
+    named = configuration.cluster_uuid if configuration is not None else ""
+    # Only by its name do the charm and a cloud's instances know their cluster.
+    keep_name = keep_name and not (configuration is not None and configuration.application)
+    if named == saved.cluster_uuid and not keep_name:
         raise CannotRecover(f"the configuration in {into} names the backup's own cluster: omit --new-cluster")
-    return newcluster.target(into, None, cluster_uuid=wanted)
+    wanted = named or (saved.cluster_uuid if keep_name else str(uuid.uuid4()))
+    where = newcluster.target(into, saved, cluster_uuid=wanted)
+    here = where.store.identity()
+    if here is None or here.cluster_uuid != wanted:
+        return dataclasses.replace(where, cluster_id="")
+    if comparison.may_be_one_cluster(here, saved):
+        raise CannotRecover(
+            f"{into} may belong to the backup's own cluster: omit --new-cluster, or use a new directory"
+        )
+    return dataclasses.replace(where, cluster_id=here.epoch.cluster_id)

@@ -15,6 +15,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import cast
 
+import msgspec
+
 from dbaccessor import __version__, errors, files
 from dbaccessor.backup import archive, restoring, sqlitefiles, streaming
 from dbaccessor.backup.archive import Manifest
@@ -36,6 +38,7 @@ class Target:
     member: str | None
     put_aside: bool
     force: bool
+    new_cluster: bool = False
 
 
 def back_up(directory: Path, file: Path) -> str:
@@ -72,10 +75,11 @@ def restore(directory: Path, file: Path, target: Target) -> str:
             file,
             directory,
             put_aside=target.put_aside,
-            new_cluster=False,
+            new_cluster=target.new_cluster,
             force=target.force,
             progress=lambda _: None,
             member=target.member,
+            keep_name=True,
         )
     counts = [
         f"{name}: {sum(count for table, count in tables.items() if table not in OWN_TABLES)} rows"
@@ -123,6 +127,7 @@ async def _back_up(directory: Path, file: Path, only: str | None) -> Manifest:
     # Only a member may copy the leader's files. This process shows the certificate of the member in `directory`.
     dialer = dataclasses.replace(connector.dialer, caller=dataclasses.replace(caller, controller_id=own.controller_id))
     manifest = _manifest(own.controller_id, caller.cluster_uuid, caller.epoch)
+    manifest = msgspec.structs.replace(manifest, port=own.dqlite_port)
     parts = streaming.stream(connector, dialer, directory, listed if only is None else [only], listed, manifest)
     async with contextlib.aclosing(cast("AsyncGenerator[bytes, None]", parts)):
         return await streaming.to_file(file, parts)

@@ -61,7 +61,8 @@ def _carry_out(options: argparse.Namespace) -> int:
 
 
 def _target(options: argparse.Namespace) -> backups.Target:
-    return backups.Target(options.member, put_aside=options.put_aside, force=options.force)
+    new_cluster = options.command == "restore" and options.new_cluster
+    return backups.Target(options.member, put_aside=options.put_aside, force=options.force, new_cluster=new_cluster)
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -87,6 +88,7 @@ def _parser() -> argparse.ArgumentParser:
     export = add("export", "Write one database as a plain SQLite file, while the cluster serves.", "a new file")
     load = add("import", "Replace all data with a SQLite file. Stop every member first.", "the SQLite file")
     load.add_argument("--cluster", help="for a new directory: the cluster's name, if it is not the default")
+    restore.add_argument("--new-cluster", action="store_true", help="make a separate copy; the original may serve on")
     for command in (status, shell):
         command.add_argument("--format", choices=("text", "json"), default="text")
     for command in (shell, export, load):
@@ -94,5 +96,5 @@ def _parser() -> argparse.ArgumentParser:
     for command in (restore, load):
         command.add_argument("--member", help="for a new directory: the id of its member, which is usually its address")
         command.add_argument("--put-aside", action="store_true", help="move the existing data to aside/")
-        command.add_argument("--force", action="store_true", help="go on although other members may still serve")
+        command.add_argument("--force", action="store_true", help="replace the data of members that may still serve")
     return parser

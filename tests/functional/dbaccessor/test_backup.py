@@ -350,6 +350,7 @@ def test_restore_accepts_special_characters_in_the_directory_name(cluster, tmp_p
     insert(cluster, [0], range(4))
     file = back_up(cluster, 0, tmp_path / "b.tar")
 
+    cluster.kill(0)
     done = json_output(hactl("restore", file, "--into", tmp_path / "a%20b#c?d", "--format", "json"))
 
     assert done["rows"]["t"] == 4
@@ -420,3 +421,17 @@ def test_a_backup_of_a_database_that_is_not_there_is_refused_by_name(cluster, tm
     assert (made.returncode, "there is no database nowhere; there are controller" in made.stderr) == (1, True)
     assert not (tmp_path / "b.tar").exists()
     assert hactl(*asked).returncode == 0
+
+
+def test_restore_on_a_spare_machine_is_refused_while_the_original_serves(cluster, tmp_path: Path):
+    cluster.form(1)
+    insert(cluster, [0], range(2))
+    file = back_up(cluster, 0, tmp_path / "b.tar")
+    words = ("restore", file, "--into", tmp_path / "spare", "--format", "json")
+
+    refused = hactl(*words)
+
+    assert (refused.returncode, "the backup's member 0 at" in refused.stderr) == (1, True), refused.stderr
+    assert not (tmp_path / "spare").exists()
+    copy, own = json_output(hactl(*words, "--new-cluster")), cluster.status(0)["cluster"]
+    assert copy["cluster-uuid"] != own["uuid"] and not copy["epoch"]["tag"].startswith(own["id"])

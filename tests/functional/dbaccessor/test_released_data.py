@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gzip
+import json
 import subprocess
 from pathlib import Path
 
 import pytest
 
+import ownnetwork
 from loopback import Cluster
 from offline import database, hactl
 
@@ -62,3 +64,35 @@ def test_a_released_backup_is_restored_with_every_value(cluster: Cluster, folder
         [2, None, -1e308, None],
         [2**63 - 1, "", 3.0, b""],
     ]
+
+
+CONNECT = """
+import pathlib, sys
+import dbaccessor
+from dbaccessor.shell import commands
+from embeddedmembers import Members
+
+root, backup = map(pathlib.Path, sys.argv[1:])
+with Members(root) as members:
+    members.addresses = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
+    for is_restored in (False, True):
+        if is_restored:
+            assert commands.main(["restore", str(root / "1"), str(backup), "--put-aside"]) == 0
+        members.form(secret=None)
+        ids = {members.wait_for_status(n, lambda s: s["state"] == "serving")["cluster"]["id"] for n in range(3)}
+        print("found", *ids, dbaccessor.connect(root / "0").execute("SELECT count(*) FROM released").scalar())
+        members.kill(0, 1, 2)
+        dbaccessor.close_all()
+"""
+
+
+def test_released_members_of_connect_keep_one_id_through_a_move_and_a_restore(tmp_path: Path):
+    folder = RELEASED / "format-3"
+    for n in range(3):
+        (tmp_path / str(n)).mkdir(mode=0o700)
+        subprocess.run(["tar", "xf", folder / f"connect-{n}.tar.gz", "-C", tmp_path / str(n)], check=True)
+    tag = json.loads((tmp_path / "0" / "identity.json").read_text())["epoch"]["tag"]
+
+    said = ownnetwork.run_isolated(CONNECT, tmp_path, folder / "connect-backup.tar.gz")
+
+    assert said.count(f"found {tag} 3\n") == 2, said

@@ -126,9 +126,10 @@ def restore(
     """Replace this controller's data with a backup.
 
     This controller begins a new epoch as a cluster of one, and the other controllers then join it. On a unit, this
-    command stops controllerd and starts it afterwards. Elsewhere, stop controllerd first. The new data replaces the old
-    data only after a check. The restored data does not contain machines that were made after the backup. Ten minutes
-    after the start, their instances are stopped, unless you unset local-provider.
+    command stops controllerd and starts it afterwards. Elsewhere, stop controllerd first. While the backup's
+    controllers still serve, it needs --new-cluster or --force. The new data replaces the old data only after a check.
+    The restored data does not contain machines that were made after the backup. Ten minutes after the start, their
+    instances are stopped, unless you unset local-provider.
 
     \b
     Examples:
