@@ -23,7 +23,8 @@ from typing import IO, Any
 import msgspec
 
 from dbaccessor import decoding
-from dbaccessor.dqlite import pagecheck, statements
+from dbaccessor.dqlite import statements
+from dbaccessor.dqlite.content import pagecheck
 from dbaccessor.epoch import Epoch
 
 SCHEMA = 1

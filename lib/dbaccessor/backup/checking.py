@@ -14,6 +14,7 @@ from pathlib import Path
 from dbaccessor import errors
 from dbaccessor.backup import archive, databaselist
 from dbaccessor.backup.archive import BadArchive, Manifest
+from dbaccessor.dqlite.content import owntables
 from dbaccessor.dqlite.tokens import quoted
 from dbaccessor.schema.namespaces import CONTROLLER
 from dbaccessor.state.identity import Known
@@ -58,14 +59,16 @@ def unpack(path: Path, folder: Path) -> Content:
 
 
 def _count_rows(path: Path) -> dict[str, int]:
-    """Return the number of rows in each table, except virtual tables, whose rows are in other tables."""
+    """Return the number of rows in each table, except the log of watches. A virtual table has its rows in others."""
     if not path.stat().st_size:
         return {}
     counts = {}
     with closing(archive.open_database(path)) as database:
-        for (name,) in database.execute(
-            "SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage AND name NOT GLOB 'sqlite_*'"
+        for name, sql in database.execute(
+            "SELECT name, sql FROM sqlite_schema WHERE type = 'table' AND rootpage AND name NOT GLOB 'sqlite_*'"
         ).fetchall():
+            if name == owntables.WATCH_LOG and owntables.is_own(sql):
+                continue
             with suppress(sqlite3.OperationalError):  # Its primary key needs a collation that this process lacks.
                 (counts[name],) = database.execute(f"SELECT count(*) FROM {quoted(name)} NOT INDEXED").fetchone()
     return counts

@@ -16,6 +16,7 @@ from typing import Any, cast
 
 from dbaccessor import errors, schema
 from dbaccessor.backup import archive
+from dbaccessor.dqlite.content import owntables
 from dbaccessor.dqlite.results import Rows
 from dbaccessor.dqlite.wire import Parameters
 from dbaccessor.schema import namespaces
@@ -50,13 +51,13 @@ def complete(files: Mapping[str, Path], new: Path) -> tuple[dict[str, Path], tup
 def _mark(path: Path) -> _Mark | None:
     """Return the database's incarnation and the program version that it needs, or None if it has no incarnation."""
     with closing(archive.open_database(path)) as database:
-        tables = {str(name) for (name,) in database.execute("SELECT name FROM sqlite_schema WHERE type = 'table'")}
+        tables = {name.lower(): sql for name, sql in database.execute(owntables.QUERY)}
         # Require both tables: in an earlier version, an interrupted deletion left only the FENCE table behind.
-        if not {namespaces.FENCE, "schema_patch"} <= tables:
+        if not owntables.is_own(tables.get(namespaces.FENCE)) or "schema_patch" not in tables:
             return None
         row = database.execute(f"SELECT incarnation FROM {namespaces.FENCE}").fetchone()
         needs = 0
-        if "schema_needs" in tables:
+        if owntables.is_own(tables.get("schema_needs")):
             (needs,) = database.execute("SELECT coalesce(max(version), 0) FROM schema_needs").fetchone()
     return None if row is None else (str(row[0]), int(needs))
 

@@ -16,11 +16,11 @@ import msgspec
 from dbaccessor import errors
 from dbaccessor.backup import archive
 from dbaccessor.backup.archive import Entry, Manifest
-from dbaccessor.database import watch
 from dbaccessor.dqlite import statements
+from dbaccessor.dqlite.content import nultext, owntables
 from dbaccessor.dqlite.tokens import quoted
 from dbaccessor.schema import LEDGER_TABLES
-from dbaccessor.schema.namespaces import CREATE_FENCE, FENCE, OWN_TABLES
+from dbaccessor.schema.namespaces import CREATE_FENCE, FENCE
 
 _WAL_MODE: Final = 18, b"\2\2"  # A place in the header of a SQLite file, and its bytes in WAL mode.
 
@@ -33,6 +33,7 @@ def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path
         with closing(sqlite3.connect(f"{source.resolve().as_uri()}?mode=ro", uri=True)) as database:
             _copy(database, copy)
         with closing(sqlite3.connect(copy, isolation_level=None)) as database:
+            _refuse_nul(database)
             _adapt(database)
     except (sqlite3.Error, errors.Refused) as error:
         raise errors.Refused(f"{source} cannot be imported: {error}") from error
@@ -47,8 +48,23 @@ def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path
     return backup
 
 
+def _refuse_nul(database: sqlite3.Connection) -> None:
+    """Raise Refused if a stored text has a NUL. A virtual table stores its texts in ordinary tables."""
+    for (table,) in database.execute("SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage").fetchall():
+        # Leave out virtual generated columns (2), whose functions may be missing here.
+        columns = [c for (c,) in database.execute("SELECT name FROM pragma_table_xinfo(?) WHERE hidden != 2", (table,))]
+        if found := database.execute(nultext.finder(table, columns)).fetchone():
+            raise errors.Refused(
+                f"the column {columns[found[0]]} of {table} has a text with NUL, which a node would cut there:"
+                " CAST such texts AS BLOB, or remove the NUL"
+            )
+
+
 def _adapt(database: sqlite3.Connection) -> None:
     """Make the schema one that our client could have created, and add the tables that every database has."""
+    for name, sql in database.execute(owntables.QUERY).fetchall():
+        if name.lower() in owntables.RESERVED and not owntables.is_own(sql):
+            raise owntables.taken(name)
     for create in (CREATE_FENCE, *(table.format("schema") for table in LEDGER_TABLES)):
         database.execute(create)
     database.execute(f"DELETE FROM {FENCE}")
@@ -93,9 +109,12 @@ def make_plain(path: Path) -> None:
     """Remove what only this package needs from an unpacked database. The record of schema patches stays, if used."""
     with closing(sqlite3.connect(path, isolation_level=None)) as database:
         database.execute("PRAGMA journal_mode = DELETE")
-        names = database.execute("SELECT type, name FROM sqlite_schema").fetchall()
-        patched = ("table", "schema_patch") in names and database.execute("SELECT 1 FROM schema_patch").fetchall()
-        unused = {FENCE, watch.LOG} if patched else OWN_TABLES
-        for kind, name in names:
-            if name in unused or (kind == "trigger" and name.startswith(f"{watch.LOG}_")):
-                database.execute(f"DROP {kind} IF EXISTS {quoted(name)}")
+        tables = {name.lower(): owntables.is_own(sql) for name, sql in database.execute(owntables.QUERY)}
+        if tables.get(owntables.WATCH_LOG, True):
+            for name, sql in database.execute("SELECT name, sql FROM sqlite_schema WHERE type = 'trigger'").fetchall():
+                if owntables.is_own_trigger(sql):
+                    database.execute(f"DROP TRIGGER {quoted(name)}")
+        is_patched = tables.get("schema_patch") and database.execute("SELECT 1 FROM schema_patch").fetchall()
+        for name, is_own in tables.items():
+            if is_own and not (is_patched and name in ("schema_patch", "schema_needs")):
+                database.execute(f"DROP TABLE {name}")

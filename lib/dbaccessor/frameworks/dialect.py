@@ -11,9 +11,9 @@ from sqlalchemy.dialects.sqlite.base import SQLiteDialect
 from sqlalchemy.engine import URL, Connection
 
 from dbaccessor import dbapi
+from dbaccessor.dqlite.content import owntables
 from dbaccessor.dqlite.functions import FUNCTIONS
 from dbaccessor.dqlite.workarounds import columntypes
-from dbaccessor.schema.namespaces import OWN_TABLES
 
 # Queries before a transaction's first write run by themselves, as with sqlite3. SERIALIZABLE locks at the first query.
 _LEVELS: Final = ("READ COMMITTED", "SERIALIZABLE", "AUTOCOMMIT")
@@ -93,7 +93,8 @@ class Dialect(SQLiteDialect):
         return bool(self.get_driver_connection(dbapi_conn).autocommit)
 
     def get_table_names(self, connection: Connection, *args: Any, **kw: Any) -> list[str]:
-        return [name for name in super().get_table_names(connection, *args, **kw) if name not in OWN_TABLES]
+        own = {name for name, sql in connection.exec_driver_sql(owntables.QUERY) if owntables.is_own(sql)}
+        return [name for name in super().get_table_names(connection, *args, **kw) if name not in own]
 
     def _get_server_version_info(self, connection: Connection) -> tuple[int, ...]:
         return tuple(map(int, connection.exec_driver_sql("SELECT sqlite_version()").scalar_one().split(".")))

@@ -21,6 +21,7 @@ from typing import Final
 from dbaccessor import errors
 from dbaccessor.database.transaction import Transaction, check_references
 from dbaccessor.dqlite import statements, tokens
+from dbaccessor.dqlite.content import owntables
 from dbaccessor.dqlite.tokens import quoted as quoted
 from dbaccessor.text import reader
 
@@ -111,11 +112,17 @@ async def apply(
     """Run the missing patches. Return those that wait because other controllers have an older version.
 
     The tables `<ledger>_patch` and `<ledger>_needs` record which patches have run. Raises Refused if the database needs
-    a newer version than `own_version`, if a patch fails, or if the text of a patch has changed since it ran. For a
-    patch that drops a table, run the transaction with `foreign_keys=False`, as `parts` says.
+    a newer version than `own_version`, if a patch fails, if the text of a patch has changed since it ran, or if a
+    user's table has one of those names. For a patch that drops a table, run the transaction with
+    `foreign_keys=False`, as `parts` says.
     """
     if not _LEDGER.fullmatch(ledger):
         raise ValueError(f"{ledger!r} is no name for a ledger: one word of a-z")
+    for name in _ledger_names(ledger):
+        if (found := await definition(tx, name)) is not None and not owntables.is_own(found):
+            if patches:
+                raise owntables.taken(name)
+            return ()
     for table in LEDGER_TABLES:
         await tx.execute(table.format(ledger))
     columns = (await tx.query(f"PRAGMA table_info({ledger}_patch)")).rows
@@ -134,6 +141,16 @@ async def apply(
             return tuple(missing[position:])
         await _run(tx, patch, ledger)
     return ()
+
+
+def _ledger_names(ledger: str) -> tuple[str, str]:
+    return f"{ledger}_patch", f"{ledger}_needs"
+
+
+async def definition(tx: Transaction, name: str) -> str | None:
+    """Return the statement that created the table, view or index of this name in any letter case, None if none did."""
+    found = await tx.query("SELECT sql FROM sqlite_schema WHERE type != 'trigger' AND lower(name) = ?", (name,))
+    return str(found.scalar()) if found.rows else None
 
 
 def too_old(needed: int, own_version: int) -> errors.Refused:
@@ -155,6 +172,7 @@ async def _compare(tx: Transaction, patch: Patch, digest: object, ledger: str) -
 async def _run(tx: Transaction, patch: Patch, ledger: str) -> None:
     try:
         for statement in patch.statements:
+            owntables.check_statement(statement, tokens.split(statement), _ledger_names(ledger))
             await _run_statement(tx, statement)
         if patch.drops_tables:
             await check_references(tx.query)

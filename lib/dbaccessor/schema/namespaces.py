@@ -20,7 +20,7 @@ from typing import Final, TypeVar, cast
 from weakref import WeakValueDictionary
 
 from dbaccessor import errors, schema
-from dbaccessor.database import retry, watch
+from dbaccessor.database import retry
 from dbaccessor.database.budget import ConnectionBudget
 from dbaccessor.database.confirm import Confirmer
 from dbaccessor.database.database import Connector, Database, Transaction
@@ -28,6 +28,8 @@ from dbaccessor.database.instruments import Namespace
 from dbaccessor.database.pool import Gate
 from dbaccessor.database.sharedquery import SharedQuery
 from dbaccessor.dqlite import statements
+from dbaccessor.dqlite.content import owntables
+from dbaccessor.dqlite.content.owntables import FENCE as FENCE
 from dbaccessor.schema import Patch
 
 log = logging.getLogger(__name__)
@@ -35,10 +37,7 @@ log = logging.getLogger(__name__)
 CONTROLLER: Final = "controller"
 
 _NAME: Final = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")
-FENCE: Final = "schema_incarnation"
 CREATE_FENCE: Final = f"CREATE TABLE IF NOT EXISTS {FENCE} (incarnation TEXT NOT NULL PRIMARY KEY)"
-# The tables that this package adds to a database.
-OWN_TABLES: Final = frozenset({FENCE, "schema_patch", "schema_needs", watch.LOG})
 
 # Maps each given database that exists to its `complete` column (see `Databases._complete`), or to "" if it needs a
 # newer program. The result is a single JSON row, because Dqlite would split many rows over several responses.
@@ -301,16 +300,18 @@ def check_name(name: str) -> None:
 
 async def _fence(tx: Transaction) -> str:
     """Return the incarnation (the random id from `create`) stored in this database, or "" if it has none."""
-    known = await tx.query("SELECT 1 FROM sqlite_schema WHERE name = ?", (FENCE,))
-    rows = (await tx.query(f"SELECT incarnation FROM {FENCE}")).rows if known.rows else ()
+    known = await schema.definition(tx, FENCE)
+    if known is not None and not owntables.is_own(known):
+        raise owntables.taken(FENCE)
+    rows = (await tx.query(f"SELECT incarnation FROM {FENCE}")).rows if known else ()
     return str(rows[0][0]) if rows else ""
 
 
 async def _inspect(tx: Transaction) -> tuple[str, frozenset[int]]:
     """Return the incarnation id stored in this database, and the numbers of the patches that have run."""
     incarnation = await _fence(tx)
-    known = await tx.query("SELECT 1 FROM sqlite_schema WHERE name = 'schema_patch'")
-    rows = (await tx.query("SELECT number FROM schema_patch")).rows if known.rows else ()
+    is_known = owntables.is_own(await schema.definition(tx, "schema_patch"))
+    rows = (await tx.query("SELECT number FROM schema_patch")).rows if is_known else ()
     return incarnation, frozenset(row[0] for row in rows)
 
 

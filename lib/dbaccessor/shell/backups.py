@@ -23,11 +23,12 @@ from dbaccessor.backup.archive import Manifest
 from dbaccessor.database.confirm import Confirmer
 from dbaccessor.database.instruments import Namespace
 from dbaccessor.dqlite import native
+from dbaccessor.dqlite.content import owntables
 from dbaccessor.embedded import settings
 from dbaccessor.epoch import Epoch
 from dbaccessor.recover import newcluster
 from dbaccessor.schema import namespaces
-from dbaccessor.schema.namespaces import OWN_TABLES, Databases
+from dbaccessor.schema.namespaces import Databases
 from dbaccessor.shell import interrupts
 
 
@@ -82,7 +83,7 @@ def restore(directory: Path, file: Path, target: Target) -> str:
             keep_name=True,
         )
     counts = [
-        f"{name}: {sum(count for table, count in tables.items() if table not in OWN_TABLES)} rows"
+        f"{name}: {sum(count for table, count in tables.items() if table not in owntables.RESERVED)} rows"
         for name, tables in done.rows.items()
         if name != namespaces.CONTROLLER
     ]

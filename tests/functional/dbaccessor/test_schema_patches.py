@@ -11,6 +11,7 @@ import pytest
 from dbaccessor import errors, schema
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.database.database import Database, Transaction
+from dbaccessor.dqlite.content import owntables
 from dbaccessor.schema import Patch
 from embedded import CONTRACT, FIRST, SECOND, OnHandles, PrecededDatabase, insert, on_one
 from loopback import Cluster
@@ -290,3 +291,40 @@ def test_controller_older_than_the_database_asks_for_a_refresh(cluster: Cluster)
             await asyncio.gather(entering, return_exceptions=True)
 
     asyncio.run(older())
+
+
+def test_users_table_with_the_name_of_a_ledger_is_left_alone(cluster: Cluster):
+    own = schema.parse("0001-own.sql", "CREATE TABLE IF NOT EXISTS other_patch (number, name)")
+
+    async def play(accessor: DbAccessor) -> None:
+        await accessor.create_database("m")
+        database = accessor.database("m")
+        await database.execute("CREATE TABLE Application_Patch AS SELECT 1 AS number, 'mine' AS name")
+
+        async def apply(ledger: str, *patches: Patch) -> None:
+            await database.run(lambda tx: schema.apply(tx, patches, own_version=0, lowest_version=0, ledger=ledger))
+
+        await apply("application")
+        with pytest.raises(errors.Refused, match="needs the name application_patch"):
+            await apply("application", FIRST)
+        with pytest.raises(errors.Refused, match="0001-own.sql: dbaccessor needs the name other_patch"):
+            await apply("other", own)
+        assert (await database.read("SELECT * FROM application_patch")).rows == ((1, "mine"),)
+
+    on_one(cluster, play)
+
+
+def test_users_table_is_not_taken_for_the_mark_of_a_deleted_database(cluster: Cluster, monkeypatch: pytest.MonkeyPatch):
+    async def play(accessor: DbAccessor) -> None:
+        await accessor.create_database("m")
+        database = accessor.database("m")
+        await database.execute("DROP TABLE schema_incarnation")
+        with monkeypatch.context() as earlier_version:
+            earlier_version.setattr(owntables, "check_statement", lambda *_: None)
+            await database.execute("CREATE TABLE schema_incarnation AS SELECT 'mine' AS incarnation")
+
+        with pytest.raises(errors.Refused, match="needs the name schema_incarnation"):
+            await accessor.create_database("m", [FIRST])
+        assert (await database.read("SELECT * FROM schema_incarnation")).rows == (("mine",),)
+
+    on_one(cluster, play)

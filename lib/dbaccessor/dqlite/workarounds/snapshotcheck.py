@@ -1,4 +1,4 @@
-"""Replaces libdqlite's check of a loaded snapshot by `dbaccessor.dqlite.pagecheck`. `walguard` calls `Check`.
+"""Replaces libdqlite's check of a loaded snapshot by `dbaccessor.dqlite.content.pagecheck`. `walguard` calls `Check`.
 
 At a start, and when a follower installs a snapshot, libdqlite runs `PRAGMA quick_check` on each database. It takes any
 complaint for corruption, also one about a CHECK that has expired. No member could then start again.
@@ -21,7 +21,7 @@ from collections.abc import Callable
 from ctypes import POINTER, byref, c_char_p, c_int, c_void_p
 from typing import Any, Final
 
-from dbaccessor.dqlite import pagecheck
+from dbaccessor.dqlite.content import pagecheck
 
 log = logging.getLogger(__name__)
 

@@ -15,9 +15,9 @@ from django.utils.asyncio import async_unsafe
 
 from dbaccessor import dbapi
 from dbaccessor.dbapi import connecting
+from dbaccessor.dqlite.content import owntables
 from dbaccessor.dqlite.functions import FUNCTIONS
 from dbaccessor.dqlite.parameters import Parameters
-from dbaccessor.schema.namespaces import OWN_TABLES
 
 
 class Features(features.DatabaseFeatures):
@@ -27,7 +27,9 @@ class Features(features.DatabaseFeatures):
 
 class Introspection(introspection.DatabaseIntrospection):
     def get_table_list(self, cursor: Any) -> list[Any]:
-        return [table for table in super().get_table_list(cursor) if table.name not in OWN_TABLES]
+        cursor.execute(owntables.QUERY)
+        own = {name for name, sql in cursor.fetchall() if owntables.is_own(sql)}
+        return [table for table in super().get_table_list(cursor) if table.name not in own]
 
 
 class Operations(operations.DatabaseOperations):

@@ -4,6 +4,7 @@ from teeth.change import Change
 
 _NODE = "tests/functional/dqlite/test_snapshotcheck.py"
 _BACKUP = "tests/unit/dbaccessor/backup/test_checking.py"
+_FILES = "tests/unit/dbaccessor/backup/test_sqlitefiles.py"
 
 CHANGES = (
     Change(
@@ -14,7 +15,7 @@ CHANGES = (
     ),
     Change(
         "a node loads a snapshot with damaged pages",
-        "dbaccessor.dqlite.pagecheck:damage",
+        "dbaccessor.dqlite.content.pagecheck:damage",
         "lambda run: None",
         f"{_NODE}::test_node_does_not_start_on_a_damaged_page",
     ),
@@ -26,7 +27,7 @@ CHANGES = (
     ),
     Change(
         "a backup's content keeps it from being restored",
-        "dbaccessor.dqlite.pagecheck:damage",
+        "dbaccessor.dqlite.content.pagecheck:damage",
         'lambda run: None if (found := run("PRAGMA quick_check")) == "ok" else found',
         f"{_BACKUP}::test_no_content_fails_the_check_or_the_restore",
     ),
@@ -35,5 +36,23 @@ CHANGES = (
         "dbaccessor.backup.checking:check",
         "lambda path, scratch=None: archive.unpack(path, None)[0]",
         f"{_BACKUP}::test_sound_pages_that_cannot_be_restored_fail_the_check",
+    ),
+    Change(
+        "an imported text with NUL is cut when it is read",
+        "dbaccessor.backup.sqlitefiles:_refuse_nul",
+        "lambda database: None",
+        f"{_FILES}::test_import_refuses_text_with_nul",
+    ),
+    Change(
+        "an export drops a user's table that has one of our names",
+        "dbaccessor.dqlite.content.owntables:is_own",
+        "lambda sql: sql is not None",
+        f"{_FILES}::test_users_table_and_trigger_with_our_names_are_counted_and_exported",
+    ),
+    Change(
+        "a user's table is taken for the mark of a deleted database, and the database is emptied",
+        "dbaccessor.dqlite.content.owntables:is_own",
+        "lambda sql: sql is not None",
+        "tests/functional/dbaccessor/test_schema_patches.py::test_users_table_is_not_taken_for_the_mark_of_a_deleted_database",
     ),
 )

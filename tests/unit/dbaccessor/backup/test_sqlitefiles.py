@@ -1,10 +1,11 @@
-"""Databases whose schema needs a function that only their service has."""
+"""Import and export: missing functions, text with NUL, and tables that have our names."""
 
 import contextlib
 import sqlite3
 
 import pytest
 
+from dbaccessor import errors
 from dbaccessor.backup import archive, checking, sqlitefiles
 from dbaccessor.epoch import Epoch
 
@@ -51,3 +52,47 @@ def test_check_database_finds_damage_despite_a_custom_function(source):
 
     with pytest.raises(archive.BadArchive):
         archive.check_database("main", source)
+
+
+def imported(folder, script):
+    with connect(folder / "plain") as database:
+        database.executescript(script)
+    return sqlitefiles.to_backup(folder / "plain", "main", MANIFEST, folder)
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "CREATE TABLE t (a, b); INSERT INTO t VALUES (x'00', 'a' || char(0) || 'b')",
+        "PRAGMA encoding = 'UTF-16le'; CREATE TABLE t (b PRIMARY KEY) WITHOUT ROWID; INSERT INTO t VALUES (char(0))",
+    ],
+)
+def test_import_refuses_text_with_nul(tmp_path, script):
+    with pytest.raises(errors.Refused, match="the column b of t has a text with NUL"):
+        imported(tmp_path, script)
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "CREATE TABLE Schema_Incarnation (incarnation); INSERT INTO schema_incarnation VALUES ('mine')",
+        "CREATE TABLE schema_patch (number, name)",
+        "CREATE VIEW SCHEMA_NEEDS AS SELECT 1 AS version",
+    ],
+)
+def test_import_refuses_a_reserved_name(tmp_path, script):
+    with pytest.raises(errors.Refused, match="(?i)needs the name schema_.*another name"):
+        imported(tmp_path, script)
+
+
+@pytest.mark.parametrize("name", ["schema_change", "Schema_Change", "application_patch"])
+def test_users_table_and_trigger_with_our_names_are_counted_and_exported(tmp_path, name):
+    script = f"""CREATE TABLE {name} (script); INSERT INTO {name} VALUES ('add users'); CREATE TABLE t (a);
+        CREATE TRIGGER "schema_change_insert_t" AFTER INSERT ON t BEGIN INSERT INTO {name} VALUES (1); END"""
+    content = checking.unpack(imported(tmp_path, script), tmp_path)
+
+    sqlitefiles.make_plain(content.databases["main"])
+
+    assert content.rows["main"][name] == 1
+    with connect(content.databases["main"]) as exported, connect(tmp_path / "plain") as plain:
+        assert list(exported.iterdump()) == list(plain.iterdump())

@@ -1,0 +1,1 @@
+"""Rules about what a database holds: sound pages, no text with NUL, and the names of our own tables."""

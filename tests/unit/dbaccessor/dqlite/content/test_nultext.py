@@ -1,0 +1,49 @@
+"""Statements that spell a text with NUL."""
+
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from dbaccessor import errors
+from dbaccessor.dqlite import tokens
+from dbaccessor.dqlite.content import nultext
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT 'a' || char(0) || 'b'",
+        "SELECT DISTINCT CHAR (97, 0x00, 98)",
+        "SELECT CAST(x'610062' AS TEXT)",
+        "SELECT 'a' || X'00' || 'b'",
+        "SELECT replace('a b', ' ', char(0))",
+        "SELECT CASE WHEN 1 THEN upper(char(0)) END",
+        "INSERT INTO t VALUES (char(0)) ON CONFLICT DO NOTHING RETURNING a",
+        "UPDATE t SET a = (SELECT char(0) WHERE 1) RETURNING a",
+    ],
+)
+def test_statement_that_yields_nul_is_refused(sql: str):
+    with closing(sqlite3.connect(":memory:")) as database:
+        database.executescript("CREATE TABLE t (a); INSERT INTO t VALUES (1)")
+        assert "\0" in database.execute(sql).fetchall()[0][0]
+
+    with pytest.raises(errors.Refused, match="text with NUL.*use a blob"):
+        nultext.check_statement(tokens.split(sql))
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT a FROM t WHERE instr(a, char(0)) OR a < 'b' || char(0)",
+        "UPDATE t SET a = replace(a, char(0), '')",
+        "SELECT hex('a' || char(0)), CAST(char(0) || 'a' AS BLOB), trim(a, char(0)) FROM t",
+        "SELECT char(10), char(100, 20), 'char(0)', CAST(x'1001' AS TEXT), x'00', CAST(x'00' AS INTEGER)",
+        "CREATE TABLE t (a CHAR(0) CHECK (a != char(0)), x DEFAULT x'00')",
+        "SELECT CAST(a AS CHAR(0)), x, char FROM t",
+        "SELECT x",
+        "SELECT char(",
+    ],
+)
+def test_statement_that_only_looks_for_nul_is_accepted(sql: str):
+    assert nultext.check_statement(tokens.split(sql)) is None
