@@ -7,7 +7,7 @@ import re
 import secrets
 import shutil
 import sqlite3
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
@@ -30,12 +30,17 @@ def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path
     copy, backup = folder / "import.sqlite", folder / "import.tar"
     try:
         # Not immutable, because the source's write-ahead log may have committed rows.
-        with closing(sqlite3.connect(f"{source.resolve().as_uri()}?mode=ro", uri=True)) as database:
-            _copy(database, copy)
+        with (
+            closing(sqlite3.connect(f"{source.resolve().as_uri()}?mode=ro", uri=True)) as original,
+            closing(sqlite3.connect(copy)) as database,
+        ):
+            original.execute("BEGIN").execute("SELECT count(*) FROM sqlite_schema")  # backup() would wait for ever.
+            original.backup(database)
+        _vacuum(name, copy)
         with closing(sqlite3.connect(copy, isolation_level=None)) as database:
             _refuse_nul(database)
             _adapt(database)
-    except (sqlite3.Error, errors.Refused) as error:
+    except (sqlite3.Error, UnicodeError, errors.Refused, archive.BadArchive) as error:
         raise errors.Refused(f"{source} cannot be imported: {error}") from error
     size = copy.stat().st_size
     with copy.open("rb") as content, backup.open("wb") as out:
@@ -77,32 +82,40 @@ def _adapt(database: sqlite3.Connection) -> None:
 
 def compact(name: str, path: Path) -> Path:
     """Return an unpacked database in WAL mode, as nodes need it, and if possible without free pages. Rowids stay."""
-    copy = path.with_suffix(".compact")
-    try:
-        with closing(archive.open_database(path)) as database:
-            _copy(database, copy)
-        archive.check_database(name, copy)
-        copy.replace(path)
-    except (sqlite3.Error, UnicodeError, archive.BadArchive):
-        copy.unlink(missing_ok=True)  # VACUUM runs each CREATE again, which can fail on a sound database.
+    with suppress(sqlite3.Error, UnicodeError, archive.BadArchive):  # For example, a collation is missing.
+        _vacuum(name, path)
     with path.open("r+b") as file:
         file.seek(_WAL_MODE[0])
         file.write(_WAL_MODE[1])
     return path
 
 
-def _copy(database: sqlite3.Connection, target: Path) -> None:
-    """Copy the database without its free pages. Declare the functions that only its service has, such as Django's."""
+def _vacuum(name: str, path: Path) -> None:
+    """Replace the file by a checked copy without free pages, and with a node's page size. An error changes nothing."""
+    copy = path.with_suffix(".compact")
+    try:
+        # A read-only connection forgets each CHECK. VACUUM then takes the copy's table for another, and inserts its
+        # rows one by one. That gives them new rowids, and fails if the table has a generated column.
+        with closing(sqlite3.connect(path, isolation_level=None)) as database:
+            _declare_missing_functions(database)
+            database.execute(f"PRAGMA page_size = {archive.PAGE_BYTES}")
+            database.execute("VACUUM INTO ?", (str(copy),))
+        archive.check_database(name, copy)
+        copy.replace(path)
+    finally:
+        copy.unlink(missing_ok=True)
+
+
+def _declare_missing_functions(database: sqlite3.Connection) -> None:
+    """Declare the functions that only the database's service has, such as Django's. VACUUM never calls them."""
 
     def fail(*_: object) -> None:
         raise NotImplementedError
 
-    schema = b" ".join(sql for (sql,) in database.execute("SELECT CAST(sql AS BLOB) FROM sqlite_schema") if sql)
-    used = {name.decode().lower() for name in re.findall(rb"\b(\w{1,64})\s*\(", schema)} | {"regexp"}
+    schema = " ".join(sql for (sql,) in database.execute("SELECT sql FROM sqlite_schema") if sql)
+    used = {name.lower() for name in re.findall(r"\b(\w{1,64})\s*\(", schema, re.ASCII)} | {"regexp"}
     for name in used - {name for (name,) in database.execute("SELECT lower(name) FROM pragma_function_list")}:
         database.create_function(name, -1, fail, deterministic=True)
-    database.execute(f"PRAGMA page_size = {archive.PAGE_BYTES}")
-    database.execute("VACUUM INTO ?", (str(target),))
 
 
 def make_plain(path: Path) -> None:

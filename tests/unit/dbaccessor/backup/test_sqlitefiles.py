@@ -5,6 +5,7 @@ import sqlite3
 
 import pytest
 
+import awkwardcontent
 from dbaccessor import errors
 from dbaccessor.backup import archive, checking, sqlitefiles
 from dbaccessor.epoch import Epoch
@@ -96,3 +97,26 @@ def test_users_table_and_trigger_with_our_names_are_counted_and_exported(tmp_pat
     assert content.rows["main"][name] == 1
     with connect(content.databases["main"]) as exported, connect(tmp_path / "plain") as plain:
         assert list(exported.iterdump()) == list(plain.iterdump())
+
+
+@pytest.mark.parametrize("columns", ["a CHECK (a > 0)", "a CHECK (a > 0), b AS (a + 1)"])
+def test_import_and_restore_keep_rowids_and_drop_free_pages(tmp_path, columns):
+    script = f"""PRAGMA page_size = 512; CREATE TABLE t ({columns}); INSERT INTO t (rowid, a) VALUES (7, 1);
+        CREATE TABLE gone AS SELECT zeroblob(99999)"""
+    unpacked = checking.unpack(imported(tmp_path, script), tmp_path).databases["main"]
+    with connect(unpacked) as database:
+        database.execute("DROP TABLE gone")
+
+    with connect(sqlitefiles.compact("main", unpacked)) as database:
+        assert database.execute("SELECT rowid, a FROM t").fetchall() == [(7, 1)]
+        assert database.execute("PRAGMA freelist_count").fetchall() == [(0,)]
+
+
+def test_import_refuses_a_damaged_page(tmp_path):
+    source = awkwardcontent.write(tmp_path / "plain", "CREATE TABLE t AS SELECT zeroblob(9000)")
+    with source.open("r+b") as file:
+        file.seek(awkwardcontent.PAGE)
+        file.write(b"\xff")
+
+    with pytest.raises(errors.Refused, match="cannot be imported.*malformed"):
+        sqlitefiles.to_backup(source, "main", MANIFEST, tmp_path)
