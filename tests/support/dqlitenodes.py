@@ -24,7 +24,7 @@ import preloaded
 from dbaccessor import errors
 from dbaccessor.dqlite import node, quorum, wire
 from dbaccessor.dqlite.connection import Connection, Member, Role
-from dbaccessor.dqlite.raft import newlog
+from dbaccessor.dqlite.raft import disklog, newlog
 from dbaccessor.dqlite.workarounds import walguard
 from dbaccessor.network.raftterms import OwnTerms
 
@@ -125,6 +125,14 @@ class Cluster:
             return await self.roles() == want
 
         await until(ask, f"{voters} voters, {standbys} stand-bys and {spares} spares")
+
+    async def wait_for_equal_logs(self) -> None:
+        """Wait until each running node has every entry. A new voter cannot vote before it has its promotion."""
+
+        async def ask() -> bool:
+            return len({disklog.last_entry_on_disk(self.directory(index)) for index in self.running}) == 1
+
+        await until(ask, "equal logs")
 
     async def join(self, index: int) -> None:
         """Add a node that runs already to the cluster, and give it the highest role that is free."""

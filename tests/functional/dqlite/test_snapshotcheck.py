@@ -37,7 +37,7 @@ def test_no_content_keeps_a_node_from_starting_or_joining(nodes: InProcess, tmp_
         await nodes.join(1)
         nodes.start(2)
         await nodes.join(2)
-        await nodes.wait_for_roles(3, 0)
+        await nodes.wait_for_equal_logs()
         nodes.stop(0)
 
         for name in scripts:

@@ -44,6 +44,18 @@ CHANGES = (
         f"{_FILES}::test_import_refuses_text_with_nul",
     ),
     Change(
+        "a restore compacts a database through a read-only connection, which changes rowids",
+        "dbaccessor.backup.sqlitefiles:_vacuum",
+        """
+def changed(name, path):
+    with closing(archive.open_database(path)) as database:
+        database.execute(f"PRAGMA page_size = {archive.PAGE_BYTES}")
+        database.execute("VACUUM INTO ?", (f"{path}.copy",))
+    Path(f"{path}.copy").replace(path)
+""",
+        f"{_FILES}::test_import_and_restore_keep_rowids_and_drop_free_pages",
+    ),
+    Change(
         "an export drops a user's table that has one of our names",
         "dbaccessor.dqlite.content.owntables:is_own",
         "lambda sql: sql is not None",

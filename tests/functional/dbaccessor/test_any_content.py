@@ -1,0 +1,96 @@
+"""Any schema and rows survive import, snapshot, restart, join, backup, restore and export, and then equal sqlite3's.
+
+The default run plays one seed. The long test plays fresh seeds for HA_CONTROLLER_CONTENT_SECONDS, or repeats those in
+HA_CONTROLLER_SEEDS.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import itertools
+import os
+import random
+import re
+import secrets
+import shutil
+import sqlite3
+import time
+from pathlib import Path
+
+import pytest
+
+import carriers
+import dbaccessor.frameworks.dialect  # noqa: F401  # It gives the nodes REGEXP, which backup and restore lack.
+import randomsql
+
+SEEDS = [int(seed) for seed in os.environ.get("HA_CONTROLLER_SEEDS", "").split()]
+SECONDS = float(os.environ.get("HA_CONTROLLER_CONTENT_SECONDS", "60"))
+
+
+def plain(path: Path) -> contextlib.closing[sqlite3.Connection]:
+    database = sqlite3.connect(path, isolation_level=None)
+    database.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text)), deterministic=True)
+    database.executescript("PRAGMA foreign_keys = ON; PRAGMA synchronous = OFF")
+    return contextlib.closing(database)
+
+
+def run(database: sqlite3.Connection, sql: str, values: tuple[object, ...] = ()) -> carriers.Rows | None:
+    with contextlib.suppress(sqlite3.Error):
+        return database.execute(sql, values).fetchall()
+    return None
+
+
+def play(seed: int, folder: Path, kind: type[carriers.Nodes | carriers.Services], statements: int) -> None:
+    script, choose = randomsql.Script(seed), random.Random(seed).choice
+    with plain(folder / "source") as reference, contextlib.closing(kind(folder)) as carrier:
+
+        def write() -> None:
+            for sql, values in script.take(statements):
+                assert carrier.write(sql, values) == run(reference, sql, values), f"seed {seed}: {sql}"
+
+        def compare(step: str, query: randomsql.Query = carrier.read) -> None:
+            found, wanted = randomsql.describe(query), randomsql.describe(functools.partial(run, reference))
+            wrong = [key for key in {**found, **wanted} if found.get(key) != wanted.get(key)]
+            shown = {key: (str(found.get(key))[:300], str(wanted.get(key))[:300]) for key in wrong}
+            assert not wrong, f"seed {seed}, after the {step}: {shown}"
+
+        reference.executescript(
+            f"PRAGMA page_size = {choose((512, 4096, 65536))}; PRAGMA auto_vacuum = {choose((0, 0, 1, 2))};"
+            f"PRAGMA encoding = '{choose(('UTF-8', 'UTF-8', 'UTF-16le', 'UTF-16be'))}';"
+            f"PRAGMA journal_mode = {choose(('WAL', 'MEMORY'))}"
+        )
+        for sql, values in script.take(choose((1, statements))):
+            run(reference, sql, values)
+        carrier.import_file(folder / "source")
+        compare("import")
+        write()
+        carrier.snapshot()
+        write()
+        carrier.restart()
+        compare("restart")
+        carrier.join()
+        compare("join")
+        carrier.back_up(folder / "backup.tar")
+        carrier.restore(folder / "backup.tar")
+        compare("restore")
+        write()
+        carrier.export(folder / "exported")
+        with plain(folder / "exported") as exported:
+            compare("export", functools.partial(run, exported))
+
+
+def test_random_content_equals_that_of_sqlite3_after_each_step(tmp_path: Path):
+    play(1, tmp_path, carriers.Nodes, 60)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(SECONDS + 900)
+def test_random_content_with_fresh_seeds(tmp_path: Path):
+    """Every tenth seed runs on whole members."""
+    ends, first = time.monotonic() + SECONDS, secrets.randbelow(10**8) * 10
+    for seed in SEEDS or itertools.takewhile(lambda _: time.monotonic() < ends, itertools.count(first)):
+        print(f"HA_CONTROLLER_SEEDS={seed}", flush=True)
+        (folder := tmp_path / str(seed)).mkdir()
+        play(seed, folder, carriers.Nodes if seed % 10 else carriers.Services, 150)
+        shutil.rmtree(folder)
