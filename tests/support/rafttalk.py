@@ -46,8 +46,9 @@ def request_vote_result(term: int) -> bytes:
     return message(4, words(term, 1, 0))
 
 
-def install_snapshot(term: int, configuration: bytes, data: bytes) -> bytes:
-    header = words(term, 10, term, 2, len(configuration)) + configuration + words(len(data))
+def install_snapshot(term: int, configuration: bytes, data: bytes, unused: bytes = b"") -> bytes:
+    """Older libraries end the header with an `unused` word."""
+    header = words(term, 10, term, 2, len(configuration)) + configuration + words(len(data)) + unused
     return message(5, header, data)
 
 

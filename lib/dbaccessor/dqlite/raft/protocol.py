@@ -63,8 +63,9 @@ def _read_message(kind: int, header: bytearray) -> Message:
     # An AppendEntries header has five words, and two for each entry. Also accept the unused word that libdqlite adds.
     if kind == APPEND_ENTRIES and len(words) >= 5 and len(words) - 5 - 2 * words[4] in (0, 1):
         return Message(kind, words, sum(word >> 32 for word in words[6 : 5 + 2 * words[4] : 2]))
-    if kind == INSTALL_SNAPSHOT and len(words) >= 6 and 6 * 8 + words[4] == len(header):
-        return Message(kind, words, words[-1])
+    # Versions 1.18.1 and 1.18.4 add such a word to an InstallSnapshot too.
+    if kind == INSTALL_SNAPSHOT and len(words) >= 6 and len(header) - 6 * 8 - words[4] in (0, 8):
+        return Message(kind, words, int.from_bytes(header[5 * 8 + words[4] :][:8], "little"))
     raise UnknownMessage(f"a message of type {kind} has a header of {len(header)} bytes")
 
 
