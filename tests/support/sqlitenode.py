@@ -69,8 +69,8 @@ class SqliteConnection:
     async def open_database(self, name: str, *, deadline_seconds: float | None = None) -> None:
         pass
 
-    async def allow_interrupts(self, *, deadline_seconds: float | None = None) -> None:
-        self.interruptible = True
+    async def allow_interrupts(self, *, writes: bool = False, deadline_seconds: float | None = None) -> None:
+        self.interruptible = not writes
 
     async def allow_partial_rollback(self, *, deadline_seconds: float | None = None) -> None:
         pass

@@ -7,6 +7,7 @@ search for the leader, and a confirmation that did not succeed beside the read.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import threading
 import time
 from collections import defaultdict
@@ -88,13 +89,13 @@ class Client:
                 if link.dialled_as == self.connector.identity:
                     return link
                 link.close()
-        link, token = self._dial(database, writes, deadline)
+        link, token = self._dial(database, deadline)
         try:
             link.ask(Request(RequestType.OPEN, (database, 0, "")), wire.Empty, deadline)
             if writes:
                 link.ask(connection.KEEP_PAGES, wire.Result, deadline)
-            else:
-                _allow_interrupts(link, token, deadline)
+            with contextlib.suppress(errors.Refused):  # A node of an earlier version lacks the function.
+                link.query(interrupts.query(writes=writes), (token,), deadline)
         except BaseException:
             link.close()
             raise
@@ -189,11 +190,11 @@ class Client:
         self._close_idle(lambda _: True)
         self._voters.close()
 
-    def _dial(self, database: str, writes: bool, deadline: float) -> tuple[Link, int]:
+    def _dial(self, database: str, deadline: float) -> tuple[Link, int]:
         name = self.call(lambda: self.connector.find_leader(deadline=deadline))
         # Opening would create a misspelled database, which no backup would contain.
         self.call(lambda: self.databases.require(database, deadline))
-        dialer, token = self.connector.dialer, 0 if writes else interrupts.new_token()
+        dialer, token = self.connector.dialer, interrupts.new_token()
         caller = dialer.caller
         try:
             return Link(
@@ -222,10 +223,3 @@ class Client:
                 for link in list(filter(is_meant, idle)):
                     idle.remove(link)
                     link.close()
-
-
-def _allow_interrupts(link: Link, token: int, deadline: float) -> None:
-    try:
-        link.query(interrupts.QUERY, (token,), deadline)
-    except errors.Refused:
-        pass  # A node of an earlier version lacks the function.

@@ -85,11 +85,11 @@ class Connection(Channel):
             super().close()
             interrupts.abandon(self._token, self._loop)  # If the node is in another process, its proxy does this.
 
-    async def allow_interrupts(self, *, deadline_seconds: float | None = None) -> None:
-        """Let the node interrupt a running query when this connection ends. Never write on it afterwards."""
+    async def allow_interrupts(self, *, writes: bool = False, deadline_seconds: float | None = None) -> None:
+        """Let the node interrupt a running statement when this connection ends. Without `writes`, never write on it."""
         if self._token:
             with contextlib.suppress(errors.Refused):  # A node of an earlier version lacks the function.
-                await self._rows(_encode_query(interrupts.QUERY, (self._token,)), deadline_seconds)
+                await self._rows(_encode_query(interrupts.query(writes=writes), (self._token,)), deadline_seconds)
 
     async def allow_partial_rollback(self, *, deadline_seconds: float | None = None) -> None:
         """Make it safe to go on after ROLLBACK TO or a failed statement, also on a node without `sqlitehooks`."""

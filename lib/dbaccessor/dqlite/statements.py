@@ -91,7 +91,9 @@ _PRAGMAS_ALONE = frozenset(
 _LISTS = frozenset({"COLLATION_LIST", "FUNCTION_LIST", "MODULE_LIST", "PRAGMA_LIST"})
 _PRAGMA_TABLE: Final = re.compile("pragma_(.*)", re.IGNORECASE | re.DOTALL)
 # FTS3's optimize() writes, and fts3_tokenizer() takes an address in the node's memory.
-_FUNCTIONS: Final = frozenset({"OPTIMIZE", "FTS3_TOKENIZER", interrupts.FUNCTION.upper(), widerows.FUNCTION.upper()})
+_FUNCTIONS: Final = frozenset(
+    map(str.upper, ("optimize", "fts3_tokenizer", interrupts.FUNCTION, interrupts.WRITER_FUNCTION, widerows.FUNCTION))
+)
 _AFTER_WITH = frozenset({"SELECT", "VALUES", "INSERT", "REPLACE", "UPDATE", "DELETE"})
 
 

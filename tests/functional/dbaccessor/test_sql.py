@@ -178,13 +178,15 @@ def test_node_interrupts_queries_abandoned_by_a_remote_client(cluster):
 @queries_on_threads
 def test_endless_write_does_not_block_the_stop(cluster):
     cluster.constants["dbaccessor.member.ownnode.OwnNode.stop.limit_seconds"] = 1.0
+    cluster.constants["dbaccessor.dqlite.workarounds.interrupts.WRITER_GRACE_REPEATS"] = 10**6
     cluster.form(1)
     insert(cluster, [0], [1])
     here = ("--namespace", "t", "--unlisted", "--timeout", "2", "--write", "--yes")
 
     assert hactl("--state-dir", cluster.state_dir(0), "sql", *here, f"INSERT INTO t {ENDLESS}").returncode != 0
 
-    # The node never interrupts a writer. Its process ends all the same, and says why it did so in this way.
+    # The node does not interrupt this writer, as if its client were of an earlier version.
+    # Its process ends all the same, and says why it did so in this way.
     assert cluster.terminate(0) == 1
     assert "it waits for a request that does not end" in (cluster.root / "0.log").read_text()
     cluster.start(0)

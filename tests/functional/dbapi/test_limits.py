@@ -156,6 +156,32 @@ def test_a_batch_may_ask_for_wide_rows(play):
     play(story)
 
 
+@libraryversion.queries_on_threads
+@pytest.mark.parametrize("client", ["blocking", "async"])
+@pytest.mark.parametrize("verb", ["SELECT", "INSERT INTO t (b) SELECT"])
+def test_an_endless_statement_in_a_transaction_ends_with_its_deadline(play, member, verb, client):
+    endless = f"{NUMBERS} {verb} i FROM n"
+
+    async def story(db):
+        if client == "async":
+            with pytest.raises(errors.NotReady):
+                await db.run(
+                    lambda tx: (tx.query if verb == "SELECT" else tx.execute)(endless, [-1]), deadline_seconds=0.3
+                )
+        else:
+            with (
+                pytest.raises(dbapi.Unavailable),
+                dbaccessor.connect(**member, statement_seconds=0.3).transaction() as tx,
+            ):
+                tx.execute("DELETE FROM t")  # A transaction's first statement would be repeated.
+                tx.execute(endless, [-1])
+
+        await db.execute("INSERT INTO t (k) VALUES (1)", deadline_seconds=20)
+        assert await db.scalar("SELECT count(*) FROM t") == 1
+
+    play(story)
+
+
 def test_a_statement_has_up_to_1_000_000_bytes(run):
     text = "é" * 499_993
     assert len(f"SELECT '{text}' AS a".encode()) == 1_000_000

@@ -174,6 +174,29 @@ def test_an_interrupt_reaches_a_query_that_begins_later_and_no_other_connection(
     asyncio.run(story())
 
 
+def test_a_writer_that_is_being_interrupted_cannot_commit(nodes: InProcess, monkeypatch: pytest.MonkeyPatch):
+    """The node would abort if the interrupt reached the checkpoint that follows a commit."""
+    monkeypatch.setattr(interrupts, "WRITER_GRACE_REPEATS", 0)
+
+    async def story(database: Database) -> None:
+        token = interrupts.new_token()
+        async with Connection(*await nodes.streams(0), deadline_seconds=30, token=token) as writer:
+            await writer.open_database(database.name)
+            await writer.allow_interrupts(writes=True)
+            await writer.execute("BEGIN IMMEDIATE")
+            await writer.execute("INSERT INTO t VALUES (1, NULL)")
+            interrupts.abandon(token, asyncio.get_running_loop(), repeats=1)
+
+            with pytest.raises(errors.Refused):
+                await writer.execute("COMMIT")
+
+        await insert(database, 2, size=1)
+        assert await numbers(database) == [2]
+
+    nodes.found()
+    play(nodes, story)
+
+
 def test_node_without_sqlite_hooks_still_answers_reads(tmp_path: Path):
     """As a leader of an earlier version does, during a refresh."""
 

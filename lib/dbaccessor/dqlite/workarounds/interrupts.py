@@ -1,13 +1,12 @@
-"""Interrupts the query of a client that has closed its connection to the node in this process.
+"""Interrupts the statement of a client that has closed its connection to the node in this process.
 
 libdqlite notices a closed connection only between requests, so the query would keep a core and one of the node's
 threads until it ends. The node does not say which SQLite connection serves which client. So the client names its
 connection with a random token: to SQLite by calling FUNCTION, and to the proxy in its Hello.
 
-Only a connection that never writes may have a token. libdqlite runs checkpoints on the connection that holds the write
-lock, and aborts the process if a checkpoint is interrupted.
-
-A database has one writer at a time, so its writers occupy at most one of the 64 threads.
+A connection that writes calls WRITER_FUNCTION instead. An endless statement there would block all writers, or fill the
+memory. But libdqlite runs a checkpoint on this connection after its COMMIT, and aborts the process if the checkpoint is
+interrupted. So `sqlitehooks` first forbids the connection to commit, and then interrupts only an open transaction.
 
 Versions: seen with 1.18.7
 Test: tests/functional/dqlite/test_sqlitehooks.py
@@ -23,7 +22,9 @@ from collections.abc import Callable
 from typing import Final
 
 FUNCTION: Final = "ha_controller_token"
-QUERY: Final = f"SELECT {FUNCTION}(?)"
+WRITER_FUNCTION: Final = "ha_controller_writer_token"
+# The node ends most closed connections at once. Leave a writer alone for this many repeats, so that these need no help.
+WRITER_GRACE_REPEATS: Final = 3
 # SQLite forgets an interrupt if the query has not begun yet. So repeat it, for up to five minutes.
 _REPEAT_SECONDS: Final = 0.1
 _REPEATS: Final = 3000
@@ -37,6 +38,11 @@ _lock = threading.Lock()
 def new_token() -> int:
     """Return a token that fits into an integer of SQLite. It is never 0, which stands for none."""
     return secrets.randbits(62) + 1
+
+
+def query(*, writes: bool) -> str:
+    """Return the query that tells the node a connection's token, which is its parameter."""
+    return f"SELECT {WRITER_FUNCTION if writes else FUNCTION}(?)"
 
 
 def add(token: int, interrupt: Callable[[], None]) -> None:

@@ -8,7 +8,7 @@ Its own checkpoints, after replication, remain. Restarting each former leader is
 outlasts an election timeout, so two voters can restart each other again and again.
 tests/functional/dbaccessor/test_deposed_leader.py fails without this hook.
 
-The hooks cost one call of Python per COMMIT of a write, and two per connection of a reader.
+The hooks cost one call of Python per COMMIT of a write, and two per connection of a client.
 
 As in `walguard`, the callbacks run on the node's threads. The calls into SQLite keep the GIL, because they are quick
 and never block. Only compiling releases it.
@@ -21,6 +21,8 @@ Remove when: a spilled transaction can be rolled back, automatic checkpoints sta
 from __future__ import annotations
 
 import ctypes
+import itertools
+from collections.abc import Callable
 from ctypes import CFUNCTYPE, POINTER, c_char_p, c_int, c_int64, c_uint, c_void_p
 from typing import Any, Final
 
@@ -60,6 +62,7 @@ class Hooks:
         self._integer = declare("value_int64", c_int64)
         self._trace = declare("trace_v2", c_int, c_uint, c_void_p, c_void_p)
         self._interrupt = declare("interrupt", None)
+        self._is_autocommit = declare("get_autocommit", c_int)
         self._text = declare("value_text", c_char_p)
         self._column_count = declare("column_count", c_int)
         self._column_name = declare("column_name", c_char_p, c_int)
@@ -68,15 +71,22 @@ class Hooks:
         self._finalize = CFUNCTYPE(c_int, c_void_p)(("sqlite3_finalize", library))
         self._on_describe = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))(self._describe)
         self._on_commit = CFUNCTYPE(c_int, c_void_p)(self._before_commit)
-        self._on_token = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))(self._take_token)
+        self._on_token = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))(self._take_reader_token)
+        self._on_writer_token = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))(self._take_writer_token)
         self._on_close = CFUNCTYPE(c_int, c_uint, c_void_p, c_void_p, c_void_p)(self._drop_token)
         # The token of each connection that has one, by the connection's address.
         self._tokens: dict[int, int] = {}
+        # The addresses of the connections that must not commit any more, because they are being interrupted.
+        self._abandoned: set[int] = set()
 
     def attach(self, db: int) -> int:
         """Set up the new connection at the address `db`. Return SQLite's result code: an error fails the opening."""
         self._commit_hook(db, self._on_commit, db)
-        for name, function in ((interrupts.FUNCTION, self._on_token), (widerows.FUNCTION, self._on_describe)):
+        for name, function in (
+            (interrupts.FUNCTION, self._on_token),
+            (interrupts.WRITER_FUNCTION, self._on_writer_token),
+            (widerows.FUNCTION, self._on_describe),
+        ):
             if code := self._create_function(db, name.encode(), 1, _FUNCTION_FLAGS, None, function, None, None):
                 return int(code)
         return int(FUNCTIONS.attach(db) or self._exec(db, _PRAGMAS, None, None, None))
@@ -94,7 +104,7 @@ class Hooks:
         # After a commit, SQLite would copy a log of 1,000 frames into the database, before raft has replicated it.
         # libdqlite switches that off while the connection opens, but at the end of the opening SQLite switches it on.
         self._autocheckpoint(db, 0)
-        return self._is_too_large(db)
+        return db in self._abandoned or self._is_too_large(db)
 
     def _is_too_large(self, db: int) -> bool:
         # The cache has all changed pages. SQLite drops the unchanged ones when the cache is larger than 2 MB.
@@ -102,13 +112,31 @@ class Hooks:
         self._db_status(db, _DBSTATUS_CACHE_USED, ctypes.byref(used), ctypes.byref(highest), False)
         return used.value > commitlimit.limit_bytes
 
-    def _take_token(self, context: int, _count: int, arguments: Any) -> None:
-        db, token = self._db_of(context), self._integer(arguments[0])
+    def _take_reader_token(self, context: int, _count: int, arguments: Any) -> None:
+        db = self._db_of(context)
+        self._take_token(db, self._integer(arguments[0]), lambda: self._interrupt(db))
+
+    def _take_writer_token(self, context: int, _count: int, arguments: Any) -> None:
+        db, repeats = self._db_of(context), itertools.count()
+
+        def interrupt() -> None:
+            if next(repeats) < interrupts.WRITER_GRACE_REPEATS:
+                return
+            # The order matters. A COMMIT that has already passed the commit hook has set autocommit, which stays set
+            # until its checkpoint is over. Any later COMMIT is rolled back, and so has no checkpoint.
+            self._abandoned.add(db)
+            if not self._is_autocommit(db):
+                self._interrupt(db)
+
+        self._take_token(db, self._integer(arguments[0]), interrupt)
+
+    def _take_token(self, db: int, token: int, interrupt: Callable[[], None]) -> None:
         if token and db not in self._tokens:
             self._trace(db, _TRACE_CLOSE, self._on_close, None)
             self._tokens[db] = token
-            interrupts.add(token, lambda: self._interrupt(db))
+            interrupts.add(token, interrupt)
 
     def _drop_token(self, _event: int, _context: int, db: int, _unused: int) -> int:
         interrupts.remove(self._tokens.pop(db, 0))
+        self._abandoned.discard(db)
         return 0

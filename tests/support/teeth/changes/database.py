@@ -98,7 +98,7 @@ async def changed(dialer, member, address):
         "queries that their callers have given up run on, until the node has no thread left",
         "dbaccessor.dqlite.connection:Connection.allow_interrupts",
         """
-async def changed(self, *, deadline_seconds=None):
+async def changed(self, **options):
     return None
 """,
         "tests/functional/dbaccessor/test_sql.py::test_node_interrupts_queries_abandoned_by_a_remote_client",

@@ -19,6 +19,18 @@ CHANGES = (
         "::test_width_is_many_once_the_header_of_a_row_is_longer_than_a_word",
     ),
     Change(
+        "an endless statement keeps the write lock after its caller has given up",
+        "dbaccessor.dqlite.workarounds.interrupts:WRITER_GRACE_REPEATS",
+        "10**6",
+        f"{_LIMITS}::test_an_endless_statement_in_a_transaction_ends_with_its_deadline",
+    ),
+    Change(
+        "a writer that is being interrupted commits, and the node aborts in its checkpoint",
+        "dbaccessor.dqlite.workarounds.sqlitehooks:Hooks._before_commit",
+        "lambda self, db: self._abandoned.clear() or original(self, db)",
+        "tests/functional/dqlite/test_sqlitehooks.py::test_a_writer_that_is_being_interrupted_cannot_commit",
+    ),
+    Change(
         "a group commit asks for wide rows without a guard",
         "dbaccessor.dqlite.connection:Connection.group",
         "lambda self, *request, deadline_seconds: batch.commit(self, *request, deadline_seconds)",
