@@ -107,3 +107,11 @@ def test_duplicate_uuid_is_refused():
 def test_oversized_machine_number_is_refused_as_unknown():
     with pytest.raises(errors.Refused, match=f"there is no machine {2**70}"):
         asyncio.run(World().machines.remove("web", [2**70]))
+
+
+def test_one_request_adds_up_to_100_machines():
+    world, uuids = World(), [f"{UUID[:-3]}{n:03}" for n in range(101)]
+
+    with pytest.raises(errors.Refused, match="between one and 100 machines"):
+        asyncio.run(world.machines.add("web", uuids))
+    assert len(asyncio.run(world.machines.add("web", uuids[:100]))) == 100
