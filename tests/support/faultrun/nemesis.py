@@ -5,7 +5,8 @@ from __future__ import annotations
 import contextlib
 import random
 import time
-from collections.abc import Callable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Protocol
 
@@ -46,11 +47,25 @@ class ScalableStage(Stage, Protocol):
         ...
 
 
+class OperatedStage(Stage, Protocol):
+    """A stage whose operator changes the members, and makes mistakes."""
+
+    def operations(self) -> dict[str, Callable[[random.Random, str], contextlib.AbstractContextManager[None]]]:
+        """Return them by name: (dice, victim) -> in force until the block ends. Each needs a whole cluster."""
+        ...
+
+    def mend(self) -> float:
+        """Wait until the cluster is whole; return how long that took."""
+        ...
+
+
 # How often each is chosen, beside the others that the stage offers.
 _WEIGHTS = {"kill": 3, "pause": 3, "restart": 2, "power cut": 1, "kill two": 1, "pause two": 1}
 _CHANGE_CHANCE = 0.25
 _BESIDE_CHANCE = 0.7
 _TOGETHER_CHANCE = 0.35
+# How long a mistake stays undisturbed. A member waits for 2.5 s of silence before it goes on alone.
+_MISTAKE_SECONDS = (4.0, 7.0)
 
 
 def inject_faults(stage: Stage, seed: int, seconds: float) -> None:
@@ -69,6 +84,30 @@ def inject_faults(stage: Stage, seed: int, seconds: float) -> None:
             else:
                 _fault(stage, rng)
             time.sleep(rng.uniform(0.1, 1.5))
+
+
+def operate_under_faults(stage: OperatedStage, seed: int, seconds: float, names: Sequence[str] = ()) -> Counter[str]:
+    """Carry out operations for `seconds`, in rounds that have each of `names` once (default: all). Count them.
+
+    Operations never overlap, because two lost disks may lose writes. Faults overlap with each, and with its undoing.
+    """
+    rng, done = random.Random(seed), Counter[str]()
+    end, names = time.monotonic() + seconds, names or sorted(stage.operations())
+    left: list[str] = []
+    while time.monotonic() < end:
+        left = left or rng.sample(names, len(names))
+        name, victim = left.pop(), _victim(stage, rng)
+        with _told(stage, name, victim), stage.operations()[name](rng, victim):
+            for _ in range(rng.randint(0, 2)):
+                time.sleep(rng.uniform(0.0, 1.5))
+                _fault(stage, rng)
+            time.sleep(rng.uniform(*_MISTAKE_SECONDS))
+        if rng.random() < 0.5:
+            time.sleep(rng.uniform(0.0, 1.5))
+            _fault(stage, rng)
+        stage.mend()
+        done[name] += 1
+    return done
 
 
 # 1 -> 3 -> 5 -> 3 -> 1, and the faults that are possible at each size.

@@ -1,0 +1,86 @@
+"""A member that writes its own configuration: `python -m faultrun.ownmember FILE`. SIGTERM stops it in order.
+
+FILE has the arguments of `dbaccessor.connect` as JSON, and the member follows its changes. With the key "accessor", the
+member uses `ownconf.write` and `DbAccessor` instead, and leaves the cluster once the key "leave" is true.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+import math
+import signal
+import sys
+from pathlib import Path
+from typing import Any
+
+import dbaccessor
+from dbaccessor import authority, dbapi, errors, ownconf, process
+from dbaccessor.accessor import DbAccessor
+from dbaccessor.embedded.settings import DEFAULT_CLUSTER
+
+_PAUSE_SECONDS = 0.1
+
+
+def _write_conf(told: dict[str, Any]) -> None:
+    arguments = told["arguments"]
+    ownconf.write(
+        Path(arguments["directory"]),
+        told["id"],
+        arguments["members"],
+        cluster=DEFAULT_CLUSTER,
+        departed=arguments["departed"],
+        tls="required" if arguments["secret"] else "off",
+    )
+
+
+async def _follow(file: Path, told: dict[str, Any], running: list[DbAccessor]) -> None:
+    while True:
+        await asyncio.sleep(_PAUSE_SECONDS)
+        latest = json.loads(file.read_text())
+        if latest["arguments"] != told["arguments"]:
+            _write_conf(told := latest)
+            for accessor in running:
+                accessor.nudge()
+
+
+async def _run_accessor(file: Path, told: dict[str, Any], running: list[DbAccessor]) -> None:
+    directory, secret = Path(told["arguments"]["directory"]), told["arguments"]["secret"]
+    _write_conf(told)
+    if secret:
+        authority.sign(Path(secret), told["id"], directory)
+    async with DbAccessor(directory, ready_seconds=math.inf) as accessor:
+        running.append(accessor)
+        while True:
+            await asyncio.sleep(_PAUSE_SECONDS)
+            if json.loads(file.read_text())["leave"]:
+                with contextlib.suppress(errors.NotReady):
+                    await accessor.leave()
+                    await asyncio.Event().wait()
+
+
+async def _run_connect(told: dict[str, Any]) -> None:
+    while True:
+        with contextlib.suppress(dbapi.Unavailable):
+            await asyncio.to_thread(lambda: dbaccessor.connect(**told["arguments"], start_seconds=0.5).close())
+            return
+
+
+async def _main(file: Path) -> None:
+    told, running, stop = json.loads(file.read_text()), [], asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
+    async with asyncio.TaskGroup() as group:
+        member = group.create_task(_run_accessor(file, told, running) if told["accessor"] else _run_connect(told))
+        following = group.create_task(_follow(file, told, running))
+        await stop.wait()
+        member.cancel()
+        following.cancel()
+
+
+if __name__ == "__main__":
+    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(name)s: %(message)s")
+    with process.ends_on_error():
+        asyncio.run(_main(Path(sys.argv[1])))
+        dbaccessor.close_all()
