@@ -1,4 +1,4 @@
-"""A user's table named schema_change is shown and exported. Our table of that name is not."""
+"""What a watch, an export and SQLAlchemy show: all of a user's tables and texts, and none of our tables."""
 
 import asyncio
 import contextlib
@@ -50,3 +50,19 @@ def test_only_what_a_watch_has_made_is_left_out(alone, db, tmp_path):
 
     assert shown(alone.outside) == ["job"]
     assert exported(alone, tmp_path / "out") == ["job", "schema_change_audit"]
+
+
+def test_watch_and_export_keep_a_text_with_nul_whole(alone, db, tmp_path):
+    async def watch():
+        async with await dbaccessor.connect_async(**alone.outside) as database, asyncio.timeout(60):
+            changes = database.watch("job")
+            await changes.start()
+            await database.execute("INSERT INTO job VALUES (CAST(? AS TEXT))", (b"a\0b",))
+            return await anext(changes)
+
+    db.execute("CREATE TABLE job (name TEXT PRIMARY KEY)")
+
+    assert asyncio.run(watch()).key == ("a\0b",)
+    exported(alone, tmp_path / "out")
+    with contextlib.closing(sqlite3.connect(tmp_path / "out")) as database:
+        assert database.execute("SELECT name FROM job").fetchall() == [("a\0b",)]
