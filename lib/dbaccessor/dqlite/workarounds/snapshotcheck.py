@@ -25,7 +25,7 @@ from dbaccessor.dqlite.content import pagecheck
 
 log = logging.getLogger(__name__)
 
-_OK, _BUSY, _NOMEM, _CORRUPT, _ROW, _DONE = 0, 5, 7, 11, 100, 101
+_BUSY, _NOMEM, _CORRUPT, _ROW, _DONE = 5, 7, 11, 100, 101
 _READWRITE: Final = 2
 _INDEX_HEADER_BYTES: Final = 96
 
@@ -60,7 +60,7 @@ class Check:
         self._newest[threading.get_ident()] = file, db, vfs
 
     def answer(self, file: int, pragma: int, wal_index: Callable[[], int]) -> int | None:
-        """Return SQLite's result code if `pragma`, the argument of SQLITE_FCNTL_PRAGMA, is libdqlite's check."""
+        """Check the pages if `pragma`, the argument of SQLITE_FCNTL_PRAGMA, is libdqlite's. Return any error's code."""
         words = ctypes.cast(pragma, POINTER(c_char_p))
         newest, db, vfs = self._newest.get(threading.get_ident(), (0, 0, b""))
         if (words[1], words[2], file) != (b"quick_check", None, newest):
@@ -73,7 +73,10 @@ class Check:
         except _Failed as error:
             found, code = str(error), error.code if error.code in (_BUSY, _NOMEM) else _CORRUPT
         if found is None:
-            return _OK
+            # Rename the pragma to one that SQLite ignores. Answering OK would leave a column without a name, on which
+            # libdqlite would crash if this were a client's query after all.
+            ctypes.memmove(ctypes.cast(pragma, POINTER(c_void_p))[1], b"_", 1)
+            return None
         log.error("the database %s of a snapshot cannot be loaded: %s", name.decode(errors="replace"), found)
         return code
 
