@@ -57,7 +57,8 @@ class Node:
             await asyncio.shield(task)
         except asyncio.CancelledError:
             if not task.done():
-                await self._stop_in_order()
+                # Use a new task: before Python 3.11.3, a timeout in a cancelled task raises CancelledError.
+                await asyncio.create_task(self._stop_in_order())
             raise
         finally:
             task.cancel()

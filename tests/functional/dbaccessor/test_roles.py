@@ -66,6 +66,8 @@ def test_two_of_three_serve_after_long_outage_and_second_failure(cluster: Cluste
 
 def test_voters_spread_over_zones_and_failed_voters_are_replaced(cluster: Cluster):
     zones = "aaabc"
+    # A stop whose announcement times out must still hand over the vote.
+    cluster.constants["dbaccessor.member.peerwatch._ANNOUNCE_SECONDS"] = 0
     cluster.form(3)
     for n, zone in enumerate(zones):
         cluster.generation = 9
