@@ -117,7 +117,7 @@ def test_member_whose_raft_has_stopped_says_so_and_restarts(cluster: Cluster, ro
 
     lead(cluster, heir)
 
-    cluster.wait(lambda: raftwatch.STOPPED in shown(cluster, n)["problem"], "the cause is named", 20)
+    cluster.wait(lambda: raftwatch.STOPPED in shown(cluster, n)["problem"], "the cause is named")
     cluster.freeze(n)
     for file in files:
         file.rmdir()
