@@ -26,7 +26,7 @@ from embeddedmembers import Members
 
 Rows = list[tuple[object, ...]]
 _SECONDS = 30.0
-_LATENCY_MS = 20
+_LATENCY_MS = 50
 _MAX_FILLING = 20_000
 _MANIFEST = archive.Manifest(
     made="", version="", dqlite_version="", controller_id="0", cluster_uuid="c", epoch=Epoch(0, "")

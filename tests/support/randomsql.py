@@ -80,8 +80,8 @@ class Script:
     def _of(self, table: _Table, forms: tuple[str, ...] = ("{}",)) -> str:
         return self._pick(*forms).format(self._pick(*table.columns))
 
-    def _value(self) -> object:
-        size = self._random.choice((1, 50, 4000, 20000))
+    def _value(self, limit: int = 20000) -> object:
+        size = min(limit, self._random.choice((1, 50, 4000, 20000)))
         made = (self._random.randint(-99, 99), self._random.random(), self._random.randbytes(size), "word " * size)
         return self._random.choice(self._random.choice((_VALUES, made)))
 
@@ -134,7 +134,8 @@ class Script:
         if self._maybe("deletes", 0.4):
             yield f"DELETE FROM {table.name}{where}", ()
         else:
-            yield f"UPDATE OR IGNORE {table.name} SET {self._of(table)} = ?{where}", (self._value(),)
+            # A large value in a thousand rows would be a transaction that deposes the leader.
+            yield f"UPDATE OR IGNORE {table.name} SET {self._of(table)} = ?{where}", (self._value(300),)
 
     def _index(self) -> Iterator[str]:
         table, name = self._random.choice(self._tables), self._name()
