@@ -13,15 +13,18 @@ import logging
 import math
 import signal
 import sys
+import threading
+from concurrent import futures
 from pathlib import Path
 from typing import Any
 
 import dbaccessor
-from dbaccessor import authority, dbapi, errors, ownconf, process
+from dbaccessor import authority, errors, ownconf, process
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.embedded.settings import DEFAULT_CLUSTER
 
 _PAUSE_SECONDS = 0.1
+_START_SECONDS = 600
 
 
 def _write_conf(told: dict[str, Any]) -> None:
@@ -62,10 +65,19 @@ async def _run_accessor(file: Path, told: dict[str, Any], running: list[DbAccess
 
 
 async def _run_connect(told: dict[str, Any]) -> None:
-    while True:
-        with contextlib.suppress(dbapi.Unavailable):
-            await asyncio.to_thread(lambda: dbaccessor.connect(**told["arguments"], start_seconds=0.5).close())
-            return
+    """Connect on a daemon thread, because the call waits for the cluster, and must not delay a stop."""
+    outcome: futures.Future[None] = futures.Future()
+    outcome.set_running_or_notify_cancel()
+
+    def connect() -> None:
+        try:
+            dbaccessor.connect(**told["arguments"], start_seconds=_START_SECONDS).close()
+            outcome.set_result(None)
+        except BaseException as error:
+            outcome.set_exception(error)
+
+    threading.Thread(target=connect, daemon=True).start()
+    await asyncio.wrap_future(outcome)
 
 
 async def _main(file: Path) -> None:
