@@ -18,6 +18,7 @@ from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.dqlite import parameters
+from dbaccessor.dqlite.content import nultext, owntables
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.tokens import Token, split, split_script
 from dbaccessor.dqlite.values import Value
@@ -165,6 +166,8 @@ def _read(sql: str) -> Statement:
     if verb == "EXPLAIN" and re.match("EXPLAIN (QUERY PLAN )?PRAGMA", " ".join(word.text for word in words[:4])):
         raise errors.Refused("EXPLAIN PRAGMA is not possible: SQLite executes many pragmas while it compiles them")
     _check_hidden_writes(tokens)
+    nultext.check_statement(tokens)
+    owntables.check_statement(sql, tokens)
     _check_common_tables(tokens)
     returning = verb in _COUNTED and any(word.text == "RETURNING" for word in words)
     updates = any(a.text == "DO" and b.text == "UPDATE" for a, b in itertools.pairwise(words))

@@ -120,7 +120,7 @@ def test_backup_under_writes_is_consistent_per_database(cluster, tmp_path: Path)
 
 RICH = (
     "CREATE TABLE plain (a, b)",
-    "INSERT INTO plain (rowid, a, b) VALUES (5, 1, 'x'), (500, NULL, x'00ff'), (-1, 1.5, CAST(x'61006263' AS TEXT))",
+    "INSERT INTO plain (rowid, a, b) VALUES (5, 1, 'x'), (500, NULL, x'00ff'), (-1, 1.5, char(97, 1 - 1, 98, 99))",
     "CREATE TABLE keyed (k TEXT PRIMARY KEY, v) WITHOUT ROWID",
     "INSERT INTO keyed VALUES ('z', 1), ('a', 2)",
     "CREATE TABLE counted (id INTEGER PRIMARY KEY AUTOINCREMENT, a)",

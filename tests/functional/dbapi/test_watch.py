@@ -139,7 +139,7 @@ def test_keys_of_every_type_come_back_exactly(play):
         changes, timed = await started(db, "t"), await started(db, "timed")
 
         await db.executemany("INSERT INTO t VALUES (?)", [(key,) for key in keys])
-        await db.executescript("INSERT INTO t VALUES ('a' || char(0) || 'b'); INSERT INTO t VALUES (json_array(1))")
+        await db.executescript("INSERT INTO t VALUES (char(97, 1 - 1, 98)); INSERT INTO t VALUES (json_array(1))")
         await db.executescript("INSERT INTO timed VALUES (3); DELETE FROM timed")
 
         expected = [*keys, "a\0b", "[1]"]

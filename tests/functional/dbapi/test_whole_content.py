@@ -8,6 +8,7 @@ import pytest
 import sqlalchemy as sa
 
 import dbaccessor
+from dbaccessor import dbapi
 from dbaccessor.shell import backups
 
 
@@ -50,6 +51,14 @@ def test_only_what_a_watch_has_made_is_left_out(alone, db, tmp_path):
 
     assert shown(alone.outside) == ["job"]
     assert exported(alone, tmp_path / "out") == ["job", "schema_change_audit"]
+
+
+@pytest.mark.parametrize(
+    "sql", ["SELECT 'a' || char(0) || 'b'", "CREATE TABLE IF NOT EXISTS Schema_Patch (number INTEGER, name TEXT)"]
+)
+def test_statement_that_would_lose_content_is_refused(db, sql):
+    with pytest.raises(dbapi.ProgrammingError, match=r"text with NUL|needs the name schema_patch"):
+        db.execute(sql)
 
 
 def test_watch_and_export_keep_a_text_with_nul_whole(alone, db, tmp_path):

@@ -44,6 +44,12 @@ CHANGES = (
         f"{_FILES}::test_import_refuses_text_with_nul",
     ),
     Change(
+        "a text with NUL that a statement makes is cut",
+        "dbaccessor.dqlite.content.nultext:check_statement",
+        "lambda tokens: None",
+        "tests/functional/dbapi/test_whole_content.py::test_statement_that_would_lose_content_is_refused",
+    ),
+    Change(
         "a restore compacts a database through a read-only connection, which changes rowids",
         "dbaccessor.backup.sqlitefiles:_vacuum",
         """
