@@ -62,6 +62,15 @@ size_t LZ4F_createDecompressionContext(LZ4F_dctx **context, unsigned version);
 size_t LZ4F_freeDecompressionContext(LZ4F_dctx *context);
 size_t LZ4F_decompress(LZ4F_dctx *context, void *out, size_t *out_size, const void *in, size_t *in_size, const void *);
 unsigned LZ4F_isError(size_t code);
+
+typedef struct LZ4F_cctx_s LZ4F_cctx;
+typedef struct { int block_size, linked, checksum, kind; uint64_t content_size; unsigned others[8]; } LZ4F_preferences;
+size_t LZ4F_createCompressionContext(LZ4F_cctx **context, unsigned version);
+size_t LZ4F_freeCompressionContext(LZ4F_cctx *context);
+size_t LZ4F_compressBound(size_t in_size, const LZ4F_preferences *preferences);
+size_t LZ4F_compressBegin(LZ4F_cctx *context, void *out, size_t out_size, const LZ4F_preferences *preferences);
+size_t LZ4F_compressUpdate(LZ4F_cctx *context, void *out, size_t out_size, const void *in, size_t size, const void *);
+size_t LZ4F_compressEnd(LZ4F_cctx *context, void *out, size_t out_size, const void *);
 """
 
 

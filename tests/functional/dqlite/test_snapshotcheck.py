@@ -81,22 +81,23 @@ def test_follower_does_not_install_a_damaged_page(nodes: InProcess, tmp_path: Pa
     asyncio.run(play())
 
 
-def test_checksum_of_a_compressed_snapshot_finds_a_changed_value(nodes: InProcess, tmp_path: Path):
+@pytest.mark.parametrize("index", [0, 1], ids=["of a restore", "of libdqlite"])
+def test_checksum_of_a_snapshot_finds_a_changed_value(nodes: InProcess, tmp_path: Path, index: int):
     seed(nodes, {"main": awkwardcontent.write(tmp_path / "main", "CREATE TABLE t AS SELECT 'Qz7-Kx9_Wv3' AS a")})
     nodes.start(0)
     nodes.start(1)
 
     async def has_snapshot() -> str:
-        return fileformat.Listing.of(nodes.directory(1)).snapshot[3]
+        return fileformat.Listing.of(nodes.directory(index)).snapshot[3]
 
     asyncio.run(nodes.join(1))
-    path = nodes.directory(1) / asyncio.run(until(has_snapshot, "the follower's snapshot"))
-    nodes.stop(1)
+    path = nodes.directory(index) / asyncio.run(until(has_snapshot, "a snapshot"))
+    nodes.stop(index)
     path.write_bytes(path.read_bytes().replace(b"Kx9", b"Kx8"))
 
-    assert "cannot be decompressed" in disklog.read(nodes.directory(1)).damage
+    assert "cannot be decompressed" in disklog.read(nodes.directory(index)).damage
     with pytest.raises(errors.Refused):
-        nodes.start(1)
+        nodes.start(index)
 
 
 @pytest.mark.parametrize("sql", ["PRAGMA quick_check", "PRAGMA integrity_check", "SELECT * FROM pragma_quick_check"])

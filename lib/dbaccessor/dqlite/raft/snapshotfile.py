@@ -16,11 +16,8 @@ _MAGIC: Final = b"\x04\x22\x4d\x18"
 _SIZE: Final = struct.Struct("<I")
 # Flags in the fifth byte of an LZ4 frame. Each says that the frame has a further field.
 _BLOCK_SUMS, _CONTENT_SIZE, _CONTENT_SUM, _DICTIONARY = 0x10, 0x08, 0x04, 0x01
-# The fifth and sixth byte of a frame that we write: version 1, independent blocks of up to 4 MiB, the content's size.
-_DESCRIPTOR: Final = bytes([0x60 | _CONTENT_SIZE, 0x70])
 # The highest bit of a block's size says that the block is not compressed.
 _SIZE_BITS: Final = 0x7FFFFFFF
-_STORED: Final = 0x80000000
 _PART_BYTES: Final = 1 << 20
 _LZ4F_VERSION: Final = 100
 _PAGES_AND_MODE: Final = b"\x10\x00\x02\x02"  # In the header of a SQLite file: pages of 4 KiB, and WAL mode.
@@ -28,7 +25,7 @@ _STATE_FORMAT: Final = 1  # The decompressed state begins with this number.
 
 
 def write(path: Path, databases: Mapping[str, Path]) -> None:
-    """Write a snapshot's state file, durably and uncompressed. `databases` maps each name to its SQLite file.
+    """Write a snapshot's state file, durably. `databases` maps each name to its SQLite file.
 
     Raises Refused unless each file has pages of 4 KiB and WAL mode: the library would abort on any other file.
     """
@@ -38,37 +35,46 @@ def write(path: Path, databases: Mapping[str, Path]) -> None:
     }
     begin = fileformat.WORD.pack(_STATE_FORMAT) + fileformat.WORD.pack(len(databases))
     total = len(begin) + sum(map(len, heads.values())) + sum(sizes.values())
-    descriptor = _DESCRIPTOR + fileformat.WORD.pack(total)
-    with files.replacing(path) as out:
 
-        def add(block: bytes) -> None:
-            out.write(_SIZE.pack(len(block) | _STORED) + block)
-
-        out.write(_MAGIC + descriptor + bytes([_xxhash(descriptor) >> 8 & 0xFF]))
-        add(begin)
+    def parts() -> Iterator[bytes]:
+        yield begin
         for name, file in databases.items():
-            add(heads[name])
+            yield heads[name]
             with file.open("rb") as source:
                 if source.peek(20)[16:20] != _PAGES_AND_MODE:
                     raise errors.Refused(f"the database {name} does not have WAL mode and pages of 4 KiB")
                 while part := source.read(_PART_BYTES):
-                    add(part)
-        out.write(_SIZE.pack(0))
+                    yield part
+
+    with files.replacing(path) as out:
+        out.writelines(_compressed(parts(), total))
 
 
-def _xxhash(data: bytes) -> int:
-    """Return the xxHash32 of fewer than 16 bytes, which LZ4 uses as the checksum of a frame's header."""
-    mask, whole = 0xFFFFFFFF, len(data) // 4 * 4
-    value = 374761393 + len(data)
-    for (word,) in _SIZE.iter_unpack(data[:whole]):
-        value = value + word * 3266489917 & mask
-        value = (value << 17 | value >> 15) * 668265263 & mask
-    for byte in data[whole:]:
-        value = value + byte * 374761393 & mask
-        value = (value << 11 | value >> 21) * 2654435761 & mask
-    value = (value ^ value >> 15) * 2246822519 & mask
-    value = (value ^ value >> 13) * 3266489917 & mask
-    return value ^ value >> 16
+def _compressed(parts: Iterator[bytes], total: int) -> Iterator[bytes]:
+    """Yield an LZ4 frame like libdqlite's own. Only its checksum notices a value that has changed on the disk."""
+    from dbaccessor.dqlite import native
+
+    library = native.load()
+    ffi, c = library.ffi, library.c
+    if not library.has("LZ4F_compressBegin"):
+        yield from parts  # Such a libdqlite reads no frame.
+        return
+    preferences = ffi.new("LZ4F_preferences *", {"checksum": 1, "content_size": total})
+    out, context = ffi.new("char[]", c.LZ4F_compressBound(_PART_BYTES, preferences)), ffi.new("LZ4F_cctx **")
+
+    def written(size: int) -> bytes:
+        if c.LZ4F_isError(size):
+            raise OSError("a snapshot cannot be compressed")
+        return bytes(ffi.buffer(out, size))
+
+    written(c.LZ4F_createCompressionContext(context, _LZ4F_VERSION))
+    try:
+        yield written(c.LZ4F_compressBegin(context[0], out, len(out), preferences))
+        for part in parts:
+            yield written(c.LZ4F_compressUpdate(context[0], out, len(out), part, len(part), ffi.NULL))
+        yield written(c.LZ4F_compressEnd(context[0], out, len(out), ffi.NULL))
+    finally:
+        c.LZ4F_freeCompressionContext(context[0])
 
 
 def damage(directory: Path, name: str) -> str | None:
