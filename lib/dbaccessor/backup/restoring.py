@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -48,7 +48,6 @@ def restore(
     manifest, where = prepare(
         file, into, put_aside=put_aside, new_cluster=new_cluster, force=force, member=member, keep_name=keep_name
     )
-    replaces_them = not new_cluster and _replaces_members(manifest, where, force)
     rows: dict[str, dict[str, int]] = {}
 
     def build(staging: Path, identity: Identity) -> tuple[Known, ...]:
@@ -59,21 +58,23 @@ def restore(
         compacted = {name: sqlitefiles.compact(name, path) for name, path in content.databases.items()}
         newlog.write(staging, identity.dqlite_id, identity.name, compacted)
         _try(staging, identity)
-        return tuple(k for k in content.members if k.controller_id != identity.controller_id) if replaces_them else ()
+        return () if new_cluster else _left_behind(content.members, manifest, where, force)
 
     number = manifest.epoch.number + 1
     return Restored(newcluster.begin_anew(where, "restore", number, build, f"{file} cannot be restored"), rows)
 
 
-def _replaces_members(manifest: Manifest, where: Target, force: bool) -> bool:
-    """Return whether the restored node seeks out the backup's members, which then give up their data.
+def _left_behind(members: Iterable[Known], manifest: Manifest, where: Target, force: bool) -> tuple[Known, ...]:
+    """Return the backup's members that the restored node seeks out. They then give up their data.
 
-    A spare machine must not do that to members that were merely out of reach when `prepare` asked them.
+    A spare machine must not do that to members that were merely out of reach when `prepare` asked them. So without
+    `force`, these are only the members that the directory has known. An earlier restore gave it their id, too.
     """
-    configuration, here = newcluster.configuration_of(where.store.state_dir), where.store.identity()
-    if configuration is not None and configuration.application:
-        return True
-    return force if here is None else here.epoch.cluster_id == manifest.epoch.cluster_id
+    configuration, known = newcluster.configuration_of(where.store.state_dir), where.store.members().known
+    is_charm = configuration is not None and bool(configuration.application)
+    all_of_them = is_charm or (force and where.cluster_id == manifest.epoch.cluster_id)
+    names = {member.name for member in known}
+    return tuple(m for m in members if m.controller_id != where.controller_id and (all_of_them or m.name in names))
 
 
 def _try(directory: Path, identity: Identity) -> None:
