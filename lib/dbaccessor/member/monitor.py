@@ -116,7 +116,7 @@ class Monitor:
 
     def view(self, cluster_view: ClusterView, damage: str) -> situation.View:
         """Return everything that `decide` needs to know. `damage` is why the node could not start on its data."""
-        self.roster.remember_foreign(self.peers.answers())
+        self.roster.remember_answers(self.peers.answers())
         members, marked_id, copied = self.roster.known.members, self.store.marked_id(), self._copied()
         end = self._log_end.of(self.identity, running=False)
         known = {k.name for k in members.known if not k.dropped} | {m.name for m in cluster_view.members}
@@ -149,6 +149,7 @@ class Monitor:
             members=tuple(naturalorder.sort(known)),
             strangers=self.presence.strangers,
             foreign=frozenset(members.foreign),
+            unheard=frozenset(members.unheard),
             heard_epoch=self.presence.heard_epoch,
             recorded_generation=members.recorded,
             recorded_by=members.recorded_by,

@@ -51,9 +51,11 @@ class Roster:
         if (conf := self.conf) is None:
             return False
         log.info("configuration generation %d: %s", conf.generation, conf.db_bind_addresses)
-        self.known.save(
-            generation=conf.generation, addresses={**self.known.members.addresses, **conf.db_bind_addresses}
-        )
+        before = self.known.members
+        has_run = self._presence.identity is not None and before.generation > 0 and not conf.application
+        added = [i for i in conf.others if has_run and i not in before.addresses]
+        addresses = {**before.addresses, **conf.db_bind_addresses}
+        self.known.save(generation=conf.generation, addresses=addresses, unheard=(*before.unheard, *added))
         self.update_addresses()
         return True
 
@@ -62,8 +64,8 @@ class Roster:
         earlier = {k.controller_id: k.address for k in members.known if k.address}
         self._presence.use_configuration(self.conf, {**earlier, **members.addresses}, (k.name for k in members.known))
 
-    def remember_foreign(self, answers: Mapping[str, Answer]) -> None:
-        """Record which listed controllers belong to another cluster. A silent one keeps its mark.
+    def remember_answers(self, answers: Mapping[str, Answer]) -> None:
+        """Record which listed controllers have answered, and which are of another cluster. Silence changes nothing.
 
         Otherwise a machine that once ran alone would start while the real cluster restarts.
         """
@@ -73,8 +75,9 @@ class Roster:
         foreign = tuple(
             i for i in conf.others if (self._presence.is_foreign(answers[i]) if i in answers else i in marked)
         )
-        if foreign != marked:
-            self.known.save(foreign=foreign)
+        unheard = tuple(i for i in self.known.members.unheard if i not in answers)
+        if (foreign, unheard) != (marked, self.known.members.unheard):
+            self.known.save(foreign=foreign, unheard=unheard)
 
     def remember_unlisted(self, controller_id: str, address: str, generation: int) -> None:
         """Remember a controller that joins at this generation, although controller.conf does not list it.

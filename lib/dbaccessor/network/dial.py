@@ -87,6 +87,7 @@ class Dialer:
     """Opens connections for one controller. The worker replaces `caller` and `book` when they change.
 
     `keyring` holds the certificates; None switches TLS off. `on_answer` gets every answer, and must be thread-safe.
+    Each question for an identity names the `dropped` members, because they may not know this controller's address.
     """
 
     caller: Caller
@@ -94,6 +95,7 @@ class Dialer:
     timing: Timing
     on_answer: Callable[[Answer], None] = lambda _: None
     keyring: handshake.Keyring | None = None
+    dropped: tuple[str, ...] = ()
     _seen: dict[str, float] = field(default_factory=dict)
 
     @property
@@ -272,7 +274,7 @@ class Conversation:
 
     async def _ask(self, entry: int) -> Answer:
         dialer = self._dialer
-        hello = dialer.caller.hello("identity", entry=entry)
+        hello = Hello(purpose="identity", entry=entry, dropped=dialer.dropped, **vars(dialer.caller))
         try:
             async with asyncio.timeout(_PATIENCE * dialer.timing.ask_seconds):
                 if self._open is not None:

@@ -68,7 +68,7 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     A caller of another version may send a `purpose` that this version does not know. `entry` is the index of the log
     entry that the Answer must describe, or 0. `token` names a client's connection, so that the proxy can interrupt its
     query when the connection ends (`dbaccessor.dqlite.workarounds.interrupts`). `absence` announces that the caller
-    is about to stop (`dbaccessor.status.Absence`).
+    is about to stop (`dbaccessor.status.Absence`). `dropped` is as in an Answer.
     """
 
     purpose: str
@@ -81,6 +81,7 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     entry: int = 0
     token: int = 0
     absence: str = ""
+    dropped: tuple[str, ...] = ()
 
 
 class RolesReport(msgspec.Struct, frozen=True, rename="kebab"):

@@ -127,7 +127,7 @@ class Presence:
             state = msgspec.structs.replace(
                 state, controller_id=conf.controller_id, generation=conf.generation, failure_domain=conf.failure_domain
             )
-        self.proxy.facts = state
+        self.proxy.facts, self.dialer.dropped = state, state.dropped
         self._update_caller()
 
     def is_foreign(self, answer: Answer) -> bool:
@@ -216,7 +216,7 @@ class Presence:
     def _hello(self, hello: Hello) -> None:
         """Take note of a caller's Hello, on the proxy's loop. Wakes the worker only if it names a newer epoch."""
         identity, caller = self.identity, node_name(hello.controller_id, hello.dqlite_id)
-        if identity is None or not self.cluster.includes(hello.cluster_uuid, hello.epoch, caller):
+        if identity is None or not self.cluster.includes(hello.cluster_uuid, hello.epoch, caller, hello.dropped):
             return
         if hello.controller_id in self.targets():
             self.dialer.saw(hello.controller_id)

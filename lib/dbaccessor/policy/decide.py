@@ -151,7 +151,7 @@ def _stopped(view: View, conf: ControllerConf, identity: Identity) -> Action:
         return Wait("bind-address", *remedies.no_address(conf))
     if not view.peers_asked:
         return Wait("peers", "asking the other members whether a newer epoch exists")
-    if mixed := owncluster.start_problem(view, identity):
+    if mixed := owncluster.start_problem(view, conf, identity):
         return mixed
     damaged = f"the node cannot start on its data: {view.disk.damage}" if view.disk.damage else ""
     if (damaged or view.disk.copied) and (led := _led_by_another(view, identity)):

@@ -62,15 +62,20 @@ def notice(view: View) -> Wait | None:
     return Wait("cluster", f"controller {named} has the data of another cluster with the same name", _REMEDY)
 
 
-def start_problem(view: View, identity: Identity) -> Wait | None:
-    """Return a Wait if the list joins two clusters, and no other member of this node's cluster is left in it.
+def start_problem(view: View, conf: ControllerConf, identity: Identity) -> Wait | None:
+    """Return a Wait if the list may join two clusters, and no other member of this node's cluster is left in it.
 
     A machine that once ran alone looks exactly like the first machine of a cluster that grows. If both started, each
-    would serve its own data under one list of members.
+    would serve its own data under one list of members. So each first hears from the members that are new to it.
     """
     others = {controller_of(name) for name in view.members} - {identity.controller_id}
-    departed = view.conf.departed if view.conf is not None else ()
-    return notice(view) if others <= {*view.foreign, *departed} else None
+    if not others <= {*view.foreign, *conf.departed}:
+        return None
+    if view.foreign or not (unheard := view.unheard & conf.others.keys()):
+        return notice(view)
+    named = ", ".join(naturalorder.sort(unheard))
+    reason = f"this node has run alone, and starts with a longer list only after controller {named} has answered"
+    return Wait("cluster", reason, "start the new members, or list them as departed until they are ready")
 
 
 def to_join(conf: ControllerConf, holders: list[Peer]) -> list[Peer] | Wait:

@@ -69,7 +69,8 @@ SERVICE: Final = Remedies(
     rebuild="choose the controller to go on with and call DbAccessor.rebuild there",
     grow="add members until there are three",
     spread="use three failure domains",
-    found="; if this cluster has never existed, delete controller.conf and start once with found=True",
+    found="; if this cluster has never existed, delete the founder's controller.conf and start it again, with"
+    " found=True if it calls ownconf.write",
 )
 
 

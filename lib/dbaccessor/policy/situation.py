@@ -98,6 +98,8 @@ class View:
     strangers: frozenset[str] = frozenset()
     # The listed controllers whose last answer, however old, showed the data of another cluster with the same name.
     foreign: frozenset[str] = frozenset()
+    # The controllers that were added to the list while this node had data, and have not answered since.
+    unheard: frozenset[str] = frozenset()
     # The newest epoch of this cluster that any controller has reported, if it is newer than this node's.
     heard_epoch: Epoch | None = None
     # The highest generation of the configuration that another member recorded when it joined.

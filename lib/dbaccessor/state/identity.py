@@ -65,6 +65,7 @@ class Members(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `held` has the clusters whose data or identity this controller once had and gave up. The controller never
       bootstraps these clusters again.
     - `foreign` are the listed controllers whose last answer showed the data of another cluster with the same name.
+    - `unheard` are the controllers that were added to the list while this node had data, and have not answered since.
     """
 
     generation: int = 0
@@ -76,6 +77,7 @@ class Members(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     addresses: dict[str, str] = {}
     held: tuple[str, ...] = ()
     foreign: tuple[str, ...] = ()
+    unheard: tuple[str, ...] = ()
     schema: int = SCHEMA
 
 

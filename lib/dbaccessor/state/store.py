@@ -104,7 +104,7 @@ class Store:
         identity, members = self.identity(), self.members()
         cluster = identity.cluster_uuid if identity is not None else cluster_uuid
         held = tuple(dict.fromkeys((*members.held, cluster)))
-        without = msgspec.structs.replace(members, role="", closed=0, held=held, foreign=())
+        without = msgspec.structs.replace(members, role="", closed=0, held=held, foreign=(), unheard=())
         if without != members:
             self.save_members(without)
         self._remove(DB_STATE)

@@ -105,6 +105,12 @@ def test_hello_from_another_cluster_is_ignored(tmp_path: Path):
     assert "1" not in made.presence.dialer._seen
 
 
+def test_a_caller_that_an_earlier_version_restored_is_known_by_the_members_that_it_dropped(tmp_path: Path):
+    call = msgspec.structs.replace(hello(Epoch(7, "z"), controller_id="9"), dropped=(ME.name,))
+
+    assert play(tmp_path, lambda presence: presence._hello(call)).presence.heard_epoch == call.epoch
+
+
 def test_a_newer_epoch_of_another_cluster_with_the_same_name_is_ignored(tmp_path: Path):
     def work(presence: Presence) -> None:
         for foreign in (Epoch(7, "x-y"), Epoch(7, "z")):

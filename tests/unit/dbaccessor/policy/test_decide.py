@@ -94,7 +94,7 @@ def test_remedy_suggests_found_only_to_a_new_embedded_service(addresses):
         assert isinstance(action, Wait)
         return action.remedy
 
-    assert "delete controller.conf and start once with found=True" in remedy("")
+    assert "delete the founder's controller.conf and start it again, with found=True" in remedy("")
     assert "found" not in remedy("", UUID), "it has held this cluster's data before"
     assert "found" not in remedy("ha"), "the charm's leader decides"
 
