@@ -69,10 +69,12 @@ BUSY: Final = 5
 INTERRUPT: Final = 9
 IOERR: Final = 10
 NOT_FOUND: Final = 12
+FULL: Final = 13
 CONSTRAINT: Final = 19
 RANGE: Final = 25
 ROW: Final = 100
 TOO_LARGE: Final = CONSTRAINT | 2 << 8  # SQLITE_CONSTRAINT_COMMITHOOK, see `dqlite.workarounds.commitlimit`.
+RUNAWAY: Final = IOERR | 100 << 8  # Ours: TOO_LARGE before the COMMIT, see `dqlite.growth.runaway`.
 NOT_LEADER: Final = IOERR | 40 << 8
 LEADERSHIP_LOST: Final = IOERR | 41 << 8
 
@@ -82,7 +84,12 @@ _LOST_MEANWHILE = frozenset({"nonempty statement tail", "barrier error"})
 
 _TOO_LARGE = (
     "the transaction was rolled back, because it is too large to replicate: the limit is 120 MiB of changed pages, and"
-    " 2 MiB more for each ms of network-latency-ms above 60, up to 480 MiB; write less at a time"
+    " 2 MiB more for each ms of network-latency-ms above 60, up to 480 MiB, or 2 GiB for a single member; write less"
+    " at a time"
+)
+_FULL = (
+    "a database has at most 5 GiB: delete rows, or move tables to another database; if it is smaller, make room in the"
+    " leader's temporary directory"
 )
 _NO_RETURNING = (
     "the transaction was rolled back, because the leader's libdqlite cannot run RETURNING; install the wheel, which has"
@@ -98,7 +105,7 @@ _PROTOCOL = range(1001, 1006)
 
 def is_plain(code: int) -> bool:
     """Return whether this failure says that the statement or the request itself was wrong."""
-    return code in _PROTOCOL or code & 0xFF in _PLAIN
+    return code in _PROTOCOL or code == RUNAWAY or code & 0xFF in _PLAIN
 
 
 def spoils_connection(code: int) -> bool:
@@ -118,8 +125,10 @@ def from_failure(code: int, text: str, *, changes: bool) -> DbAccessorError:
         return NotReady(message, code=code)
     if code == ERROR and text in _LOST_MEANWHILE and not changes:
         return NotReady(message, code=code)
-    if code == TOO_LARGE:
-        return Refused(_TOO_LARGE, code=code)
+    if code in (TOO_LARGE, RUNAWAY):
+        return Refused(_TOO_LARGE, code=TOO_LARGE)
+    if code == FULL:
+        return Refused(f"{message}; {_FULL}", code=code)
     if code == ROW and not changes:  # libdqlite 1.18.1 has run the statement, but the connection is closed.
         return Refused(_NO_RETURNING, code=code)
     if code & 0xFF == CONSTRAINT:

@@ -203,6 +203,7 @@ def test_c_is_declared_where_the_library_is_loaded_and_guarded_only():
         for name in (
             "native",
             "functions",
+            "growth.runaway",
             "workarounds.walguard",
             "workarounds.sqlitehooks",
             "workarounds.snapshotcheck",

@@ -11,6 +11,7 @@ from pathlib import Path
 from dbaccessor.backup import archive, checking, original, sqlitefiles
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.dqlite import localnode, node
+from dbaccessor.dqlite.growth import sizelimit
 from dbaccessor.dqlite.raft import newlog
 from dbaccessor.recover import comparison, newcluster
 from dbaccessor.recover.newcluster import CannotRecover, Target
@@ -24,6 +25,7 @@ class Restored:
 
     identity: Identity
     rows: dict[str, dict[str, int]]
+    warnings: tuple[str, ...]
 
 
 def restore(
@@ -49,6 +51,7 @@ def restore(
         file, into, put_aside=put_aside, new_cluster=new_cluster, force=force, member=member, keep_name=keep_name
     )
     rows: dict[str, dict[str, int]] = {}
+    warnings: list[str] = []
 
     def build(staging: Path, identity: Identity) -> tuple[Known, ...]:
         content = checking.unpack(file, where.store.make_unpacked())
@@ -56,12 +59,17 @@ def restore(
         for name in content.entered:
             progress(f"{name}: added to the list of databases, because the backup's list has no correct row for it")
         compacted = {name: sqlitefiles.compact(name, path) for name, path in content.databases.items()}
+        for name, path in compacted.items():
+            if warning := sizelimit.warning(name, path.stat().st_size):
+                warnings.append(warning)
+                progress(warning)
         newlog.write(staging, identity.dqlite_id, identity.name, compacted)
         _try(staging, identity)
         return () if new_cluster else _left_behind(content.members, manifest, where, force)
 
     number = manifest.epoch.number + 1
-    return Restored(newcluster.begin_anew(where, "restore", number, build, f"{file} cannot be restored"), rows)
+    restored = newcluster.begin_anew(where, "restore", number, build, f"{file} cannot be restored")
+    return Restored(restored, rows, tuple(warnings))
 
 
 def _left_behind(members: Iterable[Known], manifest: Manifest, where: Target, force: bool) -> tuple[Known, ...]:

@@ -124,9 +124,9 @@ class Pool:
         connection.on_slow = lambda: self._suspect(connection)
         try:
             await connection.open_database(self._name, deadline_seconds=retry.left(deadline))
-            await connection.allow_interrupts(writes=not self._read_only, deadline_seconds=retry.left(deadline))
             if not self._read_only:
                 await connection.allow_partial_rollback(deadline_seconds=retry.left(deadline))
+            await connection.allow_interrupts(writes=not self._read_only, deadline_seconds=retry.left(deadline))
         except BaseException:
             connection.close()
             raise

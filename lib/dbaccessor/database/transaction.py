@@ -123,6 +123,8 @@ class Transaction:
         await self.execute("RELEASE block")
 
     async def _undo_block(self) -> None:
+        if self._failure is not None:
+            return  # Nothing can be committed. Closing the connection would turn Refused into NotReady, and a retry.
         try:
             await self.execute("ROLLBACK TO block")
         except BaseException:

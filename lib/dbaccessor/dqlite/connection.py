@@ -86,7 +86,10 @@ class Connection(Channel):
             interrupts.abandon(self._token, self._loop)  # If the node is in another process, its proxy does this.
 
     async def allow_interrupts(self, *, writes: bool = False, deadline_seconds: float | None = None) -> None:
-        """Let the node interrupt a running statement when this connection ends. Without `writes`, never write on it."""
+        """Let the node interrupt a running statement when this connection ends. Without `writes`, never write on it.
+
+        With `writes`, the node also ends a transaction that grows too large. `allow_partial_rollback` would undo that.
+        """
         if self._token:
             with contextlib.suppress(errors.Refused):  # A node of an earlier version lacks the function.
                 await self._rows(_encode_query(interrupts.query(writes=writes), (self._token,)), deadline_seconds)

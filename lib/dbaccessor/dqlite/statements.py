@@ -30,6 +30,9 @@ _DATABASE: Final = re.compile(r"(?!.*-(?:journal|shm|wal)$)[A-Za-z0-9][A-Za-z0-9
 MAX_SQL_BYTES = 1_000_000  # The lowest SQLITE_MAX_SQL_LENGTH that SQLite has had as its default.
 # SQLite compiles a chain of common table expressions by recursion, without a limit, and overflows the node's stack.
 MAX_COMMON_TABLES: Final = 2000
+# FTS5 evaluates a chain of NOT by recursion. SQLite 3.40 has no limit for it, and overflows the node's stack.
+MAX_NEGATIONS: Final = 50_000
+_NEGATION: Final = re.compile(r"\bNOT\b")
 # Programs repeat their statements. The result of `_read` is cached for statements of up to this many characters.
 _MAX_KNOWN = 2000
 
@@ -54,6 +57,8 @@ class Statement:
     temporary: bool = field(kw_only=True)
     """True if the statement may create something that lasts as long as its connection."""
     width: Width = field(kw_only=True)
+    searches: bool = field(kw_only=True)
+    """True if the statement has MATCH, so that any of its texts may be a full-text query."""
 
     @property
     def counts_rows(self) -> bool:
@@ -66,7 +71,10 @@ class Statement:
         return self.counts_rows and not self.returning and not re.search(r";|--|/\*", self.sql)
 
     def bind(self, params: Parameters) -> tuple[Value, ...]:
-        return parameters.bind(self.parameters, params)
+        values = parameters.bind(self.parameters, params)
+        if self.searches:
+            _check_negations((self.sql, *values))
+        return values
 
 
 _KINDS: Final = {
@@ -181,6 +189,7 @@ def _read(sql: str) -> Statement:
         returning=returning,
         temporary=verb == "CREATE" and _is_temporary(tokens),
         width=widerows.estimate(sql, "RETURNING" if returning else verb, tokens) if has_columns else Width.FITS,
+        searches=any(word.text == "MATCH" for word in words),
     )
 
 
@@ -223,6 +232,14 @@ def _check_hidden_writes(tokens: Sequence[Token]) -> None:
             token.text.upper() in _FUNCTIONS and after is not None and after.text == "("
         ):
             raise errors.Refused(f"{token.text.lower()} is not possible here; if it is only text, give it as a value")
+
+
+def _check_negations(values: Sequence[Value]) -> None:
+    count = max(len(_NEGATION.findall(value)) for value in values if isinstance(value, str))
+    if count > MAX_NEGATIONS:
+        raise errors.Refused(
+            f"the search has NOT {count} times, and at most {MAX_NEGATIONS} are possible; write a NOT (b OR c)"
+        )
 
 
 def _check_common_tables(tokens: Sequence[Token]) -> None:

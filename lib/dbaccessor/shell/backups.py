@@ -87,7 +87,8 @@ def restore(directory: Path, file: Path, target: Target) -> str:
         for name, tables in done.rows.items()
         if name != namespaces.CONTROLLER
     ]
-    return "\n".join([*counts, f"start member {done.identity.controller_id} in {directory}, and then the others"])
+    next_step = f"start member {done.identity.controller_id} in {directory}, and then the others"
+    return "\n".join([*counts, *done.warnings, next_step])
 
 
 def import_file(directory: Path, file: Path, database: str, cluster: str | None, target: Target) -> str:

@@ -15,6 +15,7 @@ import libraryversion
 from dbaccessor import dbapi, errors
 from dbaccessor.database.database import Database
 from dbaccessor.database.groupcommit import Batch
+from dbaccessor.dqlite.workarounds import commitlimit
 from dqlitenodes import Processes
 from embeddedmembers import Members
 
@@ -208,6 +209,39 @@ def test_a_statement_has_up_to_2000_common_table_expressions(member):
     assert db.execute(chain(2000)).scalar() == 1
     with pytest.raises(dbapi.ProgrammingError, match="2001 common table expressions"):
         db.execute(chain(2001))
+
+
+def test_a_search_has_up_to_50000_negations(member):
+    db = dbaccessor.connect(**member)
+    db.executescript("CREATE VIRTUAL TABLE t USING fts5(a); INSERT INTO t VALUES ('a')")
+    search = "SELECT highlight(t, 0, '<', '>') FROM t WHERE t MATCH {}"
+
+    try:
+        found = db.execute(search.format("?"), ["a" + " NOT b" * 50_000]).scalar()
+    except dbapi.OperationalError as error:  # A later SQLite has a lower limit of its own.
+        found = str(error)
+    assert found == "<a>" or "tree is too large" in found
+    for text in ("a" + " NOT b" * 150_000, "a" + " NOT b" * 50_001):
+        for query in ((search.format("?"), [text]), (search.format(f"'{text}'"),)):
+            with pytest.raises(dbapi.ProgrammingError, match="at most 50000"):
+                db.execute(*query)
+
+
+def test_a_runaway_write_of_a_blocking_client_ends_its_transaction_early(tmp_path, monkeypatch):
+    monkeypatch.setattr(commitlimit, "MAX_ALONE_BYTES", 4 * MIB)
+    monkeypatch.setattr(commitlimit, "limit_bytes", 4 * MIB)
+    with Members(tmp_path, count=1, block=82) as members:
+        db = dbaccessor.connect(**members.arguments(0))
+        db.executescript("CREATE TABLE t (b)")
+
+        with pytest.raises(dbapi.OperationalError, match="too large to replicate"):
+            db.execute(f"{NUMBERS} INSERT INTO t SELECT zeroblob(1000) FROM n", [20_000])
+
+        with pytest.raises(dbapi.Unavailable, match="call rollback"):
+            db.execute("INSERT INTO t VALUES (1)")
+        db.rollback()
+        db.executescript("INSERT INTO t VALUES (2)")
+        assert db.execute("SELECT b FROM t").fetchall() == [(2,)]
 
 
 def test_the_name_of_a_database_has_up_to_63_characters(tmp_path):

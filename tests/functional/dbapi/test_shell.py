@@ -7,6 +7,8 @@ import sqlite3
 import pytest
 
 import dbaccessor
+from dbaccessor import dbapi
+from dbaccessor.dqlite.growth import sizelimit
 from dbaccessor.shell import commands
 from embeddedmembers import Members
 
@@ -61,6 +63,23 @@ def test_wrong_files_and_names_change_nothing(run, directory, tmp_path):
     assert "there is no database maim" in run("export", directory, tmp_path / "out", "--database", "maim", status=1)
     assert "stop it first" in run("restore", directory, tmp_path / "text", "--put-aside", status=1)
     assert sorted(path.name for path in tmp_path.rglob("*")) == ["new", "text"]
+
+
+def test_a_file_above_the_size_limit_is_imported_with_a_warning(run, tmp_path, monkeypatch):
+    monkeypatch.setattr(sizelimit, "MAX_BYTES", 1 << 20)
+    with contextlib.closing(sqlite3.connect(tmp_path / "large")) as local:
+        local.execute("CREATE TABLE t AS SELECT zeroblob(2200000) AS b")
+
+    with Members(tmp_path, count=1, block=82) as members:
+        said = run("import", tmp_path / "0", tmp_path / "large", "--member", members.addresses[0])
+        db = dbaccessor.connect(**members.arguments(0), autocommit=True)
+
+        assert "main: cannot grow, because it has 2 MiB, and the limit is 1 MiB" in said
+        assert db.execute("SELECT length(b) FROM t").scalar() == 2200000
+        with pytest.raises(dbapi.OperationalError, match="delete rows"):
+            db.execute("INSERT INTO t VALUES (zeroblob(9000))")
+        db.execute("DELETE FROM t")
+        db.execute("INSERT INTO t VALUES (zeroblob(9000))")
 
 
 def test_a_file_is_imported_backed_up_restored_and_exported_unchanged(run, tmp_path):

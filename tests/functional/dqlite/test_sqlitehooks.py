@@ -9,10 +9,12 @@ from pathlib import Path
 
 import pytest
 
+import dqlitenodes
 from dbaccessor import errors
 from dbaccessor.database.database import Database, Transaction
 from dbaccessor.database.groupcommit import Batch
 from dbaccessor.dqlite.connection import Connection
+from dbaccessor.dqlite.growth import sizelimit
 from dbaccessor.dqlite.raft import disklog
 from dbaccessor.dqlite.workarounds import commitlimit, interrupts
 from dqlitenodes import Cluster, InProcess, Processes, until
@@ -85,7 +87,8 @@ def test_a_commit_after_a_large_partial_rollback_is_in_the_log(one: Processes):
 
 @pytest.fixture
 def limited(nodes: InProcess, monkeypatch: pytest.MonkeyPatch) -> InProcess:
-    """A node in this process, on which a transaction may change 8 MiB."""
+    """A node in this process, on which a transaction may change 8 MiB. Its clients have tokens, as real ones do."""
+    monkeypatch.setattr(dqlitenodes, "Connection", lambda *a, **k: Connection(*a, **k, token=interrupts.new_token()))
     monkeypatch.setattr(commitlimit, "limit_bytes", 8 * MIB)
     nodes.found()
     return nodes
@@ -113,6 +116,86 @@ def test_a_transaction_that_is_too_large_is_refused_and_never_reaches_the_log(li
         assert await numbers(database) == [4, 5, 6, 7]
 
     play(limited, story)
+
+
+# Its last row fails with another error, so only an early end can give "too large". A failing test must still end.
+RUNAWAY = (
+    "WITH RECURSIVE c(i) AS (SELECT 100 UNION ALL SELECT i + 1 FROM c LIMIT 12000)"
+    " INSERT INTO t SELECT i, iif(i < 12099, zeroblob(1000), json('{')) FROM c"
+)
+
+
+@pytest.mark.parametrize(
+    "runaway", [RUNAWAY, "UPDATE t SET b = iif(n < 3, randomblob(length(b)), json('{'))"], ids=["insert", "update"]
+)
+def test_a_runaway_write_is_rolled_back_as_soon_as_it_is_too_large(limited: InProcess, runaway: str):
+    async def story(database: Database) -> None:
+        for n in range(4):
+            await insert(database, n, size=3 * MIB)
+
+        for before in ("DELETE FROM t WHERE false", "INSERT INTO t VALUES (4, NULL)"):  # An empty commit, and another.
+            await database.execute(before)
+            with pytest.raises(errors.Refused, match="nothing was committed"):
+                async with database.transaction() as tx:
+                    await tx.execute("INSERT INTO t VALUES (5, NULL)")
+                    with pytest.raises(errors.Refused, match="too large to replicate"):
+                        async with tx.savepoint():
+                            await tx.execute(runaway)
+
+        await insert(database, 6, size=3 * MIB)
+        limited.stop(0)
+        limited.start(0)
+        assert await numbers(database) == [0, 1, 2, 3, 4, 6]
+        assert await database.scalar("PRAGMA integrity_check") == "ok"
+
+    play(limited, story)
+
+
+def test_an_open_connection_follows_a_limit_that_rises(limited: InProcess, monkeypatch: pytest.MonkeyPatch):
+    async def story(database: Database) -> None:
+        monkeypatch.setattr(commitlimit, "limit_bytes", 16 * MIB)
+
+        async with database.transaction() as tx:
+            await tx.execute("INSERT INTO t VALUES (1, zeroblob(?))", [9 * MIB])
+            with pytest.raises(errors.Refused, match="malformed JSON"):
+                async with tx.savepoint():
+                    await tx.execute(RUNAWAY.replace("1000", "300"))
+
+        limited.stop(0)
+        limited.start(0)
+        assert await numbers(database) == [1]
+        assert await database.scalar("PRAGMA integrity_check") == "ok"
+
+    play(limited, story)
+
+
+def test_a_temporary_table_goes_to_disk_and_does_not_count(limited: InProcess):
+    async def story(database: Database) -> None:
+        async with database.transaction() as tx:
+            await tx.execute("CREATE TEMP TABLE large AS SELECT zeroblob(?) AS b", [12 * MIB])
+            await tx.execute("INSERT INTO t SELECT length(b), NULL FROM large")
+
+        assert await numbers(database) == [12 * MIB]
+
+    play(limited, story)
+
+
+def test_a_full_database_refuses_to_grow(nodes: InProcess, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(sizelimit, "MAX_BYTES", 16 * 4096)
+
+    async def story(database: Database) -> None:
+        with pytest.raises(errors.Refused, match="not possible"):
+            await database.read("PRAGMA max_page_count = 1000")
+        with pytest.raises(errors.Refused, match="at most 5 GiB: delete rows"):
+            for n in range(20):
+                await insert(database, n, size=3000)
+
+        assert await database.scalar("PRAGMA page_count") == 16
+        await database.execute("DELETE FROM t WHERE n < 2")
+        await insert(database, 99, size=3000)
+
+    nodes.found()
+    play(nodes, story)
 
 
 def test_oversized_batch_fails_only_its_oversized_request(limited: InProcess):

@@ -1,4 +1,4 @@
-"""Says how much one transaction may change. The node rolls a larger one back in place of its COMMIT (`sqlitehooks`).
+"""Says how much one transaction may change. The node rolls a larger one back (`sqlitehooks`, `runaway`).
 
 A transaction is one message to each member, and the member answers the leader only when it has stored all of it. If
 that takes longer than an election timeout, the leader steps down, and the outcome is unknown. libdqlite never delivers
@@ -11,7 +11,6 @@ Remove when: the library splits a large transaction into several messages
 
 from __future__ import annotations
 
-import math
 from typing import Final
 
 from dbaccessor import timing
@@ -19,12 +18,14 @@ from dbaccessor import timing
 # The election timeout is 15 latencies. In that time, a link of 1 Gbit/s carries a little less than this.
 BYTES_PER_LATENCY_MS: Final = 2 << 20
 MAX_BYTES: Final = 480 << 20
+# libdqlite stores an entry with one system call, and Linux writes less than 2 GiB in one.
+MAX_ALONE_BYTES: Final = 2 << 30
 
 
-def choose(latency_ms: int, *, alone: bool) -> float:
-    """Return the limit in bytes. The only member of a cluster has none, because it sends nothing."""
+def choose(latency_ms: int, *, alone: bool) -> int:
+    """Return the limit in bytes. The only member of a cluster has a higher one, because it sends nothing."""
     if alone:
-        return math.inf
+        return MAX_ALONE_BYTES
     return min(MAX_BYTES, BYTES_PER_LATENCY_MS * max(latency_ms, timing.LATENCY_DEFAULT_MS))
 
 

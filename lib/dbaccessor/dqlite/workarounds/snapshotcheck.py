@@ -22,6 +22,7 @@ from ctypes import POINTER, byref, c_char_p, c_int, c_void_p
 from typing import Any, Final
 
 from dbaccessor.dqlite.content import pagecheck
+from dbaccessor.dqlite.growth import sizelimit
 
 log = logging.getLogger(__name__)
 
@@ -86,6 +87,7 @@ class Check:
         try:
             if code := self._open(name, byref(db), _READWRITE, vfs):
                 raise _Failed(code, self._message(db))
+            self._run(db, sizelimit.LIFT)
             return pagecheck.damage(lambda sql: self._run(db, sql))
         finally:
             self._close(db)

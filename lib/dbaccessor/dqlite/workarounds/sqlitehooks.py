@@ -8,7 +8,7 @@ Its own checkpoints, after replication, remain. Restarting each former leader is
 outlasts an election timeout, so two voters can restart each other again and again.
 tests/functional/dbaccessor/test_deposed_leader.py fails without this hook.
 
-The hooks cost one call of Python per COMMIT of a write, and two per connection of a client.
+The hooks cost one call of Python per COMMIT of a write, and two per connection of a client. `runaway` adds its own.
 
 As in `walguard`, the callbacks run on the node's threads. The calls into SQLite keep the GIL, because they are quick
 and never block. Only compiling releases it.
@@ -27,6 +27,7 @@ from ctypes import CFUNCTYPE, POINTER, c_char_p, c_int, c_int64, c_uint, c_void_
 from typing import Any, Final
 
 from dbaccessor.dqlite.functions import FUNCTIONS
+from dbaccessor.dqlite.growth import runaway, sizelimit
 from dbaccessor.dqlite.workarounds import commitlimit, interrupts, widerows
 
 _PRAGMAS: Final = (
@@ -34,7 +35,7 @@ _PRAGMAS: Final = (
     # statement then takes them back, libdqlite does not replicate the COMMIT, and aborts at the next write.
     b"PRAGMA cache_spill = OFF;"
     # Overwrite deleted rows only in pages that are written anyway. Debian's SQLite overwrites every freed page.
-    b"PRAGMA secure_delete = FAST"
+    b"PRAGMA secure_delete = FAST;"
 )
 _DBSTATUS_CACHE_USED: Final = 1
 _TRACE_CLOSE: Final = 8
@@ -53,6 +54,7 @@ class Hooks:
             return ctypes.PYFUNCTYPE(result, c_void_p, *arguments)((f"sqlite3_{name}", library))
 
         FUNCTIONS.load(declare)
+        self._runaway = runaway.Guard(declare, self._is_too_large)
         self._exec = declare("exec", c_int, c_char_p, c_void_p, c_void_p, c_void_p)
         self._commit_hook = declare("commit_hook", c_void_p, c_void_p, c_void_p)
         self._autocheckpoint = declare("wal_autocheckpoint", c_int, c_int)
@@ -89,7 +91,7 @@ class Hooks:
         ):
             if code := self._create_function(db, name.encode(), 1, _FUNCTION_FLAGS, None, function, None, None):
                 return int(code)
-        return int(FUNCTIONS.attach(db) or self._exec(db, _PRAGMAS, None, None, None))
+        return int(FUNCTIONS.attach(db) or self._exec(db, _PRAGMAS + sizelimit.pragma(), None, None, None))
 
     def _describe(self, context: int, _count: int, arguments: Any) -> None:
         statement = c_void_p()
@@ -104,6 +106,7 @@ class Hooks:
         # After a commit, SQLite would copy a log of 1,000 frames into the database, before raft has replicated it.
         # libdqlite switches that off while the connection opens, but at the end of the opening SQLite switches it on.
         self._autocheckpoint(db, 0)
+        self._runaway.take_spills(db)
         return db in self._abandoned or self._is_too_large(db)
 
     def _is_too_large(self, db: int) -> bool:
@@ -129,6 +132,7 @@ class Hooks:
                 self._interrupt(db)
 
         self._take_token(db, self._integer(arguments[0]), interrupt)
+        self._runaway.attach(db, commitlimit.limit_bytes)
 
     def _take_token(self, db: int, token: int, interrupt: Callable[[], None]) -> None:
         if token and db not in self._tokens:
