@@ -78,10 +78,8 @@ def _left_behind(members: Iterable[Known], manifest: Manifest, where: Target, fo
     A spare machine must not do that to members that were merely out of reach when `prepare` asked them. So without
     `force`, these are only the members that the directory has known. An earlier restore gave it their id, too.
     """
-    configuration, known = newcluster.configuration_of(where.store.state_dir), where.store.members().known
-    is_charm = configuration is not None and bool(configuration.application)
-    all_of_them = is_charm or (force and where.cluster_id == manifest.epoch.cluster_id)
-    names = {member.name for member in known}
+    all_of_them = _is_charm(where.store.state_dir) or (force and where.cluster_id == manifest.epoch.cluster_id)
+    names = {member.name for member in where.store.members().known}
     return tuple(m for m in members if m.controller_id != where.controller_id and (all_of_them or m.name in names))
 
 
@@ -114,7 +112,7 @@ def prepare(
     """
     manifest, members = _read(file, with_members=not (new_cluster or force))
     saved = _identity_of(manifest, member)
-    where = _new_cluster(into, saved, keep_name) if new_cluster else _same_cluster(into, saved)
+    where = _new_cluster(into, saved, keep_name) if new_cluster else _same_cluster(into, saved, force)
     if where.store.has_files() and not put_aside:
         raise CannotRecover(f"{into} holds data: to move this data to {into / 'aside'}, add --put-aside")
     where = newcluster.ask_other_controllers(where, force=force)
@@ -139,7 +137,7 @@ def _identity_of(manifest: Manifest, member: str | None = None) -> Identity:
     return Identity(cluster_uuid=manifest.cluster_uuid, controller_id=controller_id, dqlite_id=0, epoch=manifest.epoch)
 
 
-def _same_cluster(into: Path, saved: Identity) -> Target:
+def _same_cluster(into: Path, saved: Identity, force: bool) -> Target:
     """Return a target that continues the directory's cluster, or the backup's if the directory has none."""
     try:
         where = newcluster.target(into, saved)
@@ -148,7 +146,18 @@ def _same_cluster(into: Path, saved: Identity) -> Target:
     here = where.store.identity()
     if here is None or here.cluster_uuid != where.cluster_uuid:
         return where
+    is_import = not saved.epoch.number
+    if not (force or is_import or _is_charm(into) or comparison.may_be_one_cluster(here, saved)):
+        raise CannotRecover(
+            f"the backup has the cluster id {saved.epoch.cluster_id}, but {into} has {here.epoch.cluster_id}: check"
+            " that it is the right backup, and then add --new-cluster or --force"
+        )
     return dataclasses.replace(where, cluster_id=here.epoch.cluster_id)
+
+
+def _is_charm(into: Path) -> bool:
+    configuration = newcluster.configuration_of(into)
+    return configuration is not None and bool(configuration.application)
 
 
 def _new_cluster(into: Path, saved: Identity, keep_name: bool) -> Target:
@@ -156,7 +165,7 @@ def _new_cluster(into: Path, saved: Identity, keep_name: bool) -> Target:
     configuration = newcluster.configuration_of(into)
     named = configuration.cluster_uuid if configuration is not None else ""
     # Only by its name do the charm and a cloud's instances know their cluster.
-    keep_name = keep_name and not (configuration is not None and configuration.application)
+    keep_name = keep_name and not _is_charm(into)
     if named == saved.cluster_uuid and not keep_name:
         raise CannotRecover(f"the configuration in {into} names the backup's own cluster: omit --new-cluster")
     wanted = named or (saved.cluster_uuid if keep_name else str(uuid.uuid4()))
