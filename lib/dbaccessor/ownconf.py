@@ -56,7 +56,8 @@ def write(
         if (old.controller_id, old.cluster_uuid) != (controller_id, cluster):
             raise BadConf(
                 f"{path} is of controller {old.controller_id} of cluster {old.cluster_uuid}, not of controller"
-                f" {controller_id} of cluster {cluster}: use another state directory"
+                f" {controller_id} of cluster {cluster}: give the id and the name that it has, or use another state"
+                " directory"
             )
         if lost := naturalorder.sort(old.db_bind_addresses.keys() - addresses.keys() - gone):
             raise BadConf(f"{path} has controller {lost[0]} as a member: add its address, or name it as departed")

@@ -280,8 +280,10 @@ class OutsideConnector(Connector):
 
     def _objection(self, answer: Answer) -> str | None:
         own, found = self._epoch, answer.epoch
-        if found is None or (self._uuid is not None and answer.cluster_uuid != self._uuid):
+        if found is None:
             return _OTHER
+        if self._uuid not in (None, answer.cluster_uuid):
+            return f"{_OTHER}: its cluster is named {answer.cluster_uuid}, not {self._uuid}"
         if objection := self._other_cluster(answer, found):
             return objection
         if own is not None and found != own and found.number <= own.number:

@@ -246,7 +246,7 @@ class Executor:
         # Save the members in case an earlier save failed, because `diskchanges.go_on_alone` reads them from disk.
         self.roster.known.save()
         try:
-            await _finish_in_thread(diskchanges.go_on_alone, self.store, identity, action.dropping)
+            await _finish_in_thread(diskchanges.go_on_alone, self.store, identity, action.dropping, action.new_id)
         except (errors.DbAccessorError, OSError) as error:
             if self.store.identity() != identity:
                 raise RuntimeError(

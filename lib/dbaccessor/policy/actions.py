@@ -83,12 +83,14 @@ class Supersede:
 class Reconfigure:
     """Make this node the only member. `dropping` has the raft names of the members that are left behind.
 
-    If an operator ordered this, `gives_up` says in a sentence which writes are lost as well, "" for none.
+    If an operator ordered this, `gives_up` says in a sentence which writes are lost as well, "" for none. With
+    `new_id`, the node becomes a cluster of its own, which supersedes no other.
     """
 
     dropping: tuple[str, ...]
     reason: str
     gives_up: str = ""
+    new_id: bool = False
 
 
 Action = Wait | Serve | Bootstrap | Start | Join | PutAside | Forget | Supersede | Reconfigure

@@ -53,7 +53,9 @@ def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | R
     if conf.db_epoch == identity.epoch.number and reported > own:
         reason = f"{COPY}; the newest log ends at {own}, and the charm was told of {reported}"
         return Wait("data", reason, f"find a newer copy; if there is none, use {remedies.RECOVER}")
-    return Reconfigure(others, f"the data directory is a copy or incomplete, and no member has a newer log ({own})")
+    reason = f"the data directory is a copy or incomplete, and no member has a newer log ({own})"
+    # The copy of a single member has no witness. Its original may have grown into a cluster since, and must survive.
+    return Reconfigure(others, reason, new_id=not others and not conf.application)
 
 
 def _list(controller_ids: Iterable[str]) -> str:

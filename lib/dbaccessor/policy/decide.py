@@ -236,7 +236,8 @@ def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
             verb = "resumes joining" if resuming else "joins"
             return Join(peer.leader, f"{verb} cluster {conf.cluster_uuid} through its leader {peer.leader}")
     names = ", ".join(p.controller_id for p in members)
-    return Wait("join", f"no leader among the members that answer: controller {names}", "revive the other members")
+    remedy = "revive the other members" + ("" if conf.application else "; if this member had data, mount its disk")
+    return Wait("join", f"no leader among the members that answer: controller {names}", remedy)
 
 
 def _running(view: View, conf: ControllerConf, identity: Identity, running: Running) -> Action:

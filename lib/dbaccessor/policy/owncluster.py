@@ -24,13 +24,13 @@ _REMEDY = (
 
 @dataclass(frozen=True)
 class OwnCluster:
-    """`cluster_id` is None if the name is enough: the charm draws it at random, or this node has joined no cluster.
+    """`epoch` is None if the name is enough: the charm draws it at random, or this node has joined no cluster.
 
     `nodes` are the raft names of the members that this node remembers, and `own_node` is its own.
     """
 
     name: str = ""
-    cluster_id: str | None = None
+    epoch: Epoch | None = None
     own_node: str = ""
     nodes: frozenset[str] = frozenset()
 
@@ -42,16 +42,17 @@ class OwnCluster:
         """
         if not name or name != self.name:
             return False
-        if self.cluster_id is None or epoch is None or epoch.cluster_id == self.cluster_id:
+        if self.epoch is None or epoch is None or epoch.cluster_id == self.epoch.cluster_id:
             return True
-        return node in self.nodes or self.own_node in dropped
+        later = max(epoch, self.epoch, key=lambda each: each.number)
+        return self.own_node in dropped or (later.has_new_id and node in self.nodes)
 
 
 def of(conf: ControllerConf | None, identity: Identity | None, nodes: Iterable[str] = ()) -> OwnCluster:
     if identity is None:
         return OwnCluster("" if conf is None else conf.cluster_uuid)
-    cluster_id = None if conf is not None and conf.application else identity.epoch.cluster_id
-    return OwnCluster(identity.cluster_uuid, cluster_id, identity.name, frozenset(nodes))
+    epoch = None if conf is not None and conf.application else identity.epoch
+    return OwnCluster(identity.cluster_uuid, epoch, identity.name, frozenset(nodes))
 
 
 def notice(view: View) -> Wait | None:

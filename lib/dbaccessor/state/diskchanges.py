@@ -60,14 +60,15 @@ def highest_epoch(state_dir: Path) -> int:
     return max(numbers)
 
 
-def go_on_alone(store: Store, identity: Identity, dropping: tuple[str, ...]) -> None:
+def go_on_alone(store: Store, identity: Identity, dropping: tuple[str, ...], new_id: bool = False) -> None:
     """Make this (stopped) node the only member, in a new epoch. Blocking. Afterwards the store has the new identity.
 
     Raises DbAccessorError or OSError. If the store still has the old epoch after that, nothing has changed. If it has
     the new epoch, a new process must call `finish`: libdqlite keeps the directory locked after a failed recovery.
     """
     last = node.last_entry(store.data_dir, identity.dqlite_id, identity.name)
-    epoch = new_epoch(max(identity.epoch.number, highest_epoch(store.state_dir)) + 1, identity.epoch.cluster_id)
+    number = max(identity.epoch.number, highest_epoch(store.state_dir)) + 1
+    epoch = new_epoch(number, "" if new_id else identity.epoch.cluster_id)
     journal = Journal(operation="reconfigure", dqlite_id=identity.dqlite_id, epoch=epoch, dropping=dropping)
     try:
         store.save_journal(journal)
