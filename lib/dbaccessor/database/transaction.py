@@ -235,8 +235,8 @@ class Transaction:
         may_follow = isinstance(error, Exception) and not isinstance(
             error, (errors.NotReady, errors.NotLeader, errors.Indefinite)
         )
-        if isinstance(error, errors.Refused) and error.code == errors.ROW:
-            may_follow = False  # The library causes it, not the data. As NotReady, it would be retried in vain.
+        if isinstance(error, errors.Refused) and error.code in (errors.ROW, errors.CORRUPT_INDEX):
+            may_follow = False  # The library causes it, not old data. As NotReady, it would be retried in vain.
         try:
             if self._asked and may_follow:
                 await self._confirmer.confirm_read(self._connection, deadline=self._deadline)

@@ -80,7 +80,15 @@ def test_definite_failure_codes_map_to_their_error_class(code: int, kind: type[e
 
     assert type(error) is kind
     assert error.code == code
-    assert str(error) == f"text (code {code})"
+    assert str(error).partition(";")[0] == f"text (code {code})"
+
+
+@pytest.mark.parametrize("changes", [True, False])
+def test_an_index_that_does_not_match_its_table_is_refused_and_not_retried(changes):
+    error = errors.from_failure(779, "database disk image is malformed", changes=changes)
+
+    assert type(error) is errors.Refused and "REINDEX" in str(error)
+    assert errors.spoils_connection(779)
 
 
 @pytest.mark.parametrize("code", DOUBTFUL)
@@ -101,7 +109,7 @@ def test_every_code_is_an_error_and_only_doubt_spoils_the_connection():
     for code in range(12_000):
         kind = type(errors.from_failure(code, "text", changes=True))
         assert kind in (errors.NotLeader, errors.NotReady, errors.Refused, errors.ConstraintFailed, errors.Indefinite)
-        assert errors.spoils_connection(code) == (kind is errors.Indefinite or code in (9, 12))
+        assert errors.spoils_connection(code) == (kind is errors.Indefinite or code in (9, 12, 779))
 
 
 @pytest.mark.parametrize(
