@@ -101,7 +101,8 @@ def is_current(cluster: Cluster, n: int) -> bool:
     return found["lag"] == 0 and not found["problem"] and cluster.status(0)["cluster"]["health"] == "healthy"
 
 
-@pytest.mark.parametrize("role", ["stand-by", pytest.param("voter", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("role", ["stand-by", "voter"])
 def test_member_whose_raft_has_stopped_says_so_and_restarts(cluster: Cluster, role: str):
     cluster.constants = {"dbaccessor.timing._MUTE_SECONDS": 1}
     cluster.form(4)
