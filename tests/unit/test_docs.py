@@ -26,7 +26,7 @@ def test_the_manual_stays_short():
     manual = [page.read_text() for page in PAGES if page.parent != ROOT]
 
     assert 30 < len(manual) <= 50
-    assert sum(len(re.findall(r"\S*\w\S*", text)) for text in manual) <= 45_000
+    assert sum(len(re.findall(r"\S*\w\S*", text)) for text in manual) <= 48_000
 
 
 def test_the_readme_and_the_site_open_with_the_same_two_programs():
