@@ -1,4 +1,4 @@
-"""Loads plugins: packages that add manifolds through an entry-point group. See docs/how-to/write-a-worker.md.
+"""Loads plugins: packages that add manifolds through an entry-point group. See docs/how-to/write-a-manifold.md.
 
 A plugin that cannot be used is left out, and the log and the engine's report say why.
 """

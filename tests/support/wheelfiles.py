@@ -7,7 +7,7 @@ import tomllib
 import zipfile
 from pathlib import Path
 
-_PAGE = Path(__file__).parents[2] / "docs" / "how-to" / "write-a-worker.md"
+_PAGE = Path(__file__).parents[2] / "docs" / "how-to" / "write-a-manifold.md"
 _RUN = "    async def run(self) -> None:\n"
 
 
@@ -25,9 +25,10 @@ def census(folder: Path, version: str = "1", *, at_import: str = "", at_start: s
     return wheel(folder, "census", version, files)
 
 
-def wheel(folder: Path, name: str, version: str, files: dict[str, str | bytes]) -> Path:
+def wheel(folder: Path, name: str, version: str, files: dict[str, str | bytes], fields: str = "") -> Path:
+    """`fields` are further lines of METADATA."""
     path = folder / f"{name}-{version}-py3-none-any.whl"
-    metadata = f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"
+    metadata = f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n{fields}"
     with zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED) as packed:
         for file, content in {f"{name}-{version}.dist-info/METADATA": metadata, **files}.items():
             packed.writestr(file, content)

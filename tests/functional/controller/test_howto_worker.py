@@ -1,4 +1,4 @@
-"""The package of docs/how-to/write-a-worker.md runs unchanged, on one controller at a time."""
+"""The package of docs/how-to/write-a-manifold.md runs unchanged, on one controller at a time."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 import hactl
 from loopback import Cluster
 
-PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "write-a-worker.md"
+PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "write-a-manifold.md"
 
 
 @pytest.fixture
