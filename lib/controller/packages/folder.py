@@ -43,6 +43,7 @@ class Folder:
 
     def __init__(self, state_dir: Path) -> None:
         self.loaded = ""
+        self.own_path = list(sys.path)  # Without the release.
         self._path = state_dir / NAME
         try:
             self._state = decoding.from_json((self._path / _STATE).read_bytes(), _State)

@@ -10,6 +10,7 @@ from importlib import metadata
 from pathlib import Path
 
 from controller import plugins
+from controller.packages import fitness
 from dbaccessor import errors
 from dbaccessor.plaintext import MAX_REASON_CHARACTERS, plain
 
@@ -34,7 +35,7 @@ async def check(folder: Path, *, needs_plugins: bool) -> None:
             await process.wait()
     if process.returncode == _NO_PLUGINS and not said:
         if needs_plugins:
-            raise errors.Refused(f"no wheel has an entry point in {' or '.join(_GROUPS)}")
+            raise errors.Refused(f"no wheel has an entry point: {fitness.GROUP_REMEDY}")
     elif process.returncode:
         reason = said.decode(errors="replace") or f"the import ends its process with status {process.returncode}"
         raise errors.Refused(plain(reason, MAX_REASON_CHARACTERS))

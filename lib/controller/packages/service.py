@@ -8,7 +8,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from controller.packages import importcheck, wheels
+from controller import plugins
+from controller.packages import fitness, importcheck, wheels
 from controller.packages.folder import Folder
 from controller.packages.rollout import Progress, Release, Rollout, Wheel
 from controller.packages.store import RolloutStore
@@ -47,7 +48,7 @@ class Packages:
         if _has(before, release.id):
             return before
         if release.wheels:
-            await self._check(release, new)
+            await self._check(before.installed, release, new)
 
         def propose(present: Rollout) -> Rollout:
             if _has(present, release.id):
@@ -62,14 +63,37 @@ class Packages:
 
         return await self._store.change(propose, new)
 
-    async def _check(self, release: Release, new: Mapping[Wheel, bytes]) -> None:
-        contents = [new.get(wheel) or await self._store.content(wheel) for wheel in release.wheels]
+    async def _check(self, installed: Release, release: Release, new: Mapping[Wheel, bytes]) -> None:
+        contents = {wheel: new.get(wheel) or await self._store.content(wheel) for wheel in release.wheels}
         try:
+            if new:
+                old = {wheel: contents.get(wheel) or await self._content_if_whole(wheel) for wheel in installed.wheels}
+                await asyncio.to_thread(self._check_fitness, contents, {w: c for w, c in old.items() if c})
             with self._folder.scratch() as folder:
-                await asyncio.to_thread(wheels.unpack, contents, folder)
+                await asyncio.to_thread(wheels.unpack, list(contents.values()), folder)
                 await importcheck.check(folder, needs_plugins=bool(new))
         except (errors.Refused, OSError) as error:
             raise errors.Refused(f"nothing was changed: with {release}, {error}") from error
+
+    async def _content_if_whole(self, wheel: Wheel) -> bytes | None:
+        try:
+            return await self._store.content(wheel)
+        except errors.LATER:
+            raise
+        except errors.Refused:  # A damaged wheel can be replaced.
+            return None
+
+    def _check_fitness(self, contents: Mapping[Wheel, bytes], installed: Mapping[Wheel, bytes]) -> None:
+        fitness.check(contents, fitness.distributions(self._folder.own_path), installed)
+        replaced = {wheel.name: content for wheel, content in installed.items() if wheel not in contents}
+        for wheel, content in contents.items():
+            if wheel.name in replaced and _has_plugins(replaced[wheel.name]) and not _has_plugins(content):
+                remedy = f"{fitness.GROUP_REMEDY}; to end its manifolds, remove {wheel.name} first"
+                raise errors.Refused(f"{wheel} has lost the entry point of its manifolds: {remedy}")
+
+
+def _has_plugins(content: bytes) -> bool:
+    return not fitness.entry_points(content).keys().isdisjoint((plugins.CONTROLLER_GROUP, plugins.MODEL_GROUP))
 
 
 def _has(rollout: Rollout, release_id: str) -> bool:

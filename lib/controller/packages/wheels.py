@@ -57,6 +57,19 @@ def normalized(name: str) -> str:
     return re.sub(r"[-_.]+", "-", name.strip()).lower()
 
 
+def metadata_file(content: bytes, name: str) -> str:
+    """Return a file of a wheel's .dist-info folder, or "" if there is none. Raises Refused."""
+    try:
+        with zipfile.ZipFile(io.BytesIO(content)) as wheel:
+            (main,) = filter(_METADATA.fullmatch, wheel.namelist())
+            with wheel.open(main.removesuffix("METADATA") + name) as file:
+                return file.read(1 << 20).decode("utf-8-sig", "replace")
+    except KeyError:
+        return ""
+    except (*_DAMAGED, ValueError) as error:
+        raise errors.Refused(f"a wheel is damaged: {error}") from error
+
+
 def unpack(contents: list[bytes], folder: Path) -> None:
     """Unpack wheels, so that `folder` can be put on sys.path. Scripts and data files are left out. Raises Refused."""
     room = MAX_UNPACKED_BYTES
@@ -69,7 +82,10 @@ def unpack(contents: list[bytes], folder: Path) -> None:
                     data = _DATA.match(entry.filename)
                     entry.filename = entry.filename[data.end() :] if data else entry.filename
                     if entry.filename and (data is None or data[1]):
-                        wheel.extract(entry, folder)  # This drops ".." and a leading "/", and makes no links.
+                        path = Path(wheel.extract(entry, folder))  # Drops ".." and a leading "/". Makes no links.
+                        if entry.external_attr >> 16 & 0o111:
+                            mode = path.stat().st_mode & 0o777
+                            path.chmod(mode | (mode & 0o444) >> 2)
         except (zipfile.BadZipFile, zlib.error, lzma.LZMAError, EOFError, RuntimeError) as error:
             raise errors.Refused(f"a wheel is damaged: {error}") from error
 

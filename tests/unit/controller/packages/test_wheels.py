@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+import zipfile
 
 import pytest
 
@@ -61,6 +62,19 @@ def test_unpack_keeps_to_its_folder_and_moves_purelib_up(tmp_path):
     wheels.unpack([wheelfiles.wheel(tmp_path, "a", "1", files).read_bytes()], tmp_path / "out")
 
     assert {path.name for path in (tmp_path / "out").iterdir()} == {"a-1.dist-info", "up.py", "b.py"}
+
+
+def test_unpack_keeps_executable_bits_and_drops_setuid(tmp_path):
+    made = wheelfiles.wheel(tmp_path, "a", "1", {"a.py": ""})
+    with zipfile.ZipFile(made, "a") as packed:
+        tool = zipfile.ZipInfo("tool")
+        tool.external_attr = 0o106777 << 16
+        packed.writestr(tool, "#!/bin/sh\n")
+
+    wheels.unpack([made.read_bytes()], tmp_path / "out")
+
+    plain, tool = ((tmp_path / "out" / name).stat().st_mode & 0o7777 for name in ("a.py", "tool"))
+    assert (plain & 0o111, tool) == (0, plain | (plain & 0o444) >> 2)
 
 
 @pytest.mark.parametrize(

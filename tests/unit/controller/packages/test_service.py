@@ -1,0 +1,50 @@
+"""What an install or a removal checks before it proposes a release."""
+
+import asyncio
+
+import pytest
+
+import wheelfiles
+from controller.packages import wheels
+from controller.packages.folder import Folder
+from controller.packages.rollout import Release, Rollout
+from controller.packages.service import Packages
+from dbaccessor import errors
+
+
+class Store:
+    def __init__(self, *paths):
+        self.contents = {wheel: content for path in paths for wheel, content in wheels.read(path).items()}
+        self.rollout = Rollout(Release("old", tuple(self.contents)))
+
+    async def read(self):
+        return self.rollout
+
+    async def content(self, wheel):
+        return self.contents[wheel]
+
+    async def change(self, change, new):
+        self.rollout = change(self.rollout)
+        return self.rollout
+
+
+@pytest.mark.parametrize(
+    ("fields", "reason"),
+    [
+        ("", "census 2 has lost the entry point of its manifolds: the valid groups are ha_controller.jobs"),
+        ("Requires-Dist: msgspec<0.1\n", "census 2 needs msgspec<0.1, but the controller's own"),
+    ],
+)
+def test_install_refuses_a_version_that_cannot_work(tmp_path, fields, reason):
+    packages = Packages(Store(wheelfiles.census(tmp_path)), Folder(tmp_path))
+
+    with pytest.raises(errors.Refused, match=reason):
+        asyncio.run(packages.install("new", str(wheelfiles.wheel(tmp_path, "census", "2", {}, fields))))
+
+
+def test_unfit_installed_wheel_does_not_block_another_install(tmp_path):
+    packages = Packages(Store(wheelfiles.wheel(tmp_path, "old", "1", {}, "Requires-Dist: absent\n")), Folder(tmp_path))
+
+    rollout = asyncio.run(packages.install("new", str(wheelfiles.census(tmp_path))))
+
+    assert str(rollout.candidate) == "census 1, old 1"
