@@ -45,6 +45,12 @@ WITHOUT_QUORUM = {name: value for name, value in HEALTHY.items() if 'instance="1
 BACKUP_DUE = [f'ha_controller_backup_due_timestamp_seconds{{instance="{n}"}}' for n in range(3)]
 OVERDUE = HEALTHY | dict.fromkeys(BACKUP_DUE, -2 * 3600)
 
+
+def job(metric: str, *values: float | str) -> Series:
+    """Return what the three controllers tell of one job."""
+    return {f'ha_controller_job_{metric}{{name="census",instance="{n}"}}': value for n, value in enumerate(values)}
+
+
 SITUATIONS: dict[str, tuple[Series, set[str]]] = {
     "healthy": (HEALTHY, set()),
     "an election": (HEALTHY | {'ha_controller_db_has_leader{instance="1"}': "1 1 0 1+0x20"}, set()),
@@ -63,6 +69,11 @@ SITUATIONS: dict[str, tuple[Series, set[str]]] = {
         HEALTHY | {f'ha_controller_models_without_holder{{instance="{n}"}}': 1 for n in range(3)},
         {"HAControllerModelWithoutHolder"},
     ),
+    "a good job": (HEALTHY | job("failing", 0, 0, 0) | job("overdue_seconds", 0, 0, 0), set()),
+    "one failed run of a nightly job": (HEALTHY | job("failing", *["0 0 1+0x20"] * 3), {"HAControllerJobFailing"}),
+    "a job that has recovered": (HEALTHY | job("failing", *["1+0x9 0+0x10"] * 3), set()),
+    "an overdue job": (HEALTHY | job("overdue_seconds", *["0+60x20"] * 3), {"HAControllerJobOverdue"}),
+    "old news of a job on one controller": (HEALTHY | job("overdue_seconds", 0, 0, "0+60x20"), set()),
     "a small disk": (
         HEALTHY | {'ha_controller_disk_free_bytes{instance="2"}': 500 << 20},
         {"HAControllerDiskNearlyFull"},
