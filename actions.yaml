@@ -198,3 +198,68 @@ remove-workers:
       description: The packages that `list-workers` names, separated by spaces.
   required: [names]
   additionalProperties: false
+list-jobs:
+  description: |
+    List the jobs, each with its state, its unit, its last success and failure, and its next run.
+  params:
+    name:
+      type: string
+      default: ""
+      description: List only this job.
+  additionalProperties: false
+pause-job:
+  description: |
+    Stop a job, and start it no more until `resume-job`.
+  params:
+    name:
+      type: string
+      description: The job, as `list-jobs` names it.
+    model:
+      type: string
+      default: ""
+      description: For a job that runs for each model, the name of one model.
+  required: [name]
+  additionalProperties: false
+resume-job:
+  description: |
+    Let a paused job run again.
+  params:
+    name:
+      type: string
+      description: The job, as `list-jobs` names it.
+    model:
+      type: string
+      default: ""
+      description: For a job that runs for each model, the name of one model.
+  required: [name]
+  additionalProperties: false
+run-job:
+  description: |
+    Start a run of a job now. The action does not wait for the run: `list-jobs` shows how it ends.
+  params:
+    name:
+      type: string
+      description: The job, as `list-jobs` names it.
+    model:
+      type: string
+      default: ""
+      description: For a job that runs for each model, the name of one model.
+  required: [name]
+  additionalProperties: false
+move-job:
+  description: |
+    Move a job to another unit.
+  params:
+    name:
+      type: string
+      description: The job, as `list-jobs` names it.
+    model:
+      type: string
+      default: ""
+      description: For a job that runs for each model, the name of one model.
+    to:
+      type: string
+      default: ""
+      description: The unit that is to run the job, such as controller/2. By default, any other unit.
+  required: [name]
+  additionalProperties: false

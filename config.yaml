@@ -79,3 +79,14 @@ options:
     description: |
       How many scheduled backups each unit keeps, 1 to 1000. The S3 bucket keeps the same number. Backups by the action
       `create-backup` are not counted, and never deleted.
+  job-settings:
+    type: string
+    default: ""
+    description: |
+      The settings of jobs, as YAML: `{census: {url: "https://example.com", limit: 10}}`. A job gets each value as the
+      text that you typed. A change restarts the job. To read a file: `juju config APP job-settings=@FILE`.
+  job-secrets:
+    type: secret
+    description: |
+      A Juju secret with the secrets of jobs. Its key `census-token` is the secret `token` of the job `census`. Run
+      `juju grant-secret` first, because a grant runs no hook. `juju update-secret` restarts the jobs that it affects.

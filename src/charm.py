@@ -21,11 +21,12 @@ import hookfacts
 import paths
 import unitstatus
 import workload
-from actions import backups, users, workers
+from actions import backups, jobs, users, workers
 from actions.cluster import UnitActions
 from applications import clientrelation
 from backup import s3relation
 from dbaccessor.plaintext import PlainFormatter
+from jobs import settingsfile
 from monitoring import endpoint, relations
 from reconcile import Reconciler
 from removal import handover
@@ -132,6 +133,12 @@ class ControllerCharm(ops.CharmBase):
         framework.observe(self.on.install_workers_action, self._worker_actions.install_workers)
         framework.observe(self.on.list_workers_action, self._worker_actions.list_workers)
         framework.observe(self.on.remove_workers_action, self._worker_actions.remove_workers)
+        self._job_actions = jobs.JobActions(self)
+        framework.observe(self.on.list_jobs_action, self._job_actions.list_jobs)
+        framework.observe(self.on.pause_job_action, self._job_actions.pause_job)
+        framework.observe(self.on.resume_job_action, self._job_actions.resume_job)
+        framework.observe(self.on.run_job_action, self._job_actions.run_job)
+        framework.observe(self.on.move_job_action, self._job_actions.move_job)
 
     def _on_event(self, event: ops.EventBase) -> None:
         self._reconciler.reconcile(event)
@@ -150,6 +157,8 @@ class ControllerCharm(ops.CharmBase):
         from tls import certificatesecret
 
         certificatesecret.track_newest_revision(event)
+        if settingsfile.is_for_jobs(self.model, event.secret):
+            self._reconciler.reconcile(event)
         with self._reconciler.status.writing():
             s3relation.sync(self, self._reconciler.s3_library)
 

@@ -25,6 +25,7 @@ from backup import hookwork, s3relation, schedule
 from dbaccessor.state import hold
 from hookfacts import Facts
 from hookstatus import HookStatus
+from jobs import settingsfile
 from monitoring import endpoint, relations
 from refresh import turns
 from removal import handover, olddata
@@ -74,10 +75,13 @@ class Reconciler:
         backup_note = None
         with self.status.writing():
             backup_note = hookwork.sync(self._charm, self.s3_library, facts.options)
+        problems = facts.options.against(facts.ports)
+        with self.status.writing():
+            problems += tuple(settingsfile.sync(self._charm.model))
         # `juju expose` shows these ports to the world. Dqlite's is not among them: units reach each other without it.
         self._unit.set_ports(facts.ports.api, *endpoint.open_ports(facts.metrics))
         relations.publish(self._charm, facts.metrics)
-        if problems := facts.options.against(facts.ports):
+        if problems:
             self.status.add(ops.BlockedStatus("; ".join(problems)))
         shared = self._shared_address(facts)
         self._show_management_space(facts)

@@ -16,6 +16,7 @@ import ops
 
 import controllerconf
 import paths
+from controller.jobworkers import charmsettings
 from dbaccessor.state import hold
 from dbcluster import UnitBag
 
@@ -67,7 +68,14 @@ def clean(folder: Path) -> None:
     """Remove what belongs to one unit alone: its secrets, and an operator's order to keep controllerd stopped."""
     for secrets in ("tls", REGISTRATIONS):
         shutil.rmtree(folder / secrets, ignore_errors=True)
+    forget_job_settings(folder)
     hold.release(folder)
+
+
+def forget_job_settings(folder: Path) -> None:
+    """Delete the file with the secrets of jobs, and any temporary copy that a killed hook has left."""
+    for file in folder.glob(f"*{charmsettings.FILE_NAME}*"):
+        file.unlink()
 
 
 def absence(model: ops.Model) -> ops.StatusBase | None:

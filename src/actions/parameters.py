@@ -60,3 +60,15 @@ class InstallWorkers:
 @dataclass(frozen=True)
 class RemoveWorkers:
     names: str
+
+
+@dataclass(frozen=True)
+class ListJobs:
+    name: str = ""
+
+
+@dataclass(frozen=True)
+class Job:
+    name: str
+    model: str = ""
+    to: str = ""  # Only move-job has it.

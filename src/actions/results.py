@@ -13,6 +13,7 @@ from controller.control.failure import Failure
 
 # Each result is one argument of `action-set`, and Linux allows it 128 KiB.
 _MAX_ENTRIES = 300
+_MAX_BYTES = 120_000
 
 _T = TypeVar("_T")
 
@@ -20,6 +21,8 @@ _T = TypeVar("_T")
 def listing(name: str, entries: Sequence[_T], line: Callable[[_T], str]) -> dict[str, str]:
     """Return the count of all entries, and the first ones as lines and as JSON."""
     shown = entries[:_MAX_ENTRIES]
+    while len(msgspec.json.encode(shown)) > _MAX_BYTES:
+        shown = shown[:-1]
     results = {
         "count": str(len(entries)),
         name: "\n".join(map(line, shown)),

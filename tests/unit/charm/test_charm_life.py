@@ -29,7 +29,7 @@ def test_install_makes_the_service_and_hactl_and_starts_nothing(machine: Machine
     machine.run(machine.context.on.install(), state(None))
 
     at_boot = "system/multi-user.target.wants/ha-controller.service"
-    assert set(machine.content()) == {"bin/hactl", "system/ha-controller.service", at_boot}
+    assert set(machine.content()) == {"bin/hactl", "system/ha-controller.service", at_boot, "state/job-settings.json"}
     assert machine.systemd.calls == ["daemon-reload"]
 
 

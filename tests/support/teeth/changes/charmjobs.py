@@ -1,0 +1,18 @@
+"""Deliberate bugs in what the charm does for jobs, and in the sandbox of controllerd."""
+
+from teeth.change import Change
+
+CHANGES = (
+    Change(
+        "a removed unit leaves the secrets of jobs on its disk",
+        "storage:forget_job_settings",
+        "lambda folder: None",
+        "tests/unit/charm/test_jobs.py::test_a_removed_unit_leaves_no_secret",
+    ),
+    Change(
+        "jobs keep the old revision of a Juju secret",
+        "jobs.settingsfile:is_for_jobs",
+        "lambda model, secret: False",
+        "tests/unit/charm/test_jobs.py::test_a_changed_secret_is_written_at_once_and_nowhere_else",
+    ),
+)
