@@ -26,6 +26,8 @@ _OWN = ("/var/lib", "/home", "/root")
 # Never shown from the machine: a real Juju, a real controller or a home there is not this unit's.
 _NOT_SHOWN = ("juju", "ha-controller", "ubuntu")
 _KERNELS = ("/proc", "/sys", "/dev")
+# No service has a sandbox here, so the command after `--` runs in place.
+_SYSTEMD_RUN = '#!/bin/sh\nwhile [ "$1" != -- ]; do shift || exit; done\nshift\nexec "$@"\n'
 
 
 def main() -> int:
@@ -143,6 +145,8 @@ def _install_commands(tool: str) -> None:
         if link.is_symlink():
             link.unlink()
         link.symlink_to(tool)
+    (commands / "systemd-run").write_text(_SYSTEMD_RUN)
+    (commands / "systemd-run").chmod(0o755)
     for name in ("systemctl", "journalctl"):
         real = Path("/usr/bin") / name
         if real.exists():  # Even its full path must not reach the machine's service manager.

@@ -1,15 +1,18 @@
 """A unit's service manager, inside its pid 1: starts, watches, restarts and stops services as systemd would.
 
 It supports the types simple, exec, notify and oneshot, as well as `Restart`, start limits, timeouts, kill mode,
-resource limits, niceness and environment.
+resource limits, niceness and environment. It also knows drop-ins, `Wants`, `PartOf`, `DynamicUser`, and sockets with
+`Accept=yes`, whose services get the connection as their standard input.
 
-Each service leads its own session. That is how its remaining processes are found, where systemd uses a control group.
+Each service leads its own session. That, or its dynamic user, is how its remaining processes are found, where systemd
+uses a control group.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import os
 import pwd
 import shutil
@@ -23,9 +26,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from localjuju import forks
-from localjuju.systemd import unitfile
+from localjuju.systemd import connections, unitfile
 
 UNIT_FOLDER = Path("/etc/systemd/system")
+RUN_FOLDER = Path("/run/systemd/system")
 WANTS = UNIT_FOLDER / "multi-user.target.wants"
 JOURNAL = Path("/var/log/localjuju-journal")
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -54,6 +58,13 @@ class Running:
     ready: asyncio.Event = field(default_factory=asyncio.Event)
     keeper: asyncio.Task[None] | None = None
     frozen: bool = False
+    connection: socket.socket | None = None  # Of a socket's service.
+    uid: int | None = None  # Of a dynamic user.
+    close_listener: Callable[[], None] | None = None  # Of a socket.
+
+    @property
+    def journal(self) -> Path:
+        return JOURNAL / f"{self.spec.identifier or self.name}.log"
 
     def become(self, state: str, sub: str) -> None:
         if state != self.state:
@@ -69,6 +80,7 @@ class Supervisor:
         self.services: dict[str, Running] = {}
         self._specs: dict[str, unitfile.Service] = {}
         self._exits: dict[int, Callable[[int], None]] = {}
+        self._instances = itertools.count()
 
     # Processes
 
@@ -89,8 +101,10 @@ class Supervisor:
         spec = running.spec
         environment = self._environment(spec) | extra
         JOURNAL.mkdir(exist_ok=True)
-        out = os.open(JOURNAL / f"{running.name}.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
-        user = pwd.getpwnam(spec.user) if spec.user and spec.user != "root" else None
+        out = os.open(running.journal, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
+        uid = gid = running.uid
+        if uid is None and spec.user not in ("", "root"):
+            uid, gid = pwd.getpwnam(spec.user)[2:4]
 
         def prepare() -> None:
             # pid 1 itself has these blocked or handled; a service starts with the defaults.
@@ -98,7 +112,8 @@ class Supervisor:
             forks.apply_limits(spec.limits, spec.nice)
 
         command = unitfile.expand(argv, environment)
-        forked = forks.forkable(command, environment) if self._fork_server and user is None else None
+        is_plain = uid is None and running.connection is None
+        forked = forks.forkable(command, environment) if self._fork_server and is_plain else None
         try:
             if self._fork_server and forked:
                 program = forks.Program(
@@ -108,15 +123,16 @@ class Supervisor:
             else:
                 process = subprocess.Popen(
                     command,
-                    stdin=subprocess.DEVNULL,
+                    stdin=running.connection or subprocess.DEVNULL,
                     stdout=out,
                     stderr=out,
                     cwd=spec.folder,
                     env=environment,
                     start_new_session=True,
                     umask=spec.umask,
-                    user=user.pw_uid if user else None,
-                    group=user.pw_gid if user else None,
+                    user=uid,
+                    group=gid,
+                    extra_groups=None if uid is None else (),
                     preexec_fn=prepare,
                 )
                 process.returncode = 0  # reap() collects the status; subprocess must not look for this child again.
@@ -164,6 +180,8 @@ class Supervisor:
     def load(self, name: str) -> Running:
         """The service by name, read from its file when first used, and again after daemon-reload."""
         name = name if "." in name.rpartition("/")[2] else name + ".service"
+        if name in self.services and self.services[name].connection:
+            return self.services[name]
         path = UNIT_FOLDER / name
         if name not in self._specs:
             if not path.exists():
@@ -172,11 +190,33 @@ class Supervisor:
                 raise Refused(f"Unit {name} not found.")
             if os.path.realpath(path) == "/dev/null":
                 raise Refused(f"Unit {name} is masked.")
-            self._specs[name] = unitfile.parse(name, path.read_text())
-        spec = self._specs[name]
+        spec = self._spec(name)
         running = self.services.setdefault(name, Running(name, spec))
         running.spec = spec
         return running
+
+    def _spec(self, name: str) -> unitfile.Service:
+        if name not in self._specs:
+            drop_ins = [file for folder in (RUN_FOLDER, UNIT_FOLDER) for file in (folder / f"{name}.d").glob("*.conf")]
+            parts = [UNIT_FOLDER / name, *sorted(drop_ins, key=lambda file: file.name)]
+            self._specs[name] = unitfile.parse(name, "\n".join(part.read_text() for part in parts))
+        return self._specs[name]
+
+    def _serve(self, template: str, connection: socket.socket) -> None:
+        """Run an instance of a socket's service for one connection, and then forget it."""
+        try:
+            running = Running(template.replace("@", f"@{next(self._instances)}"), self._spec(template))
+        except (OSError, unitfile.BadUnitFile):
+            connection.close()
+            return
+        running.connection, self.services[running.name] = connection, running
+
+        async def run() -> None:
+            with connection:
+                await self._supervise(running)
+            del self.services[running.name]
+
+        running.keeper = asyncio.create_task(run())
 
     def forget_files(self) -> None:
         """daemon-reload: the next use reads each file again."""
@@ -186,6 +226,14 @@ class Supervisor:
         """Return once started as its Type= says; raise Refused with the reason."""
         if running.state in ("active", "activating", "reloading") and not running.stopping:
             return
+        if running.spec.socket:
+            template = running.name.removesuffix(".socket") + "@.service"
+            running.close_listener = connections.listen(running.spec.socket, lambda new: self._serve(template, new))
+            running.become("active", "listening")
+            return
+        for name in running.spec.wants:
+            with contextlib.suppress(Refused, unitfile.BadUnitFile, OSError):
+                await self.start(self.load(name))
         if running.keeper and not running.keeper.done():
             await asyncio.wait([running.keeper], timeout=running.spec.stop_seconds + 1)
         running.stopping, running.restarts = False, 0
@@ -238,7 +286,7 @@ class Supervisor:
         running.become("inactive" if well else "failed", "dead" if well else "failed")
         running.pid, running.frozen = 0, False
         running.ready.set()
-        for name in running.spec.run_folders:
+        for name in () if running.spec.keeps_run_folders else running.spec.run_folders:
             shutil.rmtree(Path("/run") / name, ignore_errors=True)
 
     async def _run_once(self, running: Running) -> tuple[bool, bool]:
@@ -249,8 +297,12 @@ class Supervisor:
                 (Path(base) / name).mkdir(parents=True, exist_ok=True)
         running.ended = asyncio.Event()
         status = 1 << 8
+        if spec.has_dynamic_user:
+            running.uid = connections.free_user({other.uid for other in self.services.values()})
         try:
             await self._run_all(running, spec.start_pre, spec.start_seconds)
+            with contextlib.suppress(Refused):
+                spec = self.load(running.name).spec  # As in systemd, a daemon-reload counts from the next command on.
             with self._notify_socket(running) as extra:
                 for command in spec.start:
                     running.pid, done = self._spawn(running, command.argv, extra)
@@ -258,7 +310,7 @@ class Supervisor:
                         self._is_up(running)
                         await self._run_all(running, spec.start_post, spec.start_seconds)
                     status = await done
-                    self._signal(running.pid, signal.SIGKILL)
+                    self._signal(running, signal.SIGKILL)
                     if status != 0 and not command.may_fail:
                         break
         except (Refused, unitfile.BadUnitFile) as error:
@@ -311,7 +363,17 @@ class Supervisor:
             Path(address).unlink(missing_ok=True)
 
     async def stop(self, running: Running) -> None:
-        """ExecStop, then the kill signal, then SIGKILL after TimeoutStopSec."""
+        """ExecStop, then the kill signal, then SIGKILL after TimeoutStopSec. The service's parts stop after it."""
+        await self._stop(running)
+        for part in [other for other in self.services.values() if running.name in other.spec.part_of]:
+            await self.stop(part)
+
+    async def _stop(self, running: Running) -> None:
+        if running.close_listener:
+            running.close_listener()
+            running.close_listener = None
+            self._settle(running, "success")
+            return
         running.stopping = True
         keeper = running.keeper
         if keeper is None or keeper.done():
@@ -332,12 +394,12 @@ class Supervisor:
             number = getattr(signal, spec.kill_signal)
             main_only = spec.kill_mode in ("mixed", "process")
             self.thaw(running)
-            self._signal(running.pid, number, main_only=main_only)
+            self._signal(running, number, main_only=main_only)
         limit = None if spec.stop_seconds == float("inf") else spec.stop_seconds
         done, _ = await asyncio.wait([keeper], timeout=limit)
         if not done:
             running.result = "timeout"
-            self._signal(running.pid, signal.SIGKILL)
+            self._signal(running, signal.SIGKILL)
             await asyncio.wait([keeper], timeout=10)
 
     async def reload(self, running: Running) -> None:
@@ -348,27 +410,32 @@ class Supervisor:
     def kill(self, running: Running, number: int, *, main_only: bool) -> None:
         if not running.pid:
             raise Refused(f"{running.name} has no process to kill")
-        self._signal(running.pid, number, main_only=main_only)
+        self._signal(running, number, main_only=main_only)
 
     def freeze(self, running: Running) -> None:
         if running.pid:
             running.frozen = True
-            self._signal(running.pid, signal.SIGSTOP)
+            self._signal(running, signal.SIGSTOP)
 
     def thaw(self, running: Running) -> None:
         if running.frozen and running.pid:
-            self._signal(running.pid, signal.SIGCONT)
+            self._signal(running, signal.SIGCONT)
         running.frozen = False
 
-    def _signal(self, leader: int, number: int, *, main_only: bool = False) -> None:
-        """Signal a service's main process, and unless main_only every process of its session."""
-        targets = {leader} if main_only else {leader, *_session(leader)}
+    def _signal(self, running: Running, number: int, *, main_only: bool = False) -> None:
+        """Signal a service's main process, and unless main_only all its other processes."""
+        if running.uid is not None and not main_only:
+            connections.signal_user(running.uid, number)
+            return
+        if not running.pid:  # Its first command has not started yet.
+            return
+        targets = {running.pid} if main_only else {running.pid, *_session(running.pid)}
         for pid in targets:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, number)
 
     def _journal(self, running: Running, text: str) -> None:
-        with (JOURNAL / f"{running.name}.log").open("a") as file:
+        with running.journal.open("a") as file:
             file.write(f"systemd[1]: {running.name}: {text}\n")
 
     async def boot(self) -> None:

@@ -212,7 +212,7 @@ class Systemctl:
 
     def _journal(self, values: dict[str, str]) -> toolwire.Answer:
         name = values.get("-u") or values.get("--unit") or ""
-        name = name if "." in name else name + ".service"
+        name = values.get("-t") or values.get("--identifier") or (name if "." in name else name + ".service")
         count = int(values.get("-n") or values.get("--lines") or 1000)
         return toolwire.Answer(0, "".join(f"{line}\n" for line in _tail(name, count)))
 

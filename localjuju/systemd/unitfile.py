@@ -29,6 +29,15 @@ class Command:
 
 
 @dataclass(frozen=True)
+class Socket:
+    """A unix socket that starts an instance of its service for each connection."""
+
+    path: str
+    mode: int
+    folder_mode: int
+
+
+@dataclass(frozen=True)
 class Service:
     name: str
     description: str
@@ -60,6 +69,12 @@ class Service:
     exit_ok: frozenset[int] = frozenset()
     wanted_by: tuple[str, ...] = ()
     assert_paths: tuple[str, ...] = ()  # Paths that must exist; "!" before a path: it must not.
+    wants: tuple[str, ...] = ()
+    part_of: tuple[str, ...] = ()
+    socket: Socket | None = None  # Only in a socket's unit.
+    has_dynamic_user: bool = False
+    keeps_run_folders: bool = False
+    identifier: str = ""  # For `journalctl -t`.
 
     def unmet_assertion(self) -> str:
         """Return the AssertPathExists= that does not hold now, "" if all of them do."""
@@ -106,6 +121,13 @@ def parse(name: str, text: str) -> Service:
     def commands(key: str) -> tuple[Command, ...]:
         return tuple(_command(v) for v in every(key))
 
+    part_of = tuple(w for v in every("PartOf", "Unit") for w in v.split())
+    if name.endswith(".socket"):
+        path = last("Socket", "ListenStream")
+        if not path.startswith("/") or not _truth(last("Socket", "Accept")):
+            raise BadUnitFile(f"{name}: localjuju supports only a path in ListenStream=, with Accept=yes")
+        modes = int(last("Socket", "SocketMode", "0666"), 8), int(last("Socket", "DirectoryMode", "0755"), 8)
+        return Service(name, last("Unit", "Description", name), socket=Socket(path, *modes), part_of=part_of)
     kind = last("Service", "Type", "simple")
     if kind not in ("simple", "exec", "notify", "oneshot"):
         raise BadUnitFile(f"{name}: Type={kind} is not supported by localjuju")
@@ -148,6 +170,11 @@ def parse(name: str, text: str) -> Service:
         exit_ok=frozenset(int(w) for v in every("SuccessExitStatus") for w in v.split() if w.isdigit()),
         wanted_by=tuple(w for v in every("WantedBy", "Install") for w in v.split()),
         assert_paths=tuple(every("AssertPathExists", "Unit")),
+        wants=tuple(w for v in every("Wants", "Unit") for w in v.split()),
+        part_of=part_of,
+        has_dynamic_user=_truth(last("Service", "DynamicUser")),
+        keeps_run_folders=_truth(last("Service", "RuntimeDirectoryPreserve")),
+        identifier=last("Service", "SyslogIdentifier"),
     )
 
 

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import socket
 import subprocess
 import sys
 import zipfile
@@ -46,6 +47,35 @@ def test_a_packed_charm_runs_its_own_dispatch_and_refresh_replaces_it(run, tmp_p
 
     assert run.hook_names(0, since) == ["upgrade-charm", "config-changed"]
     assert (charm / "version").read_text() == "2"
+
+
+def test_a_socket_starts_a_service_with_a_user_of_its_own_for_each_connection(run):
+    run.deploy()
+    leaves_a_process = "id -u >&0; echo logged; setsid sleep 600 <&0 & read line"
+    units = {
+        "main.service": "[Unit]\nWants=echo.socket\n[Service]\nExecStart=/bin/sleep 600\n",
+        "echo.socket": "[Unit]\nPartOf=main.service\n[Socket]\nListenStream=/run/echo\nSocketMode=0600\nAccept=yes\n",
+        "echo@.service": f"[Service]\nExecStart=/bin/bash -c '{leaves_a_process}'\nDynamicUser=yes\n",
+        "echo@.service.d/log.conf": "[Service]\nSyslogIdentifier=echo\n",
+    }
+    for name, text in units.items():
+        (file := run.disk(0) / "etc/systemd/system" / name).parent.mkdir(exist_ok=True)
+        file.write_text(text)
+    run.exec(0, "systemctl", "start", "main")
+    path = run.process(0) / "root/run/echo"
+
+    with socket.socket(socket.AF_UNIX) as first, socket.socket(socket.AF_UNIX) as second:
+        for client in (first, second):
+            client.settimeout(20)
+            client.connect(str(path))
+        assert len({int(first.recv(20)), int(second.recv(20)), 0}) == 3
+        first.sendall(b"end\n")
+        assert first.recv(1) == b"", "a process of the service has survived, and holds the connection"
+
+    assert "logged" in run.exec(0, "journalctl", "-t", "echo")
+    assert path.stat().st_mode & 0o777 == 0o600
+    run.exec(0, "systemctl", "stop", "main")
+    assert not path.exists()
 
 
 def test_checkout_below_tmp_works_despite_private_tmp(tmp_path):

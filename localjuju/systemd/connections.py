@@ -1,0 +1,62 @@
+"""What a socket with `Accept=yes` needs: its listener, and a user for each of its services."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+import socket
+from collections.abc import Callable, Collection
+from pathlib import Path
+
+from localjuju.systemd import unitfile
+
+_DYNAMIC_USERS = range(61184, 65520)  # As in systemd.
+
+
+def listen(spec: unitfile.Socket, serve: Callable[[socket.socket], None]) -> Callable[[], None]:
+    """Pass each connection to `serve`, which owns it. Return a function that closes the listener. Raises OSError."""
+    path, loop = Path(spec.path), asyncio.get_running_loop()
+    path.parent.mkdir(mode=spec.folder_mode, parents=True, exist_ok=True)
+    path.unlink(missing_ok=True)
+    listener = socket.create_server(spec.path, family=socket.AF_UNIX, backlog=socket.SOMAXCONN)
+    path.chmod(spec.mode)
+    listener.setblocking(False)
+
+    def accept() -> None:
+        with contextlib.suppress(BlockingIOError):
+            serve(listener.accept()[0])
+
+    def close() -> None:
+        loop.remove_reader(listener)
+        listener.close()
+        path.unlink(missing_ok=True)
+
+    loop.add_reader(listener, accept)
+    return close
+
+
+def free_user(taken: Collection[int | None]) -> int:
+    return next(uid for uid in _DYNAMIC_USERS if uid not in taken)
+
+
+def signal_user(uid: int, number: int) -> None:
+    """Signal all processes of a dynamic user. They stand for the control group, which no process can leave."""
+    told = set[int]()
+    while found := _processes_of(uid) - told:
+        for pid in found:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, number)
+        told |= found
+        if number not in (signal.SIGKILL, signal.SIGSTOP):  # After these, a process starts no more children.
+            return
+
+
+def _processes_of(uid: int) -> set[int]:
+    found = set()
+    for entry in Path("/proc").iterdir():
+        with contextlib.suppress(OSError):
+            if entry.name.isdigit() and f"\nUid:\t{uid}\t".encode() in (entry / "status").read_bytes():
+                found.add(int(entry.name))
+    return found
