@@ -9,6 +9,10 @@ STATE_DIR = Path("/var/lib/ha-controller")
 UNIT_FILE = Path("/etc/systemd/system/ha-controller.service")
 # Permits controllerd's node to start. The charm writes this file, and every boot deletes it.
 START_PERMIT = Path("/run/ha-controller/start-permit")
+# controllerd connects here for each run of a job, and keeps the jobs' code in JOBS_DIR, which every user can read.
+JOBS_SOCKET = Path("/run/ha-controller/jobs.socket")
+JOBS_DIR = Path("/var/lib/ha-controller-jobs")
+JOBS_TMP_LINK = Path("/var/lib/ha-controller-job-tmp")  # A link to /tmp. The service of jobs says why.
 HACTL = Path("/usr/local/bin/hactl")
 # Where a unit keeps its backups. An operator may mount another disk here.
 BACKUPS = Path("/var/lib/ha-controller-backups")

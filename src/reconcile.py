@@ -101,7 +101,7 @@ class Reconciler:
             if storage.is_used() and (about_old_data := olddata.status(facts, self._node)):
                 self.status.add(about_old_data)
             notes = (storage.unused(self._charm.model), olddata.note(self._node), backup_note, api_note)
-            self.status.add(unitstatus.of_node(self._node, *notes))
+            self.status.add(unitstatus.of_node(self._node, *notes, workload.confinement_note()))
             controlsocket.has_shown(paths.STATE_DIR, self._node, of_cluster=self._unit.is_leader(), clients=clients)
             self._has_seen_node = True
             today = datetime.datetime.now(datetime.UTC).date()

@@ -23,8 +23,10 @@ from charmlibs import systemd
 import controllerconf
 import paths
 import storage
+from controller.packages import confinement
 from dbaccessor import files
 from dbaccessor.state import hold
+from jobs import services
 from options import LOG_LEVEL_DEFAULT, Options
 from topology import Goal
 
@@ -75,6 +77,10 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
         data_dir=paths.STATE_DIR.resolve(),
         start_permit=paths.START_PERMIT,
         log_level=options.log_level,
+        jobs_dir=paths.JOBS_DIR,
+        jobs_socket=paths.JOBS_SOCKET,
+        jobs_socket_unit=services.SOCKET,
+        sandbox=confinement.SANDBOX,
         environment={
             **environment,
             "PYTHONUNBUFFERED": "1",
@@ -89,6 +95,10 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
     # A changed unit file makes a restart due. The first unit file does not, because controllerd cannot be running yet.
     if paths.UNIT_FILE.exists() and not files.holds(paths.UNIT_FILE, service.encode(), mode=0o644):
         marker.touch() if marker.exists() else _write(marker, f"{installed_code()}\n", 0o600)
+        if not _is_sandboxed():
+            # systemd applies the limits on devices to a running process too, and this one may have manifolds.
+            confinement.write_drop_in(paths.STATE_DIR)
+    has_new_job_units = services.write(unit)
     changed = _write(paths.UNIT_FILE, service, 0o644)
     if not _boot_link().is_symlink():
         # Enable the service by hand: on a full disk, the error of `systemctl enable` does not name the cause.
@@ -97,9 +107,19 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
     due = marker.exists()
     if changed:
         logger.info("%s written", paths.UNIT_FILE)
-    if changed or due:
+    if changed or due or has_new_job_units:
         systemd.daemon_reload()
     return due
+
+
+def _is_sandboxed() -> bool:
+    """Return whether the unit file has a sandbox. That of 0.3.0 has none."""
+    return confinement.__name__ in paths.UNIT_FILE.read_text()
+
+
+def confinement_note() -> str | None:
+    """Return a note for the unit's status if controllerd runs without its sandbox."""
+    return "unconfined, because it has manifolds" if confinement.DROP_IN.exists() else None
 
 
 def _boot_link() -> Path:
@@ -234,6 +254,8 @@ def remove() -> str:
     outcome = _keep_data()
     paths.HACTL.unlink(missing_ok=True)
     paths.START_PERMIT.unlink(missing_ok=True)
+    confinement.DROP_IN.unlink(missing_ok=True)
+    services.remove()
     if paths.UNIT_FILE.exists():
         _boot_link().unlink(missing_ok=True)
         paths.UNIT_FILE.unlink()

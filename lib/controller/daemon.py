@@ -9,7 +9,8 @@ controllerd runs in the foreground under a service manager, logs to stderr, and 
 | 2 | wrong usage |
 | 75 | another controllerd uses the state directory |
 
-To load other packages of workers, it stops in order and executes itself again, under the same process id.
+To load other packages of workers, it stops in order and executes itself again, under the same process id. On a
+unit it exits instead, so that systemd can change its sandbox (`controller.packages.confinement`).
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ from controller.health import Health
 from controller.leases import store as leasestore
 from controller.node import Fatal, Node
 from controller.notifier import Notifier
-from controller.packages import installer
+from controller.packages import confinement, installer
 from controller.packages.folder import Folder
 from controller.plugins import Plugins
 from dbaccessor import errors, process, unixhttp
@@ -237,6 +238,8 @@ async def _run(
         if await Daemon(state_dir, start_permit, library, folder).run():
             # The node has stopped. Do not wait for the old package's tasks and threads, which may never end.
             log.info("starting again")
+            if confinement.is_managed():
+                os._exit(0)
             os.execv(command[0], command)
         folder.close()
     finally:

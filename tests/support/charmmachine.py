@@ -26,6 +26,7 @@ import workload
 from addresses import ownaddresses
 from addresses.ownaddresses import OwnAddresses
 from backup import schedule
+from controller.packages import confinement
 from dbaccessor import conf, unixhttp
 from dbaccessor.policy import headline
 from dbaccessor.tls import signing
@@ -226,6 +227,10 @@ class Machine:
         monkeypatch.setattr(paths, "UNIT_FILE", root / "system" / "ha-controller.service")
         monkeypatch.setattr(paths, "HACTL", root / "bin" / "hactl")
         monkeypatch.setattr(paths, "START_PERMIT", root / "run" / "start-permit")
+        monkeypatch.setattr(paths, "JOBS_SOCKET", root / "run" / "jobs.socket")
+        monkeypatch.setattr(paths, "JOBS_DIR", root / "jobs")
+        monkeypatch.setattr(paths, "JOBS_TMP_LINK", root / "job-tmp")
+        monkeypatch.setattr(confinement, "DROP_IN", root / "run" / "unconfined.conf")
         monkeypatch.setattr(paths, "BACKUPS", root / "backups")
         monkeypatch.setattr(paths, "S3_ACCESS", root / "etc" / "s3.json")
         monkeypatch.setattr(workload, "systemd", self.systemd)

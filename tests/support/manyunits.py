@@ -23,6 +23,7 @@ import workload
 from addresses import ownaddresses
 from addresses.ownaddresses import OwnAddresses
 from charmmachine import network
+from controller.packages import confinement
 from dbaccessor import conf, unixhttp
 from dbcluster import AppBag, UnitBag
 from topology import Goal
@@ -134,6 +135,9 @@ class Model:
         self._now, self._fail, self._act_on_reload = host, fails, node_acts
         for name, path in (("STATE_DIR", "state"), ("UNIT_FILE", "unit"), ("HACTL", "hactl")):
             self.patch.setattr(paths, name, host.root / path)
+        for name in ("JOBS_DIR", "JOBS_TMP_LINK"):
+            self.patch.setattr(paths, name, host.root / name.lower())
+        self.patch.setattr(confinement, "DROP_IN", host.root / "unconfined.conf")
         relation = testing.PeerRelation(
             "db-cluster",
             local_app_data=dict(self.app_bag),

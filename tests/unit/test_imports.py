@@ -102,6 +102,7 @@ def test_the_charm_takes_from_lib_only_the_formats_of_files_and_the_socket():
         "controller.control.controllerd",
         "controller.control.failure",
         "controller.jobworkers.charmsettings",
+        "controller.packages.confinement",
         "dbaccessor.conf",
         "dbaccessor.epoch",
         "dbaccessor.files",

@@ -10,6 +10,7 @@ import pytest
 
 import controlsocket
 import paths
+import workload
 from charmmachine import (
     FOUNDED,
     OWN,
@@ -21,6 +22,7 @@ from charmmachine import (
     state,
 )
 from dbcluster import UnitBag
+from jobs import services
 
 # The service.
 
@@ -29,7 +31,8 @@ def test_install_makes_the_service_and_hactl_and_starts_nothing(machine: Machine
     machine.run(machine.context.on.install(), state(None))
 
     at_boot = "system/multi-user.target.wants/ha-controller.service"
-    assert set(machine.content()) == {"bin/hactl", "system/ha-controller.service", at_boot, "state/job-settings.json"}
+    units = {f"system/{name}" for name in (workload.SERVICE, services.SOCKET, services.SERVICE, services.SLICE)}
+    assert set(machine.content()) == {"bin/hactl", *units, at_boot, "state/job-settings.json"}
     assert machine.systemd.calls == ["daemon-reload"]
 
 

@@ -15,4 +15,10 @@ CHANGES = (
         "lambda model, secret: False",
         "tests/unit/charm/test_jobs.py::test_a_changed_secret_is_written_at_once_and_nowhere_else",
     ),
+    Change(
+        "the first trial of a manifold runs in the sandbox",
+        "controller.packages.confinement:loads_manifolds",
+        "lambda at: original(at) and json.loads((at / 'workers/state.json').read_text())['current']",
+        "tests/unit/charm/test_sandboxes.py::test_exactly_the_processes_that_load_manifolds_are_unconfined",
+    ),
 )

@@ -1,0 +1,43 @@
+"""The units of systemd that run jobs: a socket, a service for each connection of controllerd, and their slice."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+
+import controllerconf
+import paths
+from dbaccessor import files
+
+SOCKET = "ha-controller-job.socket"
+SERVICE = "ha-controller-job@.service"
+SLICE = "system-ha_controller_job.slice"
+
+
+def write(unit: str) -> bool:
+    """Write the unit files, and return whether systemd must reload. controllerd need not restart. Raises OSError."""
+    values = {
+        "unit": unit,
+        "python": os.path.realpath(sys.executable),  # Without the charm's packages.
+        "jobs_dir": paths.JOBS_DIR,
+        "jobs_socket": paths.JOBS_SOCKET,
+        "tmp_link": paths.JOBS_TMP_LINK,
+        "slice": SLICE,
+    }
+    paths.UNIT_FILE.parent.mkdir(parents=True, exist_ok=True)
+    if not paths.JOBS_TMP_LINK.is_symlink():
+        paths.JOBS_TMP_LINK.symlink_to("/tmp")
+    changed = False
+    for name in (SLICE, SERVICE, SOCKET):
+        text = controllerconf.environment().get_template(f"{name}.j2").render(**values)
+        changed |= files.replace(paths.UNIT_FILE.with_name(name), text.encode(), mode=0o644)
+    return changed
+
+
+def remove() -> None:
+    """Remove the unit files, and the jobs' code. The socket and the jobs have ended with controllerd."""
+    for name in (SOCKET, SERVICE, SLICE):
+        paths.UNIT_FILE.with_name(name).unlink(missing_ok=True)
+    paths.JOBS_TMP_LINK.unlink(missing_ok=True)
+    shutil.rmtree(paths.JOBS_DIR, ignore_errors=True)
