@@ -174,9 +174,9 @@ recover-cluster:
   additionalProperties: false
 install-workers:
   description: |
-    Install your workers on all units, also on those that you add later. The units restart one by one, so give `juju run`
-    the option `--wait 10m`. If a worker fails on the first unit, that unit goes back to the old packages, and the action
-    fails with the reason. The workers run as root.
+    Install your jobs or manifolds on all units, also on those that you add later. Give `juju run` the option
+    `--wait 10m`. Jobs restart no unit. Manifolds run as root, and the units restart one by one. If a manifold fails on
+    the first unit, that unit goes back to the old packages, and the action fails with the reason.
   params:
     file:
       type: string
@@ -191,7 +191,7 @@ list-workers:
   additionalProperties: false
 remove-workers:
   description: |
-    Remove packages of workers from all units. The units restart one by one. The workers' tables stay.
+    Remove packages of workers from all units. For manifolds, the units restart one by one. The workers' tables stay.
   params:
     names:
       type: string

@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
 import ops
 
 import hactlprocess
+import paths
 import workload
-from actions import parameters
+from actions import parameters, results
+from controller.control import controllerd
 from controller.control.failure import Failure
+from dbaccessor import errors
+
+_JOBS = "ha_controller.jobs"
 
 
 class WorkerActions(ops.Object):
@@ -24,18 +30,41 @@ class WorkerActions(ops.Object):
     def install_workers(self, event: ops.ActionEvent) -> None:
         file = event.load_params(parameters.InstallWorkers).file.strip()
         if Path(file).is_absolute() and Path(file).is_file():
-            _run(event, "install-workers", [file])
+            _change(event, "install-workers", [file], lambda: not _has_jobs(Path(file)))
         else:
             event.fail(f"{self._unit} has no file {file}: copy it there with `juju scp`, and give its full path")
 
     def remove_workers(self, event: ops.ActionEvent) -> None:
-        _run(event, "remove-workers", event.load_params(parameters.RemoveWorkers).names.replace(",", " ").split())
+        names = event.load_params(parameters.RemoveWorkers).names.replace(",", " ").split()
+        _change(event, "remove-workers", names, lambda: _names_manifolds(names))
+
+
+def _change(event: ops.ActionEvent, verb: str, arguments: list[str], restarts: Callable[[], bool]) -> None:
+    """Refuse a change that restarts controllerd during a refresh. It would wait for a hook, which the action blocks."""
+    with results.failing(event):
+        if workload.due_seconds() is not None and restarts():
+            event.fail("a refresh is pending on this unit: let it end first")
+        else:
+            _run(event, verb, arguments)
+
+
+def _has_jobs(file: Path) -> bool:
+    from controller.packages import fitness, wheels  # Only now, because each hook imports this module.
+
+    try:
+        return any(_JOBS in fitness.entry_points(content) for content in wheels.read(file).values())
+    except errors.Refused as error:
+        raise Failure(str(error)) from error
+
+
+def _names_manifolds(names: list[str]) -> bool:
+    from controller.packages import rollout, wheels
+
+    found = controllerd.get(paths.STATE_DIR, "/workers", rollout.Rollout)
+    return any(wheel.name in map(wheels.normalized, names) for wheel in (*found.installed.wheels, *found.target.wheels))
 
 
 def _run(event: ops.ActionEvent, verb: str, arguments: list[str]) -> None:
-    if verb != "workers" and workload.due_seconds() is not None:
-        event.fail("a refresh is pending on this unit: let it end first")  # It needs a hook, which this would block.
-        return
     try:
         found = hactlprocess.run([verb], arguments, event.log)
     except (Failure, OSError, ValueError) as error:

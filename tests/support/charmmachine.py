@@ -100,6 +100,7 @@ class FakeControllerd:
             200,
             {"controller-uuid": "u-1", "api-endpoints": ["10.0.0.4:17070"], "ca-cert": "PEM", "digest": "d1"},
         )
+        self.rollout: dict[str, object] = {}
         self.requests: list[str] = []
         self.shown: list[dict[str, object]] = []  # What the hooks show of it in juju status.
         self.serves_after = 0  # So many questions for the status; 0: it becomes nothing by itself.
@@ -153,6 +154,7 @@ class FakeControllerd:
             ("POST", "/switchover"): self._handler("POST /switchover", lambda: (200, self.switched_over)),
             ("POST", "/registration"): self._handler("POST /registration", lambda: self.registration),
             ("GET", "/users"): self._handler("GET /users", lambda: self.users_trouble or (200, {"users": self.users})),
+            ("GET", "/workers"): self._handler("GET /workers", lambda: (200, self.rollout)),
             ("GET", "/client-details"): self._handler("GET /client-details", lambda: self.client_details),
         }
         control |= {("POST", f"/users/{verb}"): self._user_changer(verb) for verb in _USER_VERBS}

@@ -8,6 +8,7 @@ import pytest
 from ops import testing
 
 import paths
+import wheelfiles
 import workload
 from charmmachine import APP, FOUNDED, OWN, Machine, relation, state
 from controller.jobworkers import charmsettings
@@ -124,7 +125,7 @@ CENSUS = {
 def act(machine: Machine, action: str, jobs: list[dict[str, str]], **params: str) -> list[str]:
     """Run an action while a refresh is pending, with a hactl that lists `jobs`. Return hactl's arguments."""
     answer, asked = machine.root / "answer", machine.root / "asked"
-    answer.write_text(json.dumps({"jobs": jobs}))
+    answer.write_text(json.dumps({"jobs": jobs, "installed": [], "controllers": {}, "rejected": None}))
     paths.HACTL.parent.mkdir(exist_ok=True)
     paths.HACTL.write_text(f'#!/bin/sh\necho "$@" >{asked}\ncat {answer}\n')
     paths.HACTL.chmod(0o755)
@@ -162,3 +163,18 @@ def test_many_failing_jobs_fit_into_the_results(machine: Machine):
     found = machine.context.action_results
     assert len(json.loads(found["json"])) + int(found["not-shown"]) == 1000
     assert max(map(len, found.values())) < 128 * 1024
+
+
+def test_during_a_refresh_only_packages_with_jobs_are_installed_and_removed(machine: Machine):
+    points = {"tally-1.dist-info/entry_points.txt": "[ha_controller.jobs]\ntally = tally:tally\n"}
+    with_jobs, with_manifolds = wheelfiles.wheel(machine.root, "tally", "1", points), wheelfiles.census(machine.root)
+    census = {"name": "census", "version": "1", "sha256": "00", "size": 1}
+    machine.controllerd.rollout = {"installed": {"wheels": [census]}}
+
+    with machine.controllerd:
+        assert act(machine, "install-workers", [], file=str(with_jobs))[0] == "install-workers"
+        assert act(machine, "remove-workers", [], names="tally")[0] == "remove-workers"
+        with pytest.raises(testing.ActionFailed, match="a refresh is pending"):
+            act(machine, "install-workers", [], file=str(with_manifolds))
+        with pytest.raises(testing.ActionFailed, match="a refresh is pending"):
+            act(machine, "remove-workers", [], names="tally Census")
