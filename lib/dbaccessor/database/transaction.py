@@ -27,7 +27,6 @@ _TOO_LARGE = (
     "if the transaction changed many megabytes, they did not reach the other members within 15 times"
     " network-latency-ms: write less at a time, or raise that option"
 )
-NO_VACUUM = "VACUUM is not possible: it would replicate the whole database at once. Free pages are used again"
 _TOO_LATE = "nothing was committed: the transaction was rolled back at its deadline"
 # An open transaction sends the leader a heartbeat at this interval. If other clients wait to write, the leader ends a
 # transaction that sends nothing for three such intervals (`dbaccessor.network.revocation`).
@@ -110,6 +109,11 @@ class Transaction:
             async with self._statement():
                 return await self._connection.query(sql, params, deadline_seconds=self._left())
 
+    async def confirm(self) -> None:
+        """Confirm now that the node leads, so that the caller may act on what it reads in this transaction."""
+        async with self._turn, self._statement():
+            await self._confirmer.confirm_read(self._connection, deadline=self._deadline)
+
     @contextlib.asynccontextmanager
     async def savepoint(self) -> AsyncIterator[None]:
         """Take back what the block has written if it raises. The transaction can then go on. Blocks may be nested."""
@@ -143,7 +147,7 @@ class Transaction:
         if statement.kind is Kind.CONTROL:
             raise errors.Refused(f"{statement.verb} is not allowed inside a transaction; leave the block to end it")
         if statement.verb == "VACUUM":
-            raise errors.Refused(NO_VACUUM)
+            raise errors.Refused(statements.NO_VACUUM)
         return statement
 
     @contextlib.asynccontextmanager

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import datetime
+import importlib
 import sqlite3
+from typing import TYPE_CHECKING
 
-from dbaccessor.dbapi.connecting import connect
 from dbaccessor.dbapi.connection import Connection
 from dbaccessor.dbapi.cursor import Cursor
 from dbaccessor.dbapi.exceptions import (
@@ -23,6 +24,9 @@ from dbaccessor.dbapi.exceptions import (
     Warning,  # noqa: A004
 )
 from dbaccessor.dqlite.rows import Row
+
+if TYPE_CHECKING:
+    from dbaccessor.dbapi.connecting import connect
 
 __all__ = [
     "BINARY",
@@ -77,3 +81,10 @@ STRING, BINARY, NUMBER, DATETIME, ROWID = str, bytes, float, datetime.datetime, 
 
 def TimeFromTicks(ticks: float) -> datetime.time:
     return TimestampFromTicks(ticks).time()
+
+
+def __getattr__(name: str) -> object:
+    """Load `connect` on its first use, so that connections and exceptions need only the standard library."""
+    if name != "connect":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return importlib.import_module("dbaccessor.dbapi.connecting").connect

@@ -7,17 +7,16 @@ import os
 import re
 import threading
 from collections.abc import Iterable, Iterator
-from typing import Final
+from typing import Final, Protocol
 
 from dbaccessor import errors
-from dbaccessor.blocking.session import Session
-from dbaccessor.database.transaction import NO_VACUUM
 from dbaccessor.dbapi import exceptions
 from dbaccessor.dbapi.cursor import Cursor
 from dbaccessor.dqlite import statements, tokens
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.results import Result, Rows
-from dbaccessor.dqlite.statements import Kind
+from dbaccessor.dqlite.statements import Kind, Statement
+from dbaccessor.dqlite.values import Value
 
 _NOTHING: Final = Result(None, 0)
 # This setting belongs to the connection, whose statements go over changing links. So the node never sees the pragma.
@@ -30,6 +29,19 @@ _CHANGED_BY_DROP: Final = (
     """ AND f."table" = ?1 COLLATE NOCASE AND s.name <> ?1 COLLATE NOCASE"""
     " AND f.on_delete NOT IN ('NO ACTION', 'RESTRICT')"
 )
+
+
+class Session(Protocol):
+    """What a connection runs on. `dbaccessor.blocking.session.Session` describes the methods."""
+
+    in_transaction: bool
+    foreign_keys: bool
+
+    def begin(self) -> None: ...
+    def run(self, statement: Statement, values: tuple[Value, ...]) -> Result: ...
+    def commit(self) -> None: ...
+    def roll_back(self) -> None: ...
+    def abandon(self) -> None: ...
 
 
 class Connection:
@@ -127,7 +139,7 @@ class Connection:
                 self._control(statement.verb, sql)
                 return _NOTHING, False
             if statement.verb == "VACUUM":
-                raise errors.Refused(NO_VACUUM)
+                raise errors.Refused(statements.NO_VACUUM)
             if (statement.kind is not Kind.READ or self.serializable) and not session.in_transaction:
                 if not self.autocommit:
                     session.begin()

@@ -33,6 +33,7 @@ MAX_COMMON_TABLES: Final = 2000
 # FTS5 evaluates a chain of NOT by recursion. SQLite 3.40 has no limit for it, and overflows the node's stack.
 MAX_NEGATIONS: Final = 50_000
 _NEGATION: Final = re.compile(r"\bNOT\b")
+NO_VACUUM: Final = "VACUUM is not possible: it would replicate the whole database at once. Free pages are used again"
 # Programs repeat their statements. The result of `_read` is cached for statements of up to this many characters.
 _MAX_KNOWN = 2000
 
@@ -75,6 +76,11 @@ class Statement:
         if self.searches:
             _check_negations((self.sql, *values))
         return values
+
+    def as_given(self, values: Sequence[Value]) -> Parameters:
+        """Return the result of `bind` in a form that `bind` takes again."""
+        named = {name[1:]: value for name, value in zip(self.parameters, values, strict=False) if name}
+        return named or values
 
 
 _KINDS: Final = {
