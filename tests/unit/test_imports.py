@@ -6,6 +6,7 @@ import ast
 import collections
 import functools
 import graphlib
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -205,7 +206,7 @@ def test_no_folder_has_too_many_modules():
 def test_c_is_declared_where_the_library_is_loaded_and_guarded_only():
     declaring = {m for m in modules() if {"cffi", "ctypes"} & set(imports(m))} - {*below("localjuju"), *below("bench")}
 
-    assert declaring == {
+    assert declaring - {"controller.jobs.processes"} == {
         f"dbaccessor.dqlite.{name}"
         for name in (
             "native",
@@ -276,3 +277,10 @@ def test_hooks_and_commands_load_neither_dqlite_nor_an_event_loop(entry: str):
     reached = {n for n in reach(entry) if n.startswith("dbaccessor.dqlite") or n in ("cffi", "asyncio")}
 
     assert reached == set()
+
+
+@pytest.mark.parametrize("entry", ["controller.jobs.supervisor", "controller.jobs.runner"])
+def test_the_processes_of_a_job_need_only_the_standard_library(entry: str):
+    packages = {name.split(".")[0] for name in reach(entry)}
+
+    assert packages - sys.stdlib_module_names == {"controller", "dbaccessor"}

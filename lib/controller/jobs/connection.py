@@ -1,0 +1,97 @@
+"""The DB-API connection of a job. It is that of `dbaccessor.dbapi`, on a session that reaches only one database."""
+
+from __future__ import annotations
+
+from typing import Literal, Protocol
+
+from dbaccessor import errors
+from dbaccessor.dbapi.connection import Connection
+from dbaccessor.dqlite.results import Result
+from dbaccessor.dqlite.statements import Kind, Statement
+from dbaccessor.dqlite.values import Value
+
+# "begin" runs the first statement of a transaction, and "continue" a later one. "alone" runs one outside of any.
+Step = Literal["alone", "begin", "continue", "commit", "rollback"]
+
+
+class Channel(Protocol):
+    """Carries a session's steps to the database: to controllerd, or on a laptop to a file."""
+
+    def ask(self, step: Step, sql: str = "", values: tuple[Value, ...] = ()) -> Result:
+        """Raises the errors of `dbaccessor.errors`. Once a transaction is lost, "continue" and "commit" fail."""
+        ...
+
+    def close(self) -> None:
+        """Roll back. The next `ask` opens the channel again."""
+        ...
+
+
+class JobSession:
+    """Keeps one connection's transaction, which begins with its first statement. Not thread-safe."""
+
+    def __init__(self, channel: Channel) -> None:
+        self.in_transaction = False
+        self.uncommitted: set[object] = set()
+        """Has an entry for this session from its first write until `commit` or `roll_back`."""
+        self._channel = channel
+        self._has_begun = False
+        self._mark = object()
+
+    @property
+    def foreign_keys(self) -> bool:
+        return True
+
+    @foreign_keys.setter
+    def foreign_keys(self, wanted: bool) -> None:
+        if not wanted:
+            raise errors.Refused("foreign keys are always on for a job: rebuild a table in a schema patch")
+
+    def begin(self) -> None:
+        if self.in_transaction:
+            raise errors.Refused("cannot start a transaction within a transaction", code=errors.ERROR)
+        self.in_transaction = True
+
+    def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
+        if not self.in_transaction:
+            return self._channel.ask("alone", statement.sql, values)
+        step: Step = "continue" if self._has_begun else "begin"
+        self._has_begun = True
+        result = self._channel.ask(step, statement.sql, values)
+        if statement.kind is Kind.WRITE:
+            self.uncommitted.add(self._mark)
+        return result
+
+    def commit(self) -> None:
+        if self._end():
+            self._channel.ask("commit")
+
+    def roll_back(self) -> None:
+        try:
+            if self._end():
+                self._channel.ask("rollback")
+        except errors.DbAccessorError:
+            self._channel.close()
+
+    def abandon(self) -> None:
+        self.in_transaction = self._has_begun = False
+        self._channel.close()
+
+    def _end(self) -> bool:
+        """Forget the transaction, and return whether the database knows of it."""
+        has_begun, self.in_transaction, self._has_begun = self._has_begun, False, False
+        self.uncommitted.discard(self._mark)
+        return has_begun
+
+
+class JobConnection(Connection):
+    """Unlike in sqlite3, `with connection:` is one transaction even with `autocommit`."""
+
+    def __enter__(self) -> Connection:
+        if self.autocommit and not self.in_transaction:
+            self.execute("BEGIN")
+        return self
+
+    def close(self) -> None:
+        with self._lock:
+            self._session.abandon()  # Unlike a rollback, this leaves forgotten writes in `uncommitted`.
+            self._closed = True

@@ -1,0 +1,126 @@
+"""The decorator that makes a function a job."""
+
+from __future__ import annotations
+
+import datetime
+import functools
+import inspect
+import re
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final, overload
+
+from controller.jobs.definition import DEFAULT_MEMORY_MIB, Definition, Setting
+from controller.jobs.run import Run
+
+Duration = float | datetime.timedelta
+Function = Callable[[Run], object] | Callable[[], object]
+
+_DEFAULT_TIMEOUT_SECONDS: Final = 3600.0
+_PATCH_FILE: Final = re.compile(r"[^.].*\.sql(\.txt)?", re.IGNORECASE)
+
+
+class Job:
+    """A function with its definition. Calling the job calls the function."""
+
+    def __init__(self, function: Callable[..., Any], definition: Definition) -> None:
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError("a job must not yield: calling it would not run it")
+        signature = inspect.signature(function)
+        self._takes_run = bool(signature.parameters)
+        try:
+            signature.bind(*[None] * self._takes_run)
+        except TypeError:
+            raise TypeError(f"a job takes one argument, the run, or none; this one takes {signature}") from None
+        functools.update_wrapper(self, function)
+        self.function = function
+        self.definition = definition
+
+    def __call__(self, *arguments: Any, **options: Any) -> Any:
+        return self.function(*arguments, **options)
+
+    def call(self, run: Run) -> object:
+        """Return what the function returns, which the caller must await if it is awaitable."""
+        return self.function(run) if self._takes_run else self.function()
+
+
+@overload
+def job(function: Function, /) -> Job: ...
+
+
+@overload
+def job(
+    *,
+    every: Duration | None = None,
+    cron: str | None = None,
+    timezone: str = "UTC",
+    per_model: bool = False,
+    schema: str | Sequence[str] | Path = (),
+    settings: Mapping[str, Setting | None] | None = None,
+    secrets: Sequence[str] = (),
+    timeout: Duration | None = None,
+    memory_mib: int = DEFAULT_MEMORY_MIB,
+) -> Callable[[Function], Job]: ...
+
+
+def job(
+    function: Function | None = None,
+    /,
+    *,
+    every: Duration | None = None,
+    cron: str | None = None,
+    timezone: str = "UTC",
+    per_model: bool = False,
+    schema: str | Sequence[str] | Path = (),
+    settings: Mapping[str, Setting | None] | None = None,
+    secrets: Sequence[str] = (),
+    timeout: Duration | None = None,
+    memory_mib: int = DEFAULT_MEMORY_MIB,
+) -> Job | Callable[[Function], Job]:
+    """Make a function, plain or async, a job. docs/reference/workers.md describes the arguments.
+
+    Without `every` and `cron`, the job runs all the time. Raises ValueError and TypeError.
+    """
+    if function is not None and not callable(function):
+        raise TypeError("name the arguments of `job`, as in @job(every=60)")
+    every_seconds, timeout_seconds = _seconds("every", every), _seconds("timeout", timeout)
+    if every_seconds is not None and not every_seconds.is_integer():
+        raise ValueError("`every` must be a whole number of seconds")
+    if timeout is None and (every is not None or cron is not None):
+        timeout_seconds = _DEFAULT_TIMEOUT_SECONDS
+    if settings is not None and not isinstance(settings, Mapping):
+        raise TypeError('`settings` maps each name to its default, as in {"url": None, "limit": 10}')
+    definition = Definition(
+        None if every_seconds is None else int(every_seconds),
+        cron,
+        timezone,
+        per_model,
+        _patches(schema),
+        dict(settings or {}),
+        (secrets,) if isinstance(secrets, str) else tuple(secrets),
+        timeout_seconds,
+        memory_mib,
+    )
+    return functools.partial(Job, definition=definition) if function is None else Job(function, definition)
+
+
+def _seconds(name: str, duration: object) -> float | None:
+    if isinstance(duration, datetime.timedelta):
+        return duration.total_seconds()
+    if not isinstance(duration, int | float | None):
+        raise TypeError(f"`{name}` must be a number of seconds, or a timedelta")
+    return None if duration is None else float(duration)
+
+
+def _patches(schema: str | Sequence[str] | Path) -> tuple[tuple[str, str], ...]:
+    if isinstance(schema, Path):
+        from dbaccessor.text import reader
+
+        files = sorted(file for file in schema.glob("*") if _PATCH_FILE.fullmatch(file.name))
+        if not files:
+            raise ValueError(f"{schema} has no file NNNN-what.sql: is the folder in the wheel?")
+        return tuple((file.name, reader.read(file)) for file in files)
+    texts = [schema] if isinstance(schema, str) else list(schema)
+    if not all(isinstance(text, str) for text in texts):
+        raise TypeError("`schema` is a list of SQL texts, or the Path of a folder with files NNNN-what.sql")
+    return tuple((f"{number:04}-patch.sql", text) for number, text in enumerate(texts, 1))

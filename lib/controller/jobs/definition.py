@@ -1,0 +1,105 @@
+"""What a job declares about itself, and how the operator's texts become its settings. Pure."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+GROUP: Final = "ha_controller.jobs"
+DEFAULT_MEMORY_MIB: Final = 1024
+
+Setting = str | int | float | bool
+
+_KEY: Final = re.compile(r"[a-z][a-z0-9]*([-_][a-z0-9]+)*")
+_BOOLEANS: Final = {"true": True, "yes": True, "on": True, "1": True} | dict.fromkeys(
+    ("false", "no", "off", "0"), False
+)
+_MAX_SECONDS: Final = 10 * 366 * 86400
+
+
+@dataclass(frozen=True)
+class Definition:
+    """The arguments of `job`. `patches` are file names with their SQL. A setting without a default is required."""
+
+    every_seconds: int | None = None
+    cron: str | None = None
+    timezone: str = "UTC"
+    per_model: bool = False
+    patches: tuple[tuple[str, str], ...] = ()
+    settings: dict[str, Setting | None] = field(default_factory=dict)
+    secrets: tuple[str, ...] = ()
+    timeout_seconds: float | None = None
+    memory_mib: int = DEFAULT_MEMORY_MIB
+
+    def __post_init__(self) -> None:
+        if self.every_seconds is not None and self.cron is not None:
+            raise ValueError("a job has `every` or `cron`, not both")
+        if self.every_seconds is not None and not 1 <= self.every_seconds <= _MAX_SECONDS:
+            raise ValueError("`every` must be between a second and ten years")
+        if self.timezone != "UTC" and self.cron is None:
+            raise ValueError("`timezone` applies only to `cron`")
+        if self.timeout_seconds is not None and not self.is_scheduled:
+            raise ValueError("`timeout` needs `every` or `cron`: any other job runs until it is stopped")
+        if self.timeout_seconds is not None and not 0 < self.timeout_seconds <= _MAX_SECONDS:
+            raise ValueError("`timeout` must be above 0, and at most ten years")
+        if type(self.memory_mib) is not int or self.memory_mib < 32:
+            raise ValueError("`memory_mib` must be a whole number, and at least 32")
+        self._check_settings()
+
+    def _check_settings(self) -> None:
+        for key in self.keys:
+            if not _KEY.fullmatch(key):
+                raise ValueError(f"{key!r} is no name for a setting: use a-z and 0-9, with - or _ between words")
+            if [hyphenated(other) for other in self.keys].count(hyphenated(key)) > 1:
+                raise ValueError(f"the setting {key} is declared twice")
+        for key, default in self.settings.items():
+            if type(default) not in (str, int, float, bool, type(None)) or default in (math.inf, -math.inf):
+                raise ValueError(f"the default of {key} must be a text, a number, a bool, or None if it is required")
+
+    @property
+    def is_scheduled(self) -> bool:
+        return self.every_seconds is not None or self.cron is not None
+
+    @property
+    def keys(self) -> tuple[str, ...]:
+        return (*self.settings, *self.secrets)
+
+    @property
+    def schedule(self) -> str:
+        """The schedule in words."""
+        if self.cron is not None:
+            return f"{self.cron} {self.timezone}"
+        return "always" if self.every_seconds is None else f"every {self.every_seconds} s"
+
+    def key_for(self, spelling: str) -> str:
+        """Return the declared key that the operator means. Raises ValueError."""
+        for key in self.keys:
+            if hyphenated(key) == hyphenated(spelling):
+                return key
+        raise ValueError(f"there is no setting {spelling}; the job declares {', '.join(self.keys) or 'none'}")
+
+    def convert(self, key: str, text: str) -> Setting:
+        """Return the value in the type of the key's default. Raises ValueError, which never quotes the text."""
+        default = self.settings.get(key)
+        try:
+            if isinstance(default, bool):
+                return _BOOLEANS[text.strip().lower()]
+            return type(default)(text) if isinstance(default, int | float) else text
+        except (KeyError, ValueError):
+            kind = {bool: "true or false", int: "a whole number"}.get(type(default), "a number")
+            raise ValueError(f"the setting {key} must be {kind}") from None
+
+    def resolve(self, texts: Mapping[str, str]) -> dict[str, Setting]:
+        """Return a value for each declared key. Raises ValueError if one is missing or wrong."""
+        if missing := [key for key in self.keys if key not in texts and self.settings.get(key) is None]:
+            raise ValueError(f"{', '.join(missing)} {'is' if len(missing) == 1 else 'are'} not set")
+        defaults = {key: default for key, default in self.settings.items() if default is not None}
+        return defaults | {key: self.convert(key, texts[key]) for key in self.keys if key in texts}
+
+
+def hyphenated(name: str) -> str:
+    """Return a name as operators type it. The key of a Juju secret cannot have an underscore."""
+    return name.replace("_", "-")

@@ -1,0 +1,71 @@
+"""What a job's function gets: one `Run` for each call."""
+
+from __future__ import annotations
+
+import datetime
+import functools
+import logging
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any, Literal
+
+if TYPE_CHECKING:
+    from controller.jobs.asyncdatabase import AsyncDatabase
+    from controller.jobs.connection import JobConnection, JobSession
+
+Outcome = Literal["succeeded", "failed", "interrupted"]
+
+
+class Run:
+    """One run of a job.
+
+    - `settings` has the declared settings and secrets.
+    - `slot` is the time for which the run was scheduled, in UTC. It is None for any other run.
+    - `previous` says how the run before this one ended. It is None for the first run.
+    - `controller` is the id of the controller. `model` is the model's name, None unless the job runs for each model.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        settings: Mapping[str, Any],
+        open_session: Callable[[], JobSession],
+        *,
+        slot: datetime.datetime | None,
+        previous: Outcome | None,
+        controller: str,
+        model: str | None,
+    ) -> None:
+        self.name = name
+        self.settings = settings
+        self.log = logging.getLogger(name)
+        self.slot = slot
+        self.previous = previous
+        self.controller = controller
+        self.model = model
+        self._open_session = open_session
+        self._uncommitted: set[object] = set()
+
+    @functools.cached_property
+    def db(self) -> JobConnection:
+        """A DB-API connection to the job's database. It commits each statement, or each block of `with run.db:`."""
+        return self.connect(autocommit=True)
+
+    @functools.cached_property
+    def async_db(self) -> AsyncDatabase:
+        """The same database, for coroutines."""
+        from controller.jobs.asyncdatabase import AsyncDatabase
+
+        return AsyncDatabase(lambda: self.connect(autocommit=True))
+
+    def connect(self, *, autocommit: bool = False) -> JobConnection:
+        """Return another DB-API connection, for a thread or a library. As in sqlite3, writes wait for `commit`."""
+        from controller.jobs.connection import JobConnection
+
+        session = self._open_session()
+        session.uncommitted = self._uncommitted
+        return JobConnection(session, autocommit=autocommit)
+
+    def check_committed(self) -> None:
+        """Raise RuntimeError if writes were neither committed nor rolled back. The runner calls this at the end."""
+        if self._uncommitted:
+            raise RuntimeError("the job has returned without commit(), so its last writes are rolled back")

@@ -1,0 +1,133 @@
+"""The program of a job's process: imports the job, calls it once, and writes the `Ending` for its supervisor."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import datetime
+import faulthandler
+import inspect
+import json
+import logging
+import os
+import pkgutil
+import resource
+import signal
+import site
+import socket
+import sys
+import traceback
+from collections.abc import Awaitable
+from pathlib import Path
+from typing import Any, Final
+
+from controller.jobs import messages, processes
+from controller.jobs.connection import JobSession
+from controller.jobs.decorator import Job
+from controller.jobs.messages import Ending, Order
+from controller.jobs.run import Run
+from controller.jobs.socketchannel import SocketChannel
+
+_NICE: Final = 5
+# The supervisor cuts the error much shorter, but only after it has taken the secrets out.
+_MAX_ERROR_CHARACTERS: Final = 200_000
+
+
+class Stopped(SystemExit):
+    """Raised in the job's main thread at SIGTERM, so that its `finally` and `with` blocks run."""
+
+
+def main(order_file: int, dial: int, ending_file: int, lifeline: int) -> None:
+    processes.kill_group_at_hangup(lifeline)
+    order, pid = Order(**json.loads(os.pread(order_file, os.fstat(order_file).st_size, 0))), os.getpid()
+    os.close(order_file)
+    _prepare(order)
+    try:
+        ending = _run(order, socket.socket(fileno=dial)) if order.name else Ending(result=_describe(order))
+    except (Stopped, asyncio.CancelledError):
+        ending = Ending("it was sent SIGTERM, or its task was cancelled")
+    except BaseException as error:  # noqa: BLE001 - Whatever ends the function is the outcome of the run.
+        ending = Ending(_sentence(error)[:_MAX_ERROR_CHARACTERS])
+        traceback.print_exception(error)
+    if os.getpid() == pid:  # The job may have forked.
+        os.pwrite(ending_file, messages.line(ending), 0)
+    if ending.error is not None or not order.name:
+        os._exit(int(ending.error is not None))  # Only a run that went well waits for its threads.
+
+
+def _prepare(order: Order) -> None:
+    faulthandler.enable()
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # A core file would have the secrets.
+    os.setpriority(os.PRIO_PROCESS, 0, max(_NICE, os.getpriority(os.PRIO_PROCESS, 0)))
+    with contextlib.suppress(OSError):
+        Path("/proc/self/oom_score_adj").write_text("1000")  # If memory runs out, the kernel ends jobs first.
+    signal.signal(signal.SIGTERM, _stop)
+    os.register_at_fork(after_in_child=lambda: signal.signal(signal.SIGTERM, signal.SIG_DFL))
+    logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s")
+    site.setquit()
+    site.addsitedir(order.folder)
+    os.environ["PYTHONPATH"] += f"{os.pathsep}{order.folder}"
+    del sys.argv[1:]
+
+
+def _stop(*_: object) -> None:
+    raise Stopped(1)
+
+
+def _run(order: Order, dial: socket.socket) -> Ending:
+    job = _load(order.entry_points[order.name])
+    run = Run(
+        order.name,
+        order.settings,
+        lambda: JobSession(SocketChannel(dial)),
+        slot=None if order.slot is None else datetime.datetime.fromtimestamp(order.slot, datetime.UTC),
+        previous=order.previous,
+        controller=order.controller,
+        model=order.model,
+    )
+    try:
+        if inspect.isawaitable(result := job.call(run)):
+            asyncio.run(_until_stopped(result))
+    except SystemExit as error:
+        if error.code not in (None, 0):  # click and argparse end even a good command with sys.exit.
+            raise
+    run.check_committed()
+    return Ending()
+
+
+async def _until_stopped(result: Awaitable[object]) -> None:
+    task = asyncio.ensure_future(result)
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
+    await task
+
+
+def _describe(order: Order) -> dict[str, Any]:
+    """Return the definition of each job, after its patches have built an empty database."""
+    from controller.jobs import sqlitechannel
+
+    definitions = {name: _load(entry_point).definition for name, entry_point in order.entry_points.items()}
+    for name, definition in definitions.items():
+        sqlitechannel.apply_patches(Path(os.environ["HOME"], f"{name}.db"), definition.patches)
+    return {name: dataclasses.asdict(definition) for name, definition in definitions.items()}
+
+
+def _load(entry_point: str) -> Job:
+    found = pkgutil.resolve_name(entry_point.partition("[")[0].replace(" ", ""))
+    if not isinstance(found, Job):
+        raise TypeError(f"the entry point {entry_point} is no job: write MODULE:FUNCTION, and put @job above all else")
+    return found
+
+
+def _sentence(error: BaseException) -> str:
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    try:
+        text = str(error)
+    except Exception:  # noqa: BLE001 - The job's own __str__ may fail.
+        text = ""
+    return f"{type(error).__name__}: {text}" if text else type(error).__name__
+
+
+if __name__ == "__main__":
+    main(*map(int, sys.argv[1:]))

@@ -1,0 +1,190 @@
+"""The supervisor of one run: starts the job's process without privileges, and ends it with all its descendants.
+
+The job must be gone by the deadline of its lease, whatever hangs:
+
+| what hangs or dies | what ends the job |
+|---|---|
+| the job | this process kills it at the deadline, at its timeout, or after a stop |
+| controllerd hangs | no later deadline arrives |
+| controllerd dies | its socket closes, and this process kills the job at once |
+| this process hangs | the kernel kills it at the deadline (`processes.KillTimer`) |
+| this process dies | the kernel kills the job's process group, and systemd whatever has left that group |
+
+`controller.jobs.messages` has the protocol.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import math
+import os
+import select
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+from typing import Final
+
+from controller.jobs import messages, processes
+from controller.jobs.joblog import JobLog
+from controller.jobs.messages import Ending, Order
+from controller.jobs.redaction import Redactor
+from dbaccessor.plaintext import MAX_REASON_CHARACTERS, plain
+
+_TICK_SECONDS: Final = 0.25
+_ORDER_SECONDS: Final = 30.0
+# This process kills the job so long before the kernel would kill this process.
+_EARLY_SECONDS: Final = 0.05
+_PATH: Final = "/usr/local/bin:/usr/bin:/bin"
+_LEASE_ENDED: Final = Ending("the lease has ended", was_stopped=True)
+
+
+class Supervisor:
+    def __init__(self, control: socket.socket, order: Order) -> None:
+        self._control = control
+        self._order = order
+        self._redactor = Redactor(order.hidden)
+        title = f"job {order.name or ', '.join(order.entry_points)}{f' of model {order.model}' if order.model else ''}"
+        self._log = JobLog(title, self._redactor)
+        self._timer = processes.KillTimer()
+        self._unread = b""
+        self._deadline = 0.0
+        self._kill_at = math.inf
+        self._verdict: Ending | None = None  # Why this process has told the job to stop.
+
+    def run(self, order_file: int, dial: int) -> Ending:
+        """Return when no process of the job is left."""
+        while not self._deadline:
+            if not self._read_control():
+                return _LEASE_ENDED
+        if self._verdict is not None or self._deadline - _EARLY_SECONDS <= processes.boottime():
+            return self._verdict or _LEASE_ENDED
+        home, ending_file = tempfile.mkdtemp(prefix="job-"), os.memfd_create("ending")
+        try:
+            status = self._run_process(home, (order_file, dial, ending_file))
+        finally:
+            shutil.rmtree(home, ignore_errors=True)
+        ending = self._judge(status, os.pread(ending_file, messages.MAX_ENDING_BYTES, 0))
+        if ending.error is None:
+            return ending
+        error = plain(self._redactor.redact(ending.error), MAX_REASON_CHARACTERS)
+        self._log.write(f"{'interrupted' if ending.was_stopped else 'failed'}: {error}")
+        return Ending(error, ending.was_stopped)
+
+    def _run_process(self, home: str, files: tuple[int, int, int]) -> int:
+        (output, printed), (lifeline, _held_until_exit) = os.pipe(), os.pipe()
+        own = {"PATH": _PATH, "LANG": "C.UTF-8", "HOME": home, "TMPDIR": home, "USER": "job"}
+        process = subprocess.Popen(
+            [sys.executable, "-s", "-S", "-P", "-u", "-m", "controller.jobs.runner", *map(str, (*files, lifeline))],
+            stdin=subprocess.DEVNULL,
+            stdout=printed,
+            stderr=printed,
+            cwd=home,
+            env={**self._order.environment, **own, "PYTHONPATH": os.environ["PYTHONPATH"]},
+            pass_fds=(*files, lifeline),
+            start_new_session=True,
+        )
+        try:
+            os.close(lifeline)
+            os.set_blocking(output, False)
+            self._watch(process.pid, output)
+        finally:
+            os.killpg(process.pid, signal.SIGKILL)  # The process is not reaped yet, so the group is still the job's.
+            self._timer.set(0)
+            process.wait()
+            processes.kill_descendants()
+        with contextlib.suppress(BlockingIOError):
+            while data := os.read(output, 1 << 16):
+                self._log.feed(data)
+        self._log.feed(b"")
+        return process.returncode
+
+    def _watch(self, pid: int, output: int) -> None:
+        """Return when the job's process has ended, or must be killed."""
+        control, ended, now = self._control.fileno(), os.pidfd_open(pid), processes.boottime()
+        too_long_at, look_at = now + (self._order.timeout_seconds or math.inf), now + _TICK_SECONDS
+        is_told = False
+        while True:
+            until = min(self._deadline - _EARLY_SECONDS, self._kill_at, look_at)
+            ready = select.select([control, output, ended], [], [], max(0.0, until - processes.boottime()))[0]
+            if ended in ready:
+                return
+            is_connected = control not in ready or self._read_control()
+            now = processes.boottime()
+            if not is_connected or now >= self._deadline - _EARLY_SECONDS:
+                self._verdict = self._verdict or (_LEASE_ENDED if is_connected else Ending("controllerd ended", True))
+                return
+            if now >= self._kill_at:
+                return
+            if now >= too_long_at:
+                self._stop(Ending(f"it has not ended within its timeout of {self._order.timeout_seconds:g} s"))
+            if self._verdict is not None and not is_told:
+                os.killpg(pid, signal.SIGTERM)
+                is_told = True
+            if now >= look_at:
+                processes.reap_orphans(but=pid)
+                if processes.memory_bytes() > self._order.memory_mib << 20:
+                    self._verdict = Ending(f"it has used more than its memory_mib of {self._order.memory_mib}")
+                    return
+                look_at = processes.boottime() + _TICK_SECONDS
+            if output in ready:
+                self._log.feed(os.read(output, 1 << 12))
+
+    def _stop(self, verdict: Ending) -> None:
+        if self._verdict is None:
+            self._verdict, self._kill_at = verdict, processes.boottime() + messages.GRACE_SECONDS
+
+    def _read_control(self) -> bool:
+        """Take what controllerd has sent. Return False if it has closed the socket."""
+        try:
+            data = self._control.recv(1 << 16)
+        except OSError:
+            return False
+        *lines, self._unread = (self._unread + data).split(b"\n")
+        for line in lines:
+            if line + b"\n" == messages.STOP:
+                self._stop(Ending("it was told to stop", was_stopped=True))
+            else:
+                self._deadline = float(line)
+        if self._deadline:
+            # A deadline that has passed already leaves the killing to this process, which also finds the descendants.
+            self._timer.set(max(self._deadline, processes.boottime() + _EARLY_SECONDS))
+        return bool(data)
+
+    def _judge(self, status: int, written: bytes) -> Ending:
+        if self._verdict is not None:
+            return self._verdict  # Even if the function has returned: it may have left its work half done.
+        with contextlib.suppress(ValueError, TypeError):
+            said = Ending(**json.loads(written))
+            if said.error is not None or status == 0:
+                return Ending(said.error and str(said.error), False, said.result)
+        if status < 0:
+            return Ending(f"its process was ended by signal {-status} ({signal.strsignal(-status)})")
+        return Ending(f"its process has exited with status {status}")
+
+
+def main() -> None:
+    control = socket.socket(fileno=0)
+    control.settimeout(_ORDER_SECONDS)
+    _, descriptors, _, _ = socket.recv_fds(control, 1, 2)
+    if len(descriptors) != 2:
+        return  # controllerd has ended meanwhile.
+    order_file, dial = descriptors
+    order = Order(**json.loads(os.pread(order_file, os.fstat(order_file).st_size, 0)))
+    try:
+        processes.confine()
+        for folder in (order.folder, os.environ["PYTHONPATH"]):
+            if not os.access(folder, os.R_OK | os.X_OK):
+                raise OSError(f"user {os.getuid()} cannot read {folder}: give controllerd another --jobs-dir")
+        ending = Supervisor(control, order).run(order_file, dial)
+    except OSError as error:
+        ending = Ending(f"its process cannot be started: {error}")
+    with contextlib.suppress(OSError):
+        control.sendall(messages.line(ending))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,85 @@
+"""Runs a job in this process, without a controller: for pytest, and for `hactl try-job`."""
+
+from __future__ import annotations
+
+import asyncio
+import datetime
+import inspect
+import tempfile
+import time
+from collections.abc import Awaitable, Mapping
+from pathlib import Path
+
+from controller.jobs import schedule, sqlitechannel
+from controller.jobs.connection import JobConnection, JobSession
+from controller.jobs.decorator import Job
+from controller.jobs.definition import hyphenated
+from controller.jobs.run import Outcome, Run
+from controller.jobs.sqlitechannel import SqliteChannel
+
+
+class Harness:
+    """A job with a database that has its schema. `db` is a connection to it. Use the harness in a `with` block.
+
+    The database is a file of sqlite3, by default a temporary one. There is no limit on time or memory. Raises
+    ValueError for a wrong setting, schedule or patch.
+    """
+
+    def __init__(self, job: Job, settings: Mapping[str, object] | None = None, database: Path | None = None) -> None:
+        if not isinstance(job, Job):
+            raise TypeError(f"{job!r} is no job: put @job above it")
+        definition = job.definition
+        schedule.check(definition, time.time())
+        self._job = job
+        self._settings = definition.resolve({definition.key_for(k): str(v) for k, v in (settings or {}).items()})
+        self._previous: Outcome | None = None
+        self._channels: list[SqliteChannel] = []
+        self._folder = tempfile.TemporaryDirectory(prefix="job-")
+        self._file = database or Path(self._folder.name) / "job.db"
+        try:
+            sqlitechannel.apply_patches(self._file, definition.patches)
+        except BaseException:
+            self._folder.cleanup()
+            raise
+        self.db = JobConnection(JobSession(SqliteChannel(self._file)), autocommit=True)
+
+    def __enter__(self) -> Harness:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.db.close()
+        self._folder.cleanup()
+
+    def run(
+        self, *, slot: datetime.datetime | None = None, previous: Outcome | None = None, model: str = "controller"
+    ) -> None:
+        """Call the function once, and raise what it raises. By default, the slot is the next of the schedule."""
+        definition = self._job.definition
+        if slot is None and definition.is_scheduled:
+            slot = datetime.datetime.fromtimestamp(schedule.next_slot(definition, time.time()), datetime.UTC)
+        run = Run(
+            hyphenated(getattr(self._job, "__name__", "job")),
+            dict(self._settings),
+            self._open_session,
+            slot=slot,
+            previous=previous or self._previous,
+            controller="0",
+            model=model if definition.per_model else None,
+        )
+        self._previous = "failed"
+        try:
+            if inspect.isawaitable(result := self._job.call(run)):
+                asyncio.run(_awaited(result))
+            run.check_committed()
+        finally:
+            while self._channels:
+                self._channels.pop().close()
+        self._previous = "succeeded"
+
+    def _open_session(self) -> JobSession:
+        self._channels.append(SqliteChannel(self._file))
+        return JobSession(self._channels[-1])
+
+
+async def _awaited(result: Awaitable[object]) -> None:
+    await result

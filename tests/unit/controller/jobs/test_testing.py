@@ -1,0 +1,47 @@
+import pytest
+
+import jobdatabase
+from controller.jobs import job
+from controller.jobs.testing import Harness
+
+
+@pytest.mark.parametrize("checks", [jobdatabase.blocking, jobdatabase.awaiting])
+def test_the_database_behaves_as_on_a_controller(checks):
+    with Harness(checks) as harness:
+        harness.run()
+
+        assert harness.db.execute("SELECT count(*) FROM parent").scalar()
+
+
+def test_forgotten_commit_fails_the_run():
+    with Harness(jobdatabase.forgetful) as harness, pytest.raises(RuntimeError, match="without commit"):
+        harness.run()
+
+
+def test_run_has_settings_a_slot_and_the_previous_outcome():
+    seen = []
+    note = job(every=60, per_model=True, settings={"page_size": 1})(seen.append)
+
+    with Harness(note, {"page-size": 5}) as harness:
+        harness.run()
+        harness.run(model="shop")
+
+    assert [(run.previous, run.model, run.slot.second) for run in seen] == [
+        (None, "controller", 0),
+        ("succeeded", "shop", 0),
+    ]
+    assert seen[0].settings == {"page_size": 5}
+
+
+def test_patches_run_once_on_a_file_and_all_or_none(tmp_path):
+    def tables(*schema):
+        with Harness(job(schema=schema)(lambda: None), database=tmp_path / "job.db") as harness:
+            return [name for (name,) in harness.db.execute("SELECT name FROM sqlite_schema WHERE length(name) = 1")]
+
+    first = "CREATE TABLE a (n)"
+    assert tables(first) == ["a"]
+    with pytest.raises(ValueError, match="0003-patch.sql: no such table"):
+        tables(first, "CREATE TABLE b (n)", "DROP TABLE c")
+    with pytest.raises(ValueError, match="0001-patch.sql has changed"):
+        tables("CREATE TABLE a (m)")
+    assert tables(first) == ["a"]
