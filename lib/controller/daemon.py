@@ -40,6 +40,10 @@ from controller.control.noderoutes import NodeRoutes
 from controller.control.routes import Sockets
 from controller.engine import Engine, Missing
 from controller.health import Health
+from controller.jobworkers import manager as jobmanager
+from controller.jobworkers.cache import Cache
+from controller.jobworkers.launcher import Launcher
+from controller.jobworkers.manager import JobManager
 from controller.leases import store as leasestore
 from controller.node import Fatal, Node
 from controller.notifier import Notifier
@@ -72,7 +76,9 @@ _ALREADY_RUNS = 75
 class Daemon:
     """The engine, sockets and signal handlers for one state directory. Create it inside the event loop that runs it."""
 
-    def __init__(self, state_dir: Path, start_permit: Path | None, library: native.Library, folder: Folder) -> None:
+    def __init__(
+        self, state_dir: Path, start_permit: Path | None, library: native.Library, folder: Folder, launcher: Launcher
+    ) -> None:
         loop = asyncio.get_running_loop()
         self._loop = loop
         notifier = Notifier(shlex.split(os.environ.get("HA_CONTROLLER_NOTIFY", "")))
@@ -94,6 +100,7 @@ class Daemon:
             lambda: chain(
                 metrics.collect(self._engine.report(), self._starts),
                 metrics.of_backups(backuptimes.read(state_dir)),
+                metrics.of_jobs([jobs.status_of(job) for job in jobs.jobs()] if (jobs := self._jobs()) else []),
             ),
             self._address_notes,
             self._leave,
@@ -116,7 +123,7 @@ class Daemon:
         )
         operating = manifolds.operating_manifolds(own, code, self._health, folder, self._restart)
         self._engine: Engine = Engine(
-            self._plugins.merge({**table, **operating}),
+            self._plugins.merge({**table, **operating, **manifolds.job_manifolds(own, launcher)}),
             is_fatal=lambda error: isinstance(error, Fatal),
             on_start=lambda worker: self._starts.update([("controller", worker)]),
             abandon_seconds=lambda name: math.inf if name == node.NAME else _ABANDON_SECONDS,
@@ -169,7 +176,17 @@ class Daemon:
         except Missing:
             found = None
         rollout = found.workers if isinstance(found, installer.Installer) else Workers()
-        return Workers(self._health.ready, self._health.problem or rollout.problem, rollout.note)
+        problem, note = self._health.problem or rollout.problem, rollout.note
+        if (jobs := self._jobs()) is None:
+            return Workers(self._health.ready, problem, note)
+        return Workers(self._health.ready, problem, note or jobs.note, jobs.problem)
+
+    def _jobs(self) -> JobManager | None:
+        try:
+            found = self._engine.output(jobmanager.NAME)
+        except Missing:
+            return None
+        return found if isinstance(found, JobManager) else None
 
     def _address_notes(self) -> tuple[str, ...]:
         try:
@@ -189,6 +206,18 @@ def main(arguments: list[str] | None = None) -> int:
         help="for a service that starts at boot: a file below /run. Until it exists, the node starts only if all "
         "members answer. Default: the node starts at once",
     )
+    parser.add_argument(
+        "--jobs-dir",
+        type=Path,
+        metavar="DIR",
+        help="where to unpack jobs, which must be able to read it without privileges. Default: STATE_DIR-jobs",
+    )
+    parser.add_argument(
+        "--jobs-socket",
+        type=Path,
+        metavar="FILE",
+        help="a socket of systemd that starts a job's process for each connection. Default: controllerd starts them",
+    )
     parser.add_argument("--log-level", default="info", choices=["debug", "info", "warning", "error"])
     options = parser.parse_args(arguments)
     command = [sys.executable, "-P", "-m", "controller.daemon", *(sys.argv[1:] if arguments is None else arguments)]
@@ -203,9 +232,10 @@ def main(arguments: list[str] | None = None) -> int:
         with directorylock.sole_owner(options.state_dir):
             log.info("controllerd %s, libdqlite %s, %s", __version__, library.version, options.state_dir)
             _read_patches()
-            folder = Folder(options.state_dir)
+            cache = Cache(options.jobs_dir or Path(f"{options.state_dir.absolute()}-jobs"))
+            launcher, folder = Launcher(cache, options.jobs_socket), Folder(options.state_dir)
             folder.load()
-            asyncio.run(_run(options.state_dir, options.start_permit, library, folder, command))
+            asyncio.run(_run(options.state_dir, options.start_permit, library, folder, launcher, command))
             gc.freeze()  # Speeds up the exit: Python's last garbage collection then skips all existing objects.
     except directorylock.Owned as error:
         log.error("%s", error)
@@ -232,10 +262,15 @@ def _read_patches() -> None:
 
 
 async def _run(
-    state_dir: Path, start_permit: Path | None, library: native.Library, folder: Folder, command: list[str]
+    state_dir: Path,
+    start_permit: Path | None,
+    library: native.Library,
+    folder: Folder,
+    launcher: Launcher,
+    command: list[str],
 ) -> None:
     try:
-        if await Daemon(state_dir, start_permit, library, folder).run():
+        if await Daemon(state_dir, start_permit, library, folder, launcher).run():
             # The node has stopped. Do not wait for the old package's tasks and threads, which may never end.
             log.info("starting again")
             if confinement.is_managed():

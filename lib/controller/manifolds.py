@@ -18,6 +18,11 @@ from controller.apiserver.users import UserStore
 from controller.control.routes import Sockets
 from controller.engine import Getter, Manifold, Manifolds, Missing, Worker, offer
 from controller.history import recorder
+from controller.jobworkers import installation, pruning
+from controller.jobworkers import manager as jobmanager
+from controller.jobworkers import service as jobservice
+from controller.jobworkers.launcher import Launcher
+from controller.jobworkers.manager import JobManager
 from controller.leases import FencedDatabase, Key, Manager
 from controller.leases import store as leasestore
 from controller.leases import timing as leasetiming
@@ -115,6 +120,26 @@ def operating_manifolds(
         recorder.NAME: Manifold(record, (domainschema.NAME,)),
         "packages": offer(lambda get: Packages(RolloutStore(_database(get)), folder), (domainschema.NAME,)),
         installer.NAME: Manifold(install, (domainschema.NAME,)),
+    }
+
+
+def job_manifolds(own: Node, launcher: Launcher) -> Manifolds:
+    """Return the manifolds that install, run and control jobs."""
+
+    def install(get: Getter) -> installation.Installation:
+        return installation.Installation(get("packages", Packages), get(domainschema.NAME, Databases), launcher)
+
+    def manage(get: Getter) -> Worker:
+        return JobManager(get("models", Models), get(LEASES, Manager), launcher, own.state_dir, own.worker.status)
+
+    def prune(get: Getter) -> Worker:
+        return pruning.JobPruner(leases.responsibility(get, PRIMARY), get(domainschema.NAME, Databases))
+
+    return {
+        installation.NAME: offer(install, ("packages", domainschema.NAME)),
+        jobmanager.NAME: Manifold(manage, ("models", LEASES)),
+        jobservice.NAME: offer(lambda get: jobservice.Jobs(get(jobmanager.NAME, JobManager)), (jobmanager.NAME,)),
+        pruning.NAME: once(Manifold(prune, (domainschema.NAME,))),
     }
 
 

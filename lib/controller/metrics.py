@@ -5,12 +5,14 @@ When Prometheus asks, the metrics are read from the engine's report. A worker th
 
 from __future__ import annotations
 
+import datetime
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from prometheus_client.metrics_core import HistogramMetricFamily, Metric
 
+from controller.jobworkers.listing import JobStatus
 from dbaccessor.member.reporting.metrics import Values, counter, gauge
 from dbaccessor.state.backuptimes import BackupTimes
 
@@ -25,6 +27,18 @@ def of_backups(times: BackupTimes) -> Iterator[Metric]:
     if times.due is not None:
         what = "When the next backup is due, by the schedule."
         yield gauge("backup_due_timestamp_seconds", what, times.due.timestamp())
+
+
+def of_jobs(jobs: Sequence[JobStatus]) -> Iterator[Metric]:
+    """Yield the same values on every controller. The label is `name`, because Prometheus sets `job` itself."""
+    failing = {(job.name, job.model): float(job.is_failing) for job in jobs}
+    yield gauge("job_failing", "1 from a failed run of a job until its next success.", failing, "name", "model")
+    overdue = {(job.name, job.model): job.overdue_seconds for job in jobs}
+    yield gauge("job_overdue_seconds", "For how long a run has been due, and not started.", overdue, "name", "model")
+    good = {
+        (j.name, j.model): datetime.datetime.fromisoformat(j.last_success).timestamp() for j in jobs if j.last_success
+    }
+    yield gauge("job_last_success_timestamp_seconds", "When a job last succeeded.", good, "name", "model")
 
 
 def collect(report: Report, starts: Values) -> Iterator[Metric]:

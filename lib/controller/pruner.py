@@ -2,7 +2,7 @@
 
 | row | database | condition |
 |---|---|---|
-| the lease on a model | `leases` | the model has no row, and no controller holds the lease |
+| the leases on a model and its jobs | `leases` | the model has no row, and no controller holds the lease |
 | the heartbeat of a process that held leases | `leases` | no lease names the process |
 | the fence of a model's undertaker | `controller` | the model has no row |
 
@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from controller.leases import Denied, Key, Manager, Responsibility
 from controller.leases import store as leasestore
-from controller.leases.lease import SINGULAR_CONTROLLER
+from controller.leases.lease import JOB, SINGULAR_CONTROLLER
 from controller.models.service import Models
 from controller.poller import Poller
 from dbaccessor.database.database import Transaction
@@ -90,8 +90,8 @@ async def _delete_leases(tx: Transaction, models: Collection[str], own: Key) -> 
     deleted = 0
     for model in models:
         result = await tx.execute(
-            "DELETE FROM lease WHERE namespace = ? AND model = ? AND name = ? AND holder = ''",
-            (SINGULAR_CONTROLLER, model, model),
+            "DELETE FROM lease WHERE namespace IN (?, ?) AND model = ? AND holder = ''",
+            (SINGULAR_CONTROLLER, JOB, model),
         )
         deleted += result.rows_affected
     return deleted

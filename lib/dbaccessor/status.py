@@ -101,11 +101,15 @@ class Cluster(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
 
 class Workers(msgspec.Struct, frozen=True):
-    """How controllerd's workers fare. `ready`: they have opened their databases. `note` needs no action at once."""
+    """How controllerd's workers fare. `ready`: they have opened their databases. `note` needs no action at once.
+
+    `job_problem` degrades the cluster's health. Unlike `problem`, it is no fault of this controller.
+    """
 
     ready: bool = True
     problem: str | None = None
     note: str | None = None
+    job_problem: str | None = msgspec.field(default=None, name="job-problem")
 
 
 class Line(msgspec.Struct, frozen=True):

@@ -31,11 +31,23 @@ _AUDITED: Final[dict[str, tuple[Kind, Callable[[_Body], str | None]]]] = {
     "/rebuild": (Kind.EPOCH, lambda b: "rebuild-cluster, with force" if b.get("force") else "rebuild-cluster"),
     "/workers/install": (Kind.WORKERS, lambda b: f"install {Path(b['file']).name}"),
     "/workers/remove": (Kind.WORKERS, lambda b: f"remove {', '.join(b['names'])}"),
+    "/jobs/pause": (Kind.JOB, lambda b: f"pause {_job(b)}"),
+    "/jobs/resume": (Kind.JOB, lambda b: f"resume {_job(b)}"),
+    "/jobs/run": (Kind.JOB, lambda b: f"run {_job(b)} now"),
+    "/jobs/move": (Kind.JOB, lambda b: f"move {_job(b)} to controller {b['to']}" if b.get("to") else f"move {_job(b)}"),
+    "/jobs/config": (
+        Kind.JOB,
+        lambda b: f"change {', '.join(b['changes'])} of {_job(b)}" if b.get("changes") else None,
+    ),
     "/models/add": (Kind.MODEL, lambda b: f"add model {b['name']}"),
     "/models/destroy": (Kind.MODEL, lambda b: f"destroy model {b['model']}"),
     "/controller-config": (Kind.SETTING, lambda b: f"{'set' if b['value'] else 'unset'} {b['key']}"),
 }
 _IN_DOUBT: Final = 409
+
+
+def _job(body: _Body) -> str:
+    return f"job {body['name']} of model {body['model']}" if body.get("model") else f"job {body['name']}"
 
 
 def audited(handlers: Handlers, state_dir: Path) -> dict[tuple[str, str], Handler]:

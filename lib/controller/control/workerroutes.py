@@ -15,6 +15,10 @@ from controller.apiserver.users import UserStore
 from controller.control.routes import Route
 from controller.history import recorder
 from controller.history.recorder import Recorder
+from controller.jobworkers import installation
+from controller.jobworkers import service as jobs
+from controller.jobworkers.installation import Installation
+from controller.jobworkers.service import Jobs
 from controller.leases import Manager
 from controller.machines.service import Machines
 from controller.models.model import CONTROLLER
@@ -23,6 +27,7 @@ from controller.packages.service import Packages
 
 # The fields of request bodies. Each has a name, a type, and a default value if the field is optional.
 _NAME: Final = ("name", str)
+_FILE: Final = ("file", str)
 _USER: Final = ("user", str)
 _ACCESS: Final = ("access", Literal["login", "superuser"], "login")
 _SETTING: Final = (("key", str), ("value", str))
@@ -31,6 +36,7 @@ _OF_MODEL: Final = (*_MODEL, CONTROLLER)  # The model that the machines belong t
 _NUMBERS: Final = ("numbers", Annotated[tuple[int, ...], msgspec.Meta(min_length=1)])
 _ID: Final = ("id", Annotated[str, msgspec.Meta(min_length=1, max_length=64)])
 _NAMES: Final = ("names", Annotated[tuple[str, ...], msgspec.Meta(min_length=1)])
+_JOB: Final = (("name", Annotated[str, msgspec.Meta(min_length=1)]), (*_MODEL, ""))
 _LIMIT: Final = ("limit", Annotated[int, msgspec.Meta(ge=1, le=100_000)], 100)
 _EVENTS: Final = (_LIMIT, ("since", str, ""), ("kind", str, ""))
 # The caller chooses the uuids of new machines, so that a repeated request adds the same machines, and no others.
@@ -49,8 +55,15 @@ async def _set_config(config: ControllerConfig, key: str, value: str) -> dict[st
 ROUTES: Final = (
     Route("GET", "/history", recorder.NAME, Recorder.events, _EVENTS, key="events"),
     Route("GET", "/workers", "packages", Packages.rollout),
-    Route("POST", "/workers/install", "packages", Packages.install, (_ID, ("file", str)), limit_seconds=150.0),
-    Route("POST", "/workers/remove", "packages", Packages.remove, (_ID, _NAMES), limit_seconds=150.0),
+    Route("POST", "/workers/install", installation.NAME, Installation.install, (_ID, _FILE), limit_seconds=150.0),
+    Route("POST", "/workers/remove", installation.NAME, Installation.remove, (_ID, _NAMES), limit_seconds=150.0),
+    Route("GET", "/jobs/packages", installation.NAME, Installation.packages, key="packages"),
+    Route("POST", "/jobs", jobs.NAME, Jobs.all, ((*_NAME, ""), (*_MODEL, "")), key="jobs", reads=True),
+    Route("POST", "/jobs/pause", jobs.NAME, Jobs.pause, _JOB, key="jobs"),
+    Route("POST", "/jobs/resume", jobs.NAME, Jobs.resume, _JOB, key="jobs"),
+    Route("POST", "/jobs/run", jobs.NAME, Jobs.request_run, (_ID, *_JOB), key="jobs"),
+    Route("POST", "/jobs/move", jobs.NAME, Jobs.move, (_ID, *_JOB, ("to", str, "")), key="jobs"),
+    Route("POST", "/jobs/config", jobs.NAME, Jobs.config, (_NAME, ("changes", dict[str, str], {})), key="settings"),
     Route("GET", "/leases", "lease-manager", _leases),
     Route("GET", "/models", "models", Models.all, key="models"),
     Route("POST", "/models/add", "models", Models.add, (_NAME, ("uuid", str, ""))),

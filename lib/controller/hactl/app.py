@@ -18,6 +18,7 @@ from controller.hactl.verbs import (
     client,
     engine,
     history,
+    jobs,
     leases,
     machines,
     models,
@@ -86,6 +87,7 @@ def options(
 VERBS: dict[str, tuple[Callable[..., None], ...]] = {
     "The cluster": (status.status, history.history, status.switchover, engine.engine, leases.leases),
     "Your workers": (workers.workers, workers.install_workers, workers.remove_workers),
+    "Your jobs": (jobs.jobs, jobs.pause_job, jobs.resume_job, jobs.run_job, jobs.move_job, jobs.job_config),
     "Its data": (sql.sql, backup.backup, backup.restore, recover.recover),
     "Models and machines": (
         *(models.models, models.add_model, models.destroy_model),
@@ -100,6 +102,7 @@ VERBS: dict[str, tuple[Callable[..., None], ...]] = {
     "On any machine, without root": (
         *(client.register, client.login, client.logout),
         *(client.controllers, client.switch, client.show_controller),
+        jobs.try_job,
     ),
 }
 for purpose, verbs in VERBS.items():

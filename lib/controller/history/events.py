@@ -35,6 +35,7 @@ class Kind(enum.StrEnum):
     USER = "user"
     SQL = "sql"
     WORKERS = "workers"
+    JOB = "job"
     MODEL = "model"
     SETTING = "setting"
 

@@ -64,7 +64,12 @@ class FencedDatabase:
         self._closed = True
 
     async def run(
-        self, fn: Callable[[Transaction], Awaitable[_T]], *, read_only: bool = False, deadline_seconds: float = 10
+        self,
+        fn: Callable[[Transaction], Awaitable[_T]],
+        *,
+        read_only: bool = False,
+        foreign_keys: bool = True,
+        deadline_seconds: float = 10,
     ) -> _T:
         """Run a transaction like Database.run, and check the fence in it."""
         deadline = asyncio.get_running_loop().time() + deadline_seconds
@@ -77,7 +82,7 @@ class FencedDatabase:
             self._holding.check()
             return result
 
-        return await self._guarded(fenced, deadline, read_only=read_only)
+        return await self._guarded(fenced, deadline, read_only=read_only, foreign_keys=foreign_keys)
 
     async def read(self, sql: str, params: Parameters = (), *, deadline_seconds: float = 10) -> Rows:
         """Read like Database.read, in a transaction that checks the fence."""
@@ -134,11 +139,9 @@ class FencedDatabase:
         if self._closed:
             raise Missing(f"the database {self._database.name} is being deleted")
 
-    async def _guarded(
-        self, fn: Callable[[Transaction], Awaitable[_T]], deadline: float, *, read_only: bool = False
-    ) -> _T:
+    async def _guarded(self, fn: Callable[[Transaction], Awaitable[_T]], deadline: float, **options: bool) -> _T:
         try:
-            return await self._database.run(fn, read_only=read_only, deadline_seconds=retry.left(deadline))
+            return await self._database.run(fn, deadline_seconds=retry.left(deadline), **options)
         except Fenced as error:
             self._holding.end(str(error))
             raise

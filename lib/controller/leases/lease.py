@@ -12,6 +12,8 @@ from typing import Final, NamedTuple
 # The namespace for workers that run on one controller at a time, for a model or for the whole cluster. The name of the
 # lease is the uuid of that model or cluster.
 SINGULAR_CONTROLLER: Final = "singular-controller"
+# The namespace in which each job has a lease of its own, so that it can move alone.
+JOB: Final = "job"
 
 _PART: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:+@-]{0,127}")
 

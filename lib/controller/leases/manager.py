@@ -187,6 +187,19 @@ class Manager:
     def holds_any(self) -> bool:
         return bool(self._keeper.held)
 
+    async def refresh(self) -> None:
+        """Read the leases now. Raises NotReady."""
+        await self._observer.poll_now(asyncio.get_running_loop().time() + self.timing.claim_seconds)
+
+    def holder_of(self, key: Key) -> str:
+        """Return the controller that held this lease at the last read, "" if it was free or had expired."""
+        if self.held(key) is not None:
+            return self.holder
+        row, polled_at = self._observer.sightings.row(key), self._observer.polled_at or 0.0
+        if row is None or row.incarnation == self.incarnation:  # Workers here may still be stopping.
+            return "" if row is None else row.holder
+        return row.holder if self._observer.sightings.free_at(key) > polled_at else ""
+
     def is_vacant(self, key: Key) -> bool:
         """Return whether the last successful read showed that no controller holds this lease."""
         polled_at, sightings = self._observer.polled_at, self._observer.sightings

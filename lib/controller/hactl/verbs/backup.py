@@ -180,11 +180,12 @@ def restore(
 
 def _workers_in(file: Path) -> list[str]:
     """Return the packages that the backup brings. Ask its database, because the manifest could hide them."""
+    from controller.jobworkers.store import packages_in
     from controller.packages import store
 
     with archive.scratch_folder() as folder:
         database = archive.unpack(file, Path(folder), only="controller")[1].get("controller")
-        return [] if database is None else store.wheels_in(database)
+        return [] if database is None else [*store.wheels_in(database), *packages_in(database)]
 
 
 def require_access(directories: Iterable[Path]) -> None:

@@ -70,7 +70,7 @@ def lines(found: Leases, models: Mapping[str, str], cluster_uuid: str) -> Iterat
     shown = [lease for lease in found.leases if lease.holder or lease.model in names or not models]
     rows = (
         (
-            names.get(lease.name, lease.name),
+            names.get(lease.name, lease.name) + _of_model(lease, models),
             lease.namespace,
             lease.holder or "free",
             lease.token,
@@ -83,3 +83,7 @@ def lines(found: Leases, models: Mapping[str, str], cluster_uuid: str) -> Iterat
     if found.problem:
         yield ""
         yield f"as last seen: {found.problem}"
+
+
+def _of_model(lease: Lease, models: Mapping[str, str]) -> str:
+    return f" of {models[lease.model]}" if lease.namespace == "job" and lease.model in models else ""

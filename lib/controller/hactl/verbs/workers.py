@@ -14,7 +14,8 @@ from controller.control import controllerd
 from controller.control.failure import Failure
 from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
-from controller.packages.rollout import Rollout
+from controller.jobworkers.listing import Changed
+from controller.packages.rollout import Rollout, Wheel
 from dbaccessor import naturalorder
 from dbaccessor.shell import interrupts
 
@@ -29,10 +30,9 @@ _Timeout = Annotated[float, typer.Option(help="Wait so many seconds at most.", m
 def workers(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
     """Which packages of workers are installed?
 
-    Also shows how far a change has come. `hactl engine` shows the workers that run.
+    Also shows how far a change has come. `hactl jobs` shows the jobs, and `hactl engine` the manifolds.
     """
-    rollout = controllerd.get(context.obj, "/workers", Rollout)
-    output.print_result(format, _document(rollout), _lines(rollout))
+    _print(context.obj, controllerd.get(context.obj, "/workers", Rollout), format)
 
 
 def install_workers(
@@ -44,8 +44,8 @@ def install_workers(
 ) -> None:
     """Install your workers on all controllers.
 
-    Each wheel replaces the installed one of its name. The controllers restart one by one. If a worker fails on the
-    first controller, that one goes back to the old packages, and the others never load the new ones.
+    A package replaces the installed one of its name. Jobs restart no controller. For manifolds, the controllers restart
+    one by one. If a manifold fails on the first, that one goes back, and the others never load the new packages.
 
     \b
     Examples:
@@ -63,18 +63,29 @@ def remove_workers(
 ) -> None:
     """Remove packages of workers from all controllers.
 
-    The controllers restart one by one. The workers' tables stay.
+    The workers stop within seconds, and their tables stay. For manifolds, the controllers restart one by one.
     """
     _change(context.obj, "/workers/remove", {"names": names}, timeout if wait else None, format)
 
 
 def _change(state_dir: Path, target: str, body: dict[str, Any], wait_seconds: float | None, format: Format) -> None:
     release_id = secrets.token_hex(8)
-    rollout = controllerd.post(state_dir, target, {"id": release_id, **body}, Rollout, _ANSWER_SECONDS)
+    changed = controllerd.post(state_dir, target, {"id": release_id, **body}, Changed, _ANSWER_SECONDS)
     interrupts.describe(lambda: "the change was stored, and the controllers go on with it: see `hactl workers`")
-    if wait_seconds is not None:
+    rollout: Rollout = changed
+    if wait_seconds is not None and changed.restarts:
         rollout = _await_end(state_dir, rollout, release_id, wait_seconds)
-    output.print_result(format, _document(rollout), _lines(rollout))
+    _print(state_dir, rollout, format)
+
+
+def _print(state_dir: Path, rollout: Rollout, format: Format) -> None:
+    try:
+        with_jobs = controllerd.get(state_dir, "/jobs/packages", dict[str, list[Wheel]])["packages"]
+    except Failure as error:  # This controller restarts, or has an earlier version.
+        with_jobs = []
+        output.warn(f"packages with jobs are not listed: {error}")
+    installed = sorted([*rollout.installed.wheels, *with_jobs], key=lambda wheel: wheel.name)
+    output.print_result(format, _document(rollout, installed), _lines(rollout, installed))
 
 
 def _await_end(state_dir: Path, rollout: Rollout, release_id: str, seconds: float) -> Rollout:
@@ -118,17 +129,17 @@ def _states(rollout: Rollout) -> dict[str, str]:
     return states
 
 
-def _document(rollout: Rollout) -> dict[str, Any]:
+def _document(rollout: Rollout, installed: list[Wheel]) -> dict[str, Any]:
     return {
-        "installed": rollout.installed.wheels,
+        "installed": installed,
         "candidate": None if rollout.candidate is None else rollout.candidate.wheels,
         "rejected": None if rollout.rejection is None else str(rollout.rejection),
         "controllers": _states(rollout),
     }
 
 
-def _lines(rollout: Rollout) -> Iterator[str]:
-    rows = [(w.name, w.version, str(w.size), w.sha256[:16]) for w in rollout.installed.wheels]
+def _lines(rollout: Rollout, installed: list[Wheel]) -> Iterator[str]:
+    rows = [(w.name, w.version, str(w.size), w.sha256[:16]) for w in installed]
     yield from columns(("PACKAGE", "VERSION", "BYTES", "SHA256"), rows) if rows else ["no packages are installed"]
     if rollout.candidate is not None:
         yield f"changing to: {rollout.candidate}"

@@ -107,6 +107,9 @@ def _verdict(
             return "degraded", f"controller {controller_of(member.name)}: {problem}", "see `hactl engine` there"
     if off_target := quorum.off_target(members):
         return "degraded", "", f"the roles are still changing: {without_node_ids(view.roles.pending) or off_target}"
+    for member in members:
+        if problem := view.running[member.dqlite_id].workers.job_problem or "":
+            return "degraded", problem, "see `hactl jobs`"
     if len(members) <= 2:
         return "healthy", "", f"{NOT_HA}; {remedies.of(conf).grow}"
     return "healthy", "", remedies.critical_domains(conf, quorum.critical_domains(members, view.domains)) or ""

@@ -1,0 +1,218 @@
+"""`hactl jobs` and the commands that pause, resume, run, move, configure and try a job."""
+
+from __future__ import annotations
+
+import importlib
+import logging
+import secrets
+import sys
+import time
+import traceback
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from controller.control import controllerd
+from controller.control.failure import REFUSED, USAGE, Failure
+from controller.hactl import output
+from controller.hactl.output import Format, FormatOption, columns
+from controller.jobworkers.listing import JobStatus, SettingStatus
+from dbaccessor.shell import interrupts
+from dbaccessor.text import reader
+
+if TYPE_CHECKING:
+    from controller.jobs import Job
+
+# If the holder has died, a stop or a move waits for its lease to expire.
+_SETTLE_SECONDS = 30.0
+_POLL_SECONDS = 0.2
+
+_Name = Annotated[str, typer.Argument(help="A job that `hactl jobs` lists.", metavar="JOB")]
+_Model = Annotated[str, typer.Option("--model", "-m", help="For a job of each model: only this one. Default: all.")]
+_Settings = Annotated[list[str] | None, typer.Argument(metavar="[KEY=VALUE]…", show_default=False)]
+_Files = Annotated[
+    list[str] | None,
+    typer.Option("--file", metavar="KEY=FILE", help="Read a value from a file, or with - from the standard input."),
+]
+
+
+def jobs(
+    context: typer.Context,
+    name: Annotated[str, typer.Argument(help="Only this job.", metavar="[JOB]")] = "",
+    format: FormatOption = Format.TEXT,
+) -> None:
+    """How do the jobs fare?
+
+    Shows each job's holder, last success, last failure and next run. Times are in UTC.
+    """
+    _print(_ask(context.obj, "/jobs", name=name), format)
+
+
+def pause_job(context: typer.Context, name: _Name, model: _Model = "", format: FormatOption = Format.TEXT) -> None:
+    """Stop a job, and keep it stopped.
+
+    A run in progress is interrupted. The command returns when the job's process is gone.
+    """
+    found = _ask(context.obj, "/jobs/pause", name=name, model=model)
+    _print(_await_end(context.obj, found, "stopping", name, model), format)
+
+
+def resume_job(context: typer.Context, name: _Name, model: _Model = "", format: FormatOption = Format.TEXT) -> None:
+    """Let a paused job run again.
+
+    The slots of the pause are skipped.
+    """
+    _print(_ask(context.obj, "/jobs/resume", name=name, model=model), format)
+
+
+def run_job(context: typer.Context, name: _Name, model: _Model = "", format: FormatOption = Format.TEXT) -> None:
+    """Run a job now, besides its schedule.
+
+    If a run is in progress, the new one follows it. The command does not wait: `hactl jobs` shows the outcome.
+    """
+    _print(_ask(context.obj, "/jobs/run", id=secrets.token_hex(8), name=name, model=model), format)
+
+
+def move_job(
+    context: typer.Context,
+    name: _Name,
+    model: _Model = "",
+    to: Annotated[str, typer.Option(help="A controller's id. Default: the next one that answers.")] = "",
+    format: FormatOption = Format.TEXT,
+) -> None:
+    """Move a job to another controller.
+
+    A run in progress is interrupted. The job stays there until it fails, or that controller stops.
+    """
+    before = {job.model: job.holder for job in _ask(context.obj, "/jobs", name=name, model=model)}
+    found = _ask(context.obj, "/jobs/move", id=secrets.token_hex(8), name=name, model=model, to=to)
+    found = _await_end(context.obj, found, "moving", name, model)
+    _print(found, format)
+    if any(job.holder != to if to else job.holder == before.get(job.model) for job in found):
+        raise Failure(f"the other controller has not kept job {name}: see `hactl jobs` and `hactl status` there")
+
+
+def job_config(
+    context: typer.Context,
+    name: _Name,
+    settings: _Settings = None,
+    file: _Files = None,
+    format: FormatOption = Format.TEXT,
+) -> None:
+    """Show or change the settings of a job.
+
+    A change restarts the job. KEY= unsets a key. Give secrets with --file, because other users can see arguments.
+
+    \b
+    Examples:
+      hactl job-config census
+      hactl job-config census limit=20 --file token=token.txt
+    """
+    document = {"name": name, "changes": _values(settings or (), file or ())}
+    found = controllerd.post(context.obj, "/jobs/config", document, dict[str, list[SettingStatus]])
+    rows = [
+        (s.key, "(secret)" if s.is_secret and s.source else s.value or "", s.source or "not set")
+        for s in found["settings"]
+    ]
+    output.print_result(format, found, columns(("KEY", "VALUE", "FROM"), rows) if rows else [f"{name} has no settings"])
+
+
+def try_job(
+    target: Annotated[str, typer.Argument(help="FILE.py, FILE.py:FUNCTION or MODULE:FUNCTION.", metavar="JOB")],
+    settings: _Settings = None,
+    file: _Files = None,
+    database: Annotated[Path | None, typer.Option(help="Keep the job's database in this SQLite file.")] = None,
+) -> None:
+    """Run a job once, here, without a controller.
+
+    The job runs in this process, as this user, on an empty database.
+
+    \b
+    Examples:
+      hactl try-job census.py limit=20 --database census.db
+    """
+    from controller.jobs.testing import Harness
+
+    interrupts.describe(lambda: "the job was stopped")
+    logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s")
+    try:
+        harness = Harness(_load(target), _values(settings or (), file or ()), database)
+    except ValueError as error:
+        raise Failure(str(error)) from error
+    with harness:
+        try:
+            harness.run()
+        except SystemExit as error:
+            if error.code not in (None, 0):
+                raise Failure(f"the job has called sys.exit({error.code!r})") from error
+        except Exception as error:
+            traceback.print_exception(error)
+            raise typer.Exit(REFUSED) from error
+
+
+def _load(target: str) -> Job:
+    from controller.jobs import Job
+
+    place, _, function = target.partition(":")
+    path = Path(place).absolute()
+    if place.endswith(".py") and not path.is_file():
+        raise Failure(f"there is no file {place}")
+    sys.path.insert(0, str(path.parent if place.endswith(".py") else Path.cwd()))
+    try:
+        module = importlib.import_module(path.stem if place.endswith(".py") else place)
+    except Exception as error:
+        traceback.print_exception(error)
+        raise Failure(f"{place} cannot be imported: {error}") from error
+    found = {name: value for name, value in vars(module).items() if isinstance(value, Job)}
+    if not found:
+        raise Failure(f"{getattr(module, '__file__', place)} has no job: put @job above a function")
+    if function not in found and (function or len(found) > 1):
+        raise Failure(f"name one of the jobs: {', '.join(f'{place}:{name}' for name in found)}", USAGE)
+    return found[function] if function else next(iter(found.values()))
+
+
+def _values(settings: Sequence[str], files: Sequence[str]) -> dict[str, str]:
+    if any("=" not in each for each in (*settings, *files)):
+        raise Failure("give each setting as KEY=VALUE, or as --file KEY=FILE", USAGE)  # It may be a secret.
+    values = dict(each.split("=", 1) for each in settings)
+    for key, path in (each.split("=", 1) for each in files):
+        try:
+            text = reader.decode(sys.stdin.buffer.read(), "the input") if path == "-" else reader.read(Path(path))
+        except OSError as error:
+            raise Failure(f"the file for {key} cannot be read: {error.strerror}") from error
+        if not text.strip():
+            raise Failure(f"the file for {key} is empty; to unset the key, give {key}=")
+        values[key] = text if "\n" in text.rstrip("\n") else text.rstrip("\n")  # Editors end a line with a newline.
+    return values
+
+
+def _ask(state_dir: Path, target: str, **document: str) -> list[JobStatus]:
+    if target == "/jobs":
+        answer = controllerd.ask(state_dir, "POST", target, document, controllerd.DATABASE_SECONDS)
+        return controllerd.decoded(answer, dict[str, list[JobStatus]])["jobs"]
+    return controllerd.post(state_dir, target, document, dict[str, list[JobStatus]])["jobs"]
+
+
+def _await_end(state_dir: Path, found: list[JobStatus], state: str, name: str, model: str) -> list[JobStatus]:
+    interrupts.describe(lambda: "the command was stored, and the controllers go on with it: see `hactl jobs`")
+    end = time.monotonic() + _SETTLE_SECONDS
+    while any(job.state == state for job in found):
+        if time.monotonic() >= end:
+            raise Failure(f"the command was stored, but job {name} is still {state}: see `hactl jobs`")
+        time.sleep(_POLL_SECONDS)
+        found = _ask(state_dir, "/jobs", name=name, model=model)
+    return found
+
+
+def _print(found: list[JobStatus], format: Format) -> None:
+    output.print_result(format, {"jobs": found}, _lines(found) if found else ["no jobs are installed"])
+
+
+def _lines(found: list[JobStatus]) -> Iterator[str]:
+    head = ("JOB", "MODEL", "SCHEDULE", "STATE", "HOLDER", "LAST SUCCESS", "LAST FAILURE", "NEXT RUN")
+    rows = ((j.name, j.model, j.schedule, j.state, j.holder, j.last_success, j.last_failure, j.next_run) for j in found)
+    yield from columns(head, ([cell or "-" for cell in row] for row in rows))
+    reasons = [f"{job.name}{job.model and f' of model {job.model}'}: {job.reason}" for job in found if job.reason]
+    yield from ["", *reasons] if reasons else []
