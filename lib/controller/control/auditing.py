@@ -9,6 +9,7 @@ from typing import Any, Final
 from controller.control.routes import Handlers
 from controller.history import events
 from controller.history.events import Kind
+from controller.history.sqltext import without_values
 from dbaccessor import decoding, unixhttp
 from dbaccessor.status import without_node_ids
 from dbaccessor.unixhttp import Handler, Response
@@ -19,7 +20,7 @@ _Body = dict[str, Any]
 _AUDITED: Final[dict[str, tuple[Kind, Callable[[_Body], str | None]]]] = {
     "/sql/write": (
         Kind.SQL,
-        lambda b: f"in {b.get('namespace', 'controller')}: {' '.join(b['sql'].split())}" if b.get("apply") else None,
+        lambda b: f"in {b.get('namespace', 'controller')}: {without_values(b['sql'])}" if b.get("apply") else None,
     ),
     "/users/add": (Kind.USER, lambda b: f"add user {b['user']}, with access {b.get('access', 'login')}"),
     "/users/add-application": (Kind.USER, lambda b: f"add user {b['user']}"),
