@@ -70,6 +70,8 @@ class Manager:
         self.timing = timing or timings.for_latency()
         self.holder = holder
         self.incarnation = secrets.token_hex(8)
+        # How long this controller lets others claim a free lease of a model or of the cluster first.
+        self.defer_seconds = 0.0
         self._store = store
         self._epoch = epoch
         self._clock = clock or Clock()
@@ -168,15 +170,20 @@ class Manager:
         while (mine := self.held(key)) is not None:
             await mine.lost()
         await self._observer.wait_until_free(key)
+        if key.namespace != SINGULAR_CONTROLLER:
+            return
+        if self.defer_seconds:
+            await asyncio.sleep(self.defer_seconds)
         while (left := self._aside_until - self._clock.monotonic()) > 0:
             await asyncio.sleep(left)
             await self._observer.wait_until_free(key)
 
     def step_aside(self, seconds: float) -> None:
-        """Give up all leases, and let other controllers claim every free lease first, for this long."""
+        """Give up the leases of the models and of the cluster, and let others claim them first, for this long."""
         self._aside_until = self._clock.monotonic() + seconds
         for held in list(self._keeper.held.values()):
-            self.give_up(held.responsibility)
+            if held.row.key.namespace == SINGULAR_CONTROLLER:
+                self.give_up(held.responsibility)
 
     @property
     def is_ready(self) -> bool:
@@ -185,7 +192,8 @@ class Manager:
 
     @property
     def holds_any(self) -> bool:
-        return bool(self._keeper.held)
+        """Whether this controller holds the lease of a model or of the cluster."""
+        return any(key.namespace == SINGULAR_CONTROLLER for key in self._keeper.held)
 
     async def refresh(self) -> None:
         """Read the leases now. Raises NotReady."""

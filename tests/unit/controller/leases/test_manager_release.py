@@ -134,3 +134,28 @@ def test_give_up_during_stop_frees_the_lease_once():
         await b.manager.claim(KEY, DURATION)
 
     play(2, story)
+
+
+def test_step_aside_keeps_the_leases_of_other_namespaces():
+    async def story(a: ManagerUnderTest) -> None:
+        a.manager.namespaces.add("other")
+        other = Key("other", "m", "m")
+        for key in (KEY, other):
+            await a.manager.claim(key, DURATION)
+
+        a.manager.step_aside(5)
+
+        assert (a.manager.held(KEY), a.manager.held(other) is None, a.manager.holds_any) == (None, False, False)
+
+    play(1, story)
+
+
+def test_a_manager_that_defers_learns_later_of_a_free_lease():
+    async def story(a: ManagerUnderTest) -> None:
+        a.manager.defer_seconds, began = 2, now()
+
+        await a.manager.wait_until_free(KEY)
+
+        assert 2 <= now() - began < 3
+
+    play(1, story)
