@@ -38,7 +38,7 @@ from controller.control import auditing, routes, workerroutes
 from controller.control.databaseroutes import DatabaseRoutes
 from controller.control.noderoutes import NodeRoutes
 from controller.control.routes import Sockets
-from controller.engine import Engine, Missing
+from controller.engine import Engine, Missing, compartment
 from controller.health import Health
 from controller.jobworkers import manager as jobmanager
 from controller.jobworkers.cache import Cache
@@ -48,6 +48,7 @@ from controller.leases import store as leasestore
 from controller.node import Fatal, Node
 from controller.notifier import Notifier
 from controller.packages import confinement, installer
+from controller.packages.admission import Admission
 from controller.packages.folder import Folder
 from controller.plugins import Plugins
 from dbaccessor import errors, process, unixhttp
@@ -82,8 +83,10 @@ class Daemon:
         loop = asyncio.get_running_loop()
         self._loop = loop
         notifier = Notifier(shlex.split(os.environ.get("HA_CONTROLLER_NOTIFY", "")))
-        self._plugins, model_plugins = Plugins(plugins.CONTROLLER_GROUP), Plugins(plugins.MODEL_GROUP)
-        self._health = Health(lambda: self._engine, (self._plugins, model_plugins))
+        admission = Admission(folder, lambda package, only_missing: self._health.bounce(package, only_missing))
+        admission.prepare()
+        self._plugins, model_plugins = (Plugins(group, None, admission.compartment) for group in plugins.GROUPS)
+        self._health: Health = Health(lambda: self._engine, (self._plugins, model_plugins))
         self._node = own = Node(state_dir, start_permit, notifier.ask, self._workers)
         code = os.environ.get("HA_CONTROLLER_CODE", "")
         facts = {
@@ -121,7 +124,7 @@ class Daemon:
             model_plugins,
             lambda worker: self._starts.update([("model", worker)]),
         )
-        operating = manifolds.operating_manifolds(own, code, self._health, folder, self._restart)
+        operating = manifolds.operating_manifolds(own, code, self._health, folder, admission, self._restart)
         self._engine: Engine = Engine(
             self._plugins.merge({**table, **operating, **manifolds.job_manifolds(own, launcher)}),
             is_fatal=lambda error: isinstance(error, Fatal),
@@ -222,6 +225,8 @@ def main(arguments: list[str] | None = None) -> int:
     options = parser.parse_args(arguments)
     command = [sys.executable, "-P", "-m", "controller.daemon", *(sys.argv[1:] if arguments is None else arguments)]
     logs.start(options.log_level)
+    logs.protect()
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # So a KeyboardInterrupt can only come from a plugin.
     # Without this, a crash in Dqlite's C code would leave nothing in the log.
     faulthandler.enable()
     process.prepare()
@@ -235,18 +240,27 @@ def main(arguments: list[str] | None = None) -> int:
             cache = Cache(options.jobs_dir or Path(f"{options.state_dir.absolute()}-jobs"))
             launcher, folder = Launcher(cache, options.jobs_socket), Folder(options.state_dir)
             folder.load()
-            asyncio.run(_run(options.state_dir, options.start_permit, library, folder, launcher, command))
+            compartment.run(_run(options.state_dir, options.start_permit, library, folder, launcher, command))
             gc.freeze()  # Speeds up the exit: Python's last garbage collection then skips all existing objects.
     except directorylock.Owned as error:
         log.error("%s", error)
         return _ALREADY_RUNS
     except (errors.DbAccessorError, NewerFile, OSError) as error:
         log.error("%s", error)
-        return 1
+        return _without_threads(1)
     except Fatal as error:
         log.error("controllerd ends: %s", error, exc_info=error.__cause__)
-        return 1
-    return 0
+        return _without_threads(1)
+    return _without_threads(0)
+
+
+def _without_threads(status: int) -> int:
+    """Return the status. Exit at once if a plugin's thread still works: another controller has its lease by now."""
+    if compartment.has_busy_threads():
+        log.warning("exiting before the threads of plugins end")
+        logging.shutdown()
+        os._exit(status)
+    return status
 
 
 def _read_patches() -> None:

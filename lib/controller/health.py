@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any, Final
 
 from controller import domainschema
@@ -53,7 +53,8 @@ class Health:
         leases, now = self.leases, asyncio.get_running_loop().time()
         self.ready = self.ready or self._has_opened_databases()
         failing = (f"{worker} keeps failing: {f.reason}" for _, worker, f in self._failures() if f.count >= _FAILURES)
-        self._failing = [*failing, *self._refusals()]
+        switched_off = (reason for plugins in self._plugins for reason in plugins.switched_off())
+        self._failing = [*switched_off, *failing, *self._refusals()]
         vacant = (model for model, _ in self._models() if leases is not None and leases.is_vacant(key_of(model)))
         self._vacant_since = {model: self._vacant_since.get(model, now) for model in vacant}
         self._vacant = sorted(m.name for m, since in self._vacant_since.items() if now - since >= _VACANT_SECONDS)
@@ -69,14 +70,20 @@ class Health:
         found = self._output("lease-manager")
         return found if isinstance(found, Manager) else None
 
-    def import_problem(self) -> str | None:
-        return next((plain(refusal, MAX_REASON_CHARACTERS) for refusal in self._refusals()), None)
+    def bounce(self, package: str, only_missing: bool) -> None:
+        """Call `Engine.bounce` for the workers of this package, in all engines."""
+        names = self._manifolds((package,))
+        for engine in (self._engine(), *(engine for _, engine in self._models())):
+            engine.bounce(names, only_missing=only_missing)
 
-    def plugin_problem(self) -> str | None:
-        """Return why a plugin is not used, or how one of its workers has failed, even if only once."""
-        names = {name for plugins in self._plugins for name in plugins.manifolds()}
+    def import_problem(self, packages: Collection[str]) -> str | None:
+        return next((plain(refusal, MAX_REASON_CHARACTERS) for refusal in self._refusals(packages)), None)
+
+    def plugin_problem(self, packages: Collection[str]) -> str | None:
+        """Return why a plugin of these packages is not used, or how one of its workers has failed, even once."""
+        names = self._manifolds(packages)
         failed = (f"{worker} failed: {failure.reason}" for name, worker, failure in self._failures() if name in names)
-        return next((plain(problem, MAX_REASON_CHARACTERS) for problem in (*self._refusals(), *failed)), None)
+        return self.import_problem(packages) or next((plain(each, MAX_REASON_CHARACTERS) for each in failed), None)
 
     def report(self) -> dict[str, Any]:
         return {"ready": self.ready, "failing": len(self._failing), "models-without-holder": len(self._vacant)}
@@ -87,8 +94,11 @@ class Health:
             return False
         return all(model.life == DEAD or _output(engine, "model-database") is not None for model, engine in models)
 
-    def _refusals(self) -> list[str]:
-        return [refusal for plugins in self._plugins for refusal in plugins.refusals()]
+    def _manifolds(self, packages: Collection[str]) -> set[str]:
+        return {name for plugins in self._plugins for name in plugins.manifolds(packages)}
+
+    def _refusals(self, packages: Collection[str] | None = None) -> list[str]:
+        return [refusal for plugins in self._plugins for refusal in plugins.refusals(packages)]
 
     def _failures(self) -> Iterator[tuple[str, str, Failure]]:
         """Yield the manifold's name, the worker in words, and its failure."""

@@ -38,6 +38,7 @@ from controller.modelworkers.manager import ModelWatch, ModelWorkerManager
 from controller.node import Databases, Node
 from controller.notifier import Notifier
 from controller.packages import installer
+from controller.packages.admission import Admission
 from controller.packages.folder import Folder
 from controller.packages.service import Packages
 from controller.packages.store import RolloutStore
@@ -96,7 +97,7 @@ def controller_manifolds(
 
 
 def operating_manifolds(
-    own: Node, code: str, workers: health.Health, folder: Folder, restart: Callable[[], None]
+    own: Node, code: str, workers: health.Health, folder: Folder, admission: Admission, restart: Callable[[], None]
 ) -> Manifolds:
     """Return the manifolds behind `hactl status`, `history` and `install-workers`. `code` is the charm's digest."""
 
@@ -108,6 +109,7 @@ def operating_manifolds(
         return installer.Installer(
             store=RolloutStore(_database(get)),
             folder=folder,
+            admission=admission,
             health=workers,
             state_dir=own.state_dir,
             controller_id=get(domainschema.NAME, Databases).identity.controller_id,

@@ -9,6 +9,25 @@ from pathlib import Path
 
 _PAGE = Path(__file__).parents[2] / "docs" / "how-to" / "write-a-manifold.md"
 _RUN = "    async def run(self) -> None:\n"
+_PLUGIN = """
+import asyncio, os, pathlib, sys
+from controller.engine import Manifold
+from controller.leases import is_responsible, responsibility
+from controller.node import Databases
+from dbaccessor import schema
+
+class Worker:
+    def __init__(self, get):
+        self.inputs = responsibility(get, "is-primary-controller"), get("domain-schema", Databases)
+
+    async def run(self):
+        held, databases = self.inputs
+        {statements}
+        await asyncio.Event().wait()
+
+def manifolds():
+    return {{"{name}": is_responsible("is-primary-controller")(Manifold(Worker, ("domain-schema",)))}}
+"""
 
 
 def census(folder: Path, version: str = "1", *, at_import: str = "", at_start: str = "") -> Path:
@@ -33,3 +52,12 @@ def wheel(folder: Path, name: str, version: str, files: dict[str, str | bytes], 
         for file, content in {f"{name}-{version}.dist-info/METADATA": metadata, **files}.items():
             packed.writestr(file, content)
     return path
+
+
+def plugin(folder: Path, name: str, version: str, *statements: str, fields: str = "") -> Path:
+    """A wheel with one worker for the cluster. It runs the statements, which have `held` and `databases`, and waits."""
+    files = {
+        f"{name}.py": _PLUGIN.format(name=name, statements="\n        ".join(statements)),
+        f"{name}-{version}.dist-info/entry_points.txt": f"[ha_controller.manifolds]\n{name} = {name}:manifolds\n",
+    }
+    return wheel(folder, name, version, files, fields)

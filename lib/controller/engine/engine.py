@@ -17,7 +17,7 @@ import logging
 import math
 import random
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
@@ -39,8 +39,11 @@ log = logging.getLogger(__name__)
 
 _T = TypeVar("_T")
 
+_MISSING = "missing: "
 _PATIENCE_SECONDS = 10.0
+# A worker has recovered when it runs twice as long as it did before its failure, within these limits.
 _MIN_RECOVERY_SECONDS = 10.0
+_MAX_RECOVERY_SECONDS = 3 * 3600.0
 
 
 @dataclass(frozen=True)
@@ -168,6 +171,12 @@ class Engine:
         self._nodes[name].held_back = False
         self._begin(name, self._delays.bounce)
 
+    def bounce(self, names: Collection[str], *, only_missing: bool = False) -> None:
+        """Treat these workers as if an input had changed: all, or those that raised Missing. Ignore unknown names."""
+        for name in self._nodes.keys() & names:
+            if not only_missing or self._nodes[name].why.startswith(_MISSING):
+                self._bounce(name, self._nodes[name])
+
     # Starting and stopping one worker
 
     def _begin(self, name: str, delay_seconds: float) -> None:
@@ -241,7 +250,7 @@ class Engine:
             self._set_state(node, "stopped", "finished")
             node.recent_errors = 0
         elif isinstance(error, Missing):
-            self._set_state(node, "stopped", f"missing: {error}")
+            self._set_state(node, "stopped", f"{_MISSING}{error}")
             node.recent_errors = 1
         elif isinstance(error, Bounce):
             self._set_state(node, "stopped", f"bounced: {error}" if str(error) else "bounced")
@@ -255,7 +264,7 @@ class Engine:
             reason = sentence(error)
             log.error("%s failed, starting it again in %.1f s: %s", name, delay, reason, exc_info=error)
             self._set_state(node, "stopped", f"failed: {reason}")
-            recovery_seconds = min(max(2 * lived, _MIN_RECOVERY_SECONDS), self._delays.reset_after)
+            recovery_seconds = min(max(2 * lived, _MIN_RECOVERY_SECONDS), _MAX_RECOVERY_SECONDS)
             self._failures[name] = Failure(count + 1, reason, recovery_seconds)
             self._begin(name, delay)
 

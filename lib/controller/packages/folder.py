@@ -20,7 +20,7 @@ import msgspec
 from msgspec.structs import replace
 
 from controller.packages import wheels
-from controller.packages.rollout import Release
+from controller.packages.rollout import Release, Wheel
 from dbaccessor import decoding, files
 
 log = logging.getLogger(__name__)
@@ -36,17 +36,23 @@ class _State(msgspec.Struct, frozen=True, rename="kebab"):
     trial: Release | None = None
     is_started: bool = False
     failed: tuple[str, str] | None = None  # A release's id, and the reason.
+    wheels: tuple[Wheel, ...] | None = None  # Those of `current`. 0.3.0 did not record them.
 
 
 class Folder:
-    """`loaded` is the digest of the release in this process. Methods that write raise OSError."""
+    """`loaded` is the digest of the release in this process, and `wheels` are its wheels if they are known.
+
+    `has_lost_trial` says whether the previous process has died during a trial. Methods that write raise OSError.
+    """
 
     def __init__(self, state_dir: Path) -> None:
         self.loaded = ""
+        self.wheels: tuple[Wheel, ...] | None = ()
+        self.has_lost_trial = False
         self.own_path = list(sys.path)  # Without the release.
-        self._path = state_dir / NAME
+        self.path = state_dir / NAME
         try:
-            self._state = decoding.from_json((self._path / _STATE).read_bytes(), _State)
+            self._state = decoding.from_json((self.path / _STATE).read_bytes(), _State)
         except (OSError, msgspec.DecodeError):
             self._state = _State()  # The installer then fetches the release again.
 
@@ -54,6 +60,7 @@ class Folder:
         """Make the release importable. It comes last on the path, so it cannot replace controllerd's own packages."""
         try:
             if self.trial is not None:
+                self.has_lost_trial = True
                 self.fail(self.trial.id, f"controllerd crashed, or did not start within {TRIAL_LIMIT_SECONDS:g} s")
             elif self._state.trial is not None:
                 self._save(replace(self._state, is_started=True))
@@ -62,15 +69,25 @@ class Folder:
             log.error("no new workers are tried: %s", error)
             self._state = replace(self._state, trial=None)
         digest = self._state.current if self.trial is None else self.trial.digest
-        if digest and (self._path / digest).is_dir():
-            sys.path.append(str(self._path / digest))
+        if digest and (self.path / digest).is_dir():
+            sys.path.append(str(self.path / digest))
             self.loaded = digest
+            self.wheels = self._state.wheels if self.trial is None else self.trial.wheels
 
     def close(self) -> None:
         """Call this after an orderly stop, which does not count against a trial."""
         if self.trial is not None:
             faulthandler.cancel_dump_traceback_later()
             self._save(replace(self._state, is_started=False))
+
+    @property
+    def loaded_path(self) -> Path | None:
+        return self.path / self.loaded if self.loaded else None
+
+    @property
+    def changed(self) -> set[str]:
+        """The names of the wheels that the trial brings."""
+        return {wheel.name for wheel in self.wheels or () if wheel not in (self._state.wheels or ())}
 
     @property
     def trial(self) -> Release | None:
@@ -83,41 +100,45 @@ class Folder:
 
     @contextlib.contextmanager
     def scratch(self) -> Iterator[Path]:
-        self._path.mkdir(mode=0o700, exist_ok=True)
-        with tempfile.TemporaryDirectory(prefix=".new-", dir=self._path, ignore_cleanup_errors=True) as folder:
+        self.path.mkdir(mode=0o700, exist_ok=True)
+        with tempfile.TemporaryDirectory(prefix=".new-", dir=self.path, ignore_cleanup_errors=True) as folder:
             yield Path(folder)
 
     def unpack(self, release: Release, contents: list[bytes]) -> Path:
         """Return the release's folder, which is complete and durable. Blocks. Raises Refused."""
-        target = self._path / release.digest
+        target = self.path / release.digest
         if not target.exists():
             with self.scratch() as folder:
                 wheels.unpack(contents, folder)
                 for path in (*folder.rglob("*"), folder):
                     files.sync(path)
                 folder.rename(target)
-            files.sync(self._path)
+            files.sync(self.path)
         return target
 
     def begin_trial(self, release: Release) -> None:
         """Let the next process load this release."""
-        self._save(_State(self._state.current, release))
+        self._save(_State(self._state.current, release, wheels=self._current_wheels))
 
     def accept(self) -> None:
-        self._end_trial(_State(self.loaded))
-        for old in self._path.iterdir():
+        self._end_trial(_State(self.loaded, wheels=self.wheels))
+        for old in self.path.iterdir():
             if old.is_dir() and old.name != self.loaded:
                 shutil.rmtree(old, ignore_errors=True)
 
     def fail(self, release_id: str, reason: str) -> None:
         log.error("the new workers are not used: %s", reason)
-        self._end_trial(_State(self._state.current, failed=(release_id, reason)))
+        self._end_trial(_State(self._state.current, failed=(release_id, reason), wheels=self._current_wheels))
+
+    @property
+    def _current_wheels(self) -> tuple[Wheel, ...] | None:
+        return self.wheels if self.loaded == self._state.current else self._state.wheels
 
     def _end_trial(self, state: _State) -> None:
         self._save(state)
         faulthandler.cancel_dump_traceback_later()
 
     def _save(self, state: _State) -> None:
-        self._path.mkdir(mode=0o700, exist_ok=True)
-        files.replace(self._path / _STATE, msgspec.json.encode(state))
+        self.path.mkdir(mode=0o700, exist_ok=True)
+        files.replace(self.path / _STATE, msgspec.json.encode(state))
         self._state = state

@@ -15,12 +15,21 @@ from dbaccessor import errors
 from dbaccessor.plaintext import MAX_REASON_CHARACTERS, plain
 
 _LIMIT_SECONDS = 60.0
-_GROUPS = (plugins.MODEL_GROUP, plugins.CONTROLLER_GROUP)
 _NO_PLUGINS = 3
 
 
-async def check(folder: Path, *, needs_plugins: bool) -> None:
-    """Raise Refused if a plugin cannot be imported."""
+async def check(folder: Path, running: Path | None = None, *, needs_plugins: bool) -> None:
+    """Raise Refused if a plugin cannot be imported, unless it fails in the same way in the folder `running`."""
+    problems = await _problems(folder)
+    if problems is None and needs_plugins:
+        raise errors.Refused(f"no wheel has an entry point: {fitness.GROUP_REMEDY}")
+    known = await _problems(running) if problems and running is not None else None
+    if new := [problem for problem in problems or () if problem not in (known or ())]:
+        raise errors.Refused(plain("; ".join(new), MAX_REASON_CHARACTERS))
+
+
+async def _problems(folder: Path) -> list[str] | None:
+    """Return why plugins cannot be imported, or None if there are no plugins."""
     silent, pipe = asyncio.subprocess.DEVNULL, asyncio.subprocess.PIPE
     command = (sys.executable, "-P", "-m", __name__, folder)
     process = await asyncio.create_subprocess_exec(*command, stdin=silent, stdout=pipe, stderr=silent)
@@ -28,17 +37,16 @@ async def check(folder: Path, *, needs_plugins: bool) -> None:
         async with asyncio.timeout(_LIMIT_SECONDS):
             said, _ = await process.communicate()
     except TimeoutError:
-        raise errors.Refused(f"the import has not ended within {_LIMIT_SECONDS:g} s") from None
+        return [f"the import has not ended within {_LIMIT_SECONDS:g} s"]
     finally:
         if process.returncode is None:
             process.kill()
             await process.wait()
     if process.returncode == _NO_PLUGINS and not said:
-        if needs_plugins:
-            raise errors.Refused(f"no wheel has an entry point: {fitness.GROUP_REMEDY}")
-    elif process.returncode:
-        reason = said.decode(errors="replace") or f"the import ends its process with status {process.returncode}"
-        raise errors.Refused(plain(reason, MAX_REASON_CHARACTERS))
+        return None
+    if process.returncode and not said:
+        return [f"the import ends its process with status {process.returncode}"]
+    return said.decode(errors="replace").replace(f"{folder}/", "").split("\0") if said else []
 
 
 def main(folder: str) -> None:
@@ -47,9 +55,9 @@ def main(folder: str) -> None:
     os.dup2(2, 1)  # The verdict must not mix with what a package prints.
     sys.path.append(folder)
     found = [point for distribution in metadata.distributions(path=[folder]) for point in distribution.entry_points]
-    points = [point for point in found if point.group in _GROUPS]
+    points = [point for point in found if point.group in plugins.GROUPS]
     refusals = plugins.Plugins("", points).refusals()
-    os.write(verdict, "; ".join(refusals).replace("is not used", "cannot be imported").encode(errors="replace"))
+    os.write(verdict, "\0".join(refusals).replace("is not used", "cannot be imported").encode(errors="replace"))
     os._exit(1 if refusals else 0 if points else _NO_PLUGINS)  # A package may have started threads.
 
 

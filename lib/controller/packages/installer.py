@@ -3,6 +3,8 @@
 The first controller tries a candidate. A restarted controller holds no lease, so it would never start a single-instance
 worker. The others therefore step aside for some seconds, and it becomes responsible. If no worker of a plugin then
 fails, the candidate counts as installed, and the others follow one by one. Otherwise it goes back.
+
+A controller that lacks installed wheels leaves the leases to one that has them, so that their workers run.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from msgspec.structs import replace
 from controller.health import Health
 from controller.history import events
 from controller.packages import importcheck
+from controller.packages.admission import Admission
 from controller.packages.folder import Folder
 from controller.packages.rollout import Progress, Release, Rollout
 from controller.packages.store import RolloutStore
@@ -33,6 +36,7 @@ log = logging.getLogger(__name__)
 NAME: Final = "package-installer"
 
 _STEP_ASIDE_SECONDS = 5.0
+_DEFER_SECONDS = 2.0
 _LEASE_SECONDS = 15.0
 _PROBATION_SECONDS = 5.0
 # A turn covers the download, the import check, the restart and the trial, which all have shorter limits.
@@ -53,6 +57,7 @@ class Installer(Poller):
         *,
         store: RolloutStore,
         folder: Folder,
+        admission: Admission,
         health: Health,
         state_dir: Path,
         controller_id: str,
@@ -61,6 +66,7 @@ class Installer(Poller):
     ) -> None:
         self._store = store
         self._folder = folder
+        self._admission = admission
         self._health = health
         self._state_dir = state_dir
         self._id = controller_id
@@ -68,7 +74,7 @@ class Installer(Poller):
         self._restart = restart
         self._rollout = Rollout()
         self._stepped_aside_for: str | None = None
-        self._retry_at = 0.0
+        self._retry_at = self._hand_over_at = 0.0
         self._turn_since = 0.0
 
     @property
@@ -83,12 +89,18 @@ class Installer(Poller):
             return Workers(note=f"went back from {rejection.release}: {rejection.reason}")
         return Workers()
 
+    async def run(self) -> None:
+        async with asyncio.TaskGroup() as group:  # One `poll` may take a minute, which the admission must not wait for.
+            group.create_task(self._admission.follow(self._store))
+            await super().run()
+
     async def poll(self) -> bool:
         rollout, now = await self._store.read(), asyncio.get_running_loop().time()
         if (rollout.turn, rollout.target) != (self._rollout.turn, self._rollout.target):
             self._turn_since = now
         self._rollout, target = rollout, rollout.target
         self.poll_seconds = _IDLE_POLL_SECONDS if rollout.turn is None else _BUSY_POLL_SECONDS
+        self._defer_to_current(rollout, now)
         if (trial := self._folder.trial) is not None:
             await self._judge(trial)
         elif rollout.turn not in (None, self._id):
@@ -106,6 +118,22 @@ class Installer(Poller):
             await self._take_turn(target)
         return True
 
+    def _defer_to_current(self, rollout: Rollout, now: float) -> None:
+        if (leases := self._health.leases) is None:
+            return
+        lacks = self._folder.loaded != rollout.installed.digest and self._folder.trial is None
+        lacks = lacks and not {*rollout.installed.wheels} <= {*(self._folder.wheels or ())}
+        current = rollout.controllers.keys() - {*rollout.behind, self._id}
+        defers = lacks and any(member.answers and member.controller_id in current for member in self._cluster().members)
+        leases.defer_seconds = _DEFER_SECONDS if defers else 0.0
+        if defers and leases.holds_any and now >= self._hand_over_at:
+            log.info("giving up all leases, because other controllers run %s already", rollout.installed)
+            self._hand_over_at = now + _RETRY_SECONDS
+            leases.step_aside(_DEFER_SECONDS)
+
+    def _cluster(self) -> Cluster:
+        return decoding.convert(self._status()["cluster"] or {}, Cluster)
+
     async def _yield_to(self, rollout: Rollout, now: float) -> None:
         leases, other = self._health.leases, rollout.turn
         if rollout.attempt not in (None, self._stepped_aside_for) and leases is not None:
@@ -119,7 +147,7 @@ class Installer(Poller):
     def _restart_problem(self) -> str | None:
         if (self._state_dir / hold.RESTART_DUE).exists():
             return "a refresh is pending"  # A restart would also load the charm's new code, out of its turn.
-        cluster = decoding.convert(self._status()["cluster"] or {}, Cluster)
+        cluster = self._cluster()
         return "there is no leader" if cluster.leader is None else cluster.restart_problem()
 
     async def _take_turn(self, target: Release) -> None:
@@ -130,7 +158,7 @@ class Installer(Poller):
             if target.wheels:
                 contents = [await self._store.content(wheel) for wheel in target.wheels]
                 folder = await asyncio.to_thread(self._folder.unpack, target, contents)
-                await importcheck.check(folder, needs_plugins=False)
+                await importcheck.check(folder, self._folder.loaded_path, needs_plugins=False)
         except errors.LATER:
             raise
         except errors.Refused as error:
@@ -148,17 +176,19 @@ class Installer(Poller):
 
     async def _judge(self, trial: Release) -> None:
         """End the trial of this process, unless its workers are still starting."""
-        rollout, problem = self._rollout, self._health.import_problem()
+        # Only the packages that the trial changes count. So the outage of another package does not veto it.
+        changed = self._admission.affected_by(self._folder.changed)
+        rollout, problem = self._rollout, self._health.import_problem(changed)
         is_first = rollout.candidate == trial and rollout.turn == self._id
         if not is_first and trial != rollout.installed:
             problem = "the change was given up meanwhile"
         if problem is None and not self._health.ready:
             return
-        # A removal needs no probation. So a worker that fails cannot keep another package from being removed.
+        # A removal, which 0.3.0 makes a candidate too, needs no probation.
         if problem is None and is_first and not {*trial.wheels} <= {*rollout.installed.wheels}:
             attempt = secrets.token_hex(4)
             await self._store.change(lambda r: replace(r, attempt=attempt) if r.candidate == trial else r)
-            problem = await self._watch_plugins()
+            problem = await self._watch_plugins(changed)
         if problem is not None:
             self._folder.fail(trial.id, problem)
             if rollout.turn == self._id:
@@ -168,11 +198,11 @@ class Installer(Poller):
         self._folder.accept()
         self._record(f"controller {self._id} runs {trial}")
 
-    async def _watch_plugins(self) -> str | None:
+    async def _watch_plugins(self, packages: set[str]) -> str | None:
         """Return the first failure of a plugin, until the probation ends. It begins with the first lease."""
         clock = asyncio.get_running_loop()
         end, has_held = clock.time() + _LEASE_SECONDS, False
-        while (problem := self._health.plugin_problem()) is None and clock.time() < end:
+        while (problem := self._health.plugin_problem(packages)) is None and clock.time() < end:
             if not has_held and (leases := self._health.leases) is not None and leases.holds_any:
                 end, has_held = clock.time() + _PROBATION_SECONDS, True
             await asyncio.sleep(_BUSY_POLL_SECONDS)

@@ -3,9 +3,21 @@
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Sequence
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
+
+HAS_RUN: Final = "has run"
+MAX_CRASHES: Final = 3
+_CRASHES_SECONDS: Final = 3600.0
+
+
+def are_too_many(crashes: Sequence[float]) -> bool:
+    """Return whether crashes at these times switch a package off. Times are in seconds since 1970."""
+    last = sorted(crashes)[-MAX_CRASHES:]
+    return len(last) == MAX_CRASHES and last[-1] - last[0] <= _CRASHES_SECONDS
 
 
 class Wheel(msgspec.Struct, frozen=True):
@@ -60,6 +72,8 @@ class Rollout(msgspec.Struct, frozen=True, rename="kebab"):
     - `candidate` becomes `installed` when one controller has run it without a failure. Until then, no other loads it.
     - `turn` is the controller that may restart.
     - `attempt` is set while the controller with the turn runs the candidate. The others step aside once for each value.
+    - `patches` says what became of each schema patch in the candidate's trial.
+    - `crashes` has the latest times at which a wheel's plugins have crashed a controller, by the wheel's SHA-256.
     """
 
     installed: Release = Release()
@@ -68,6 +82,8 @@ class Rollout(msgspec.Struct, frozen=True, rename="kebab"):
     attempt: str | None = None
     rejection: Rejection | None = None
     controllers: dict[str, Progress] = {}
+    patches: dict[str, str] = {}
+    crashes: dict[str, tuple[float, ...]] = {}
 
     @property
     def target(self) -> Release:
@@ -81,13 +97,28 @@ class Rollout(msgspec.Struct, frozen=True, rename="kebab"):
     def accept(self, release_id: str) -> Rollout:
         if self.candidate is None or self.candidate.id != release_id:
             return self
-        return replace(self, installed=self.candidate, candidate=None, attempt=None)
+        return replace(self, installed=self.candidate, candidate=None, attempt=None, patches={})
 
     def reject(self, release_id: str, controller_id: str, reason: str, time: float) -> Rollout:
         if self.candidate is None or self.candidate.id != release_id:
             return self
+        reason += "".join(f"; {subject} {text}" for subject, text in self.patches.items())
+        if HAS_RUN in self.patches.values():
+            reason += "; keep what has run in the next version, and restore a backup if it breaks the installed one"
         rejection = Rejection(self.candidate, controller_id, reason, time)
-        return replace(self, candidate=None, attempt=None, rejection=rejection)
+        return replace(self, candidate=None, attempt=None, rejection=rejection, patches={})
+
+    def note_patch(self, release_id: str, subject: str, text: str | None) -> Rollout:
+        if self.candidate is None or self.candidate.id != release_id:
+            return self
+        return replace(self, patches={s: t for s, t in {**self.patches, subject: text}.items() if t is not None})
+
+    def add_crashes(self, wheel: Wheel, times: tuple[float, ...]) -> Rollout:
+        """Idempotent. Once a wheel is switched off, later crashes change nothing."""
+        known = self.crashes.get(wheel.sha256, ())
+        if wheel not in self.installed.wheels or are_too_many(known):
+            return self
+        return replace(self, crashes={**self.crashes, wheel.sha256: tuple(sorted({*known, *times})[-MAX_CRASHES:])})
 
     def report(self, controller_id: str, progress: Progress) -> Rollout:
         """Record a controller's progress, and end its turn."""

@@ -50,14 +50,20 @@ class Packages:
         if release.wheels:
             await self._check(before.installed, release, new)
 
+        # Installing a wheel again switches it on. One that is being replaced stays off.
+        untouched = [wheel for wheel in before.installed.wheels if wheel not in new]
+
         def propose(present: Rollout) -> Rollout:
             if _has(present, release.id):
                 return present
             if present.installed != before.installed or (present.candidate and present.turn is not None):
                 raise errors.Refused("another change of the workers is under way: see `hactl workers`, and try again")
             sound = {i: Progress(progress.digest) for i, progress in present.controllers.items()}
-            present = replace(present, controllers=sound)
-            if release.digest == present.installed.digest:  # A new id makes a controller that has failed try again.
+            crashes = {w.sha256: present.crashes[w.sha256] for w in untouched if w.sha256 in present.crashes}
+            present = replace(present, controllers=sound, crashes=crashes, patches={})
+            # A removal needs no trial, so its manifolds stop even while no controller can restart. With the same
+            # wheels, the new id makes a controller that has failed try again.
+            if {*release.wheels} <= {*present.installed.wheels}:
                 return replace(present, installed=release, candidate=None, rejection=None)
             return replace(present, candidate=release, rejection=None)
 
@@ -71,7 +77,7 @@ class Packages:
                 await asyncio.to_thread(self._check_fitness, contents, {w: c for w, c in old.items() if c})
             with self._folder.scratch() as folder:
                 await asyncio.to_thread(wheels.unpack, list(contents.values()), folder)
-                await importcheck.check(folder, needs_plugins=bool(new))
+                await importcheck.check(folder, self._folder.loaded_path, needs_plugins=bool(new))
         except (errors.Refused, OSError) as error:
             raise errors.Refused(f"nothing was changed: with {release}, {error}") from error
 
@@ -93,7 +99,7 @@ class Packages:
 
 
 def _has_plugins(content: bytes) -> bool:
-    return not fitness.entry_points(content).keys().isdisjoint((plugins.CONTROLLER_GROUP, plugins.MODEL_GROUP))
+    return not fitness.entry_points(content).keys().isdisjoint(plugins.GROUPS)
 
 
 def _has(rollout: Rollout, release_id: str) -> bool:

@@ -7,6 +7,8 @@ import pytest
 
 import hactl
 import wheelfiles
+from controller.manifolds import PRIMARY
+from dbaccessor.state import hold
 from loopback import Cluster
 
 
@@ -106,3 +108,97 @@ def test_crashing_package_is_rolled_back_and_backup_restores_packages(cluster: C
     cluster.wait(lambda: "up to date" in hactl.run(state, "workers").stdout, "its restart has ended")
     assert_counts(cluster)
     assert "restore backup.tar" in hactl.run(state, "history").stdout
+
+
+def writing(file) -> str:
+    """Return a statement that keeps appending the worker's version and its holder to the file."""
+    line = f"print(VERSION, held.holder, file=open({str(file)!r}, 'a'), flush=True)"
+    return f"while True: {line}; await asyncio.sleep(0.1)"
+
+
+def patching(*texts: str) -> str:
+    patches = ", ".join(f"schema.parse('000{n}-p.sql', {text!r})" for n, text in enumerate(texts, 1))
+    return f"waiting = await databases.create('clock', [{patches}])"
+
+
+def manifold(cluster: Cluster, n: int, name: str) -> dict:
+    return cluster.request(n, "GET", "/report")[1]["manifolds"][name]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_failed_trial_names_its_patches_and_holds_back_the_breaking_one(cluster: Cluster, tmp_path):
+    form(cluster, 1)
+    texts = (
+        "CREATE TABLE t (a)",
+        "CREATE TABLE u (a)",
+        "ALTER TABLE t RENAME a TO b",
+        "-- needs version 7\nDROP TABLE u",
+    )
+
+    def reads(sql: str) -> bool:
+        return hactl.run(cluster.state_dir(0), "sql", "--namespace", "clock", sql).returncode == 0
+
+    assert install(cluster, wheelfiles.plugin(tmp_path, "clock", "1", patching(texts[0]))).returncode == 0
+    failed = install(cluster, wheelfiles.plugin(tmp_path, "clock", "2", patching(*texts), "sys.exit(4)"))
+
+    said = " ".join(failed.stderr.split())
+    assert (
+        "SystemExit: 4; patch 0002-p.sql of database clock has run; patch 0003-p.sql of database clock has not" in said
+    )
+    assert reads("SELECT a FROM t")
+    assert install(cluster, wheelfiles.plugin(tmp_path, "clock", "3", patching(*texts))).returncode == 0
+    cluster.wait(lambda: reads("SELECT b FROM t") and not reads("SELECT a FROM u"), "the patches run after the trial")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(400)
+def test_only_installed_code_runs_while_restarts_must_wait(cluster: Cluster, tmp_path):
+    form(cluster, 3)
+    lines = tmp_path / "lines"
+
+    def version(number: int):
+        return wheelfiles.plugin(tmp_path, "mailer", str(number), writing(lines).replace("VERSION", str(number)))
+
+    assert install(cluster, version(1)).returncode == 0
+    for n in (1, 2):
+        (cluster.state_dir(n) / hold.RESTART_DUE).touch()
+    hactl.ask(cluster.state_dir(0), "install-workers", str(version(2)), "--no-wait")
+    cluster.wait(lambda: "not the installed one" in manifold(cluster, 1, "mailer").get("why", ""), "version 1 stops")
+    cluster.wait(lambda: "up to date" in hactl.run(cluster.state_dir(0), "workers").stdout, "the trial has ended")
+    cluster.terminate(0)
+    cluster.wait(lambda: any(manifold(cluster, n, PRIMARY).get("report", {}).get("holds") for n in (1, 2)), "a holder")
+    before = lines.read_text()
+    cluster.start(0)
+    cluster.wait(lambda: lines.read_text() != before, "the work returns to the controller that can do it")
+    assert set(lines.read_text().removeprefix(before).splitlines()) == {"2 0"}
+
+    cluster.kill(2)
+    hactl.ask(cluster.state_dir(0), "remove-workers", "mailer", "--no-wait")
+    cluster.wait(lambda: "not the installed one" in manifold(cluster, 0, "mailer").get("why", ""), "it stops", 15)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_crashing_plugin_is_switched_off_and_vetoes_no_other_install(cluster: Cluster, tmp_path):
+    form(cluster, 1)
+    bad = tmp_path / "bad"
+    wait = f"while not pathlib.Path({str(bad)!r}).exists(): await asyncio.sleep(0.1)"
+    crashing = wheelfiles.plugin(tmp_path, "crashing", "1", wait, "os.abort()")
+    failing = wheelfiles.plugin(tmp_path, "failing", "1", wait, "raise OSError('outage')")
+    assert [install(cluster, wheel).returncode for wheel in (crashing, failing)] == [0, 0]
+
+    bad.touch()
+    for _ in range(3):
+        cluster.wait(lambda: not cluster.alive(0), "a crash")
+        cluster.start(0)
+    said = (
+        "plugin crashing is switched off: it has crashed controllerd 3 times; to switch it on, install crashing again"
+    )
+    cluster.wait(lambda: cluster.status(0).get("workers", {}).get("problem") == said, said)
+    assert "Fatal Python error: Aborted" in (cluster.root / "0.log").read_text()
+    assert (done := install(cluster, wheelfiles.census(tmp_path))).returncode == 0, done.stderr
+
+    bad.unlink()
+    assert install(cluster, crashing).returncode == 0
+    cluster.wait(lambda: manifold(cluster, 0, "crashing")["state"] == "started", "it is switched on")

@@ -111,8 +111,16 @@ def test_plugin_error_with_invalid_unicode_is_still_reported(monkeypatch: pytest
     assert found.report()["reads-a-file"]["why"] == "ValueError: /etc/b?"
 
 
+def test_refusals_for_some_packages_include_only_theirs_and_conflicts_of_names():
+    found = plugins("raises", "takes_a_name", "two")
+    found.merge(TABLE)
+
+    assert [len(found.refusals(packages)) for packages in ([], ["two"], ["raises"])] == [0, 1, 2]
+
+
 def test_a_plugin_for_models_gets_the_model():
     found = plugins("for_a_model", group=MODEL_GROUP)
 
     assert sorted(found.merge(TABLE, "x")) == ["base", "of-x"]
     assert sorted(found.merge(TABLE, "y")) == ["base", "of-y"]
+    assert found.manifolds(["for-a-model"]) == {"of-x", "of-y"}

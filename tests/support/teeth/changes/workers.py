@@ -6,7 +6,7 @@ CHANGES = (
     Change(
         "a package that has never run with a lease counts as tried",
         "controller.packages.installer:Installer._watch_plugins",
-        "lambda self: asyncio.sleep(0)",
+        "lambda self, packages: asyncio.sleep(0)",
         "tests/unit/controller/packages/test_installer.py::test_a_candidate_is_installed_only_after_it_ran_with_a_lease",
     ),
     Change(
@@ -14,5 +14,35 @@ CHANGES = (
         "controller.packages.installer:Installer._restart_problem",
         "lambda self: None",
         "tests/unit/controller/packages/test_installer.py::test_no_restart_while_a_refresh_is_pending",
+    ),
+    Change(
+        "a package runs although other wheels are installed",
+        "controller.packages.admission:Admission.affected_by",
+        "lambda self, wheels: set()",
+        "tests/unit/controller/packages/test_admission.py::test_a_package_runs_only_while_its_wheels_are_installed",
+    ),
+    Change(
+        "a controller that was cut off starts a package that may have been removed",
+        "controller.packages.admission:_FRESH_SECONDS",
+        "1e9",
+        "tests/unit/controller/packages/test_admission.py::test_nothing_starts_on_an_old_reading",
+    ),
+    Change(
+        "every crash of controllerd counts against a plugin",
+        "controller.packages.crashes:culprit",
+        "lambda dump, places: next(iter(places.values()))",
+        "tests/unit/controller/packages/test_crashes.py::test_only_a_crash_in_the_plugin_counts",
+    ),
+    Change(
+        "the history keeps the values of a statement",
+        "controller.history.sqltext:_may_be_value",
+        "lambda token, before: False",
+        "tests/unit/controller/history/test_sqltext.py::test_without_values_keeps_no_literal_and_no_comment",
+    ),
+    Change(
+        "a trial runs a patch that removes a column of the installed version",
+        "controller.packages.patches:_removal",
+        "lambda *_: __import__('asyncio').sleep(0)",
+        "tests/functional/controller/test_patches.py::test_a_breaking_patch_waits_until_the_release_is_settled",
     ),
 )

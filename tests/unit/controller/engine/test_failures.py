@@ -24,10 +24,20 @@ class Scripted:
         ([(0, OSError())] * 3, 12, 3),
         ([(0, OSError())] * 3, 30, 0),
         ([(8, OSError())] * 3, 45, 3),
-        ([(70, OSError())] * 3, 220, 1),
+        ([(70, OSError())] * 3, 230, 3),
+        ([(70, OSError())] * 3, 370, 0),
+        ([(20_000, OSError())] * 3, 60_020, 1),
         ([(0, OSError()), (0, Missing())], 5, 0),
     ],
-    ids=["at once", "recovered", "after some seconds", "seldom", "an input is gone"],
+    ids=[
+        "at once",
+        "recovered",
+        "after some seconds",
+        "after a minute",
+        "recovered from that",
+        "seldom",
+        "an input is gone",
+    ],
 )
 def test_failures_counts_consecutive_errors(steps, seconds, count):
     async def play():

@@ -14,9 +14,10 @@ import dbaccessor
 import jumpingloop
 import wheelfiles
 from controller.packages import importcheck, wheels
+from controller.packages.admission import Admission
 from controller.packages.folder import Folder
 from controller.packages.installer import Installer
-from controller.packages.rollout import Release
+from controller.packages.rollout import Progress, Release
 from controller.packages.store import RolloutStore
 from dbaccessor.state import hold
 from sqlitedatabase import SqliteDatabase
@@ -36,7 +37,8 @@ class Controller:
         self.state_dir, self.database = state_dir, SqliteDatabase(*PATCHES)
         self.store = RolloutStore(self.database)
         self.health = SimpleNamespace(ready=True, leases=SimpleNamespace(holds_any=True))
-        self.health.import_problem = self.health.plugin_problem = lambda: None
+        self.health.import_problem = self.health.plugin_problem = lambda _: None
+        self.members = []
         self.start()
 
     def start(self):
@@ -46,9 +48,9 @@ class Controller:
         self.folder = Folder(self.state_dir)
         self.folder.load()
         parts = {"store": self.store, "folder": self.folder, "health": self.health, "state_dir": self.state_dir}
-        self.installer = Installer(
-            **parts, controller_id="0", status=lambda: {"cluster": {"leader": "1"}}, restart=restart
-        )
+        parts["admission"] = Admission(self.folder, lambda *_: None)
+        cluster = {"leader": "1", "members": self.members}
+        self.installer = Installer(**parts, controller_id="0", status=lambda: {"cluster": cluster}, restart=restart)
 
     async def poll(self):
         with contextlib.suppress(Restarted):
@@ -106,6 +108,34 @@ def test_no_restart_while_a_refresh_is_pending(play):
 
         assert not await own.poll()
         assert own.installer.workers.note == "new workers wait: a refresh is pending"
+
+    play(story)
+
+
+@pytest.mark.parametrize("answers", [True, False])
+def test_a_controller_that_cannot_restart_leaves_the_leases_to_one_that_is_up_to_date(play, answers):
+    async def story(own):
+        (own.state_dir / hold.RESTART_DUE).touch()
+        own.members.append({"controller-id": "1", "role": "voter", "answers": answers})
+        own.health.leases.step_aside = (steps := []).append
+        await own.store.change(lambda r: r.accept("a").report("1", Progress(r.target.digest)))
+
+        assert [await own.poll(), await own.poll()] == [False, False]
+        assert (len(steps), own.health.leases.defer_seconds > 0) == (answers, answers)
+
+    play(story)
+
+
+def test_a_trial_watches_only_the_packages_that_it_changes(play):
+    async def story(own):
+        assert [await own.poll() for _ in range(3)] == [True, False, False]
+        new = wheels.read(wheelfiles.plugin(own.state_dir, "other", "1"))
+        await own.store.change(lambda r: replace(r, candidate=Release("b", (*r.installed.wheels, *new))), new)
+        watched = set()
+        own.health.plugin_problem = own.health.import_problem = watched.update
+
+        assert [await own.poll() for _ in range(3)] == [True, False, False]
+        assert watched == {"other"}
 
     play(story)
 

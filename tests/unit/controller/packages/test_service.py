@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 import wheelfiles
 from controller.packages import wheels
@@ -48,3 +49,21 @@ def test_unfit_installed_wheel_does_not_block_another_install(tmp_path):
     rollout = asyncio.run(packages.install("new", str(wheelfiles.census(tmp_path))))
 
     assert str(rollout.candidate) == "census 1, old 1"
+
+
+def test_a_removal_counts_at_once(tmp_path):
+    packages = Packages(Store(wheelfiles.census(tmp_path)), Folder(tmp_path))
+
+    rollout = asyncio.run(packages.remove("new", ["census"]))
+
+    assert (rollout.installed, rollout.candidate) == (Release("new"), None)
+
+
+def test_install_switches_only_its_own_wheels_on(tmp_path):
+    again, other = wheelfiles.census(tmp_path), wheelfiles.wheel(tmp_path, "other", "1", {})
+    store = Store(again, other)
+    store.rollout = replace(store.rollout, crashes={wheel.sha256: (1, 2, 3) for wheel in store.contents})
+
+    rollout = asyncio.run(Packages(store, Folder(tmp_path)).install("new", str(again)))
+
+    assert list(rollout.crashes) == [wheel.sha256 for wheel in wheels.read(other)]

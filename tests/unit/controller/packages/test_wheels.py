@@ -91,3 +91,11 @@ def test_the_import_check_refuses_with_the_cause(tmp_path, statement, cause):
 
     with pytest.raises(errors.Refused, match=cause):
         asyncio.run(importcheck.check(tmp_path / "out", needs_plugins=True))
+
+
+def test_the_import_check_ignores_a_plugin_that_fails_already(tmp_path):
+    broken = wheelfiles.census(tmp_path, at_import="raise OSError(__file__)").read_bytes()
+    wheels.unpack([broken], tmp_path / "running")
+    wheels.unpack([broken, wheelfiles.plugin(tmp_path, "other", "1").read_bytes()], tmp_path / "new")
+
+    asyncio.run(importcheck.check(tmp_path / "new", tmp_path / "running", needs_plugins=True))

@@ -1,0 +1,182 @@
+"""Runs the manifolds of one plugin package, and contains as much of their faults as one process can.
+
+- An exit, such as `sys.exit`, is a failure of the worker.
+- `asyncio.to_thread` uses a thread pool of the package's own.
+- Every stack that runs the package's code has a frame in the file `<plugin NAME>`, so a crash dump names the package.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import dataclasses
+import logging
+import types
+from collections.abc import Callable, Coroutine, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import Any, Final, TypeVar, cast
+
+from controller.engine.engine import sentence
+from controller.engine.manifold import EngineError, Getter, Manifold, Worker
+
+log = logging.getLogger(__name__)
+
+_T = TypeVar("_T")
+_F = TypeVar("_F", bound=Callable[..., Any])
+
+# A cancelled worker waits this long for its threads. At a normal stop, its lease is held meanwhile.
+_THREADS_SECONDS = 10.0
+
+# The compartment whose code runs, and the calls that its worker has in threads. New tasks inherit both.
+_INSIDE: Final = contextvars.ContextVar[tuple["Compartment", set[Future[Any]]]]("compartment")
+_ALL_CALLS: Final[set[Future[Any]]] = set()
+
+
+class Exited(Exception):
+    """A plugin has raised something that is no Exception, such as SystemExit."""
+
+
+class Compartment:
+    """Lets every manifold of the package start. A subclass can decide otherwise."""
+
+    def __init__(self, package: str) -> None:
+        self.package = package
+        self.file = f"<plugin {package}>"
+        self._call, self._run = _in_file(_call, self.file), _in_file(_run, self.file)
+        self._pool = ThreadPoolExecutor(thread_name_prefix=f"plugin {package}")
+
+    @property
+    def import_problem(self) -> str | None:
+        """Why the package must not even be imported."""
+        return None
+
+    @property
+    def switched_off(self) -> str | None:
+        """Why the package's manifolds stay stopped until the operator acts."""
+        return None
+
+    def admit(self) -> None:
+        """Raise Missing if no manifold of the package may start now."""
+
+    def adapt(self, found: _T) -> _T:
+        """Return what the package gets for this output of another worker."""
+        return found
+
+    def call(self, function: Callable[..., _T], *arguments: object) -> _T:
+        """Call a function of the package. Raises Exited instead of an exit."""
+        with self._entered(set()):
+            return self._call(function, *arguments)
+
+    def house(self, manifold: Manifold) -> Manifold:
+        """Return the manifold, with all of its code inside this compartment."""
+
+        def start(get: Getter) -> Worker:
+            def adapted(name: str, kind: type[_T]) -> _T:
+                return self.adapt(get(name, kind))
+
+            self.admit()
+            return _Housed(self, self.call(manifold.start, adapted))
+
+        housed = dataclasses.replace(
+            manifold,
+            start=start,
+            output=lambda housed: self.call(manifold.output, housed.worker),
+            filter=lambda error: self.call(manifold.filter, error),
+        )
+        if not manifold.constant:
+            return housed
+        value = _Housed(self, self.call(manifold.start, _no_inputs))  # The engine expects no error from a constant.
+        return dataclasses.replace(housed, start=lambda _: value)
+
+    async def run(self, worker: Worker) -> None:
+        calls: set[Future[Any]] = set()
+        try:
+            with self._entered(calls):
+                await self._run(worker)
+        except asyncio.CancelledError:
+            clock = asyncio.get_running_loop()
+            deadline = clock.time() + _THREADS_SECONDS
+            while calls and clock.time() < deadline:  # noqa: ASYNC110 - The calls end in other threads.
+                await asyncio.sleep(0.05)
+            if calls:
+                log.warning("plugin %s has stopped, but %d of its calls still run in threads", self.package, len(calls))
+            raise
+
+    def submit(self, function: Callable[[], _T], calls: set[Future[Any]]) -> Future[_T]:
+        future = self._pool.submit(self._call, function)
+        for pending in (calls, _ALL_CALLS):
+            pending.add(future)
+            future.add_done_callback(pending.discard)
+        return future
+
+    @contextlib.contextmanager
+    def _entered(self, calls: set[Future[Any]]) -> Iterator[None]:
+        before = _INSIDE.set((self, calls))
+        try:
+            yield
+        except (Exception, asyncio.CancelledError, GeneratorExit):
+            raise
+        except BaseException as error:
+            raise Exited(sentence(error)) from error
+        finally:
+            with contextlib.suppress(ValueError):  # The garbage collector closes a coroutine in another context.
+                _INSIDE.reset(before)
+
+
+def run(main: Coroutine[Any, Any, _T]) -> _T:
+    """Like asyncio.run, with a thread pool for each compartment. An exit in another task or a callback ends only that.
+
+    Handle SIGINT yourself, because KeyboardInterrupt counts as such an exit.
+    """
+    with asyncio.Runner() as runner:
+        loop = runner.get_loop()
+        loop.set_default_executor(_Pools(thread_name_prefix="asyncio"))
+        task = loop.create_task(main)
+        while not task.done():
+            try:
+                loop.run_until_complete(task)
+            except (SystemExit, KeyboardInterrupt) as error:  # asyncio lets these two leave the loop.
+                if not task.done():
+                    log.exception("a task or callback has tried to end controllerd: %s", sentence(error))
+        return task.result()
+
+
+def has_busy_threads() -> bool:
+    """Return whether a plugin's call still runs in a thread. Python's exit would wait for it."""
+    return bool(_ALL_CALLS)
+
+
+class _Pools(ThreadPoolExecutor):
+    def submit(self, fn: Callable[..., _T], /, *args: Any, **kwargs: Any) -> Future[_T]:
+        inside = _INSIDE.get(None)
+        if inside is None:
+            return super().submit(fn, *args, **kwargs)
+        return inside[0].submit(lambda: fn(*args, **kwargs), inside[1])
+
+
+class _Housed:
+    def __init__(self, compartment: Compartment, worker: Worker) -> None:
+        self.worker = worker
+        self._compartment = compartment
+        report = getattr(worker, "report", None)
+        self.report = (lambda: compartment.call(report)) if callable(report) else None
+
+    async def run(self) -> None:
+        await self._compartment.run(self.worker)
+
+
+def _no_inputs(name: str, kind: type[_T]) -> _T:
+    raise EngineError(f"a constant manifold cannot have the input {name}")
+
+
+def _call(function: Callable[..., _T], *arguments: object) -> _T:
+    return function(*arguments)
+
+
+async def _run(worker: Worker) -> None:
+    await worker.run()
+
+
+def _in_file(function: _F, file: str) -> _F:
+    return cast(_F, types.FunctionType(function.__code__.replace(co_filename=file), globals()))
