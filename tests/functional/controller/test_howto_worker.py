@@ -11,25 +11,30 @@ from pathlib import Path
 import pytest
 
 import hactl
+from controller.packages import wheels
 from loopback import Cluster
 
 PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "write-a-manifold.md"
+RELEASED = Path(__file__).parents[2] / "golden" / "released-docs" / "20f16146" / "write-a-worker.md"
+
+
+def written(page: Path, folder: Path) -> Path:
+    """Return the folder with the page's two files."""
+    folder.mkdir()
+    for name, language in (("census.py", "python"), ("pyproject.toml", "toml")):
+        (text,) = re.findall(rf"```{language}\n(.*?)```", page.read_text(), re.DOTALL)
+        (folder / name).write_text(text)
+    return folder
 
 
 @pytest.fixture
 def package(tmp_path: Path) -> Path:
-    """The folder with the package of the page and its entry point, as setuptools reads it off the page."""
-    folder = tmp_path / "package"
-    folder.mkdir()
-    page = PAGE.read_text()
-    (program,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
-    (project,) = re.findall(r"```toml\n(.*?)```", page, re.DOTALL)
-    (folder / "census.py").write_text(program)
-    (folder / "pyproject.toml").write_text(project)
-    # What an installation would write beside the module; making a wheel needs packages that this test does without.
-    setup = [sys.executable, "-c", "import setuptools; setuptools.setup()", "-q", "egg_info"]
-    subprocess.run(setup, cwd=folder, check=True, timeout=60)
-    return folder
+    """The folder into which the page's wheel is unpacked. pip makes `wheels/` first, which setuptools must not take."""
+    folder = written(PAGE, tmp_path / "source")
+    build = [sys.executable, "-m", "pip", "wheel", "-q", "--wheel-dir", "wheels", "."]
+    subprocess.run([*build, "--no-index", "--no-build-isolation", "--no-cache-dir"], cwd=folder, check=True, timeout=60)
+    wheels.unpack([path.read_bytes() for path in folder.glob("wheels/*.whl")], tmp_path / "package")
+    return tmp_path / "package"
 
 
 def census(cluster: Cluster, n: int, database: str) -> list[list[str]]:
@@ -72,3 +77,16 @@ def test_census_worker_runs_on_one_controller_and_fails_over(cluster: Cluster, p
         }
         states = manager["models"][model["uuid"]]["manifolds"]["census"]["state"]
         assert states == ("started" if str(n) == told[-1][0] else "stopped")
+
+
+def test_the_program_of_0_3_0_still_runs(cluster: Cluster, tmp_path: Path):
+    folder = written(RELEASED, tmp_path / "source")
+    setup = [sys.executable, "-c", "import setuptools; setuptools.setup()", "-q", "egg_info"]
+    subprocess.run(setup, cwd=folder, check=True, timeout=60)
+    cluster.paths.append(folder)
+
+    cluster.form(1)
+
+    cluster.wait(lambda: cluster.status(0)["workers"]["ready"], "the workers are ready")
+    (model,) = cluster.request(0, "GET", "/models")[1]["models"]
+    cluster.wait(lambda: census(cluster, 0, f"model-{model['uuid']}"), "it counts", 30)
