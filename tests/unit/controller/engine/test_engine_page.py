@@ -28,7 +28,8 @@ def documented_inputs(heading: str) -> dict[str, set[str]]:
     """The inputs of each manifold in the table of the page that begins with this heading."""
     (table,) = re.findall(rf"^\| {heading} \|.*\n\|---.*\n((?:\|.*\n)+)", WORKERS, re.MULTILINE)
     rows = [[cell.strip() for cell in row.strip("|").split("|")] for row in table.splitlines()]
-    return {name.strip("`"): set(re.findall(r"`([^`]+)`", needs)) for name, _, needs in rows}
+    pairs = [pair for names, _, needs in rows for pair in zip(names.split(", "), needs.split(";"), strict=True)]
+    return {name.strip("`"): set(re.findall(r"`([^`]+)`", needs)) for name, needs in pairs}
 
 
 def actual_inputs(table: Manifolds) -> dict[str, set[str]]:
@@ -43,7 +44,7 @@ def test_the_page_lists_every_manifold_of_the_controller_with_its_inputs():
     table = manifolds.controller_manifolds(any_, any_, any_, any_, any_, lambda _: None)
     operating = manifolds.operating_manifolds(any_, "", any_, any_, any_, lambda: None)
 
-    assert documented_inputs("manifold") == actual_inputs({**table, **operating})
+    assert documented_inputs("manifold") == actual_inputs({**table, **operating, **manifolds.job_manifolds(any_, any_)})
 
 
 def test_the_page_lists_every_manifold_of_a_model_with_its_inputs():
