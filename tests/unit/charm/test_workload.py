@@ -37,8 +37,9 @@ def test_the_service_runs_controllerd_with_the_charm_s_own_python_and_code(machi
 
     command = service(machine)["Service"]["ExecStart"]
     variables = environment(paths.UNIT_FILE.read_text())
-    files = f"--state-dir {paths.STATE_DIR} --start-permit {paths.START_PERMIT} --log-level info"
-    assert command == f"{sys.executable} -m controller.daemon {files}"
+    files = f"--state-dir {paths.STATE_DIR} --start-permit {paths.START_PERMIT}"
+    jobs = f"--jobs-dir {paths.JOBS_DIR} --jobs-socket {paths.JOBS_SOCKET}"
+    assert command == f"{sys.executable} -m controller.daemon {files} {jobs} --log-level info"
     assert variables["PYTHONPATH"] == f"{machine.charm_dir}/lib"
     assert "LD_LIBRARY_PATH" not in variables  # A source tree brings no library along.
 
