@@ -110,7 +110,10 @@ def test_failed_trial_changes_nothing(single):
 
     assert single.rows("job-clock", "SELECT name FROM pragma_table_info('tick')") == [["at"]]
     assert (single.job("clock")["package"], single.job("clock")["last-error"].count("Error")) == ("clock 1", 0)
+    single.ask("pause-job", "clock")
     single.install("clock", "3", program(f"-- needs version 3\n{rename}", column="seen"))
+    assert single.rows("job-clock", "SELECT at FROM tick"), "the trial has kept its patch"
+    single.ask("resume-job", "clock")
     single.wait(lambda: single.rows("job-clock", "SELECT seen FROM tick"), "the patch has run")
     assert "marked as breaking this version" in refusal(program())
 
@@ -187,7 +190,7 @@ def test_restore_runs_the_backups_version_and_repeats_no_slot(cluster):
     cluster.wait(lambda: cluster.rows("job-billing", "SELECT count(*) FROM invoice") == [[0]], "version 2 does harm")
 
     cluster.terminate(0)
-    assert cluster.ask("restore", backup, "--put-aside", "--force")["workers"] == ["billing 1"]
+    assert "billing 1" in cluster.hactl("restore", backup, "--put-aside", "--force").stderr
     before = len(slots.read_text().splitlines())
     cluster.start(0)
 
