@@ -10,7 +10,7 @@ from importlib import metadata
 from pathlib import Path
 
 from controller import plugins
-from controller.packages import fitness
+from controller.packages import confinement, fitness
 from dbaccessor import errors
 from dbaccessor.plaintext import MAX_REASON_CHARACTERS, plain
 
@@ -31,7 +31,8 @@ async def check(folder: Path, running: Path | None = None, *, needs_plugins: boo
 async def _problems(folder: Path) -> list[str] | None:
     """Return why plugins cannot be imported, or None if there are no plugins."""
     silent, pipe = asyncio.subprocess.DEVNULL, asyncio.subprocess.PIPE
-    command = (sys.executable, "-P", "-m", __name__, folder)
+    # A manifold was promised root, and may need it already when it is imported.
+    command = confinement.outside((sys.executable, "-P", "-m", __name__, str(folder)), _LIMIT_SECONDS)
     process = await asyncio.create_subprocess_exec(*command, stdin=silent, stdout=pipe, stderr=silent)
     try:
         async with asyncio.timeout(_LIMIT_SECONDS):
