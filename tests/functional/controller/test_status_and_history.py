@@ -40,7 +40,7 @@ def test_status_and_history_follow_a_switchover_a_restart_and_a_forced_reconfigu
     assert "choose one of app/5, app/6, app/7" in hactl.run(cluster.state_dir(1), "switchover", "app/0").stderr
     assert hactl.ask(cluster.state_dir(1), "switchover", "app/7") == {"result": "controller 2 leads now"}
     cluster.wait(lambda: "cluster leader controller 2 leads, after controller 0" in story(cluster, 0), "the leader")
-    hactl.ask(cluster.state_dir(0), "sql", "--write", "--yes", "CREATE TABLE t (n DEFAULT 'secret')")
+    hactl.ask(cluster.state_dir(0), "sql", "--write", "--yes", "CREATE TABLE t (n DEFAULT 'hunter2')")
 
     for file, said, advice in (
         (hold.RESTART_DUE, "controller 1 is restarting", ""),
@@ -66,6 +66,7 @@ def test_status_and_history_follow_a_switchover_a_restart_and_a_forced_reconfigu
         "epoch epoch 2 began: forced reconfiguration to controller 0 alone",
     ):
         assert told.count(event) == 1, told
+    assert not [log.name for log in cluster.root.glob("*.log") if "hunter2" in log.read_text()]
 
 
 @pytest.mark.slow
