@@ -25,7 +25,7 @@ log = logging.getLogger(__name__)
 _T = TypeVar("_T")
 _F = TypeVar("_F", bound=Callable[..., Any])
 
-# A cancelled worker waits this long for its threads. At a normal stop, its lease is held meanwhile.
+# A cancelled worker waits this long for its threads. Its lease is not freed meanwhile, but may expire.
 _THREADS_SECONDS = 10.0
 
 # The compartment whose code runs, and the calls that its worker has in threads. New tasks inherit both.
@@ -90,6 +90,11 @@ class Compartment:
         return dataclasses.replace(housed, start=lambda _: value)
 
     async def run(self, worker: Worker) -> None:
+        # A single-instance worker offers this, so that its lease is not freed while its threads still work.
+        with getattr(worker, "keeping_lease", contextlib.nullcontext)():
+            await self._run_with_threads(worker)
+
+    async def _run_with_threads(self, worker: Worker) -> None:
         calls: set[Future[Any]] = set()
         try:
             with self._entered(calls):

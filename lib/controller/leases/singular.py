@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import logging
 from collections.abc import Callable
@@ -138,6 +139,13 @@ class _ResponsibleWorker:
         self.worker = worker
         self._responsibility = responsibility
         self.report = getattr(worker, "report", None)
+
+    def keeping_lease(self) -> contextlib.ExitStack:
+        """Return a block in which the lease counts as in use, for work that outlasts `run`."""
+        stack = contextlib.ExitStack()
+        with contextlib.suppress(Lost):  # `run` handles that.
+            stack.enter_context(self._responsibility.in_use())
+        return stack
 
     async def run(self) -> None:
         try:

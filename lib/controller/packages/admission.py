@@ -18,6 +18,7 @@ from typing import Any, TypeVar, cast
 from controller import plugins
 from controller.engine import Missing
 from controller.engine.compartment import Compartment
+from controller.models.service import Models
 from controller.node import Databases
 from controller.packages import crashes, loaded
 from controller.packages.folder import Folder
@@ -132,6 +133,7 @@ class _Package(Compartment):
         self.is_crashing = self.has_met_old_reading = False
         self._import_problem = import_problem
         self._databases: tuple[Databases, Databases] | None = None
+        self._models: tuple[Models, Models] | None = None
 
     @property
     def import_problem(self) -> str | None:
@@ -150,6 +152,11 @@ class _Package(Compartment):
             raise Missing(_UNKNOWN)
 
     def adapt(self, found: _T) -> _T:
+        if self.patcher is not None and isinstance(found, Models):  # A model's manifolds reach the databases here.
+            if self._models is None or self._models[0] is not found:
+                self._models = found, copy.copy(found)
+                self._models[1].databases = self.adapt(found.databases)
+            return cast(_T, self._models[1])
         if self.patcher is None or not isinstance(found, Databases):
             return found
         if self._databases is None or self._databases[0] is not found:  # A gate compares its inputs by identity.

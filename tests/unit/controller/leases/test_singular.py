@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable
+from types import SimpleNamespace
 
 import pytest
 
 import jumpingloop
-from controller.engine import Engine, EngineError, Getter, Manifold, Worker
+from controller.engine import Engine, EngineError, Getter, Manifold, Worker, compartment
+from controller.engine.compartment import Compartment
 from controller.leases import FencedDatabase, Key, Manager, Responsibility, Singular, Token, is_responsible, singular
 from controller.leases import timing as timings
 from controller.leases.clock import Clock
@@ -150,6 +153,37 @@ def test_the_work_has_ended_before_the_lease_is_given_up():
 
     # The worker itself asserts that it is alone.
     play(2, story, slow_seconds=1.5)
+
+
+def test_a_plugins_thread_has_ended_before_the_lease_is_given_up():
+    table, steps = Table(), list[str]()
+
+    def work() -> None:
+        steps.append("began")
+        time.sleep(0.5)
+        steps.append("ended")
+
+    def engine(holder: str) -> Engine:
+        worker = is_responsible()(Manifold(lambda _: SimpleNamespace(run=lambda: asyncio.to_thread(work))))
+        manager = Manifold(lambda _: Manager(MemoryStore(table, 0.001), holder, lambda: Epoch(0, ""), timing=TIMING))
+        flag = singular("lease-manager", KEY, DURATION)
+        return Engine({"lease-manager": manager, "is-responsible": flag, "w": Compartment("p").house(worker)})
+
+    async def story() -> None:
+        engines = [engine("0"), engine("1")]
+        async with asyncio.timeout(20), asyncio.TaskGroup() as group:
+            group.create_task(engines[0].run())
+            while not steps:
+                await asyncio.sleep(0.01)
+            group.create_task(engines[1].run())
+            engines[0].end()
+            while len(steps) < 3:
+                await asyncio.sleep(0.01)
+            engines[1].end()
+
+    compartment.run(story())
+
+    assert steps[:3] == ["began", "ended", "began"]
 
 
 def test_cut_off_holder_stops_and_another_takes_over_in_time():

@@ -10,6 +10,8 @@ from msgspec.structs import replace
 import jumpingloop
 import wheelfiles
 from controller.engine import Missing
+from controller.models.service import Models
+from controller.node import Databases
 from controller.packages import wheels
 from controller.packages.admission import Admission
 from controller.packages.folder import Folder
@@ -105,6 +107,18 @@ def test_a_candidate_runs_only_until_it_is_rejected(play):
     async def story(own):
         assert await own.after(installed=own.with_new("a"), candidate=own.release) == "ab"
         assert await own.after(candidate=None) == "b"
+
+    play(story, on_trial=True)
+
+
+def test_a_models_manifold_patches_as_carefully_as_any_other(play):
+    async def story(process):
+        models = object.__new__(Models)
+        models.databases = object.__new__(Databases)
+        package = process.packages["a"]
+
+        assert package.adapt(models) is package.adapt(models)
+        assert package.adapt(models).databases is package.adapt(models.databases) is not models.databases
 
     play(story, on_trial=True)
 
