@@ -3,6 +3,7 @@
 import asyncio
 import datetime
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 from controller.jobs import job
 from dbaccessor import dbapi
@@ -38,6 +39,9 @@ def blocking(run):
     def half():
         with db:
             db.execute(insert, ("half",))
+            with db:
+                db.execute(insert, ("nested",))
+            db.executescript("INSERT INTO parent (value) VALUES ('script');")
             db.execute(insert, (7,))
 
     assert raises(dbapi.IntegrityError, half) and db.execute(count).scalar() == 8
@@ -57,6 +61,15 @@ def blocking(run):
     many = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 1000) SELECT i FROM n"
     assert (db.execute(count).scalar(), len(db.execute(many).fetchall())) == (13, 1000)
 
+    def all_or_none(n):
+        with db:
+            db.execute(insert, (f"thread {n}",))
+            assert n % 2
+
+    with ThreadPoolExecutor(4) as pool:
+        kept = sum(future.exception() is None for future in [pool.submit(all_or_none, n) for n in range(8)])
+    assert (kept, db.execute(count).scalar()) == (4, 17)
+
 
 @job(cron="@yearly", schema=SCHEMA)
 async def awaiting(run):
@@ -75,3 +88,8 @@ async def awaiting(run):
 @job(cron="@yearly", schema=SCHEMA)
 def forgetful(run):
     run.connect().execute("INSERT INTO parent (value) VALUES (1)")
+
+
+@job(cron="@yearly", schema=SCHEMA)
+async def hasty(run):
+    run.async_db.execute("INSERT INTO parent (value) VALUES (1)")

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Literal, Protocol
+from contextlib import AbstractContextManager
+from typing import Any, Literal, Protocol
 
 from dbaccessor import errors
 from dbaccessor.dbapi.connection import Connection
+from dbaccessor.dqlite import tokens
 from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.statements import Kind, Statement
 from dbaccessor.dqlite.values import Value
@@ -84,12 +86,31 @@ class JobSession:
 
 
 class JobConnection(Connection):
-    """Unlike in sqlite3, `with connection:` is one transaction even with `autocommit`."""
+    """With `autocommit`, `with connection:` is a `transaction` block, and a script does not end it."""
+
+    def __init__(self, session: JobSession, *, autocommit: bool) -> None:
+        super().__init__(session, autocommit=autocommit)
+        self._blocks: list[AbstractContextManager[Connection]] = []  # An open block keeps other threads out.
 
     def __enter__(self) -> Connection:
-        if self.autocommit and not self.in_transaction:
-            self.execute("BEGIN")
+        if self.autocommit:
+            (block := self.transaction()).__enter__()
+            self._blocks.append(block)
         return self
+
+    def __exit__(self, *failure: Any) -> None:
+        if self._blocks:
+            self._blocks.pop().__exit__(*failure)
+        else:
+            super().__exit__(*failure)
+
+    def _run_script(self, script: str) -> None:
+        with self._using():
+            if not (self.autocommit and self.in_transaction):
+                super()._run_script(script)
+                return
+            for sql in tokens.split_script(script):
+                self._run(sql, ())
 
     def close(self) -> None:
         with self._lock:

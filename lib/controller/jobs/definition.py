@@ -56,7 +56,8 @@ class Definition:
             if [hyphenated(other) for other in self.keys].count(hyphenated(key)) > 1:
                 raise ValueError(f"the setting {key} is declared twice")
         for key, default in self.settings.items():
-            if type(default) not in (str, int, float, bool, type(None)) or default in (math.inf, -math.inf):
+            is_odd = isinstance(default, float) and not math.isfinite(default)
+            if is_odd or type(default) not in (str, int, float, bool, type(None)):
                 raise ValueError(f"the default of {key} must be a text, a number, a bool, or None if it is required")
 
     @property
@@ -87,6 +88,8 @@ class Definition:
         try:
             if isinstance(default, bool):
                 return _BOOLEANS[text.strip().lower()]
+            if isinstance(default, float) and math.isnan(float(text)):
+                raise ValueError  # It differs from itself, so the job would restart for ever.
             return type(default)(text) if isinstance(default, int | float) else text
         except (KeyError, ValueError):
             kind = {bool: "true or false", int: "a whole number"}.get(type(default), "a number")

@@ -77,14 +77,22 @@ def kill_descendants() -> None:
                 time.sleep(0.002)
 
 
-def memory_bytes() -> int:
-    """Return the resident memory of all descendants."""
-    children, todo, pages = _children(), [os.getpid()], 0
-    while todo:
-        for child, resident in children.pop(todo.pop(), ()):
-            pages += resident
-            todo.append(child)
-    return pages * os.sysconf("SC_PAGE_SIZE")
+def use_more_memory_than(limit_bytes: int) -> bool:
+    """Return whether all descendants together do."""
+    children, found = _children(), [(os.getpid(), 0)]
+    for parent, _ in found:  # It grows.
+        found += children.pop(parent, ())
+    if sum(pages for _, pages in found[1:]) * os.sysconf("SC_PAGE_SIZE") <= limit_bytes:
+        return False
+    # Forks share pages, and the exact count is slow. Count twice: before its exec, a child has its parent's memory.
+    return all(sum(_share_bytes(pid) for pid, _ in found[1:]) > limit_bytes for _ in range(2))
+
+
+def _share_bytes(pid: int) -> int:
+    """Return the resident memory of a process, with its share of each page that others have too."""
+    with contextlib.suppress(OSError, IndexError):
+        return int(Path(f"/proc/{pid}/smaps_rollup").read_text().partition("Pss:")[2].split()[0]) << 10
+    return 0
 
 
 def _children() -> dict[int, list[tuple[int, int]]]:

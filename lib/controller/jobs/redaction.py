@@ -13,8 +13,10 @@ MASK: Final = "***"
 
 # A shorter line or value within a secret, such as a brace of JSON, is not secret by itself.
 _MIN_PART_CHARACTERS: Final = 6
+# What urllib, requests and httpx do not quote.
+_LEFT_IN_URLS: Final = ("", "/", "!#$%&'()*+,/:;=?@[]~", "!$%&'()*+,/:;=@[\\]^|")
 _QUOTED: Final = re.compile(r'"([^"]*)"(\s*:)?')
-_PASSWORD_IN_URL: Final = re.compile(r"://[^/:@\s]*:([^/\s]+)@")
+_PASSWORD_IN_URL: Final = re.compile(r"(?:^|://)[^/:@\s]*:([^/\s]+)@")
 
 
 class Redactor:
@@ -45,7 +47,7 @@ def _forms(text: str) -> Iterator[str]:
     raw = text.encode(errors="replace")
     yield from (text, repr(text)[1:-1], repr(text + '"')[1:-2], repr(raw)[2:-1])
     yield from (json.dumps(text)[1:-1], json.dumps(text, ensure_ascii=False)[1:-1])
-    yield from (urllib.parse.quote(raw), urllib.parse.quote(raw, safe=""), urllib.parse.quote_plus(raw))
+    yield from (urllib.parse.quote_plus(raw), *(urllib.parse.quote(raw, safe) for safe in _LEFT_IN_URLS))
     # Within a longer text, as in a header for basic authentication, base64 depends on the position modulo 3.
     for shift in range(3):
         encoded = base64.b64encode(bytes(shift) + raw).decode()

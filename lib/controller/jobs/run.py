@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import contextlib
 import datetime
 import functools
 import logging
-from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Literal
+import re
+import warnings
+from collections.abc import Callable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 if TYPE_CHECKING:
     from controller.jobs.asyncdatabase import AsyncDatabase
     from controller.jobs.connection import JobConnection, JobSession
 
 Outcome = Literal["succeeded", "failed", "interrupted"]
+
+_NEVER_AWAITED: Final = r"coroutine '_Statements\.(\w+)' was never awaited"
 
 
 class Run:
@@ -65,7 +70,20 @@ class Run:
         session.uncommitted = self._uncommitted
         return JobConnection(session, autocommit=autocommit)
 
-    def check_committed(self) -> None:
-        """Raise RuntimeError if writes were neither committed nor rolled back. The runner calls this at the end."""
+    @contextlib.contextmanager
+    def checking_writes(self) -> Iterator[None]:
+        """Raise RuntimeError after the block if it has forgotten an `await` or a `commit`. The runner calls this."""
+        show, forgotten = warnings.showwarning, []
+
+        def note(message: Warning | str, *where: Any, **more: Any) -> None:
+            forgotten.extend(re.findall(_NEVER_AWAITED, str(message)))
+            show(message, *where, **more)
+
+        with warnings.catch_warnings():
+            warnings.filterwarnings("always", _NEVER_AWAITED, RuntimeWarning)
+            warnings.showwarning = note
+            yield
+        if forgotten:
+            raise RuntimeError(f"the job has called async_db.{forgotten[0]} without `await`, so it did not run")
         if self._uncommitted:
             raise RuntimeError("the job has returned without commit(), so its last writes are rolled back")

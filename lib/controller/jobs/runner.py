@@ -86,13 +86,13 @@ def _run(order: Order, dial: socket.socket) -> Ending:
         controller=order.controller,
         model=order.model,
     )
-    try:
-        if inspect.isawaitable(result := job.call(run)):
-            asyncio.run(_until_stopped(result))
-    except SystemExit as error:
-        if error.code not in (None, 0):  # click and argparse end even a good command with sys.exit.
-            raise
-    run.check_committed()
+    with run.checking_writes():
+        try:
+            if inspect.isawaitable(result := job.call(run)):
+                asyncio.run(_until_stopped(result))
+        except SystemExit as error:
+            if error.code not in (None, 0):  # click and argparse end even a good command with sys.exit.
+                raise
     return Ending()
 
 

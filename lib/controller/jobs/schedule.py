@@ -46,14 +46,20 @@ def due_slot(definition: Definition, after: float, now: float) -> float | None:
         return None
     if (every := definition.every_seconds) is not None:
         return now // every * every
-    slots = (slot.timestamp() for slot in _cron(definition, math.floor(now) + 1, reverse=True))
-    return max(first, next((slot for slot in slots if slot <= now), first))
+    # Search forwards from ever earlier times: backwards, cronsim can loop for ever where the clocks change.
+    span = 1.0
+    while (slot := next_slot(definition, max(after, now - span))) > now and now - span > after:
+        span *= 2
+    slot = slot if slot <= now else first
+    while (later := next_slot(definition, slot)) <= now:
+        slot = later
+    return slot
 
 
-def _cron(definition: Definition, start: float, *, reverse: bool = False) -> CronSim:
+def _cron(definition: Definition, start: float) -> CronSim:
     try:
         zone = zoneinfo.ZoneInfo(definition.timezone)
     except (KeyError, ValueError, OSError) as error:
         raise ValueError(f"{definition.timezone!r} is no time zone, such as 'Europe/Berlin'") from error
     text = (definition.cron or "").strip()
-    return CronSim(_NICKNAMES.get(text, text), datetime.datetime.fromtimestamp(start, zone), reverse=reverse)
+    return CronSim(_NICKNAMES.get(text, text), datetime.datetime.fromtimestamp(start, zone))

@@ -126,7 +126,7 @@ class Supervisor:
                 is_told = True
             if now >= look_at:
                 processes.reap_orphans(but=pid)
-                if processes.memory_bytes() > self._order.memory_mib << 20:
+                if processes.use_more_memory_than(self._order.memory_mib << 20):
                     self._verdict = Ending(f"it has used more than its memory_mib of {self._order.memory_mib}")
                     return
                 look_at = processes.boottime() + _TICK_SECONDS

@@ -68,9 +68,9 @@ class Harness:
         )
         self._previous = "failed"
         try:
-            if inspect.isawaitable(result := self._job.call(run)):
-                asyncio.run(_awaited(result))
-            run.check_committed()
+            with run.checking_writes():
+                if inspect.isawaitable(result := self._job.call(run)):
+                    asyncio.run(_awaited(result))
         finally:
             while self._channels:
                 self._channels.pop().close()

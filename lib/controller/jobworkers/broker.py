@@ -11,24 +11,29 @@ import json
 import os
 import socket
 from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Final
 
 from controller.jobs import messages
+from controller.jobworkers.limits import Limits
 from controller.leases import FencedDatabase, LeaseError
 from dbaccessor import errors
 from dbaccessor.database import retry
 from dbaccessor.database.database import Transaction
 from dbaccessor.dqlite import statements
-from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.results import Result
-from dbaccessor.dqlite.statements import Kind
+from dbaccessor.dqlite.statements import Kind, Statement
+from dbaccessor.dqlite.values import Value
 
 MAX_CONNECTIONS: Final = 64
 TRANSACTION_SECONDS = 300.0
 
 _LOCK_SECONDS = 10.0
 _ROWS_IN_A_LINE: Final = 200
+# A statement may be what has ended the leader, so it is not sent to one leader after another.
+_MAX_ATTEMPTS: Final = 2
+_PARSER: Final = ThreadPoolExecutor(1, "job-statements")
 _NOTHING: Final = Result(None, 0)
 _ROLLED_BACK: Final = "the transaction was rolled back, so call rollback() and repeat it"
 
@@ -37,11 +42,19 @@ _ROLLED_BACK: Final = "the transaction was rolled back, so call rollback() and r
 class _Request:
     step: str
     sql: str
-    values: tuple[object, ...]
+    values: tuple[Value, ...]
 
-    def statement(self) -> tuple[Kind, Parameters]:
-        statement = statements.read(self.sql)
-        return statement.kind, statement.as_given(self.values)  # type: ignore[arg-type]
+    async def statement(self) -> Statement:
+        """Raises Refused. A long statement takes seconds, so a thread reads it. The other layers find it cached."""
+        if len(self.sql) <= statements.MAX_SHORT_CHARACTERS:
+            return statements.read(self.sql)
+        return await asyncio.get_running_loop().run_in_executor(_PARSER, statements.read, self.sql)
+
+    async def run(self, tx: Transaction) -> Result:
+        statement = await self.statement()
+        if statement.kind is Kind.READ:
+            return Result(None, 0, await tx.query(self.sql, statement.as_given(self.values)))
+        return await tx.execute(self.sql, statement.as_given(self.values))
 
 
 class _RollBack(Exception):
@@ -49,7 +62,7 @@ class _RollBack(Exception):
 
 
 @contextlib.asynccontextmanager
-async def serving(database: FencedDatabase | None) -> AsyncIterator[socket.socket]:
+async def serving(database: FencedDatabase | None = None, limits: Limits | None = None) -> AsyncIterator[socket.socket]:
     """Yield the job's end of the dial socket. The end of the block rolls back what is still open."""
     loop, tasks, writing = asyncio.get_running_loop(), set[asyncio.Task[None]](), asyncio.Lock()
     own, other = socket.socketpair(type=socket.SOCK_SEQPACKET)
@@ -60,11 +73,11 @@ async def serving(database: FencedDatabase | None) -> AsyncIterator[socket.socke
             if not data and not descriptors:
                 loop.remove_reader(own)  # The job has shut the socket down.
             for descriptor in descriptors:
-                if database is None or len(tasks) >= MAX_CONNECTIONS:
+                if database is None or limits is None or len(tasks) >= MAX_CONNECTIONS:
                     os.close(descriptor)
                     continue
                 os.set_inheritable(descriptor, False)
-                tasks.add(task := loop.create_task(_Connection(database, writing).serve(descriptor)))
+                tasks.add(task := loop.create_task(_Connection(database, limits, writing).serve(descriptor)))
                 task.add_done_callback(tasks.discard)
 
     with own, other:
@@ -81,8 +94,9 @@ async def serving(database: FencedDatabase | None) -> AsyncIterator[socket.socke
 
 
 class _Connection:
-    def __init__(self, database: FencedDatabase, writing: asyncio.Lock) -> None:
+    def __init__(self, database: FencedDatabase, limits: Limits, writing: asyncio.Lock) -> None:
         self._database = database
+        self._limits = limits
         self._writing = writing
 
     async def serve(self, descriptor: int) -> None:
@@ -107,27 +121,42 @@ class _Connection:
             return _NOTHING
         if request.step not in ("alone", "begin"):
             raise errors.NotReady(_ROLLED_BACK)
-        if request.step == "alone" and request.statement()[0] is Kind.READ:
-            rows = await self._database.read(request.sql, request.statement()[1], deadline_seconds=TRANSACTION_SECONDS)
-            return Result(None, 0, rows)
+        if request.step == "alone" and (await request.statement()).kind is Kind.READ:
+            return await self._alone(request, read_only=True)
         async with self._write_lock():
-            if request.step == "begin":
-                return await self._transaction(request)
-            return await self._database.run(lambda tx: _run(tx, request), deadline_seconds=TRANSACTION_SECONDS)
+            return await (self._transaction(request) if request.step == "begin" else self._alone(request))
+
+    async def _alone(self, request: _Request, *, read_only: bool = False) -> Result:
+        attempts = iter(range(_MAX_ATTEMPTS))
+
+        async def attempt(tx: Transaction) -> Result:
+            if next(attempts, None) is None:
+                raise _RollBack
+            return await request.run(tx)
+
+        try:
+            async with self._limits.statement():
+                return await self._database.run(attempt, read_only=read_only, deadline_seconds=TRANSACTION_SECONDS)
+        except _RollBack:
+            raise errors.NotReady(f"nothing was done: the leader was lost {_MAX_ATTEMPTS} times meanwhile") from None
 
     async def _transaction(self, first: _Request) -> Result | None:
         """Answer the statements of a transaction. Return the answer to its last request, None if it has one already."""
         request: _Request | None = first
+        attempts = iter(range(_MAX_ATTEMPTS))
         deadline = asyncio.get_running_loop().time() + TRANSACTION_SECONDS
 
         async def converse(tx: Transaction) -> None:
             nonlocal request
-            if request is not first:  # `run` tries again after a failure, but only the job can repeat its work.
+            # `run` tries again after a failure, but after the first answer, only the job can repeat its work.
+            if request is not first or next(attempts, None) is None:
                 raise _RollBack
             await tx.confirm()
             while request is not None and request.step in ("begin", "continue"):
                 try:
-                    await self._answer(await _run(tx, request))
+                    async with self._limits.statement():
+                        result = await request.run(tx)
+                    await self._answer(result)
                 except errors.Refused as error:  # The transaction goes on, or refuses all that follows.
                     await self._answer(error)
                 except errors.DbAccessorError as error:
@@ -182,10 +211,3 @@ class _Connection:
         self._writer.write(messages.line(message))
         await self._writer.drain()
         await asyncio.sleep(0)
-
-
-async def _run(tx: Transaction, request: _Request) -> Result:
-    kind, values = request.statement()
-    if kind is Kind.READ:
-        return Result(None, 0, await tx.query(request.sql, values))
-    return await tx.execute(request.sql, values)

@@ -16,6 +16,7 @@ from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
 from typing import Final
 
+import dbaccessor
 from controller.packages import wheels
 
 PYTHON: Final = os.path.realpath(sys.executable)
@@ -26,9 +27,18 @@ _RUNTIME: Final = (
     *("controller/__init__.py", "controller/jobs/*.py", "dbaccessor/dbapi/*.py", "dbaccessor/text/*.py"),
     *(f"dbaccessor/{name}.py" for name in ("__init__", "errors", "plaintext", "transports")),
     *(f"dbaccessor/dqlite/{folder}*.py" for folder in ("", "content/", "workarounds/")),
+    *(f"dbaccessor/frameworks/{name}.py" for name in ("__init__", "dialect")),
 )
+# With these, SQLAlchemy finds its dialect there.
+_METADATA: Final = {
+    Path("dbaccessor.dist-info/METADATA"): f"Name: dbaccessor\nVersion: {dbaccessor.__version__}\n",
+    Path("dbaccessor.dist-info/entry_points.txt"): (
+        "[sqlalchemy.dialects]\ndbaccessor = dbaccessor.frameworks.dialect:Dialect\n"
+    ),
+}
 _COMPILE: Final = "import compileall, os, sys; os.nice(30); compileall.compile_dir(sys.argv[1], quiet=2)"
-_COMPILE_SECONDS: Final = 45.0
+# The compiler yields to all other work, so on a busy machine it takes this long. No job starts meanwhile.
+_COMPILE_SECONDS: Final = 15.0
 # Longer than an install needs a package before it is stored, and than a job needs its old one to stop.
 _UNUSED_SECONDS = 300.0
 
@@ -43,6 +53,7 @@ class Cache:
         self.runtime = path.absolute() / "runtime"
         self._packages = path.absolute() / "packages"
         self._code = {file.relative_to(_LIB): file.read_bytes() for glob in _RUNTIME for file in _LIB.glob(glob)}
+        self._code |= {name: text.encode() for name, text in _METADATA.items()}
         self._boot = Path("/proc/sys/kernel/random/boot_id").read_text()[:8]
         self._has_runtime = False
         self._wanted_at: dict[Path, float] = {}

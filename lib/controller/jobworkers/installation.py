@@ -25,6 +25,7 @@ from controller.jobs.messages import Order
 from controller.jobworkers import broker, patches, store
 from controller.jobworkers.launcher import Launcher
 from controller.jobworkers.listing import Changed
+from controller.jobworkers.records import JobId
 from controller.jobworkers.store import Package
 from controller.node import Databases
 from controller.packages import fitness, wheels
@@ -32,6 +33,7 @@ from controller.packages.rollout import Release, Wheel
 from controller.packages.service import Packages
 from controller.transactor import run_idempotent
 from dbaccessor import decoding, errors
+from dbaccessor.dqlite import statements
 from dbaccessor.schema.namespaces import CONTROLLER
 
 NAME: Final = "job-packages"
@@ -42,6 +44,7 @@ _REHEARSAL_SECONDS = 30.0
 _JOB_NAME: Final = re.compile(r"(?=.{1,40}$)[a-z][a-z0-9]*(-[a-z0-9]+)*")
 # A job's process has these from us, in controllerd's version.
 _PROVIDED: Final = {"ha-controller": controller.__version__, "dbaccessor": controller.__version__}
+_MODULE_REMEDY: Final = "; in pyproject.toml, name your modules in `py-modules`, and others' in `dependencies`"
 _OWN_MODULES: Final = re.compile(r"(controller|dbaccessor)(/|\.py$)")
 
 
@@ -87,14 +90,18 @@ class Installation:
         return Changed.of(rollout, restarts=False)
 
     async def remove(self, id: str, names: Sequence[str]) -> Changed:
-        unwanted, installed = set(map(wheels.normalized, names)), await self.packages()
+        catalogue = await self._database.run(store.catalogue, read_only=True)
+        unwanted, installed = set(map(wheels.normalized, names)), [package.wheel for package in catalogue.packages]
         removed = await self._database.run(lambda tx: store.changed_by(tx, id), read_only=True)
         with_jobs = unwanted & {*removed, *(wheel.name for wheel in installed)}
         try:
             others = sorted(unwanted - with_jobs)
             rollout = await (self._manifolds.remove(id, others) if others else self._manifolds.rollout())
         except errors.Refused as error:
-            jobs = f"; with jobs: {Release(wheels=tuple(installed))}" if installed else ""
+            if mistaken := next((name for name in others if name in catalogue.jobs), None):
+                package = catalogue.jobs[mistaken].wheel.name
+                raise errors.Refused(f"{mistaken} is a job: pause it, or remove its package {package}") from error
+            jobs = f"; packages with jobs: {Release(wheels=tuple(installed))}" if installed else ""
             raise type(error)(f"{error}{jobs}") from error
         if with_jobs:
             await run_idempotent(self._database, lambda tx: store.put_packages(tx, id, dict.fromkeys(with_jobs), {}))
@@ -119,10 +126,11 @@ class Installation:
     async def _describe(self, folder: Path, entry_points: dict[str, str]) -> dict[str, Definition]:
         order = Order(str(folder), entry_points, timeout_seconds=_IMPORT_SECONDS, memory_mib=_IMPORT_MEMORY_MIB)
         end = time.monotonic() + _IMPORT_SECONDS + 10
-        async with broker.serving(None) as dial:
+        async with broker.serving() as dial:
             ending = await self._launcher.run(order, dial, lambda: end - time.monotonic(), lambda: False)
         if ending.error is not None:
-            raise errors.Refused(f"the trial has failed: {ending.error}")
+            is_missing = ending.error.startswith("ModuleNotFoundError")
+            raise errors.Refused(f"the trial has failed: {ending.error}{_MODULE_REMEDY if is_missing else ''}")
         try:
             definitions = decoding.convert(ending.result, dict[str, Definition])
             for definition in definitions.values():
@@ -157,4 +165,6 @@ def _check_wheels(used: Mapping[Wheel, bytes]) -> None:
 def _job_name(entry_point: str) -> str:
     if not _JOB_NAME.fullmatch(name := hyphenated(entry_point)):
         raise errors.Refused(f"{entry_point!r} is no name for a job: use up to 40 of a-z and 0-9, and - between words")
+    if not statements.is_database_name(JobId(name).database):
+        raise errors.Refused(f"SQLite reserves the name {name} for its files: rename the entry point")
     return name

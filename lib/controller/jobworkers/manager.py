@@ -24,6 +24,7 @@ from controller.jobs.definition import Definition
 from controller.jobworkers import charmsettings, listing, settings, store
 from controller.jobworkers.charmsettings import CharmSettings
 from controller.jobworkers.launcher import Launcher
+from controller.jobworkers.limits import MAX_STATEMENTS, Limits
 from controller.jobworkers.listing import JobStatus
 from controller.jobworkers.mirror import Mirror
 from controller.jobworkers.records import JobId, Record
@@ -47,7 +48,6 @@ _IDLE_POLL_SECONDS: Final = 1.0
 _UNPACK_AGAIN_SECONDS: Final = 5.0
 # How long the others leave a job to the target of a move. The old holder may need four seconds to stop it.
 _MOVE_SECONDS = 8.0
-_MAX_RUNS_OF_A_JOB: Final = 4
 _MAX_STATUS_CHARACTERS: Final = 300
 _UNPACKING: Final = "its package is being unpacked"
 _PROXY: Final = tuple(form for name in ("http", "https", "no") for form in (f"{name}_proxy", f"{name}_proxy".upper()))
@@ -81,7 +81,8 @@ class JobManager:
         self._setups: dict[str, Setup | str] = {}  # Or why the job cannot run here.
         self._definitions: dict[str, tuple[Package, Definition]] = {}
         self._running: dict[JobId, _Running] = {}
-        self._turns: dict[str, asyncio.Semaphore] = {}
+        self._limits: dict[str, Limits] = {}
+        self._statements = asyncio.Semaphore(MAX_STATEMENTS)
         self._moves: dict[str, float] = {}  # When this controller first saw each move.
         self._idle_since: dict[JobId, float] = {}
         self._unpack_problems: dict[str, str] = {}
@@ -206,6 +207,8 @@ class JobManager:
             record, running = self.mirror.record(job), self._running.get(job)
             setup, expired, is_for_another = self._setups.get(job.name), None, False
             if (move := record.move) is not None:
+                if move.id not in self._moves and move.to == self._leases.holder and isinstance(setup, str):
+                    log.warning("job %s is moved here, but cannot start yet: %s", job.name, setup)
                 moves[move.id] = self._moves.get(move.id, now)
                 expired = move.id if now - moves[move.id] >= _MOVE_SECONDS else None
                 is_for_another = expired is None and move.to != self._leases.holder
@@ -223,8 +226,8 @@ class JobManager:
         self._moves = moves
 
     def _new_engine(self, job: JobId, setup: Setup) -> _Running:
-        turns = self._turns.setdefault(job.name, asyncio.Semaphore(_MAX_RUNS_OF_A_JOB))
-        assignment = Assignment(job, self._jobs[job], setup, turns)
+        limits = self._limits.setdefault(job.name, Limits(self._statements))
+        assignment = Assignment(job, self._jobs[job], setup, limits)
         worker = Manifold(lambda get: JobWorker(assignment, responsibility(get), self._around))
         table = {
             "lease-manager": lend(self._leases),
@@ -270,9 +273,10 @@ class JobManager:
         now = time.time()
         idle = (job for job in self._jobs if not self.mirror.record(job).is_paused and not self._runs(job))
         self._idle_since = {job: self._idle_since.get(job, now) for job in idle}
-        problem = next(self._problems(now), None)
+        problem, *others = *self._problems(now), None
+        more = f" (and {len(others) - 1} more: see the list of jobs)" if len(others) > 1 else ""
         unused = next(settings.unused(self.mirror.catalogue, self.charm), None) if self._jobs else None
-        self.problem = problem and plain(problem, _MAX_STATUS_CHARACTERS)
+        self.problem = problem and plain(problem, _MAX_STATUS_CHARACTERS - len(more)) + more
         self.note = unused and plain(unused, _MAX_STATUS_CHARACTERS)
 
     def _runs(self, job: JobId) -> bool:

@@ -30,6 +30,8 @@ class Mirror:
         self._reading = asyncio.Lock()
 
     def record(self, job: JobId) -> Record:
+        if job.model and job not in self._records:
+            return self.record(JobId(job.name)).for_new_model()
         return self._records.get(job, _NEW)[1]
 
     def note(self, job: JobId, changed: int, record: Record) -> None:

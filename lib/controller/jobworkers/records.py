@@ -73,12 +73,19 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
     failures: int = 0
     told: tuple[int, int] = (0, 0)  # An hour since 1970, and how many events the history has got in it.
 
+    def for_new_model(self) -> Record:
+        """Return the record that a model begins with. This one has no model, and says if the whole job is paused."""
+        return Record(is_paused=self.is_paused)
+
     def adopt(self, definition: Definition, epoch: str, now: float) -> Record:
         """Return the record for a new holder of the lease. The lease proves that no earlier run goes on."""
         record = self
         if self.running is not None:
             reason = "its controller has stopped, or has lost the lease"
             record = self.end(definition, Ended(self.running, "interrupted", now, reason))
+            # A job that has not run well yet may be the cause. It must not go from controller to controller unseen.
+            if not (definition.is_scheduled or self.is_paused) and (self.last_success or 0.0) < self.running.time:
+                record = replace(record, last_failure=record.last, failures=self.failures + 1)
         # A restore or a forced reconfiguration may have set the cursor back. So a new epoch makes up for no slot.
         return record if epoch == self.epoch else replace(record, epoch=epoch, cursor=max(self.cursor, now))
 
@@ -120,7 +127,7 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
 
     def delay_seconds(self, digest: str) -> float:
         """Return how long a job without a schedule waits before it starts again with this package."""
-        if self.last is None or self.last.outcome != "failed" or self.last.run.digest != digest or not self.failures:
+        if self.last is None or self.last != self.last_failure or self.last.run.digest != digest or not self.failures:
             return 0.0
         return min(2.0 ** min(self.failures - 1, 10), _MAX_DELAY_SECONDS)
 

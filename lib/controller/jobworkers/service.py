@@ -26,7 +26,7 @@ MAX_VALUE_BYTES: Final = 1 << 16
 
 
 class Jobs:
-    """For a job of each model, a command without `model` applies to all present models. Methods raise Refused.
+    """For a job of each model, a command without `model` applies to all models. Methods raise Refused.
 
     The caller chooses the `id` of a command, so that a repeated request changes nothing.
     """
@@ -40,10 +40,13 @@ class Jobs:
         return sorted(found, key=lambda status: (status.name, status.model))
 
     async def pause(self, name: str, model: str) -> list[JobStatus]:
-        return await self._change(name, model, lambda _, r: replace(r, is_paused=True, is_requested=False, move=None))
+        def pause(_: JobId, record: Record) -> Record:
+            return replace(record, is_paused=True, is_requested=False, move=None)
+
+        return await self._change(name, model, pause, with_later_models=True)
 
     async def resume(self, name: str, model: str) -> list[JobStatus]:
-        return await self._change(name, model, lambda _, record: record.resume(time.time()))
+        return await self._change(name, model, lambda _, record: record.resume(time.time()), with_later_models=True)
 
     async def request_run(self, id: str, name: str, model: str) -> list[JobStatus]:
         def request(job: JobId, record: Record) -> Record:
@@ -68,7 +71,8 @@ class Jobs:
             _check_not_paused(job, record)
             if not (target := to or self._manager.successor(self._manager.holder(job))):
                 raise errors.Refused(f"no other controller answers, so job {job.name} stays")
-            return replace(record, move=Move(id, target), request_id=id)
+            is_there = target == self._manager.holder(job) and record.move is None
+            return record if is_there else replace(record, move=Move(id, target), request_id=id)
 
         return await self._change(name, model, move)
 
@@ -109,8 +113,12 @@ class Jobs:
                 raise errors.Refused(f"job {name}: {error}") from None
             await store.put_setting(tx, name, hyphenated(spelling), text)
 
-    async def _change(self, name: str, model: str, change: Callable[[JobId, Record], Record]) -> list[JobStatus]:
+    async def _change(
+        self, name: str, model: str, change: Callable[[JobId, Record], Record], *, with_later_models: bool = False
+    ) -> list[JobStatus]:
         jobs = await self._find(name, model)
+        if with_later_models and not model and (whole := JobId(hyphenated(name))) not in jobs:
+            jobs.append(whole)
 
         async def apply(tx: Transaction) -> None:
             for job in jobs:

@@ -130,6 +130,8 @@ async def change_record(tx: Transaction, job: JobId, change: Callable[[Record], 
     """Return the new record with its change number, which rises with every change of any record."""
     found = (await tx.query("SELECT changed, state FROM controller_job WHERE name = ? AND model = ?", job)).first()
     changed, before = (0, Record()) if found is None else (found[0], decoding.from_json(found[1], Record))
+    if found is None and job.model:
+        before = (await change_record(tx, JobId(job.name), lambda record: record))[1].for_new_model()
     if (after := change(before)) == before:
         return changed, after
     row = (*job, msgspec.json.encode(after).decode())

@@ -24,6 +24,7 @@ from controller.jobs.definition import Definition, Setting
 from controller.jobs.messages import Ending, Order
 from controller.jobworkers import broker, patches, records, store
 from controller.jobworkers.launcher import Launcher
+from controller.jobworkers.limits import Limits
 from controller.jobworkers.mirror import Mirror
 from controller.jobworkers.records import Ended, JobId, Record, Started
 from controller.leases import Responsibility
@@ -65,7 +66,7 @@ class Assignment:
     job: JobId
     model_name: str | None
     setup: Setup
-    turns: asyncio.Semaphore  # Limits the scheduled runs of one job in all models.
+    limits: Limits
     expired_move: str | None = None  # The id of a move whose target has not taken the job in time.
     changed: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -107,7 +108,7 @@ class JobWorker:
         while True:
             await self._until_due()
             setup = self._assignment.setup
-            async with self._assignment.turns if setup.definition.is_scheduled else contextlib.nullcontext():
+            async with self._assignment.limits.runs if setup.definition.is_scheduled else contextlib.nullcontext():
                 # The run has a task of its own, so that a stop can wait for its process and for its record.
                 run = asyncio.create_task(self._run_once(self._assignment.setup), name=self._assignment.title)
                 try:
@@ -209,8 +210,9 @@ class JobWorker:
             setup.definition.memory_mib,
         )
         recovery = None if setup.definition.is_scheduled else asyncio.create_task(self._recover(record))
+        database = self._held.fenced(self._around.databases.database(self._job.database))
         try:
-            async with broker.serving(self._held.fenced(self._around.databases.database(self._job.database))) as dial:
+            async with broker.serving(database, self._assignment.limits) as dial:
                 launcher = self._around.launcher
                 return await launcher.run(order, dial, lambda: self._held.seconds_left, lambda: self._must_stop(setup))
         finally:
@@ -252,7 +254,8 @@ class JobWorker:
             is_current = revision is None or await store.revision(tx) == revision
             return await store.change_record(tx, self._job, told if is_current else lambda record: record)
 
-        changed, record = await until_done(lambda: self._controller.run(apply, deadline_seconds=_ATTEMPT_SECONDS))
+        async with self._assignment.limits.changes:
+            changed, record = await until_done(lambda: self._controller.run(apply, deadline_seconds=_ATTEMPT_SECONDS))
         self._around.mirror.note(self._job, changed, record)
         if news is not None:
             log.warning("%s %s", self._assignment.title, news)

@@ -40,7 +40,7 @@ class Packages:
         before, unwanted = await self._store.read(), set(map(wheels.normalized, names))
         known = [wheel.name for wheel in (*before.installed.wheels, *before.target.wheels)]
         if (unknown := sorted(unwanted.difference(known))) and not _has(before, id):
-            raise errors.Refused(f"{', '.join(unknown)} is not installed; installed: {before.installed}")
+            raise errors.Refused(f"{', '.join(unknown)} is not installed; packages with manifolds: {before.installed}")
         kept = tuple(wheel for wheel in before.installed.wheels if wheel.name not in unwanted)
         return await self._propose(before, Release(id, kept), {})
 

@@ -31,6 +31,8 @@ _REMEDY: Final = "make wheels with `pip wheel`, and give one of them, or a tar o
 def read(path: Path) -> dict[Wheel, bytes]:
     """Return the wheels in a file, with their content. The file's name does not matter. Raises Refused."""
     try:
+        if path.is_dir():
+            raise errors.Refused(f"{path} is a folder: {_REMEDY}")
         if not path.is_file():
             raise errors.Refused(f"there is no file {path} on this controller: copy it here first")
         with path.open("rb") as file:

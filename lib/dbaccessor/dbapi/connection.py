@@ -95,8 +95,12 @@ class Connection:
         with self._lock:
             if not self.in_transaction:
                 self.execute("BEGIN")
-                with self:
+                try:
                     yield self
+                except BaseException:
+                    self.rollback()
+                    raise
+                self.commit()
                 return
             self.execute("SAVEPOINT block")
             try:

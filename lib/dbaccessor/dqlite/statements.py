@@ -34,8 +34,8 @@ MAX_COMMON_TABLES: Final = 2000
 MAX_NEGATIONS: Final = 50_000
 _NEGATION: Final = re.compile(r"\bNOT\b")
 NO_VACUUM: Final = "VACUUM is not possible: it would replicate the whole database at once. Free pages are used again"
-# Programs repeat their statements. The result of `_read` is cached for statements of up to this many characters.
-_MAX_KNOWN = 2000
+# Programs repeat their statements, and each layer reads one again. Of those that are longer, fewer are cached.
+MAX_SHORT_CHARACTERS: Final = 2000
 
 
 class Kind(enum.Enum):
@@ -118,7 +118,7 @@ def is_database_name(name: str) -> bool:
 
 def read(sql: str) -> Statement:
     """Check the statement, and return its description. Raises Refused with the reason."""
-    return _read_known(sql) if len(sql) <= _MAX_KNOWN else _read(sql)
+    return _read_short(sql) if len(sql) <= MAX_SHORT_CHARACTERS else _read_long(sql)
 
 
 def check(sql: str, params: Parameters = ()) -> Statement:
@@ -199,7 +199,8 @@ def _read(sql: str) -> Statement:
     )
 
 
-_read_known = functools.lru_cache(maxsize=256)(_read)
+_read_short = functools.lru_cache(maxsize=256)(_read)
+_read_long = functools.lru_cache(maxsize=32)(_read)
 
 
 def _verb(words: Sequence[Token]) -> str:

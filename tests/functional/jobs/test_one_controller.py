@@ -1,5 +1,6 @@
 """Jobs on one real controller: their database, settings and failures, and which packages are refused."""
 
+import importlib.metadata
 import json
 import re
 import subprocess
@@ -20,7 +21,7 @@ PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "write-a-worker.md"
 def test_the_database_behaves_as_under_the_harness(single):
     single.install("checks", "1", Path(jobdatabase.__file__).read_text())
 
-    for name in ("blocking", "awaiting", "forgetful"):
+    for name in ("blocking", "awaiting", "forgetful", "hasty"):
         single.ask("run-job", name)
 
     single.wait(lambda: all(job["last-success"] or job["last-error"] for job in single.jobs("")), "all have run")
@@ -28,7 +29,10 @@ def test_the_database_behaves_as_under_the_harness(single):
         "awaiting": "",
         "blocking": "",
         "forgetful": "RuntimeError: the job has returned without commit(), so its last writes are rolled back",
+        "hasty": "RuntimeError: the job has called async_db.execute without `await`, so it did not run",
     }
+    single.wait(lambda: "(and 1 more: " in single.hactl("status").stdout, "the status counts the other failure")
+    assert "hasty is a job: pause it, or remove its package checks" in single.hactl("remove-workers", "hasty").stderr
     assert single.rows("job-forgetful", "SELECT count(*) FROM parent") == [[0]]
 
 
@@ -101,10 +105,12 @@ def test_failed_trial_changes_nothing(single):
     assert "UNIQUE constraint failed" in refusal(program(rename, "CREATE UNIQUE INDEX once ON tick (seen)"))
     assert "0002-patch.sql: no such table" in refusal(program("DROP TABLE absent"))
     assert "0001-patch.sql has another text" in refusal(program().replace("tick (at)", "tick (at, more)", 1))
+    assert "No module named 'absent'; in pyproject.toml" in refusal(program(top="import absent"))
     assert "signal 6" in refusal(program(rename, top="os.abort()"))
     assert "no cron expression" in refusal(program(rename, arguments="cron='nightly'"))
     assert "needs absent" in refusal(program(), **{"clock-2.dist-info/METADATA": metadata})
     assert "has a module controller" in refusal(program(), **{"controller/__init__.py": ""})
+    assert "SQLite reserves the name journal" in refusal("@job\ndef journal(): pass")
     assert "has no entry point" in refusal("")
     assert "both have a job clock" in refusal(program(), name="other")
 
@@ -152,6 +158,50 @@ def test_the_how_to_as_typed(single, tmp_path):
 
 
 @pytest.mark.long
+def test_sqlalchemy_runs_on_the_jobs_database(single):
+    program = """
+        import sqlalchemy
+
+        @job(cron="@yearly")
+        def alchemy(run):
+            engine = sqlalchemy.create_engine("dbaccessor://", creator=run.connect)
+            table = sqlalchemy.Table("t", sqlalchemy.MetaData(), sqlalchemy.Column("n", sqlalchemy.Integer))
+            table.metadata.create_all(engine)
+            with engine.begin() as connection:
+                connection.execute(table.insert(), [{"n": 1}, {"n": 2}])
+                connection.execute(table.insert().values(n=sum(connection.scalars(table.select()))))
+    """
+    files = {
+        str(file): file.read_text()
+        for name in ("sqlalchemy", "typing_extensions")
+        for file in importlib.metadata.files(name)
+        if file.suffix == ".py"
+    }
+    single.ask("install-workers", jobfiles.wheel(single.root, "alchemy", "1", program, files))
+    single.ask("run-job", "alchemy")
+
+    single.wait(lambda: single.job("alchemy")["last-success"] or single.job("alchemy")["last-error"], "its end")
+
+    assert single.job("alchemy")["last-error"] == ""
+    assert single.rows("job-alchemy", "SELECT n FROM t") == [[1], [2], [3]]
+
+
+@pytest.mark.long
+def test_longest_statement_costs_no_lease(single):
+    program = """
+        @job(cron="@yearly", schema="CREATE TABLE bulk (a, b, c)")
+        def bulk(run):
+            run.db.execute("INSERT INTO bulk VALUES " + ",".join(["(1,2,3)"] * 120_000))
+    """
+    single.install("bulk", "1", program)
+    single.ask("run-job", "bulk")
+
+    single.wait(lambda: single.job("bulk").get("last-success") or single.job("bulk").get("last-error"), "its end", 100)
+
+    assert single.job("bulk")["last-error"] == "" and "is lost" not in (single.root / "0.log").read_text()
+
+
+@pytest.mark.long
 def test_job_of_each_model_has_a_database_that_goes_with_the_model(cluster):
     cluster.constants["controller.jobworkers.pruning._EVERY_SECONDS"] = 0.5
     program = """
@@ -167,11 +217,19 @@ def test_job_of_each_model_has_a_database_that_goes_with_the_model(cluster):
     assert cluster.rows(shop["database"], "SELECT DISTINCT model FROM seen") == [["shop"]]
     assert [job["state"] for job in cluster.ask("pause-job", "visit", "-m", "controller")["jobs"]] == ["paused"]
     assert cluster.jobs("visit")[1]["state"] != "paused"
-    cluster.ask("destroy-model", "shop", "--yes")
+    cluster.ask("pause-job", "visit")
+    cluster.ask("add-model", "later")
+    assert [job["state"] for job in cluster.jobs("visit")] == ["paused"] * 3
+    cluster.ask("resume-job", "visit", "-m", "later")
+    cluster.wait(lambda: cluster.jobs("visit")[1]["last-success"], "the later model has run")
+    for model in ("shop", "later"):
+        cluster.ask("destroy-model", model, "--yes")
 
     listed = "SELECT namespace FROM namespace_list WHERE namespace LIKE 'job-%'"
     cluster.wait(lambda: cluster.rows("controller", listed) == [[own["database"]]], "its database is deleted")
-    cluster.wait(lambda: len(cluster.rows("controller", "SELECT * FROM controller_job")) == 1, "its record too")
+    cluster.wait(
+        lambda: len(cluster.rows("controller", "SELECT * FROM controller_job WHERE model != ''")) == 1, "its record too"
+    )
 
 
 @pytest.mark.long

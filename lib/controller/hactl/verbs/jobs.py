@@ -91,7 +91,7 @@ def move_job(
     found = _await_end(context.obj, found, "moving", name, model)
     _print(found, format)
     if any(job.holder != to if to else job.holder == before.get(job.model) for job in found):
-        raise Failure(f"the other controller has not kept job {name}: see `hactl jobs` and `hactl status` there")
+        raise Failure(f"the other controller has not kept job {name}: see its log, and try again")
 
 
 def job_config(
@@ -127,7 +127,7 @@ def try_job(
 ) -> None:
     """Run a job once, here, without a controller.
 
-    The job runs in this process, as this user, on an empty database.
+    The job runs in this process, as this user, on an empty database. Its output does not hide secrets.
 
     \b
     Examples:
@@ -137,6 +137,7 @@ def try_job(
 
     interrupts.describe(lambda: "the job was stopped")
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s")
+    del sys.argv[1:]  # As on a controller. A job may parse them.
     try:
         harness = Harness(_load(target), _values(settings or (), file or ()), database)
     except ValueError as error:
@@ -159,9 +160,12 @@ def _load(target: str) -> Job:
     path = Path(place).absolute()
     if place.endswith(".py") and not path.is_file():
         raise Failure(f"there is no file {place}")
-    sys.path.insert(0, str(path.parent if place.endswith(".py") else Path.cwd()))
+    folder, name = (path.parent, path.stem) if place.endswith(".py") else (Path.cwd(), place)
+    while place.endswith(".py") and (folder / "__init__.py").exists() and folder.name:
+        folder, name = folder.parent, f"{folder.name}.{name}".removesuffix(".__init__")
+    sys.path.insert(0, str(folder))
     try:
-        module = importlib.import_module(path.stem if place.endswith(".py") else place)
+        module = importlib.import_module(name)
     except Exception as error:
         traceback.print_exception(error)
         raise Failure(f"{place} cannot be imported: {error}") from error

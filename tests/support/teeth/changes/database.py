@@ -105,7 +105,7 @@ async def changed(self, **options):
     ),
     Change(
         "a statement that kills nodes is let through",
-        "dbaccessor.dqlite.statements:_read_known",
+        "dbaccessor.dqlite.statements:_read_short",
         'lambda sql: original(re.sub("(?i)returning.*", "", sql))',
         "tests/unit/dbaccessor/dqlite/test_statements.py::test_write_with_returning_never_passes_as_a_plain_write",
     ),

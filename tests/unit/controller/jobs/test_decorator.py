@@ -18,6 +18,7 @@ from controller.jobs import job
         ({"settings": {"URL": None}}, "no name for a setting"),
         ({"settings": {"a_b": 1}, "secrets": ["a-b"]}, "declared twice"),
         ({"settings": {"hosts": []}}, "default of hosts"),
+        ({"settings": {"share": float("nan")}}, "default of share"),
         ({"schema": [1]}, "list of SQL texts"),
     ],
 )

@@ -51,7 +51,7 @@ class Trial:
         order = Order(str(self.folder), {"work": "work:work"}, "work", settings, **order)
 
         async def run():
-            async with broker.serving(None) as dial:
+            async with broker.serving() as dial:
                 left = lambda: max(0, self.deadline - time.monotonic())  # noqa: E731
                 task = asyncio.create_task(self.launcher.run(order, dial, left, lambda: self.stops))
                 while meanwhile and not task.done() and not (self.folder / "pids").exists():
@@ -165,6 +165,17 @@ def test_leak_in_a_child_ends_the_job(trial):
     ending = trial.run(f"subprocess.run([sys.executable, '-c', {leak!r}])", memory_mib=80)
 
     assert ending.error == "it has used more than its memory_mib of 80"
+
+
+def test_memory_that_forks_share_counts_once(trial):
+    body = """
+    kept = b"x" * (50 << 20)
+    for _ in range(3):
+        os.fork() or time.sleep(60)
+    time.sleep(0.8)
+    """
+
+    assert trial.run(body, memory_mib=150).error is None
 
 
 def test_secret_reaches_neither_the_log_nor_the_error(trial, capfd):

@@ -72,6 +72,14 @@ def test_interruption_is_no_problem_for_a_job_that_always_runs():
     assert ended(started(Record(), 1, ALWAYS), "interrupted", ALWAYS).problem is None
 
 
+def test_job_that_keeps_losing_its_lease_is_reported_and_delayed():
+    record = started(Record(), 1, ALWAYS)
+
+    assert record.recover(20).adopt(ALWAYS, "", 30).problem is None
+    assert "was interrupted" in record.adopt(ALWAYS, "", 5).problem
+    assert record.adopt(ALWAYS, "", 5).delay_seconds("digest") == 1
+
+
 def test_job_that_fails_after_minutes_does_not_recover_before_its_next_failure():
     record = ended(started(Record(), 1, ALWAYS), "failed", ALWAYS, after=120)
 

@@ -33,6 +33,8 @@ def test_secret_is_found_in_basic_authentication(user):
         ("-----BEGIN KEY-----\nMIIEvQIBADAN\nBgkqhkiG9w0B\n-----END KEY-----\n", "BgkqhkiG9w0B"),
         ('{"type": "key", "private": "abc123def"}', "abc123def"),
         ("postgres://app:p%40ss@db/x", "p@ss"),
+        ("me:password@proxy:3128", "password"),
+        ("p@ss wörd:1234", "p@ss%20w%C3%B6rd:1234"),
         (" padded\n", "padded"),
     ],
 )

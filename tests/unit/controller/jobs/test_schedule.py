@@ -44,3 +44,13 @@ def test_each_slot_is_due_once_when_the_clocks_change(day, cron, count):
 def test_wrong_schedule_is_refused(arguments, reason):
     with pytest.raises(ValueError, match=reason):
         schedule.check(Definition(**arguments), 0)
+
+
+def test_slot_that_is_overdue_in_a_repeated_hour_is_the_latest():
+    chatham, berlin = (
+        Definition(cron="15 */2 * * *", timezone="Pacific/Chatham"),
+        Definition(cron="30 2 * * *", timezone="Europe/Berlin"),
+    )
+
+    assert 0 <= 1806765200 - schedule.due_slot(chatham, 1806000000, 1806765200) < 3 * 3600
+    assert schedule.due_slot(berlin, at("2030-10-20T00:00"), at("2030-10-27T01:10")) == at("2030-10-27T00:30")

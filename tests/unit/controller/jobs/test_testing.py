@@ -18,6 +18,13 @@ def test_forgotten_commit_fails_the_run():
         harness.run()
 
 
+def test_forgotten_await_fails_the_run(recwarn):
+    with Harness(jobdatabase.hasty) as harness, pytest.raises(RuntimeError, match="execute without `await`"):
+        harness.run()
+
+    assert recwarn.pop(RuntimeWarning).filename == jobdatabase.__file__
+
+
 def test_run_has_settings_a_slot_and_the_previous_outcome():
     seen = []
     note = job(every=60, per_model=True, settings={"page_size": 1})(seen.append)

@@ -31,7 +31,8 @@ def test_read_finds_the_wheels_in_an_archive(dist, tmp_path, form):
 @pytest.mark.parametrize(
     ("name", "cause"),
     [
-        ("dist", "no file"),
+        ("absent", "no file"),
+        ("dist", "is a folder"),
         ("dist/README", "is no wheel"),
         ("twice.zip", "several wheels of census"),
         ("torn", "damaged"),
