@@ -68,7 +68,7 @@ class Deployment:
     def leader_unit(self) -> str:
         return next(name for name, unit in self.units().items() if unit.leader)
 
-    def action(self, unit: str, name: str, **params: Any) -> dict[str, Any]:
+    def action(self, unit: str, name: str, /, **params: Any) -> dict[str, Any]:
         return self.juju.run(unit, name, params, wait=WAIT_SECONDS).results
 
     def started_at(self) -> set[tuple[str, str]]:
@@ -86,6 +86,13 @@ class Deployment:
         done = self.try_on(unit, *words)
         assert done.returncode == 0, f"{' '.join(words)} on {unit}: {done.stdout}{done.stderr}"
         return done.stdout
+
+    def copy(self, file: Path, unit: str, folder: str = "/tmp") -> str:
+        """Leave a file on the unit as `juju scp` would, for the user ubuntu alone. Return its path there."""
+        there = f"{folder}/{file.name}"
+        line = self.machines.command(unit, ["sh", "-c", 'umask 077; cat > "$0" && chown ubuntu "$0"', there])
+        subprocess.run(line, input=file.read_bytes(), timeout=120, check=True)
+        return there
 
     def hactl(self, unit: str, *words: str) -> str:
         return self.on(unit, "hactl", *words)

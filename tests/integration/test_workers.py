@@ -1,6 +1,5 @@
 """The worker of the manual on units: installed, killed with its controller, upgraded, broken, and on a new unit."""
 
-import base64
 import itertools
 import json
 from pathlib import Path
@@ -9,18 +8,19 @@ import charmfiles
 import jubilant
 import pytest
 from deployment import APP, Deployment, until
+from machines import ON_LOCALJUJU
 
 import wheelfiles
 
 pytestmark = pytest.mark.long
 
 FIRST = f"{APP}/0"
+BEFORE_SANDBOXES = "20f16146"
+NEEDS_ROOT = "open('/etc/census', 'w').close()"
 
 
 def install(app: Deployment, wheel: Path) -> dict:
-    content, there = base64.b64encode(wheel.read_bytes()).decode(), f"/var/lib/{wheel.name}"
-    app.on(FIRST, "sh", "-c", f"echo {content} | base64 -d > {there}")
-    return app.action(FIRST, "install-workers", file=there)
+    return app.action(FIRST, "install-workers", file=app.copy(wheel, FIRST))
 
 
 def ask(app: Deployment, *words: str) -> dict:
@@ -41,7 +41,7 @@ def next_row(app: Deployment) -> list[str]:
 def test_workers_are_installed_upgraded_rolled_back_and_kept_by_a_refresh(deployment: Deployment, tmp_path: Path):
     app = deployment
     app.deploy(3)
-    assert install(app, wheelfiles.census(tmp_path))["installed"] == "census 1"
+    assert install(app, wheelfiles.census(tmp_path, at_import=NEEDS_ROOT))["installed"] == "census 1"
 
     holder, token = next_row(app)
     app.on(f"{APP}/{holder}", "systemctl", "kill", "--signal", "KILL", "ha-controller")
@@ -68,3 +68,41 @@ def test_workers_are_installed_upgraded_rolled_back_and_kept_by_a_refresh(deploy
     assert len(tenures) > 4 and tenures == sorted(set(tenures)), "a holder has written after its successor"
     assert app.action(FIRST, "remove-workers", names="census")["installed"] == "nothing"
     app.check_rows()
+
+
+def wait_for_sandboxes(app: Deployment, units: int, *, are_on: bool) -> None:
+    """Wait until all units say so. Then ask the kernel about each controllerd, if there is a real systemd."""
+    app.wait(
+        f"{units} units that are {'confined' if are_on else 'unconfined'}",
+        lambda found: sum(("unconfined" in u.workload_status.message) != are_on for u in found.values()) == units,
+    )
+    app.settle(units)
+    about = "cat /proc/$(systemctl show ha-controller -p MainPID --value)/mounts"
+    for unit in () if ON_LOCALJUJU else app.units():
+        root_options = [line.split()[3] for line in app.on(unit, "sh", "-c", about).splitlines() if " / " in line]
+        assert root_options[-1].startswith("ro") == are_on
+
+
+def test_a_manifold_keeps_root_after_a_refresh_a_restore_and_on_a_new_unit(deployment: Deployment, tmp_path: Path):
+    app = deployment
+    app.deploy(3, charmfiles.released(app.charm, tmp_path, BEFORE_SANDBOXES))
+    install(app, wheelfiles.census(tmp_path, at_import=NEEDS_ROOT, at_start=NEEDS_ROOT))
+    before = app.started_at()
+
+    app.juju.refresh(APP, path=app.charm)
+    app.wait_for_restarts(before)
+    wait_for_sandboxes(app, 3, are_on=False)
+    next_row(app)
+    app.check_rows()
+
+    app.stop_writing()
+    app.action(FIRST, "create-backup")
+    app.action(FIRST, "remove-workers", names="census")
+    wait_for_sandboxes(app, 3, are_on=True)
+
+    (backup,) = json.loads(app.action(FIRST, "list-backups")["json"])
+    app.action(FIRST, "restore-backup", file=backup["file"], apply=FIRST)
+    app.juju.add_unit(APP)
+    wait_for_sandboxes(app, 4, are_on=False)
+    next_row(app)
+    assert all("census:manifolds  in use" in app.hactl(unit, "engine") for unit in app.units())

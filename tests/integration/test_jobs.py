@@ -1,0 +1,109 @@
+"""A scheduled job with a compiled dependency and a secret, through faults, upgrades, a restore and a new unit.
+
+The job's records are its lines in the units' journals, which a restore does not undo. All units share one clock.
+"""
+
+import hashlib
+import itertools
+import json
+import re
+import time
+from pathlib import Path
+
+import jobpackage
+import pytest
+from deployment import APP, Deployment, until
+from machines import ON_LOCALJUJU
+
+pytestmark = pytest.mark.long
+
+FIRST = f"{APP}/0"
+TOKENS = ("first-t0ken-of-census", "second-t0ken-of-census")
+
+
+def journal(app: Deployment, unit: str, *which: str) -> str:
+    return app.on(unit, "journalctl", "--no-pager", "--lines", "1000000", *which)
+
+
+def runs(app: Deployment) -> list[dict]:
+    """Return all that each run has logged, with the times of its first and last line, in the order of their starts."""
+    found: dict[str, dict] = {}
+    for unit in app.units():
+        for line in map(json.loads, re.findall(r'\{"id".*\}', journal(app, unit, "-t", "ha-controller-job"))):
+            found.setdefault(line["id"], {"start": line["time"]}).update(line)
+    return sorted(found.values(), key=lambda run: run["start"])
+
+
+def next_run(app: Deployment, since: float, **wanted: str) -> dict:
+    def fitting() -> list[dict]:
+        return [run for run in runs(app) if run["start"] > since and "uid" in run and wanted.items() <= run.items()]
+
+    return until(f"a run with {wanted}", fitting)[-1]
+
+
+def listed(app: Deployment) -> dict[str, str]:
+    return json.loads(app.action(FIRST, "list-jobs")["json"])[0]
+
+
+def signal_controllerd(app: Deployment, run: dict, name: str) -> float:
+    """Signal only the controllerd of this run, and return the time before."""
+    now = time.time()
+    app.on(f"{APP}/{run['controller']}", "systemctl", "kill", "--kill-whom=main", f"--signal={name}", "ha-controller")
+    return now
+
+
+def install(app: Deployment, file: Path) -> float:
+    now = time.time()
+    app.action(FIRST, "install-workers", file=app.copy(file, FIRST, "/home/ubuntu"))
+    return now
+
+
+def test_a_job_has_one_process_at_a_time_and_no_slot_twice(deployment: Deployment, tmp_path: Path):
+    app, juju = deployment, deployment.juju
+    app.deploy(3, config={"job-settings": "census: {seconds: 600}"})  # A process that is not killed would go on.
+    secret = juju.add_secret("jobs", {"census-token": TOKENS[0]})
+    juju.grant_secret(secret, APP)
+    juju.config(APP, {"job-secrets": secret})
+    before = app.started_at()
+    run = next_run(app, install(app, jobpackage.census(app.charm, tmp_path, "1")))
+    assert app.started_at() == before
+    assert re.fullmatch(r"/var/lib/ha-controller-jobs/.*\.so", run["compiled"])
+    assert ON_LOCALJUJU or run["tmp"] == 512
+
+    run = next_run(app, signal_controllerd(app, run, "KILL"))
+    app.settle(3)
+    frozen = runs(app)[-1]
+    assert next_run(app, signal_controllerd(app, frozen, "STOP"))["controller"] != frozen["controller"]
+    signal_controllerd(app, frozen, "CONT")
+    app.settle(3)
+
+    juju.config(APP, {"job-settings": "census: {seconds: 0.5}"})
+    juju.update_secret(secret, {"census-token": TOKENS[1]})
+    next_run(app, 0, token=hashlib.sha256(TOKENS[1].encode()).hexdigest())
+    next_run(app, install(app, jobpackage.census(app.charm, tmp_path, "2")), version="2")
+    app.stop_writing()
+    app.action(FIRST, "create-backup")
+    (backup,) = json.loads(app.action(FIRST, "list-backups")["json"])
+    install(app, jobpackage.census(app.charm, tmp_path, "3", is_broken=True))
+    until("the error in the list", lambda: "the cloud refuses" in listed(app)["last-error"])
+    until("the job in the status", lambda: "census" in "".join(map(app.message, (APP, *app.units()))))
+    shown = [juju.cli("status"), app.hactl(FIRST, "history"), str(listed(app)), app.hactl(FIRST, "engine")]
+
+    app.action(FIRST, "restore-backup", file=backup["file"], apply=FIRST)
+    restored = next_run(app, runs(app)[-1]["start"], version="2")
+    juju.add_unit(APP)
+    app.settle(4)
+    app.action(FIRST, "move-job", name="census", to=f"{APP}/3")
+    next_run(app, 0, controller="3")
+    assert "paused" in app.action(FIRST, "pause-job", name="census")["jobs"]
+
+    found = runs(app)
+    assert [pair for pair in itertools.pairwise(found) if pair[0]["time"] >= pair[1]["start"]] == []
+    slots = [run["slot"] for run in found]
+    assert slots == sorted(set(slots))
+    assert {run["version"] for run in found if run["start"] >= restored["start"]} == {"2"}
+    assert all(run["uid"] and not run["readable"] for run in found if "uid" in run)
+    for unit in app.units():
+        shown += [journal(app, unit, "-t", "ha-controller-job"), journal(app, unit, "-u", "ha-controller")]
+    shown += [app.hactl(FIRST, "history"), juju.cli("debug-log", "--replay", "--no-tail")]
+    assert not [line for text in shown for line in text.splitlines() if "t0ken" in line]
