@@ -25,7 +25,7 @@ DROP_IN = Path("/run/systemd/system/ha-controller.service.d/10-unconfined.conf")
 _VARIABLE: Final = "HA_CONTROLLER_CONFINED"
 # Each setting with its value in the sandbox, and the value that takes it back.
 SANDBOX: Final = {
-    "Environment": (f"{_VARIABLE}=yes", f"{_VARIABLE}=no"),
+    "Environment": (f'"{_VARIABLE}=yes"', f'"{_VARIABLE}=no"'),
     # For the files of other users, such as the one that `install-workers` gets, and for ports below 1024.
     "CapabilityBoundingSet": ("CAP_DAC_OVERRIDE CAP_NET_BIND_SERVICE", "~"),
     "NoNewPrivileges": ("yes", "no"),
