@@ -51,6 +51,21 @@ class MetricsEndpoint(msgspec.Struct, frozen=True):
     addresses: tuple[str, ...]
 
 
+class Change(msgspec.Struct, frozen=True):
+    """What the latest command has done to one member. Of two changes to a member, the higher `number` counts."""
+
+    number: int
+    address: str
+    removed: bool = False
+
+
+class Changes(msgspec.Struct, frozen=True, rename="kebab"):
+    """The members that commands have added to the cluster with this id, or removed from it."""
+
+    cluster_id: str = ""
+    members: dict[str, Change] = {}
+
+
 class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     """One published controller configuration, as seen by one controller.
 
@@ -71,6 +86,7 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `metrics` is None if the metrics are only on control.socket and in the API.
     - `application` is the charm's name in Juju, "" without a charm. If it is set, our messages recommend Juju's
       commands.
+    - `changes` is None unless `dbaccessor.connect` or `serve` has written the file. The other keys include its effect.
     - `tls` is "required" or "off". It may be "off" only if every address belongs to this machine, so that no
       unencrypted data leaves it.
     """
@@ -100,6 +116,7 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     provisional_address: str | None = None
     failure_domain: str = ""
     units: dict[str, str] = {}
+    changes: Changes | None = None
     extra: dict[str, Any] = {}
 
     @property

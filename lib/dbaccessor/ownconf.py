@@ -30,6 +30,7 @@ def write(
     dqlite_port: int = 17666,
     network_latency_ms: int = timing.LATENCY_DEFAULT_MS,
     failure_domain: str = "",
+    changes: conf.Changes | None = None,
 ) -> ControllerConf:
     """Write `controller.conf` with these members, and return its content. An identical file is not rewritten.
 
@@ -39,6 +40,7 @@ def write(
     - `found` lets this controller create the cluster, unless its state directory belongs to a cluster already. Without
       `found`, a controller with an empty disk waits for the others and joins them.
     - `failure_domain` names this controller's zone or rack. The voters spread over the members' domains.
+    - `changes` is only for `dbaccessor.connect` and `serve`.
 
     If a value in `ControllerConf.covered` has changed, the file's `generation` number is raised above every earlier one
     in this state directory.
@@ -82,6 +84,7 @@ def write(
         dqlite_port=dqlite_port,
         network_latency_ms=network_latency_ms,
         failure_domain=failure_domain,
+        changes=changes,
     )
     if old is None or new.covered() != old.covered() or old.generation < members.generation:
         seen = max(members.generation, members.recorded, new.generation)

@@ -152,7 +152,9 @@ def _manifest(path: Path, texts: dict[str, bytes]) -> Manifest:
     try:
         document = decoding.from_json(text, dict[str, Any])
         if document.get("schema", 0) > SCHEMA:
-            raise BadArchive(f"{path} has schema {document['schema']}, but this hactl reads {SCHEMA}: use a newer one")
+            raise BadArchive(
+                f"{path} has schema {document['schema']}, but this version reads {SCHEMA}: use a newer one"
+            )
         return decoding.convert(document, Manifest)
     except (msgspec.DecodeError, TypeError) as error:
         raise BadArchive(f"{path}: its manifest cannot be read: {error}") from error

@@ -93,6 +93,7 @@ class Settings:
             dqlite_port=self.port,
             network_latency_ms=self.network_latency_ms,
             failure_domain=self.failure_domain,
+            changes=conf.Changes(),
         )
 
 

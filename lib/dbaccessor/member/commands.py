@@ -33,7 +33,7 @@ from dbaccessor.member.waits import Departure, Handover, StatusRecord
 from dbaccessor.network.dial import Dialer, DialError
 from dbaccessor.network.preamble import MembershipRequest, Outcome
 from dbaccessor.network.presence import Presence
-from dbaccessor.policy import forcedrebuild
+from dbaccessor.policy import forcedrebuild, remedies
 from dbaccessor.policy.actions import Reconfigure
 from dbaccessor.policy.decide import restart_problem
 from dbaccessor.schema.namespaces import Databases
@@ -154,7 +154,8 @@ class Commands:
                 outcome = Outcome(
                     False,
                     f"perhaps the others run, and only this controller cannot reach them: {problem} ({remedy});"
-                    " mend that first. If you know that the others are off, repeat the command with force=true instead",
+                    " mend that first. If you know that the others are off, repeat the command with"
+                    f" {remedies.of(self.roster.conf).force} instead",
                 )
             else:
                 voters = frozenset(m.name for m in cluster_view.members if m.role == Role.VOTER)

@@ -8,8 +8,8 @@ hook, a member starts only if all other members answer. docs/explanation/epochs.
 from __future__ import annotations
 
 from dbaccessor import naturalorder
+from dbaccessor.policy import remedies
 from dbaccessor.policy.actions import Wait
-from dbaccessor.policy.remedies import RECOVER
 from dbaccessor.policy.situation import View
 from dbaccessor.state.identity import Identity, controller_of
 
@@ -29,5 +29,5 @@ def wait(view: View, identity: Identity) -> Wait | None:
     return Wait(
         "start",
         f"after the reboot, this node waits for Juju's start hook, or for an answer of controller {named}",
-        f"start the machines of these controllers; if they are gone for good, use {RECOVER}",
+        f"start the machines of these controllers; if they are gone for good, use {remedies.of(view.conf).recover}",
     )

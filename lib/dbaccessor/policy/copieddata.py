@@ -25,7 +25,7 @@ COPY: Final = "the data directory is a copy or incomplete, and may lack the newe
 
 
 def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | Reconfigure | Wait:
-    own = view.disk.last
+    own, recover = view.disk.last, remedies.of(conf).recover
     logs = [p for p in view.peers if p.holds_data and p.epoch == identity.epoch and not p.empty]
     for peer in logs:
         if peer.running and peer.last >= own > NO_ENTRY:
@@ -36,13 +36,13 @@ def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | R
         reason = f"{COPY}; the configuration may be old too, because it does not name controller {_list(strangers)}"
         return Wait("data", reason, remedies.of(conf).newer_conf)
     if silent := wanted - {p.controller_id for p in view.peers if p.answers}:
-        remedy = f"start controller {_list(silent)}; if that is impossible, use {remedies.RECOVER}"
+        remedy = f"start controller {_list(silent)}; if that is impossible, use {recover}"
         return Wait("data", f"{COPY}; no answer from controller {_list(silent)}", remedy)
     if doubt := witnesses.doubt(view, wanted):
-        remedy = f"mount its disk or put its data back, and restart it; if that is impossible, use {remedies.RECOVER}"
+        remedy = f"mount its disk or put its data back, and restart it; if that is impossible, use {recover}"
         return owncluster.notice(view) or Wait("data", f"{COPY}; {doubt}", remedy)
     if not own.index or not all(p.last.index for p in logs):
-        remedy = f"if this stays, use {remedies.RECOVER}"
+        remedy = f"if this stays, use {recover}"
         return Wait("data", f"{COPY}; the members are finding out which of them has the newest log", remedy)
     originals = [p.controller_id for p in logs if not p.copied]
     _, newest = max([(own, identity.controller_id), *((p.last, p.controller_id) for p in logs)])
@@ -52,7 +52,7 @@ def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | R
     reported = LastEntry(conf.db_last_term, conf.db_last_index)
     if conf.db_epoch == identity.epoch.number and reported > own:
         reason = f"{COPY}; the newest log ends at {own}, and the charm was told of {reported}"
-        return Wait("data", reason, f"find a newer copy; if there is none, use {remedies.RECOVER}")
+        return Wait("data", reason, f"find a newer copy; if there is none, use {recover}")
     reason = f"the data directory is a copy or incomplete, and no member has a newer log ({own})"
     # The copy of a single member has no witness. Its original may have grown into a cluster since, and must survive.
     return Reconfigure(others, reason, new_id=not others and not conf.application)

@@ -23,7 +23,6 @@ from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite import quorum
 from dbaccessor.policy import afterreboot, copieddata, epochs, goingalone, owncluster, remedies
 from dbaccessor.policy.actions import Action, Bootstrap, Forget, Join, PutAside, Serve, Start, Supersede, Wait
-from dbaccessor.policy.remedies import RECOVER
 from dbaccessor.policy.situation import Peer, Running, View
 from dbaccessor.state.identity import Identity
 
@@ -114,7 +113,7 @@ def _put_aside_once_led(view: View, reason: str, identity: Identity | None) -> P
     for peer in _leaders(view):
         if identity is None or peer.epoch == identity.epoch:
             return PutAside(reason, peer.name)
-    remedy = f"start the other members, or put the right files back; if both are impossible, use {RECOVER}"
+    remedy = f"start the other members, or put the right files back; if both are impossible, use {_recover(view)}"
     return Wait("data", f"{reason}; it stays in place until the others have a leader", remedy)
 
 
@@ -125,8 +124,12 @@ def _data_is_gone(view: View, conf: ControllerConf, identity: Identity) -> Forge
         return Forget(f"{gone}; this controller joins under a new id", leaders[0].name)
     if not conf.others:
         return _last_one_without_data(conf, held=True)
-    remedy = f"put the data back, or start one of the others; if all have put their data aside, use {RECOVER}"
+    remedy = f"put the data back, or start one of the others; if all have put their data aside, use {_recover(view)}"
     return Wait("data", f"{gone}, and the others have no leader", remedy)
+
+
+def _recover(view: View) -> str:
+    return remedies.of(view.conf).recover
 
 
 def _leaders(view: View) -> list[Peer]:
@@ -137,7 +140,7 @@ def _last_one_without_data(conf: ControllerConf, *, held: bool) -> Wait:
     return Wait(
         "data",
         f"cluster {conf.cluster_uuid} exists, but its data is not on this controller, the last one",
-        f"put the data back, or use {RECOVER}{'' if held else remedies.of(conf).found}",
+        f"put the data back, or use {remedies.of(conf).recover}{'' if held else remedies.of(conf).found}",
     )
 
 
@@ -157,7 +160,7 @@ def _stopped(view: View, conf: ControllerConf, identity: Identity) -> Action:
     if (damaged or view.disk.copied) and (led := _led_by_another(view, identity)):
         return PutAside(f"{damaged or copieddata.COPY}; the others have a leader", led[0].leader)
     if damaged:
-        return Wait("data", damaged, f"start the other members; if they are gone, use {RECOVER} --salvage")
+        return Wait("data", damaged, f"start the other members; if they are gone, use {_recover(view)} --salvage")
     if identity.state == "joining":
         joining = _join(view, conf, resuming=True)
         if isinstance(joining, Join):
@@ -169,7 +172,7 @@ def _stopped(view: View, conf: ControllerConf, identity: Identity) -> Action:
     # Do not start if a later epoch exists: this node's vote could help the old epoch's voters to elect a leader on
     # abandoned data. If they have a leader already, the vote changes nothing, so this node may start.
     if (later := epochs.later_epoch(conf, identity)) and not _led_by_another(view, identity):
-        return Wait("epoch", later, f"start a controller of that epoch; if none is left, go on with {RECOVER}")
+        return Wait("epoch", later, f"start a controller of that epoch; if none is left, go on with {_recover(view)}")
     wait = afterreboot.wait(view, identity)
     if wait is None and view.disk.copied:
         return epochs.rival_notice(view, identity) or copieddata.decide(view, conf, identity)
@@ -216,7 +219,9 @@ def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
             return mixed
         silent = ", ".join(p.controller_id for p in view.peers if not p.answers)
         if conf.cluster_uuid in view.disk.held and not resuming:
-            remedy = f"start one of the others; if all have put their data aside, use {RECOVER} with those folders"
+            remedy = (
+                f"start one of the others; if all have put their data aside, use {_recover(view)} with those folders"
+            )
         elif conf.bootstrapped:
             remedy = f"start one of the others{'' if resuming else remedies.of(conf).found}"
         else:
@@ -229,7 +234,7 @@ def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
         return Wait(
             "epoch",
             f"the members are in rival epochs, {newest} and {rivals[0].epoch}",
-            f"decide which data counts, with {RECOVER}",
+            f"decide which data counts, with {_recover(view)}",
         )
     for peer in members:
         if peer.leader and peer.epoch is not None and peer.epoch == newest:
@@ -254,7 +259,7 @@ def _running(view: View, conf: ControllerConf, identity: Identity, running: Runn
     if running.leader:
         notice = epochs.rival_notice(view, identity) or owncluster.notice(view)
         if notice is None and (later := epochs.later_epoch(conf, identity)):
-            remedy = f"before all controllers are stopped at one time, decide which data counts, with {RECOVER}"
+            remedy = f"before all controllers are stopped at one time, decide which data counts, with {_recover(view)}"
             notice = Wait("epoch", later, remedy)
         return Serve(f"{identity.name} is a member; the leader is {running.leader}", notice)
     if running.silent_seconds < view.hold_seconds:

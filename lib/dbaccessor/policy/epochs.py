@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from dbaccessor.conf import ControllerConf
+from dbaccessor.policy import remedies
 from dbaccessor.policy.actions import Wait
-from dbaccessor.policy.remedies import RECOVER
 from dbaccessor.policy.situation import View
 from dbaccessor.state.identity import Epoch, Identity
 
@@ -36,6 +36,6 @@ def rival_notice(view: View, identity: Identity) -> Wait | None:
             return Wait(
                 "epoch",
                 f"controller {peer.controller_id} and this one are in rival epochs {peer.epoch} and {identity.epoch}",
-                f"decide which data counts, with {RECOVER}",
+                f"decide which data counts, with {remedies.of(view.conf).recover}",
             )
     return None

@@ -12,7 +12,6 @@ from dbaccessor.dqlite import quorum
 from dbaccessor.policy import remedies
 from dbaccessor.policy.actions import Reconfigure
 from dbaccessor.policy.epochs import later_epoch, newer_epoch, rival_notice
-from dbaccessor.policy.remedies import RECOVER
 from dbaccessor.policy.situation import Running, View
 from dbaccessor.state.identity import Identity, controller_of
 
@@ -22,12 +21,11 @@ def plan(view: View, voters: frozenset[str], *, force: bool) -> Reconfigure | st
 
     `voters` are the raft names of the voters in this node's own log.
     """
-    identity, running = view.disk.identity, view.running
+    identity, running, told = view.disk.identity, view.running, remedies.of(view.conf)
     if identity is None or identity.state != "member" or identity.superseded is not None:
         return "this node is no member of a cluster: choose one that is"
     if running is None or not running.answers:
-        status = remedies.of(view.conf).status
-        return f"the node of this controller does not run; {status} says why, {RECOVER} works without it"
+        return f"the node of this controller does not run; {told.status} says why, {told.recover} works without it"
     if running.leader:
         return f"the cluster has a quorum: the leader is {running.leader}"
     if running.silent_seconds < view.hold_seconds:
@@ -42,7 +40,7 @@ def plan(view: View, voters: frozenset[str], *, force: bool) -> Reconfigure | st
     if not refusal and later and not force:
         refusal = (
             f"{later}: what was written there would be given up. Start a controller of that epoch, or compare the"
-            f" members' data with {RECOVER}; if you know that none is left, do it with force=true"
+            f" members' data with {told.recover}; if you know that none is left, do it with {told.force}"
         )
     if refusal := refusal or ("" if force else _silent_majority(view, identity, voters)):
         return refusal
@@ -86,7 +84,7 @@ def _is_behind(view: View, identity: Identity, running: Running) -> str | None:
             f"controller {peer.controller_id} has data of this cluster, its node does not run, and it has not told"
             f" where its log ends: ask again in a few seconds; if this stays, get that node to run ({told.status} there"
             " says why not), or, to give up the writes that only it has, stop"
-            f" {told.process} there and do it with force=true"
+            f" {told.process} there and do it with {told.force}"
         )
     newest = max(same_epoch, key=lambda p: (p.last, p.running), default=None)
     if newest is None or newest.last <= running.last:
@@ -96,7 +94,7 @@ def _is_behind(view: View, identity: Identity, running: Running) -> str | None:
         return f"{sentence}: run it on controller {newest.controller_id}"
     return (
         f"{sentence}, and its node does not run: get that node to run ({told.status} there says why not), or use"
-        f" {RECOVER} with its directory"
+        f" {told.recover} with its directory"
     )
 
 
@@ -121,12 +119,13 @@ def _silent_majority(view: View, identity: Identity, voters: frozenset[str]) -> 
     silent = naturalorder.sort(i for i in others if not view.peer(i).answers)
     if not silent or len(silent) < quorum.quorum(len(voters) - 1):
         return None
+    told = remedies.of(view.conf)
     if len(silent) == 1:
         return (
             f"controller {silent[0]} does not answer, and may have gone on alone: revive it, or, if you know that it is"
-            f" off, do it with force=true"
+            f" off, do it with {told.force}"
         )
     return (
         f"controllers {', '.join(silent)} do not answer, and together they would be a quorum: revive one of them, or,"
-        f" if you know that all of them are off, do it with force=true"
+        f" if you know that all of them are off, do it with {told.force}"
     )

@@ -9,7 +9,6 @@ from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite.raft.disklog import NO_ENTRY, LastEntry
 from dbaccessor.policy import epochs, owncluster, remedies, witnesses
 from dbaccessor.policy.actions import Reconfigure, Wait
-from dbaccessor.policy.remedies import RECOVER
 from dbaccessor.policy.situation import Peer, Running, View
 from dbaccessor.state.identity import Identity, controller_of
 
@@ -141,7 +140,8 @@ def _members_not_silent(view: View, others: tuple[str, ...]) -> Wait | None:
                 f"stop {remedies.of(view.conf).process} on controller {peer.controller_id}",
             )
         if not peer.answers and peer.silent_seconds is None:
-            return Wait("leader", f"no leader; member {name} could not be asked yet", f"if this stays, use {RECOVER}")
+            remedy = f"if this stays, use {remedies.of(view.conf).recover}"
+            return Wait("leader", f"no leader; member {name} could not be asked yet", remedy)
         if not peer.answers and (peer.silent_seconds or 0.0) < view.hold_seconds:
             return Wait("leader", f"no leader; member {name} has not been silent for long enough")
     return None
@@ -150,7 +150,8 @@ def _members_not_silent(view: View, others: tuple[str, ...]) -> Wait | None:
 def _log_may_be_old(conf: ControllerConf, identity: Identity, running: Running) -> Wait | None:
     """Return a Wait if anything suggests that this node's log is not the newest (witness 3 in `decide`)."""
     behind = _behind(conf, identity, running)
-    return Wait("leader", f"no leader; {behind}", f"compare the members' data with {RECOVER}") if behind else None
+    remedy = f"compare the members' data with {remedies.of(conf).recover}"
+    return Wait("leader", f"no leader; {behind}", remedy) if behind else None
 
 
 def _behind(conf: ControllerConf, identity: Identity, running: Running) -> str | None:

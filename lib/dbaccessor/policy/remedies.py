@@ -1,8 +1,9 @@
 """The texts that tell an operator which controllers do not answer, and how to fix a problem. Pure.
 
-There are two sets of remedies. `UNIT` is for units of the charm, and names what to do with Juju and hactl. `SERVICE` is
-for programs that embed the database, and names functions of `dbaccessor`. `of` chooses the set: if controller.conf has
-the name of a Juju application, a charm has written it.
+There are three sets of remedies, and `of` chooses one by the writer of controller.conf. `UNIT` is for units of the
+charm, and names what to do with Juju and hactl. `SERVICE` is for programs that call `ownconf.write`, and names
+functions of `dbaccessor`. `MEMBER` is for `dbaccessor.connect` and `serve`, and names only their arguments and the
+command `dbaccessor`.
 """
 
 from __future__ import annotations
@@ -14,7 +15,6 @@ from typing import Final
 from dbaccessor import naturalorder
 from dbaccessor.conf import ControllerConf
 
-RECOVER: Final = "hactl recover"  # This command works on files, so it is a remedy with or without a charm.
 _ABSENT: Final = {
     "restart": "is restarting",
     "hold": "is stopped on purpose",
@@ -34,13 +34,16 @@ class Remedies:
     after_leaving: str
     after_removal: str
     gone: str
+    gone_with_quorum: str
     rebuild: str
+    force: str
+    recover: str
     grow: str
     spread: str
     found: str  # Added to another remedy if this controller has never had data of the cluster.
 
-    def revive(self, silent: Iterable[str]) -> str:
-        return f"revive controller {', '.join(silent)}, or {self.gone}"
+    def revive(self, silent: Iterable[str], *, has_quorum: bool) -> str:
+        return f"revive controller {', '.join(silent)}, or {self.gone_with_quorum if has_quorum else self.gone}"
 
 
 UNIT: Final = Remedies(
@@ -52,7 +55,10 @@ UNIT: Final = Remedies(
     after_leaving="remove this unit",
     after_removal="remove this unit's service",
     gone="remove the units that are gone for good",
+    gone_with_quorum="remove the units that are gone for good",
     rebuild="choose the unit to go on with and use its action rebuild-cluster",
+    force="force=true",
+    recover="hactl recover",
     grow="add units until there are three",
     spread="use three zones",
     found="; if no data is left, add a unit and remove the old ones: the new unit starts a new cluster",
@@ -62,19 +68,41 @@ SERVICE: Final = Remedies(
     status="DbAccessor.status()",
     conf="see ownconf.write",
     address="name its address: ownconf.write",
-    newer_conf=f"if no other controller is left, call DbAccessor.rebuild, or use {RECOVER}",
+    newer_conf="if no other controller is left, call DbAccessor.rebuild, or use dbaccessor recover",
     after_leaving="end this process; with an empty state directory it may join again",
     after_removal="end this process for good",
     gone="list the lost controllers as departed",
+    gone_with_quorum="list the lost controllers as departed",
     rebuild="choose the controller to go on with and call DbAccessor.rebuild there",
+    force="force=True",
+    recover="dbaccessor recover",
     grow="add members until there are three",
     spread="use three failure domains",
     found="; if this cluster has never existed, delete the founder's controller.conf and start it again, with"
     " found=True if it calls ownconf.write",
 )
+MEMBER: Final = Remedies(
+    process="the member",
+    status="dbaccessor status",
+    conf="start the member with its own address and directory",
+    address="list its address in `members`",
+    newer_conf="if no other member is left, use dbaccessor rebuild or dbaccessor recover",
+    after_leaving="stop this member; with an empty state directory it may join again",
+    after_removal="stop it for good; or run dbaccessor add-member on another member, and take it out of `departed`",
+    gone="switch the lost machines off, and go on without them: dbaccessor rebuild",
+    gone_with_quorum="use dbaccessor replace-member or remove-member for a machine that is gone for good",
+    rebuild="choose the member to go on with, and run dbaccessor rebuild there",
+    force="--force",
+    recover="dbaccessor recover",
+    grow="add members until there are three: dbaccessor add-member",
+    spread="use three failure domains",
+    found="; a new cluster begins when all members run with the same `members`, `cluster` and `secret`",
+)
 
 
-def silence(conf: ControllerConf | None, silent: Collection[str], absences: Mapping[str, str] = {}) -> tuple[str, str]:
+def silence(
+    conf: ControllerConf | None, silent: Collection[str], absences: Mapping[str, str] = {}, *, has_quorum: bool = True
+) -> tuple[str, str]:
     """Return what is wrong if these controllers do not answer, and the remedy, "" if there is none.
 
     A controller whose unit is being removed cannot be revived, so it is named only if no other controller is silent.
@@ -83,7 +111,7 @@ def silence(conf: ControllerConf | None, silent: Collection[str], absences: Mapp
     staying = naturalorder.sort(i for i in silent if i not in leaving)
     if missing := [i for i in staying if not absences.get(i)]:
         verb = "does" if len(missing) == 1 else "do"
-        return f"controller {', '.join(missing)} {verb} not answer", of(conf).revive(missing)
+        return f"controller {', '.join(missing)} {verb} not answer", of(conf).revive(missing, has_quorum=has_quorum)
     if staying:
         units = conf.units if conf is not None else {}
         held = " ".join(units.get(i, "UNIT") for i in staying if absences[i] == "hold")
@@ -103,17 +131,17 @@ def no_quorum(
     if not silent:
         return "no quorum, though every controller that was not removed answers", of(conf).rebuild
     if lost := [i for i in silent if i in members]:
-        reason, remedy = silence(conf, lost, absences)
+        reason, remedy = silence(conf, lost, absences, has_quorum=False)
         return f"no quorum: {reason}", remedy
     verb = "has" if len(silent) == 1 else "have"
     return f"no quorum until controller {', '.join(naturalorder.sort(silent))} {verb} started", ""
 
 
-def split(rivals: Sequence[str]) -> tuple[str, str]:
+def split(conf: ControllerConf | None, rivals: Sequence[str]) -> tuple[str, str]:
     """Return the problem and the remedy if these controllers are in a rival epoch."""
     verb = "is" if len(rivals) == 1 else "are"
     problem = f"the cluster has split: controller {', '.join(rivals)} {verb} in a rival epoch"
-    return problem, f"stop the writers, and decide which data counts, with {RECOVER}"
+    return problem, f"stop the writers, and decide which data counts, with {of(conf).recover}"
 
 
 def critical_domains(conf: ControllerConf | None, domains: Sequence[str]) -> str | None:
@@ -129,4 +157,6 @@ def no_address(conf: ControllerConf) -> tuple[str, str]:
 
 
 def of(conf: ControllerConf | None) -> Remedies:
-    return UNIT if conf is None or conf.application else SERVICE
+    if conf is None or conf.application:
+        return UNIT
+    return SERVICE if conf.changes is None else MEMBER

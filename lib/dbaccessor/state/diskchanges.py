@@ -22,8 +22,8 @@ from dbaccessor.state.store import ASIDE, IDENTITY, NewerFile, Store
 # The operations that replace the data directory, each with the reason to record when the old data is put aside.
 _REPLACING = {
     "bootstrap": "replaced by a new cluster",
-    "recover": "replaced by hactl recover",
-    "restore": "replaced by hactl restore",
+    "recover": "replaced by a recovery",
+    "restore": "replaced by a restore",
 }
 
 

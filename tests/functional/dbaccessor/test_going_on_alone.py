@@ -67,7 +67,7 @@ def test_two_voters_of_a_superseded_epoch_form_no_quorum(cluster):
         cluster.wait(lambda n=n: [w["for"] for w in cluster.status(n).get("waits", [])] == ["epoch"], "it waits")
         (wait,) = cluster.status(n)["waits"]
         assert wait["reason"] == "epoch 2 was begun elsewhere, this node's data is of epoch 1"
-        assert "hactl recover" in wait["remedy"]
+        assert "dbaccessor recover" in wait["remedy"]
         assert cluster.status(n)["cluster"]["leader"] in (None, "")
 
     cluster.configure(range(3), **{"db-epoch": 1})
@@ -85,7 +85,7 @@ def stays_out(cluster: Cluster, n: int, why: str) -> None:
     assert cluster.state(n) == "waiting"
     assert says_so()
     (wait,) = (w for w in cluster.status(n)["waits"] if w["for"] == "leader")
-    assert "hactl recover" in json.dumps(wait)
+    assert "dbaccessor recover" in json.dumps(wait)
     assert cluster.epoch(n) == 1
 
 

@@ -152,7 +152,7 @@ def test_data_without_an_identity_stays_in_place_and_is_recovered(cluster):
     cluster.configure([0])
     cluster.start(0)
     cluster.wait(lambda: "without an identity file" in reason(cluster, 0), "it waits")
-    assert "hactl recover" in cluster.status(0)["waits"][0]["remedy"]
+    assert "dbaccessor recover" in cluster.status(0)["waits"][0]["remedy"]
     aside = cluster.state_dir(0) / "dqlite"
 
     running = hactl("recover", aside, "--into", cluster.state_dir(0), "--apply")
@@ -170,7 +170,7 @@ def test_data_without_an_identity_stays_in_place_and_is_recovered(cluster):
 
 @pytest.mark.long
 def test_rival_epochs_wait_until_recover_chooses_one(cluster):
-    """Both wait with the reason "the members are in rival epochs: decide which data counts, with hactl recover"."""
+    """Both wait with the reason "the members are in rival epochs: decide which data counts"."""
     cluster.form(2)
     insert(cluster, range(2), range(3))
     cluster.kill(0, 1)

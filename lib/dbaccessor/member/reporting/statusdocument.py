@@ -93,7 +93,7 @@ def _verdict(
             return "no-quorum", *remedies.no_quorum(conf, missing, missing, view.absences)
         return "no-quorum", "", ""  # With a quorum, an election needs no help.
     if rivals := naturalorder.sort(view.rivals):
-        return "degraded", *remedies.split(rivals)
+        return "degraded", *remedies.split(conf, rivals)
     if wait := next((w for w in waits if w["for"] == "cluster"), None):
         return "degraded", wait["reason"], wait["remedy"]
     ailments = [f"controller {controller_of(m.name)}: {ailing[m.dqlite_id]}" for m in members if m.dqlite_id in ailing]

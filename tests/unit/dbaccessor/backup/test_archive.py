@@ -85,7 +85,7 @@ def test_unreadable_manifest_raises_bad_archive(tmp_path: Path, monkeypatch: pyt
 def test_a_newer_schema_is_refused_with_the_remedy(tmp_path: Path):
     (tmp_path / "a.tar").write_bytes(whole({}, schema=2))
 
-    with pytest.raises(BadArchive, match="this hactl reads 1: use a newer one"):
+    with pytest.raises(BadArchive, match="this version reads 1: use a newer one"):
         archive.unpack(tmp_path / "a.tar", None)
 
 
