@@ -15,11 +15,12 @@ import logging
 import os
 import ssl
 import stat
+import tempfile
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
@@ -32,6 +33,7 @@ from dbaccessor.tls.certfiles import BadCredentials, Credentials
 log = logging.getLogger(__name__)
 
 _DER = 2  # _ssl.ENCODING_DER
+_SHARED_MEMORY = "/dev/shm"
 
 # OpenSSL's names for the alerts that the other side sends before it disconnects, and their meaning.
 _ALERTS = {
@@ -203,12 +205,15 @@ def verifying(protocol: int, anchors: str) -> ssl.SSLContext:
 
 def load_chain(context: ssl.SSLContext, chain: bytes) -> None:
     """Load certificate, chain and key from memory, because files could be replaced between two reads."""
-    fd = os.memfd_create("tls", os.MFD_CLOEXEC)
-    try:
-        os.write(fd, chain)
-        context.load_cert_chain(f"/proc/self/fd/{fd}")
-    finally:
-        os.close(fd)
+    with _nameless_file() as file:
+        os.write(file.fileno(), chain)
+        context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
+
+
+def _nameless_file() -> IO[bytes]:
+    if hasattr(os, "memfd_create"):  # conda-forge builds Python for a glibc that lacks it.
+        return os.fdopen(os.memfd_create("tls"), "wb")
+    return tempfile.TemporaryFile(dir=_SHARED_MEMORY if os.access(_SHARED_MEMORY, os.W_OK) else None)
 
 
 def _verified_chain(connection: Any) -> list[bytes]:

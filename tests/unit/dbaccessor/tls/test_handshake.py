@@ -35,6 +35,13 @@ def test_each_side_learns_which_controller_the_other_is(authority: TestAuthority
     assert run_handshake(zero, one) == (Peer("1"), Peer("0"))
 
 
+def test_keys_are_loaded_by_a_python_without_memfd_create(authority: TestAuthority, tmp_path: Path, monkeypatch):
+    monkeypatch.delattr("os.memfd_create", raising=False)
+    zero, one = (keyring(authority, tmp_path, i).current() for i in ("0", "1"))
+
+    assert run_handshake(zero, one) == (Peer("1"), Peer("0"))
+
+
 def test_a_certificate_of_another_authority_is_refused_by_either_side(authority: TestAuthority, tmp_path: Path):
     ours = keyring(authority, tmp_path, "0").current()
     theirs = keyring(TestAuthority(), tmp_path, "1").current()
