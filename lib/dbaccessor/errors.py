@@ -49,7 +49,7 @@ class Overloaded(Refused):
 
 
 class LibraryTooOld(DbAccessorError):
-    """libdqlite is missing or too old. The message names the version needed."""
+    """libdqlite is missing, too old, or cannot be guarded in this process. The message names the remedy."""
 
 
 # The errors that say: nothing was done, and a later attempt may succeed. Catch them before Refused.

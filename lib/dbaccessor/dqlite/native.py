@@ -77,8 +77,7 @@ size_t LZ4F_compressEnd(LZ4F_cctx *context, void *out, size_t out_size, const vo
 class Library:
     """The loaded library. `ffi` and `c` are cffi's own objects.
 
-    `proven` says that the functional tests have passed on this version, and that the node survives write-ahead logs of
-    any length (`dbaccessor.dqlite.workarounds.walguard`). `load` sets it.
+    `proven` says that the functional tests have passed on this version.
     """
 
     def __init__(self, ffi: Any, c: Any) -> None:
@@ -87,8 +86,7 @@ class Library:
         number = int(c.dqlite_version_number())
         self.version_info = (number // 10000, number // 100 % 100, number % 100)
         self.version = ".".join(map(str, self.version_info))
-        self.proven = False
-        self.has_hooks = False  # Whether `workarounds.sqlitehooks` can reach the library's SQLite.
+        self.proven = self.version in PROVEN
 
     def has(self, symbol: str) -> bool:
         try:
@@ -104,7 +102,7 @@ def library_path() -> str:
 
 @functools.cache
 def load() -> Library:
-    """Load libdqlite once for this process. Raises LibraryTooOld, which names the version needed."""
+    """Load libdqlite once for this process, with our guards. Raises LibraryTooOld, which names the remedy."""
     os.environ.setdefault(_POOL_VARIABLE, _POOL_SIZE)
     path = library_path()
     needed = f"libdqlite >= {'.'.join(map(str, OLDEST))} is needed"
@@ -116,6 +114,6 @@ def load() -> Library:
         raise errors.LibraryTooOld(f"{needed}, and {path} cannot be loaded: {error}") from error
     if library.version_info < OLDEST:
         raise errors.LibraryTooOld(f"{needed}, and {path} is {library.version}")
-    library.has_hooks = walguard.install(path)
-    library.proven = library.has_hooks and library.version in PROVEN
+    if problem := walguard.install(path):
+        raise errors.LibraryTooOld(f"the guards against lost data cannot attach to SQLite, because {problem}")
     return library

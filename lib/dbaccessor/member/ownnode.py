@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from dbaccessor import timing
-from dbaccessor.dqlite import localnode, native
+from dbaccessor.dqlite import localnode
 from dbaccessor.dqlite.localnode import LocalNode, Probe
 from dbaccessor.dqlite.node import Node
 from dbaccessor.dqlite.workarounds import commitlimit
@@ -50,14 +50,9 @@ class OwnNode:
         self.terms: Terms | None = None
         self._name = ""
         self._latency_ms = timing.LATENCY_DEFAULT_MS
-        self._has_hooks = True
-        self._has_led = False
         # The whole worker shares this object, because finding the write-ahead logs takes a system call per descriptor.
         self.wal_indexes = WalIndexes()
         self.raft = RaftWatch()
-        # True if the node has lost leadership without the hooks that keep a dropped transaction out of its databases
-        # (docs/contribute/workarounds.md).
-        self.deposed = False
 
     @property
     def running(self) -> bool:
@@ -66,8 +61,6 @@ class OwnNode:
     @property
     def restart_reason(self) -> str | None:
         """Return why the node has to restart from its log now, or None."""
-        if self.deposed:
-            return "the database may hold a transaction that raft dropped"
         return f"this controller cannot follow the leader: {self.raft.fault}" if self.raft.restart_due else None
 
     def leads(self) -> bool | None:
@@ -114,7 +107,7 @@ class OwnNode:
             raise
         terms.begin(node.stored_term)
         self._node = node
-        self._name, self._latency_ms, self._has_hooks = identity.name, latency_ms, native.load().has_hooks
+        self._name, self._latency_ms = identity.name, latency_ms
         self.local = LocalNode(identity.dqlite_id)
         self._silent_since = math.inf
         log.info("node %s runs", identity.name)
@@ -127,9 +120,6 @@ class OwnNode:
             return
         if before is None or before.leader != self.probe.leader:
             self.leader_since = time.monotonic()
-        leads = self.probe.leader == self._name
-        self._has_led |= leads
-        self.deposed |= self._has_led and not leads and not self._has_hooks
         commitlimit.limit_bytes = commitlimit.choose(self._latency_ms, alone=len(self.probe.members) == 1)
 
     def pace_snapshots(self) -> None:
@@ -150,7 +140,6 @@ class OwnNode:
         if self.local is not None:
             self.local.close()
         self.local, self.probe, self.terms = None, None, None
-        self._has_led = self.deposed = False
         self.raft.record_stop()
         if node is None or self.stuck:
             return

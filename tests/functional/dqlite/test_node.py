@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import logging
 import os
+import re
 import resource
 import subprocess
 import sys
@@ -261,3 +262,22 @@ def test_a_missing_library_is_an_error_that_names_the_version_needed():
 
     assert "1.18.0 is needed" in result.stdout
     assert "libno-such-thing.so" in result.stdout
+
+
+@pytest.mark.parametrize("how", ["LD_PRELOAD", "RTLD_GLOBAL"])
+@pytest.mark.parametrize("is_another", [True, False])
+def test_a_node_refuses_to_start_beside_another_global_sqlite(tmp_path, how, is_another):
+    native.load()
+    own = re.findall(r"/\S*libsqlite3\S*", Path("/proc/self/maps").read_text())[0]
+    # The linker takes a library with the same SONAME for the same library.
+    (other := tmp_path / "other.so").write_bytes(Path(own).read_bytes().replace(b"libsqlite3.so.0", b"libanother.so.0"))
+    library = str(other) if is_another else own
+    code = (
+        f"import asyncio, ctypes, pathlib, dbaccessor; ctypes.CDLL({library!r}, ctypes.RTLD_GLOBAL)\n"
+        f"asyncio.run(dbaccessor.DbAccessor(pathlib.Path({str(tmp_path)!r}), ready_seconds=0).__aenter__())"
+    )
+    environment = {"PYTHONPATH": ":".join(sys.path), **({"LD_PRELOAD": library} if how == "LD_PRELOAD" else {})}
+
+    said = subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True, timeout=60)
+
+    assert ("take it out of LD_PRELOAD" if is_another else "not ready after 0 s") in said.stderr.splitlines()[-1]

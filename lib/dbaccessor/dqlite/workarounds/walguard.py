@@ -21,15 +21,12 @@ Remove when: the library maps the parts of a wal-index in any order. The other h
 from __future__ import annotations
 
 import ctypes
-import logging
 import os
 from typing import Any, Final
 
 import cffi
 
 from dbaccessor.dqlite.workarounds import snapshotcheck, sqlitehooks
-
-log = logging.getLogger(__name__)
 
 _DECLARATIONS = """
 typedef struct { int iVersion, szOsFile, mxPathname; void *pNext; const char *zName; } sqlite3_vfs;
@@ -69,23 +66,21 @@ _FCNTL_VFS_POINTER: Final = 27
 _DQLITE: Final = b"dqlite-"
 
 
-def install(path: str) -> bool:
+def install(path: str) -> str | None:
     """Wrap xShmMap on every connection that the libdqlite at `path` opens from now on, and attach the other hooks.
 
-    Call this once per process. Return False, and change nothing, if the library gives no access to SQLite, for example
-    because SQLite is linked into it statically.
+    Call this once per process, right after loading the library. If that is impossible, change nothing, and return the
+    reason with its remedy.
     """
+    if problem := _reach_problem(path):
+        return problem
     sqlite = cffi.FFI()
     sqlite.cdef(_DECLARATIONS)
     for each in _SQLITE_TYPES:
         sqlite.typeof(each)
     # Load SQLite's functions through libdqlite, so that they belong to the copy of SQLite that libdqlite uses.
     functions: Any = sqlite.dlopen(path, os.RTLD_NOW | os.RTLD_NODELETE)
-    try:
-        file_control, auto_extension = ctypes.PyDLL(path).sqlite3_file_control, functions.sqlite3_auto_extension
-    except AttributeError as error:
-        log.warning("large transactions can abort this process: %s gives no access to SQLite: %s", path, error)
-        return False
+    file_control, auto_extension = ctypes.PyDLL(path).sqlite3_file_control, functions.sqlite3_auto_extension
     file_control.argtypes = (ctypes.c_void_p, ctypes.c_char_p, ctypes.c_int, ctypes.c_void_p)
     hooks, check = sqlitehooks.Hooks(path), snapshotcheck.Check(path)
     # Our copy of each table of file methods, by the address of the original table.
@@ -114,7 +109,23 @@ def install(path: str) -> bool:
 
     entry = sqlite.callback(_ENTRY, opened, error=_OK)
     _keep_for_ever(entry)
-    return bool(auto_extension(entry) == _OK)
+    return None if (code := auto_extension(entry)) == _OK else f"sqlite3_auto_extension has returned {code}"
+
+
+def _reach_problem(path: str) -> str | None:
+    """The hooks go to the SQLite that libdqlite names. But the linker prefers one in the global scope."""
+    named, preferred = (
+        ctypes.cast(getattr(ctypes.CDLL(scope), "sqlite3_auto_extension", None), ctypes.c_void_p).value
+        for scope in (path, None)
+    )
+    if named is None:
+        return f"{path} hides its SQLite: use a libdqlite that is linked with SQLite dynamically"
+    if preferred not in (None, named):
+        return (
+            "another SQLite is in this process's global scope, and libdqlite would use that one: take it out of"
+            " LD_PRELOAD, or do not load it with RTLD_GLOBAL"
+        )
+    return None
 
 
 def _wrap(sqlite: Any, methods: Any, check: snapshotcheck.Check) -> Any:

@@ -1,4 +1,4 @@
-"""`OwnNode`: a stop that succeeds, fails or hangs, and when the node is restarted."""
+"""`OwnNode`: a stop that succeeds, fails or hangs."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ import threading
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.dqlite.localnode import Probe
 from dbaccessor.member.ownnode import OwnNode
 
 
@@ -62,31 +61,3 @@ def test_failed_stop_raises_and_is_not_stuck(tmp_path):
     with pytest.raises(errors.Refused, match="it says no"):
         asyncio.run(own.stop())
     assert not own.stuck
-
-
-class NodeThatSays:
-    def __init__(self) -> None:
-        self.probed: Probe | None = None
-
-    async def probe(self, deadline_seconds: float) -> Probe | None:
-        return self.probed
-
-
-@pytest.mark.parametrize(
-    ("leaders", "has_hooks", "restarts"),
-    [
-        (["me", "other"], True, False),
-        (["me", "other"], False, True),
-        (["me", None, ""], False, True),
-        (["other", "me", None, "me"], False, False),
-    ],
-)
-def test_a_former_leader_restarts_only_if_its_sqlite_has_no_hooks(tmp_path, leaders, has_hooks, restarts):
-    own = OwnNode(tmp_path)
-    own._name, own.local, own._has_hooks = "me", NodeThatSays(), has_hooks
-
-    for leader in leaders:
-        own.local.probed = None if leader is None else Probe(leader, ())
-        asyncio.run(own.poll())
-
-    assert own.deposed is restarts

@@ -179,7 +179,7 @@ def test_an_orderly_stop_does_not_wait_for_attempts_to_reach_others(tmp_path: Pa
 
 
 @pytest.mark.parametrize(("written", "does", "kept_by"), RESTARTS)
-def test_deposed_leader_is_stopped_only_if_it_would_start_again(
+def test_faulty_node_is_stopped_only_if_it_would_start_again(
     tmp_path: Path, written: dict[str, object] | None, does: list[type], kept_by: str
 ):
     store = Store(tmp_path)
@@ -197,7 +197,7 @@ def test_deposed_leader_is_stopped_only_if_it_would_start_again(
         worker._executor.carry_out = carry_out  # type: ignore[method-assign]
         worker._peers.asked = lambda _: True  # type: ignore[method-assign]
         worker._own._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
-        worker._own.deposed = True
+        worker._own.raft._is_present = True
         worker._status_record.set_state("serving", "")
         await worker._step()
         if not kept_by:
