@@ -199,6 +199,12 @@ class DbAccessor:
             raise errors.Refused(outcome.reason)
         return outcome.reason
 
+    async def give_leadership_away(self) -> None:
+        """If this node leads, let another voter lead, if one can. Raises DbAccessorError and OSError."""
+        cluster = self.describe().cluster
+        if cluster is not None and any(member.here and member.leader for member in cluster.members):
+            await self._running.commands.give_leadership_away()
+
     def status(self) -> dict[str, Any]:
         """Return the node's part of the status document (docs/reference/control-socket.md)."""
         return self._running.status()

@@ -9,6 +9,7 @@ concurrently with the network proxy's thread must decode with these functions. r
 from __future__ import annotations
 
 import threading
+from collections.abc import Callable
 from typing import Any, TypeVar
 
 import msgspec
@@ -29,11 +30,11 @@ def from_json(text: bytes | str, kind: type[_T]) -> _T:
         raise msgspec.DecodeError(str(error)) from error
 
 
-def convert(value: object, kind: type[_T]) -> _T:
+def convert(value: object, kind: type[_T], dec_hook: Callable[[type, Any], Any] | None = None) -> _T:
     """Convert plain values (dict, list, str, …) to this type. Raises msgspec.ValidationError."""
     if kind not in _decoders:
         _prepare(kind)
-    return msgspec.convert(value, kind)
+    return msgspec.convert(value, kind, dec_hook=dec_hook)
 
 
 def _prepare(kind: Any) -> msgspec.json.Decoder[Any]:

@@ -3,10 +3,15 @@
 import json
 import os
 import select
+import signal
 import sys
 import time
+import types
+from pathlib import Path
 
 import dbaccessor
+import freezing
+import memberprocesses
 import preloaded
 from dbaccessor import authority, dbapi
 from dbaccessor.member.reporting import statussocket
@@ -19,6 +24,7 @@ class Members:
         self.root = root
         self.addresses = [f"127.{block}.{os.getpid() % 250}.{10 + n}" for n in range(count)]
         self.processes = {}
+        self._directories = {}
         authority.found(root / "authority")
         authority.sign_client(root / "authority", root / "client")
         self.outside = {"members": self.addresses, "tls": str(root / "client")}
@@ -40,6 +46,7 @@ class Members:
         if library is not None:
             environment["PYTHONPATH"] = os.pathsep.join([str(library), environment["PYTHONPATH"]])
         for n in numbers:
+            self._directories[n] = Path(options.get("directory", self.root / str(n)))
             words = [json.dumps({**self.arguments(n), **options}), *imports]
             self.processes[n] = preloaded.converse("embeddedmembers", words, environment)
 
@@ -83,16 +90,31 @@ class Members:
     def connect(self, **options):
         return dbaccessor.connect(**self.outside, **{"wait_seconds": 30, **options})
 
+    def member_pid(self, n):
+        return memberprocesses.only(self._directories[n])
+
+    def freeze(self, n):
+        freezing.freeze(types.SimpleNamespace(pid=self.member_pid(n), send_signal=lambda it: self._send(n, it)))
+
+    def thaw(self, n):
+        self._send(n, signal.SIGCONT)
+
+    def _send(self, n, number):
+        memberprocesses.send(self._directories[n], number)
+
     def kill(self, *numbers):
+        """Kill the programs and their members, as the failure of their machines would."""
         for n in numbers:
             process = self.processes.pop(n)
             process.kill()
             process.wait(30)
+            memberprocesses.kill(self._directories[n])
             process.stdin.close()
             process.stdout.close()
 
 
 if __name__ == "__main__":
+    memberprocesses.abort_at_a_crash()
     for module in sys.argv[2:]:
         __import__(module)
     while True:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import threading
 import time
 from collections import defaultdict
@@ -18,6 +19,7 @@ from typing import TypeVar
 from dbaccessor import errors
 from dbaccessor.blocking import dialing
 from dbaccessor.blocking.link import Link
+from dbaccessor.blocking.loopthread import LoopThread
 from dbaccessor.blocking.voters import Voters
 from dbaccessor.database import confirm, pool
 from dbaccessor.database.connectors import OutsideConnector
@@ -38,10 +40,15 @@ _T = TypeVar("_T")
 
 
 class Client:
-    """Thread-safe. It does not survive a fork: a child makes its own. Deadlines are times of `time.monotonic`."""
+    """Thread-safe. It does not survive a fork: a child makes its own. Deadlines are times of `time.monotonic`.
 
-    def __init__(self, connector: OutsideConnector) -> None:
+    `trouble` returns why this machine's member is down, or "". That is added to the error if no leader is found.
+    """
+
+    def __init__(self, connector: OutsideConnector, trouble: Callable[[], str] = str) -> None:
         self.connector = connector
+        self._trouble = trouble
+        self._pid = os.getpid()
         self._confirmer = confirm.Confirmer(connector)
         self.databases = Databases(connector, self._confirmer, defaultdict(Namespace))
         self._voters = Voters(connector.dialer)
@@ -51,13 +58,14 @@ class Client:
         # The links with an open transaction, each with the time for which it may be idle.
         self._writing: dict[Link, float] = {}
         self._closed = threading.Event()
-        self._loop = asyncio.new_event_loop()
-        self._threads = [
-            threading.Thread(target=self._loop.run_forever, name="dbaccessor-client", daemon=True),
-            threading.Thread(target=self._keep_links, name="dbaccessor-heartbeat", daemon=True),
-        ]
-        for thread in self._threads:
-            thread.start()
+        self._loop_thread = LoopThread("dbaccessor-client")
+        self._loop = self._loop_thread.loop
+        self._heartbeat = threading.Thread(target=self._keep_links, name="dbaccessor-heartbeat", daemon=True)
+        self._heartbeat.start()
+
+    def require_open(self) -> None:
+        if self._closed.is_set():
+            raise errors.Refused(_CLOSED)
 
     def submit(self, work: Callable[[], Awaitable[_T]]) -> Future[_T]:
         """Run `work` on the client's event loop. It must have a deadline."""
@@ -66,8 +74,7 @@ class Client:
             return await work()
 
         with self._lock:
-            if self._closed.is_set():
-                raise errors.Refused(_CLOSED)
+            self.require_open()
             return asyncio.run_coroutine_threadsafe(run(), self._loop)
 
     def call(self, work: Callable[[], Awaitable[_T]]) -> _T:
@@ -183,15 +190,18 @@ class Client:
             closing = self.submit(close)
             self._closed.set()
         closing.result()
-        self._loop.call_soon_threadsafe(self._loop.stop)
-        for thread in self._threads:
-            thread.join()
-        self._loop.close()
+        self._loop_thread.stop()
+        self._heartbeat.join()
         self._close_idle(lambda _: True)
         self._voters.close()
 
     def _dial(self, database: str, deadline: float) -> tuple[Link, int]:
-        name = self.call(lambda: self.connector.find_leader(deadline=deadline))
+        try:
+            name = self.call(lambda: self.connector.find_leader(deadline=deadline))
+        except errors.NotReady as error:
+            if trouble := self._trouble():
+                raise errors.NotReady(f"{error}; {trouble}") from error
+            raise
         # Opening would create a misspelled database, which no backup would contain.
         self.call(lambda: self.databases.require(database, deadline))
         dialer, token = self.connector.dialer, interrupts.new_token()
@@ -210,7 +220,7 @@ class Client:
             return ""
 
     def _keep_links(self) -> None:
-        while not self._closed.wait(PULSE_SECONDS):
+        while not self._closed.wait(PULSE_SECONDS) and os.getpid() == self._pid:  # A greenlet survives a fork.
             with self._lock:
                 writing = self._writing.copy()
             for link, idle_limit_seconds in writing.items():

@@ -1,7 +1,4 @@
-"""Runs a member on a thread of its own, in whichever of a machine's processes gets the directory's lock.
-
-The other processes keep trying. So when a web server replaces the worker that runs the node, another one takes over.
-"""
+"""The member's process: it runs the node of one state directory until its users or SIGTERM tell it to stop."""
 
 from __future__ import annotations
 
@@ -9,149 +6,193 @@ import asyncio
 import contextlib
 import logging
 import math
+import os
+import signal
+import socket
 import threading
-import time
-from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
+from collections.abc import Callable, Coroutine
 from pathlib import Path
-from typing import ParamSpec, TypeVar
+from typing import NoReturn
 
 from dbaccessor import authority, errors, process
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.conf import BadConf
 from dbaccessor.dqlite import native
-from dbaccessor.embedded import founding
+from dbaccessor.embedded import founding, messages, sockets
+from dbaccessor.embedded.messages import Ending, Hello, State
 from dbaccessor.embedded.settings import Settings
-from dbaccessor.member import forks
+from dbaccessor.embedded.users import LogSender, Users
 from dbaccessor.network import listener
-from dbaccessor.state import directorylock
-from dbaccessor.status import Status
 
 log = logging.getLogger(__name__)
 
-_LOCK = "member.lock"
-_LOCK_PAUSE_SECONDS = 0.1
+_TICK_SECONDS = 0.1
 # A killed process may release its lock a moment before its port.
 _PORT_SECONDS = 2.0
 _PORT_REMEDY = "give an address of this machine, and a `port` that no other cluster or program uses there"
 _RENEWAL_SECONDS = 24 * 3600.0
 _STOP_SECONDS = 40.0
 
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
+
+def run_for_users(
+    state_dir: Path, lock: contextlib.ExitStack, users_socket: socket.socket | None, first_user: socket.socket
+) -> NoReturn:
+    """Run the member that the first user asks for, and then end this process."""
+
+    async def run() -> NoReturn:
+        reader, writer = await asyncio.open_unix_connection(sock=first_user)
+        if not isinstance(hello := messages.decode(await reader.readline()), Hello):
+            os._exit(1)
+        member = Member(messages.unpack(hello.settings), state_dir, hello)
+        await member.run(lock, users_socket, hello.functions, lambda: member.users.serve(reader, writer, hello))
+
+    logging.getLogger("dbaccessor").setLevel(logging.INFO)
+    asyncio.run(run())
 
 
 class Member:
-    """Starts at once. If it fails before it has served, `check` raises the error. Later, the process exits."""
+    """`own` is the first user's Hello, None under `dbaccessor serve`. Create this object on the event loop."""
 
-    def __init__(self, settings: Settings, state_dir: Path) -> None:
-        native.load()
-        self.is_needed = False
+    def __init__(self, settings: Settings, state_dir: Path, own: Hello | None) -> None:
+        self.users = Users(own, self.state, self._give_leadership_away)
+        self.also_waits_for = ""
+        """If set, the member is not ready even if its node serves."""
         self._settings = settings
         self._state_dir = state_dir
-        self._failure: Exception | None = None
-        self._wait = ""
-        # Set once this process has found the port free, or another process runs the member.
-        self._has_port = threading.Event()
+        self._is_for_users = own is not None
+        self._wait = "the member starts"
+        self._listens = self.has_served = False
         self._accessor: DbAccessor | None = None
-        self._loop = asyncio.new_event_loop()
-        self._loop.set_default_executor(_ExecutorUntilExit())
-        self._task = self._loop.create_task(self._run())
-        self._thread = threading.Thread(target=self._host, name="dbaccessor-member", daemon=True)
-        self._thread.start()
+        self._lock_file = (state_dir / sockets.LOCK).stat()
+        # The abstract socket on which an unused member is asked to give its port up.
+        self._port_socket = f"\0dbaccessor/{os.geteuid()}/{settings.port}/{settings.address}"[:100]
 
-    def check(self) -> None:
-        """Raise what has kept the member from starting, if anything."""
-        if isinstance(self._failure, BadConf | authority.NotDone | OSError):
-            raise errors.Refused(f"the member cannot start: {self._failure}") from self._failure
-        if self._failure is not None:
-            raise self._failure
-
-    def require_port(self, deadline: float) -> None:
-        """Raise NotReady unless the member can listen. Waits briefly, at most until this time of `time.monotonic`."""
-        if not self._has_port.wait(min(_PORT_SECONDS / 4, deadline - time.monotonic())):
-            raise errors.NotReady("the member does not listen yet")
-
-    def status(self) -> Status | None:
-        """Return the node's status, or None while no node runs in this process."""
-
-        async def ask() -> Status | None:
-            return None if self._accessor is None else self._accessor.describe()
-
-        if not self._thread.is_alive():
-            return None
-        return asyncio.run_coroutine_threadsafe(ask(), self._loop).result(_STOP_SECONDS)
-
-    def waits_for(self) -> str:
-        """Return why this member does not serve, "" if it does, or if another process runs it."""
-        status = self.status()
+    def state(self) -> State:
+        if self.users.must_stop.is_set():
+            return State(self._listens, waits_for="the member stops")
+        try:
+            status = self._accessor.describe() if self._accessor else None
+        except errors.NotReady:
+            status = None
         if status is None:
-            return self._wait
-        return "; ".join(f"{wait.reason} ({wait.remedy})" if wait.remedy else wait.reason for wait in status.waits)
+            return State(self._listens, waits_for=self._wait or "the member starts")
+        state = State.of(status)
+        return State(listens=True, waits_for=self.also_waits_for) if state.is_ready and self.also_waits_for else state
 
-    def stop(self) -> None:
-        """Hand leadership over, and stop the node. Idempotent."""
-        with contextlib.suppress(RuntimeError):  # The loop is closed.
-            self._loop.call_soon_threadsafe(self._task.cancel)
-        self._thread.join(_STOP_SECONDS)
-
-    def _host(self) -> None:
-        possessions = forks.NodeResources((self._state_dir / _LOCK,), self._settings.port)
+    async def run(
+        self,
+        lock: contextlib.ExitStack,
+        users_socket: socket.socket | None,
+        functions: tuple[str, ...],
+        beside: Callable[[], Coroutine[None, None, None]],
+    ) -> NoReturn:
+        """Run the node and `beside`. Then end this process: with 0 after a handover, with 1 after a failure."""
+        loop, ending = asyncio.get_running_loop(), Ending()
+        for number in (signal.SIGTERM, signal.SIGINT):
+            loop.add_signal_handler(number, self.users.must_stop.set)
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
+        logging.getLogger().addHandler(LogSender(self.users))
         try:
-            with forks.withholding(lambda: possessions), contextlib.suppress(asyncio.CancelledError):
-                self._loop.run_until_complete(self._task)
-        except Exception as error:
-            self._failure = error
-            if self.is_needed and not self._task.cancelling():
-                with process.ends_on_error():
-                    raise
-            log.error("the member in %s has ended: %s", self._state_dir, error)
-        finally:
-            self._loop.close()
+            async with asyncio.TaskGroup() as group:
+                # The first user is known before another one is, and before the node can fail.
+                others = [group.create_task(beside()), group.create_task(self._answer(users_socket))]
+                node = group.create_task(self._run_node(functions))
+                await self.users.must_stop.wait()
+                self._exit_if_moved()
+                threading.Timer(_STOP_SECONDS, os._exit, (1,)).start()
+                node.cancel()
+                await asyncio.wait({node})
+                for task in others:
+                    task.cancel()
+        except Exception as error:  # noqa: BLE001
+            ending = self._report(errors.unwrap_group(error))
+        await asyncio.sleep(0)  # Let the last lines of the log pass.
+        self.users.end(ending)
+        sockets.remove(self._state_dir)
+        if not ending.error:  # After a failure, the node may still run. The lock then ends with the process.
+            lock.close()
+        logging.shutdown()
+        os._exit(bool(ending.error))  # An ordinary exit would wait for a thread that is stuck in libdqlite.
 
-    async def _run(self) -> None:
-        self._state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with contextlib.ExitStack() as lock:
-            while not self._take_lock(lock):
-                self._has_port.set()
-                await asyncio.sleep(_LOCK_PAUSE_SECONDS)
-            await self._check_port()
-            self._sign()
-            found = await founding.may_found(self._settings, self._state_dir, self._record_wait)
-            self._settings.write_conf(self._state_dir, found=found)
-            process.prepare()
-            self._accessor = DbAccessor(self._state_dir, ready_seconds=math.inf)
-            async with self._accessor:
-                self.is_needed = True
-                while True:
-                    await asyncio.sleep(_RENEWAL_SECONDS)
-                    try:
-                        self._sign()
-                    except (authority.NotDone, OSError) as error:
-                        log.error("this member's certificate was not renewed: %s", error)
+    def _report(self, error: BaseException) -> Ending:
+        is_foreseen = isinstance(error, errors.DbAccessorError | BadConf | authority.NotDone | OSError)
+        if self.has_served or not is_foreseen:
+            log.critical("the member in %s fails", self._state_dir, exc_info=error)
+            ending = Ending("NotReady" if self.has_served else "Refused", f"the member has failed: {error!r}")
+        elif isinstance(error, errors.DbAccessorError):
+            ending = Ending(type(error).__name__, str(error))
+        else:
+            ending = Ending("Refused", f"the member cannot start: {error}")
+        if not self._is_for_users:
+            log.error("%s", ending.text)
+        return ending
 
-    def _take_lock(self, lock: contextlib.ExitStack) -> bool:
-        try:
-            lock.enter_context(directorylock.sole_owner(self._state_dir, _LOCK))
-        except directorylock.Owned:
-            return False
-        return True
+    async def _answer(self, users_socket: socket.socket | None) -> None:
+        servers = [] if users_socket is None else [await asyncio.start_unix_server(self.users.serve, sock=users_socket)]
+        while True:
+            self._exit_if_moved()
+            self.users.tick()
+            if self.users.is_unused and len(servers) == 1:
+                with contextlib.suppress(OSError):
+                    servers.append(await asyncio.start_unix_server(self.users.make_room, self._port_socket))
+            await asyncio.sleep(_TICK_SECONDS)
+
+    def _exit_if_moved(self) -> None:
+        """Exit if the last program has gone, and the directory was deleted or moved.
+
+        An orderly stop would write files, perhaps into a new directory of the same name.
+        """
+        if self.users.is_unused:
+            with contextlib.suppress(OSError):
+                if os.path.samestat(self._lock_file, (self._state_dir / sockets.LOCK).stat()):
+                    return
+            os._exit(0)
+
+    async def _run_node(self, functions: tuple[str, ...]) -> None:
+        native.load()
+        os.chdir("/")  # The program's directory may be a mount, or a release that is about to be deleted.
+        await self.users.load(functions)
+        await self._check_port()
+        self._sign()
+        self._listens = True
+        found = await founding.may_found(self._settings, self._state_dir, self._record_wait)
+        self._settings.write_conf(self._state_dir, found=found)
+        process.prepare()
+        self._accessor = DbAccessor(self._state_dir, ready_seconds=math.inf)
+        async with self._accessor:
+            self.has_served = True
+            while True:
+                await asyncio.sleep(_RENEWAL_SECONDS)
+                try:
+                    self._sign()
+                except (authority.NotDone, OSError) as error:
+                    log.error("this member's certificate was not renewed: %s", error)
 
     async def _check_port(self) -> None:
-        """Raise Refused if the member cannot listen. A process that serves already lets the worker retry instead."""
+        """Raise Refused if the member cannot listen."""
         address, port = self._settings.address or "", self._settings.port
-        deadline = self._loop.time() + _PORT_SECONDS
-        while not self.is_needed:
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + _PORT_SECONDS
+        while True:
             try:
                 listener.open_listener(address, port).close()
                 break
             except listener.CannotListen as error:
                 self._wait = f"the member in {self._state_dir} cannot listen on {address} port {port}: {error.cause}"
-                if self._loop.time() >= deadline:
+                if loop.time() >= deadline:
                     raise errors.Refused(f"{self._wait}; {_PORT_REMEDY}") from error
-            await asyncio.sleep(_LOCK_PAUSE_SECONDS)
+            with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as stream:
+                stream.setblocking(False)
+                stream.connect(self._port_socket)
+            await asyncio.sleep(_TICK_SECONDS)
         self._wait = ""
-        self._has_port.set()
+
+    async def _give_leadership_away(self) -> None:
+        if self._accessor is not None and self.has_served:
+            try:
+                await self._accessor.give_leadership_away()
+            except (errors.DbAccessorError, OSError) as error:
+                log.info("leadership was not handed over: %s", error)
 
     def _sign(self) -> None:
         if self._settings.secret is not None:
@@ -161,22 +202,3 @@ class Member:
         if reason != self._wait:
             log.info("%s", reason)
         self._wait = reason
-
-
-class _ExecutorUntilExit(ThreadPoolExecutor):
-    """Python closes all thread pools before it runs the `atexit` functions, but the node needs threads to stop."""
-
-    def submit(self, fn: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> Future[_T]:
-        with contextlib.suppress(RuntimeError):
-            return super().submit(fn, *args, **kwargs)
-        future: Future[_T] = Future()
-
-        def run() -> None:
-            if future.set_running_or_notify_cancel():
-                try:
-                    future.set_result(fn(*args, **kwargs))
-                except BaseException as error:  # noqa: BLE001
-                    future.set_exception(error)
-
-        threading.Thread(target=run, daemon=True).start()
-        return future

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -12,8 +11,8 @@ from sqlalchemy.engine import URL, Connection
 
 from dbaccessor import dbapi
 from dbaccessor.dqlite.content import owntables
-from dbaccessor.dqlite.functions import FUNCTIONS
 from dbaccessor.dqlite.workarounds import columntypes
+from dbaccessor.embedded import sqlfunctions
 
 # Queries before a transaction's first write run by themselves, as with sqlite3. SERIALIZABLE locks at the first query.
 _LEVELS: Final = ("READ COMMITTED", "SERIALIZABLE", "AUTOCOMMIT")
@@ -103,8 +102,4 @@ class Dialect(SQLiteDialect):
         return super()._resolve_type_affinity(columntypes.as_declared(type_))
 
 
-def _regexp(pattern: str, text: str | None) -> bool | None:
-    return None if text is None else re.search(pattern, text) is not None
-
-
-FUNCTIONS.create_function("regexp", 2, _regexp, deterministic=True)
+sqlfunctions.want("sqlalchemy")

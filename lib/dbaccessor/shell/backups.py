@@ -24,7 +24,7 @@ from dbaccessor.database.confirm import Confirmer
 from dbaccessor.database.instruments import Namespace
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.content import owntables
-from dbaccessor.embedded import settings
+from dbaccessor.embedded import keeper, settings
 from dbaccessor.epoch import Epoch
 from dbaccessor.recover import newcluster
 from dbaccessor.schema import namespaces
@@ -105,6 +105,7 @@ def import_file(directory: Path, file: Path, database: str, cluster: str | None,
 
 
 def _prepare(directory: Path, target: Target) -> None:
+    keeper.stop_if_unused(directory)
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     known = newcluster.configuration_of(directory)
     if known and target.member not in (None, known.controller_id):

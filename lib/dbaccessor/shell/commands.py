@@ -11,7 +11,7 @@ from dbaccessor.backup.archive import BadArchive
 from dbaccessor.dbapi.connecting import DEFAULT_DATABASE
 from dbaccessor.plaintext import plain
 from dbaccessor.recover.newcluster import CannotRecover
-from dbaccessor.shell import backups, interrupts, sql, statusview
+from dbaccessor.shell import backups, interrupts, serving, sql, statusview
 from dbaccessor.text.reader import Unreadable
 
 _FAILED, _NO_QUORUM = 1, 4
@@ -42,6 +42,8 @@ def _fail(error: object, status: int) -> int:
 
 
 def _carry_out(options: argparse.Namespace) -> int:
+    if options.command in serving.COMMANDS:
+        return serving.carry_out(options)
     directory: Path = options.directory
     match options.command:
         case "status":
@@ -79,6 +81,7 @@ def _parser() -> argparse.ArgumentParser:
             command.add_argument("file", type=Path, metavar="FILE", help=file)
         return command
 
+    serving.add_commands(commands)
     status = add("status", "Show the cluster's health. Exit with 3 if degraded, 4 without a quorum, 5 if not running.")
     shell = add("sql", "Run SQL. Without a statement, read statements from the terminal or stdin.")
     shell.add_argument("statement", nargs="?", metavar="SQL", help="one or more statements")

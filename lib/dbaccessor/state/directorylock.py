@@ -34,4 +34,5 @@ def is_owned(state_dir: Path, lock_name: str = LOCK) -> bool:
             fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:
             return True
+        fcntl.flock(lock, fcntl.LOCK_UN)  # Another thread may have forked, and the child would keep the lock.
     return False

@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 
 from loopback import Cluster
+from memberprocesses import no_member_outlives_its_module as no_member_outlives_its_module
+from memberprocesses import no_member_outlives_its_test as no_member_outlives_its_test
 
 
 @pytest.fixture

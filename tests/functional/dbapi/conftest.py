@@ -6,6 +6,8 @@ import pytest
 
 from dbaccessor.schema import quoted
 from embeddedmembers import Members
+from memberprocesses import no_member_outlives_its_module as no_member_outlives_its_module
+from memberprocesses import no_member_outlives_its_test as no_member_outlives_its_test
 
 
 @pytest.fixture(scope="module")

@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import gc
 import os
-import signal
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
 
@@ -13,7 +12,6 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 import dbaccessor
-import freezing
 import libraryversion
 from dbaccessor import dbapi
 from dbaccessor.blocking import link, session
@@ -145,12 +143,12 @@ def test_a_query_ends_at_its_limit(empty):
 def test_a_query_does_not_wait_for_minutes_on_a_frozen_leader(alone, empty, monkeypatch):
     monkeypatch.setattr(link, "_LEADERLESS_SECONDS", 0.1)
     dbaccessor.connect(**empty).execute("SELECT 1")
-    freezing.freeze(alone.processes[0])
+    alone.freeze(0)
     try:
         with pytest.raises(dbapi.Unavailable, match="no member leads"):
             dbaccessor.connect(**empty, wait_seconds=0.2).execute("SELECT 1")
     finally:
-        alone.processes[0].send_signal(signal.SIGCONT)
+        alone.thaw(0)
 
 
 def test_threads_lose_no_update_on_a_shared_connection_or_on_their_own(db, other, empty):

@@ -13,6 +13,8 @@ from pathlib import Path
 import pytest
 
 import libraryversion
+import memberprocesses
+from dbaccessor.embedded import users
 
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs" / "how-to" / "use-from-python.md").read_text()
@@ -49,7 +51,7 @@ def start(tmp_path):
             os.killpg(process.pid, signal.SIGKILL)
 
     def run(*words):
-        line = [sys.executable, *words]
+        line = [*(() if "gunicorn" in words else memberprocesses.SHELL), sys.executable, *words]
         process = subprocess.Popen(line, cwd=tmp_path, env=environment, text=True, start_new_session=True, **pipes)
         started.enter_context(process)
         started.callback(kill, process)
@@ -57,6 +59,7 @@ def start(tmp_path):
 
     with contextlib.ExitStack() as started:
         yield run
+    memberprocesses.kill(tmp_path)
 
 
 def finish(process, typed=""):
@@ -77,36 +80,39 @@ def test_three_members_start_together_and_stop_quietly_at_exit(start):
 
 
 @libraryversion.returning
-def test_django_runs_under_gunicorn_with_manage_py_beside_it_and_replaces_its_workers(start, tmp_path):
+def test_django_runs_under_gunicorn_with_manage_py_beside_it_and_one_member_outlives_its_workers(start, tmp_path):
     with (tmp_path / "settings.py").open("a") as settings:
         settings.write(SETTINGS)
     (tmp_path / "urls.py").write_text(URLS)
     server = start("-m", "gunicorn", "--workers", "2", "--bind", f"{NETWORK}9:18080", "wsgi")
-    lock = tmp_path / "data" / "controllerd.lock"
 
-    def owner():
-        with contextlib.suppress(FileNotFoundError):
-            found = re.search(
-                rf"FLOCK +ADVISORY +WRITE (\d+) \S+:{lock.stat().st_ino} ", Path("/proc/locks").read_text()
-            )
-            return found and int(found[1])
+    def workers():
+        return set(map(int, Path(f"/proc/{server.pid}/task/{server.pid}/children").read_text().split()))
 
-    def wait_for_owner(other_than=None):
+    def wait_for_workers(other_than):
         deadline = time.monotonic() + 60
-        while (pid := owner()) in (None, other_than):
+        while len(found := workers()) != 2 or found & other_than:
             assert server.poll() is None and time.monotonic() < deadline
             time.sleep(0.05)
-        return pid
+        return found
 
     def join():
         with urllib.request.urlopen(f"http://{NETWORK}9:18080/", timeout=60) as answer:
             return int(answer.read())
 
-    first = wait_for_owner()
+    member = memberprocesses.only(tmp_path / "data")
     assert "Applying auth.0001_initial... OK" in finish(start("-m", "django", "migrate"))
     assert [join(), join()] == [1, 2]
-    os.kill(first, signal.SIGKILL)
-    wait_for_owner(other_than=first)
-    assert join() == 3
+    for count, reloads in ((3, False), (4, True)):
+        old, began = workers(), time.monotonic()
+        for pid in [server.pid] if reloads else old:
+            os.kill(pid, signal.SIGHUP if reloads else signal.SIGKILL)
+        wait_for_workers(other_than=old)
+        assert join() == count
+        before, member = member, memberprocesses.only(tmp_path / "data")
+        assert member == before or time.monotonic() - began > users.LINGER_SECONDS
+
+    os.kill(member, signal.SIGKILL)
+    assert join() == 5
     server.terminate()
     finish(server)

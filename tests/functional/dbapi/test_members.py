@@ -4,7 +4,6 @@ import asyncio
 import base64
 import contextlib
 import shutil
-import signal
 import threading
 import time
 import traceback
@@ -12,7 +11,6 @@ import traceback
 import pytest
 
 import dbaccessor
-import freezing
 import libraryversion
 from dbaccessor import dbapi
 from dbaccessor.blocking import session
@@ -129,7 +127,7 @@ def test_a_commit_that_a_frozen_leader_does_not_answer_is_in_doubt(members):
     db.executescript("CREATE TABLE t (key)")
     db.execute("INSERT INTO t VALUES ('doubt')")
 
-    freezing.freeze(members.processes[members.leader()])
+    members.freeze(members.leader())
 
     with pytest.raises(dbapi.CommitInDoubt):
         db.commit()
@@ -152,15 +150,15 @@ def test_a_leader_without_its_voters_answers_no_read(members, monkeypatch):
             db.execute(statement)
         leader = members.leader()
         monkeypatch.setattr(session, "_RECENT_SECONDS", recent_seconds)
-        others = [process for n, process in members.processes.items() if n != leader]
-        for process in others:
-            freezing.freeze(process)
+        others = [n for n in members.processes if n != leader]
+        for n in others:
+            members.freeze(n)
 
         with pytest.raises(error):
             impatient.execute(statement)
 
-        for process in others:
-            process.send_signal(signal.SIGCONT)
+        for n in others:
+            members.thaw(n)
 
 
 @pytest.mark.parametrize(

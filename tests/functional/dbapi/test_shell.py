@@ -3,14 +3,27 @@
 import contextlib
 import json
 import sqlite3
+from pathlib import Path
 
 import pytest
 
 import dbaccessor
 from dbaccessor import dbapi
 from dbaccessor.dqlite.growth import sizelimit
+from dbaccessor.embedded import launcher
 from dbaccessor.shell import commands
 from embeddedmembers import Members
+
+# Starts a member whose databases have at most 1 MiB.
+SMALL_LAUNCHER = f"""
+import pathlib, sys
+sys.path.insert(0, {str(Path(dbaccessor.__file__).parents[1])!r})
+from dbaccessor.dqlite.growth import sizelimit
+from dbaccessor.embedded import launcher
+sizelimit.MAX_BYTES = 1 << 20
+launcher._import_package = len
+launcher._main(pathlib.Path(sys.argv[1]))
+"""
 
 
 @pytest.fixture
@@ -72,6 +85,9 @@ def test_a_file_above_the_size_limit_is_imported_with_a_warning(run, tmp_path, m
 
     with Members(tmp_path, count=1, block=82) as members:
         said = run("import", tmp_path / "0", tmp_path / "large", "--member", members.addresses[0])
+        monkeypatch.setattr(launcher, "__file__", str(small := tmp_path / "embedded" / "launcher.py"))
+        small.parent.mkdir()
+        small.write_text(SMALL_LAUNCHER)
         db = dbaccessor.connect(**members.arguments(0), autocommit=True)
 
         assert "main: cannot grow, because it has 2 MiB, and the limit is 1 MiB" in said

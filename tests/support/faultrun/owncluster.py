@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+import memberprocesses
 import preloaded
 from dbaccessor import files
 from dbaccessor.dqlite import quorum
@@ -101,6 +102,7 @@ class OwnCluster:
     def signal(self, member: str, number: int) -> None:
         if (process := self.machines[member].process) is not None:
             process.send_signal(number)
+            memberprocesses.send(self.machines[member].directory, number)
 
     def kill(self, *members: str) -> None:
         for member in members:
@@ -109,13 +111,15 @@ class OwnCluster:
             machine = self.machines[member]
             if machine.process is not None and -machine.process.wait() not in (0, -1, signal.SIGKILL, signal.SIGTERM):
                 self.crashes.append(f"member {member} ended with status {machine.process.returncode}")
+            if machine.process is not None:
+                memberprocesses.kill(machine.directory)
             machine.process = None
 
     def stop(self, member: str) -> None:
         """Stop a member in order, or else kill it, as systemd does."""
         if (process := self.machines[member].process) is not None:
             process.terminate()
-            process.send_signal(signal.SIGCONT)
+            self.signal(member, signal.SIGCONT)
             try:
                 process.wait(_STOP_SECONDS)
             except subprocess.TimeoutExpired:

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 import dbaccessor
+import memberprocesses
 from dbaccessor import authority, errors, ownconf, process
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.embedded.settings import DEFAULT_CLUSTER
@@ -93,6 +94,7 @@ async def _main(file: Path) -> None:
 
 if __name__ == "__main__":
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(name)s: %(message)s")
+    memberprocesses.abort_at_a_crash()
     with process.ends_on_error():
         asyncio.run(_main(Path(sys.argv[1])))
         dbaccessor.close_all()

@@ -4,20 +4,19 @@ from __future__ import annotations
 
 import contextlib
 import sqlite3
-import types
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db.backends.base import client, creation
-from django.db.backends.sqlite3 import _functions, base, features, introspection, operations
+from django.db.backends.sqlite3 import base, features, introspection, operations
 from django.utils.asyncio import async_unsafe
 
 from dbaccessor import dbapi
 from dbaccessor.dbapi import connecting
 from dbaccessor.dqlite.content import owntables
-from dbaccessor.dqlite.functions import FUNCTIONS
 from dbaccessor.dqlite.parameters import Parameters
+from dbaccessor.embedded import sqlfunctions
 
 
 class Features(features.DatabaseFeatures):
@@ -113,16 +112,4 @@ def _convert(sql: str, parameters: Parameters) -> str:
     return str(base.FORMAT_QMARK_REGEX.sub("?", sql).replace("%%", "%"))
 
 
-def _define_functions() -> None:
-    """Let Django define its SQL functions for the node in this process. It asks SQLite which of them it lacks."""
-    with contextlib.closing(sqlite3.connect(":memory:")) as local:
-        _functions.register(
-            types.SimpleNamespace(
-                create_function=FUNCTIONS.create_function,
-                create_aggregate=FUNCTIONS.create_aggregate,
-                execute=local.execute,
-            )
-        )
-
-
-_define_functions()
+sqlfunctions.want("django")

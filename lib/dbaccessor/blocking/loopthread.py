@@ -1,0 +1,40 @@
+"""An event loop on a thread of its own, also under gevent.
+
+gevent turns threads into greenlets. A loop in a greenlet would count as running in all the others, so a second loop
+could not start, and Django would refuse every query. Therefore this is always a thread of the operating system.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import threading
+from concurrent.futures import Future
+
+
+class LoopThread:
+    def __init__(self, name: str) -> None:
+        made: Future[asyncio.AbstractEventLoop] = Future()
+        self._ended: Future[None] = Future()
+        if (monkey := sys.modules.get("gevent.monkey")) and monkey.is_module_patched("threading"):
+            monkey.get_original("_thread", "start_new_thread")(self._run, (made,))
+        else:
+            threading.Thread(target=self._run, args=(made,), name=name, daemon=True).start()
+        self.loop = made.result()
+
+    def stop(self) -> None:
+        self.loop.call_soon_threadsafe(self.loop.stop)
+        self._ended.result()
+
+    def _run(self, made: Future[asyncio.AbstractEventLoop]) -> None:
+        try:
+            loop = asyncio.new_event_loop()  # gevent's sockets belong to the thread that has made them.
+        except Exception as error:  # noqa: BLE001
+            made.set_exception(error)
+            return
+        made.set_result(loop)
+        try:
+            loop.run_forever()
+            loop.close()
+        finally:
+            self._ended.set_result(None)

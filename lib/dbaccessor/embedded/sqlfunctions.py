@@ -1,0 +1,37 @@
+"""The SQL functions that frameworks implement in Python. A program names them, and the member's process loads them."""
+
+from __future__ import annotations
+
+import importlib
+import importlib.util
+import logging
+from typing import Final
+
+log = logging.getLogger(__name__)
+
+# The module that defines each framework's functions when it is imported.
+_MODULES: Final = {"django": "dbaccessor.frameworks.djangofunctions", "sqlalchemy": "dbaccessor.frameworks.regexp"}
+
+_wanted: set[str] = set()
+
+
+def want(framework: str) -> None:
+    """Have every member that this program connects to from now on load the framework's functions."""
+    _wanted.add(framework)
+
+
+def wanted() -> tuple[str, ...]:
+    return tuple(sorted(_wanted))
+
+
+def installed() -> tuple[str, ...]:
+    """Return the frameworks whose functions this Python can load. SQLAlchemy's need only the standard library."""
+    return ("django", "sqlalchemy") if importlib.util.find_spec("django") else ("sqlalchemy",)
+
+
+def load(framework: str) -> None:
+    """Define the functions on the SQLite connections that this process's node opens from now on. Logs a failure."""
+    try:
+        importlib.import_module(_MODULES[framework])
+    except Exception as error:  # noqa: BLE001  # Queries without these functions still work.
+        log.error("the member lacks the SQL functions of %s: %r; install that in the member's Python", framework, error)

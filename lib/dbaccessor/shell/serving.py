@@ -1,0 +1,206 @@
+"""`dbaccessor serve` and `dbaccessor ready`."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import contextlib
+import logging
+import os
+import signal
+import socket
+import sys
+import time
+from collections import defaultdict
+from pathlib import Path
+from typing import Any, Final, NoReturn
+
+import msgspec
+
+from dbaccessor import decoding, errors
+from dbaccessor.database.confirm import Confirmer
+from dbaccessor.database.instruments import Namespace
+from dbaccessor.dbapi.connecting import DEFAULT_DATABASE
+from dbaccessor.embedded import creation, keeper, launcher, owner, settings, sockets, sqlfunctions
+from dbaccessor.embedded.member import Member
+from dbaccessor.embedded.messages import Replace, State
+from dbaccessor.embedded.settings import Settings
+from dbaccessor.member.reporting import statussocket
+from dbaccessor.plaintext import plain
+from dbaccessor.schema import namespaces
+from dbaccessor.schema.namespaces import Databases
+from dbaccessor.state import directorylock
+from dbaccessor.status import Status
+
+log = logging.getLogger(__name__)
+
+COMMANDS: Final = ("serve", "ready")
+_PAUSE_SECONDS: Final = 0.1
+_REPLACE_SECONDS: Final = 1.0
+_LEVELS: Final = ("debug", "info", "warning", "error")
+# The options that `connect` has too, each with its type and its help.
+_OPTIONS: Final[dict[str, tuple[type, str]]] = {
+    "address": (str, "this member's HOST[:PORT], as the others know it"),
+    "members": (str, "all members as [ID=]HOST[:PORT], with commas; default: only this one"),
+    "listen": (str, "the HOST[:PORT] to listen on, if it is not the address"),
+    "secret": (str, "the path of authority.json"),
+    "port": (int, "the port of members that name none; default: 17666"),
+    "cluster": (str, "the cluster's name; default: embedded"),
+    "departed": (str, "the ids of removed members, with commas"),
+    "failure_domain": (str, "this member's zone"),
+    "network_latency_ms": (int, "default: 60"),
+}
+
+
+def add_commands(commands: Any) -> None:
+    """Add both commands to argparse's subparsers."""
+    what = "Run a member in the foreground. SIGTERM hands over its role, and ends it with status 0."
+    variables = "Each argument is also an environment variable, such as DBACCESSOR_DIRECTORY or DBACCESSOR_MEMBERS."
+    serve = commands.add_parser("serve", help=what, description=f"{what} {variables}")
+    what = "Exit with 0 if the member serves in a cluster with a quorum. Otherwise say why not, and exit with 1."
+    ready = commands.add_parser("ready", help=what, description=what)
+    for command in (serve, ready):
+        text = "the member's state directory; default: $DBACCESSOR_DIRECTORY"
+        command.add_argument("directory", nargs="?", default=_variable("directory"), metavar="DIRECTORY", help=text)
+    for name, (kind, text) in _OPTIONS.items():
+        serve.add_argument(f"--{name.replace('_', '-')}", type=kind, default=_variable(name), help=text)
+    text = "the databases to create, with commas; default: main"
+    serve.add_argument("--database", default=_variable("database") or DEFAULT_DATABASE, help=text)
+    text = f"{', '.join(_LEVELS)}; default: warning"
+    serve.add_argument("--log-level", type=_level, default=_variable("log_level") or "warning", help=text)
+
+
+def carry_out(options: argparse.Namespace) -> int:
+    """Return the exit status. Raises Refused and OSError."""
+    if not options.directory:
+        raise errors.Refused("give the member's state directory, or set DBACCESSOR_DIRECTORY")
+    if options.command == "serve":
+        _serve(options)
+    state = keeper.ask(Path(options.directory)) or _state_from_status(Path(options.directory))
+    if not state.is_ready:
+        print(plain(f"dbaccessor: not ready: {state.waits_for}"), file=sys.stderr)
+    return 0 if state.is_ready else 1
+
+
+def _variable(name: str) -> str | None:
+    value = os.environ.get(f"DBACCESSOR_{name.upper()}")
+    # Kubernetes sets DBACCESSOR_PORT to a URL if a Service has the name dbaccessor.
+    return None if not value or (name == "port" and value.startswith("tcp://")) else value
+
+
+def _level(text: str) -> str:
+    if text.lower() not in _LEVELS:
+        raise argparse.ArgumentTypeError(f"give one of {', '.join(_LEVELS)}")
+    return text.upper()
+
+
+def _state_from_status(directory: Path) -> State:
+    """Ask a member that runs inside a program: by `DbAccessor`, or by `connect` of version 0.3.0."""
+    try:
+        status = decoding.from_json(statussocket.ask(directory), Status)
+    except PermissionError:
+        return State(waits_for=f"run this as the user that owns {directory}")
+    except (OSError, msgspec.DecodeError):
+        return State(waits_for=f"no member answers in {directory}")
+    return State.of(status)
+
+
+def _serve(options: argparse.Namespace) -> NoReturn:
+    given = {name: value for name in _OPTIONS if (value := getattr(options, name)) is not None}
+    if "address" not in given:
+        raise errors.Refused("give this member's address with --address, or set DBACCESSOR_ADDRESS")
+    parsed = settings.parse(options.directory, given.pop("address"), given.pop("members", ()), **given)
+    assert parsed.directory is not None
+    databases = [name.strip() for name in options.database.split(",")]
+    for name in databases:
+        namespaces.check_name(name)
+    to_stderr = logging.StreamHandler()
+    to_stderr.setLevel(options.log_level)
+    logging.basicConfig(format="%(asctime)s %(levelname)s %(name)s: %(message)s", handlers=[to_stderr])
+    logging.getLogger("dbaccessor").setLevel(min(to_stderr.level, logging.INFO))
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, lambda *_: sys.exit(0))
+    owner.become(parsed.directory, [parsed.secret] if parsed.secret else [])
+    parsed.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with contextlib.ExitStack() as locks:
+        _take_directory(parsed.directory, locks)
+        (parsed.directory / launcher.CRASH_FILE).unlink(missing_ok=True)  # Users would take it for this member's.
+        asyncio.run(_run(parsed, parsed.directory, locks, databases))
+
+
+def _take_directory(directory: Path, locks: contextlib.ExitStack) -> None:
+    """Take both locks. Replace a member that a program has started, and wait for one that runs inside a program."""
+    deadline = time.monotonic() + _REPLACE_SECONDS
+    while not _take(directory, sockets.SERVE_LOCK, locks):
+        if time.monotonic() > deadline:
+            raise errors.Refused(f"another `dbaccessor serve` runs in {directory}: stop it first")
+        time.sleep(_PAUSE_SECONDS)
+    warn_at: float | None = time.monotonic() + 10 * _REPLACE_SECONDS
+    while not _take(directory, sockets.LOCK, locks):
+        for _ in keeper.tell(directory, Replace(), _REPLACE_SECONDS):
+            pass
+        if warn_at is not None and time.monotonic() > warn_at:
+            log.warning("a program runs the member in %s; this process takes over when that program exits", directory)
+            warn_at = None
+        time.sleep(_PAUSE_SECONDS)
+
+
+def _take(directory: Path, name: str, locks: contextlib.ExitStack) -> bool:
+    try:
+        locks.enter_context(directorylock.sole_owner(directory, name))
+    except directorylock.Owned:
+        return False
+    return True
+
+
+async def _run(parsed: Settings, directory: Path, locks: contextlib.ExitStack, databases: list[str]) -> NoReturn:
+    member = Member(parsed, directory, None)
+    member.also_waits_for = "the databases are not created yet"
+
+    async def beside() -> None:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(_create(member, parsed, databases))
+            group.create_task(_tell_systemd(member))
+
+    await member.run(locks, sockets.listen(directory), sqlfunctions.installed(), beside)
+
+
+async def _create(member: Member, parsed: Settings, names: list[str]) -> None:
+    """Create the databases, because a client does not. Raises Refused."""
+    while not member.has_served:  # noqa: ASYNC110
+        await asyncio.sleep(_PAUSE_SECONDS)
+    connector, loop = parsed.connector(), asyncio.get_running_loop()
+    with (
+        contextlib.closing(Confirmer(connector)) as confirmer,
+        contextlib.closing(Databases(connector, confirmer, defaultdict(Namespace))) as databases,
+    ):
+        while names:
+            try:
+                deadline = loop.time() + creation.ATTEMPT_SECONDS
+                await creation.attempt(connector, databases, names[0], len(parsed.members), deadline)
+                names = names[1:]
+            except errors.DbAccessorError as error:
+                member.also_waits_for = f"the database {names[0]} is not created yet: {error}"
+                await asyncio.sleep(_PAUSE_SECONDS)
+    member.also_waits_for = ""
+
+
+async def _tell_systemd(member: Member) -> None:
+    """Send the member's state to NOTIFY_SOCKET, as sd_notify(3) does."""
+    if not (path := os.environ.get("NOTIFY_SOCKET")):
+        return
+    told = ""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as stream:
+        stream.setblocking(False)
+        while True:
+            state, stops = member.state(), member.users.must_stop.is_set()
+            news = "STOPPING=1\n" if stops else "READY=1\n" if state.is_ready else ""
+            news += f"STATUS={' '.join(state.waits_for.split()) or 'serving'}"
+            with contextlib.suppress(OSError):
+                if news != told:
+                    stream.sendto(news.encode(errors="replace"), "\0" + path[1:] if path[0] == "@" else path)
+                    told = news
+            if stops:
+                return
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(member.users.must_stop.wait(), _PAUSE_SECONDS)
