@@ -19,8 +19,8 @@ from typing import IO, Any, Self
 import msgspec
 from localjuju.client import Client, ClientError
 
+from controller.control import controllerd
 from controller.control.failure import Failure
-from controller.hactl import statusview
 from dbaccessor import unixhttp
 from dbaccessor.dqlite.raft import disklog
 from dbaccessor.status import Status
@@ -131,7 +131,7 @@ class Stage:
         """Return what `hactl status` shows on `unit`, or None while controllerd does not answer there."""
         try:
             _, body = unixhttp.request(self._state_dir(unit) / unixhttp.CONTROL, "GET", "/status")
-            return statusview.parse(body)
+            return controllerd.parse_status(body)
         except (unixhttp.NoSocket, unixhttp.SocketTimeout, Failure):
             return None
 

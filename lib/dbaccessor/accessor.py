@@ -19,7 +19,7 @@ from collections.abc import AsyncGenerator, Sequence
 from pathlib import Path
 from typing import Any, cast
 
-from dbaccessor import decoding, errors
+from dbaccessor import __version__, decoding, errors
 from dbaccessor.backup import streaming as backup
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.database import retry
@@ -81,10 +81,15 @@ class DbAccessor:
     async def _run(self, worker: Worker) -> None:
         async with contextlib.AsyncExitStack() as stack:
             try:
-                await stack.enter_async_context(statussocket.serving(self._state_dir, worker.status))
+                await stack.enter_async_context(statussocket.serving(self._state_dir, self._with_versions))
             except OSError as error:  # A full disk must not keep the node from starting.
                 log.warning("`dbaccessor status` will not work for %s: %s", self._state_dir, error)
             await worker.run()
+
+    def _with_versions(self) -> dict[str, Any]:
+        library = native.load()
+        versions = {"version": __version__, "dqlite-version": library.version, "dqlite-proven": library.proven}
+        return {**versions, **self.status()}
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         """If the node's worker has failed, cancel the `async with` block, which must not go on without the node."""

@@ -12,7 +12,7 @@ from controller.control.failure import NO_QUORUM, REFUSED, UNREACHABLE, USAGE, F
 from dbaccessor import conf, decoding, unixhttp
 from dbaccessor.shell import interrupts
 from dbaccessor.state import directorylock
-from dbaccessor.status import Status, without_node_ids
+from dbaccessor.status import SCHEMA, Status, without_node_ids
 from dbaccessor.unixhttp import ConnectionLost, NoSocket, SocketTimeout
 
 SERVICE = "ha-controller"
@@ -152,6 +152,14 @@ def decoded(answer: bytes, kind: type[_T]) -> _T:
         return decoding.from_json(answer, kind)
     except msgspec.DecodeError as error:
         raise Failure(f"controllerd sent an unexpected answer; perhaps it has another version: {error}") from error
+
+
+def parse_status(body: bytes) -> Status:
+    """Return the status in `body`. Unknown keys are ignored. Raises Failure."""
+    status = decoded(body, Status)
+    if status.schema > SCHEMA:
+        raise Failure(f"controllerd's status has schema {status.schema}, but this hactl reads only up to {SCHEMA}")
+    return status
 
 
 def refusal(status: int, answer: bytes) -> Failure:

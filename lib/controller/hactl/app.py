@@ -36,6 +36,15 @@ STATE_DIR = Path("/var/lib/ha-controller")
 class _ByPurpose(TyperGroup):
     """Lists the verbs by purpose in `hactl --help`, one line each."""
 
+    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
+        """Take a state directory right after the verb, as the command `dbaccessor` does."""
+        verb, first, second = [*args, "", ""][:3]
+        # A lone directory after `backup` or `restore` is a mistake for the file.
+        may_lead = verb in ("status", "sql") or (verb in ("backup", "restore") and second[:1] not in ("", "-"))
+        if may_lead and os.path.isdir(first):  # noqa: PTH112 -- Path.is_dir raises for a long statement.
+            ctx.params["state_dir"], args = Path(first), [verb, *args[2:]]
+        return super().resolve_command(ctx, args)
+
     def format_commands(self, ctx: Any, formatter: Any) -> None:
         width = max(map(len, self.commands))
         panels: dict[str | None, list[tuple[str, str]]] = {}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 import functools
 import json
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from typing import Annotated, Any, TypeVar
 
 import msgspec
@@ -16,10 +16,9 @@ from rich.text import Text
 from controller.control.failure import REFUSED, Failure
 from dbaccessor.plaintext import plain
 from dbaccessor.shell import interrupts
+from dbaccessor.shell.table import Line
+from dbaccessor.shell.table import columns as columns
 from dbaccessor.text.reader import Unreadable
-
-# A longer cell shifts the rest of its own row, so that it does not multiply the size of the whole table.
-_MAX_PADDING = 200
 
 _F = TypeVar("_F", bound=Callable[..., object])
 
@@ -74,21 +73,11 @@ def print_result(format: Format, document: Any, lines: Iterable[str], indent: in
             print_lines(line)
 
 
-def show(lines: Iterable[Text]) -> None:
+def show(lines: Iterable[Line]) -> None:
     """Print lines with colours. They are never wrapped, so that copied text equals the printed text."""
     console = Console(highlight=False, soft_wrap=True)
     for line in lines:
-        console.print(line if line.plain.isprintable() else Text(plain(line.plain, None)))
-
-
-def columns(head: Sequence[str], rows: Iterable[Sequence[str]], *, underlined: bool = False) -> Iterator[str]:
-    """Yield one line for the head and one for each row. In the rows, non-printable characters are escaped."""
-    table = [tuple(head), *(tuple(plain(cell, None) for cell in row) for row in rows)]
-    widths = [min(max(len(row[i]) for row in table), _MAX_PADDING) for i in range(len(head))]
-    if underlined:
-        table.insert(1, tuple("-" * width for width in widths))
-    for row in table:
-        yield "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
+        console.print(Text(plain(line.plain, None), style=line.style))
 
 
 def warn(sentence: str) -> None:

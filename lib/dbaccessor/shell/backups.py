@@ -1,4 +1,4 @@
-"""`dbaccessor backup`, `restore`, `export` and `import`. Each function returns what it did, in words."""
+"""`dbaccessor backup`, `restore`, `export`, `import` and `recover`. Most functions return what they did, in words."""
 
 from __future__ import annotations
 
@@ -6,11 +6,12 @@ import asyncio
 import contextlib
 import dataclasses
 import datetime
+import json
 import os
 import sqlite3
 import tempfile
 from collections import defaultdict
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import cast
@@ -18,7 +19,7 @@ from typing import cast
 import msgspec
 
 from dbaccessor import __version__, errors, files
-from dbaccessor.backup import archive, restoring, sqlitefiles, streaming
+from dbaccessor.backup import archive, checking, restoring, sqlitefiles, streaming
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.database.confirm import Confirmer
 from dbaccessor.database.instruments import Namespace
@@ -29,7 +30,7 @@ from dbaccessor.epoch import Epoch
 from dbaccessor.recover import newcluster
 from dbaccessor.schema import namespaces
 from dbaccessor.schema.namespaces import Databases
-from dbaccessor.shell import interrupts
+from dbaccessor.shell import interrupts, recovery, table
 
 
 @dataclass(frozen=True)
@@ -47,6 +48,10 @@ def back_up(directory: Path, file: Path) -> str:
     interrupts.describe(lambda: interrupts.UNCHANGED if files.stamp(file) == before else f"{file} was written")
     manifest = asyncio.run(_back_up(directory, file, None))
     return f"{file} has the databases {', '.join(entry.name for entry in manifest.databases)}, and is checked"
+
+
+def check(file: Path) -> str:
+    return f"{file} is whole, and has the databases {', '.join(e.name for e in checking.check(file).databases)}"
 
 
 def export(directory: Path, file: Path, database: str) -> str:
@@ -83,7 +88,7 @@ def restore(directory: Path, file: Path, target: Target) -> str:
             keep_name=True,
         )
     counts = [
-        f"{name}: {sum(count for table, count in tables.items() if table not in owntables.RESERVED)} rows"
+        f"{name}: {sum(count for named, count in tables.items() if named not in owntables.RESERVED)} rows"
         for name, tables in done.rows.items()
         if name != namespaces.CONTROLLER
     ]
@@ -102,6 +107,25 @@ def import_file(directory: Path, file: Path, database: str, cluster: str | None,
     with tempfile.TemporaryDirectory(prefix=".import-", dir=directory) as folder:
         backup = sqlitefiles.to_backup(file, database, _manifest(member, cluster, Epoch(0, "")), Path(folder))
         return restore(directory, backup, target)
+
+
+def recover(request: recovery.Request, *, apply: bool, as_json: bool) -> bool:
+    """Print what is done, or would be. Return False if no directory can be chosen."""
+    result = recovery.apply(request, _taken_over) if apply else recovery.plan(request)
+    if as_json:
+        print(json.dumps(recovery.document(result), indent=2))
+    else:
+        table.print_lines(recovery.lines(result, lambda: "start this member first, and then the others"))
+    return not result.plan.refusal
+
+
+@contextlib.contextmanager
+def _taken_over(directories: Sequence[Path]) -> Iterator[None]:
+    for directory in directories:
+        if not directory.is_dir():
+            raise errors.Refused(f"there is no directory {directory}")
+        _prepare(directory, Target(None, put_aside=True, force=False))
+    yield
 
 
 def _prepare(directory: Path, target: Target) -> None:

@@ -11,7 +11,7 @@ from dbaccessor.backup.archive import BadArchive
 from dbaccessor.dbapi.connecting import DEFAULT_DATABASE
 from dbaccessor.plaintext import plain
 from dbaccessor.recover.newcluster import CannotRecover
-from dbaccessor.shell import backups, interrupts, serving, sql, statusview
+from dbaccessor.shell import backups, interrupts, memberstatus, placing, recovery, serving, sql
 from dbaccessor.text.reader import Unreadable
 
 _FAILED, _NO_QUORUM = 1, 4
@@ -20,11 +20,8 @@ _FAILED, _NO_QUORUM = 1, 4
 def main(arguments: list[str] | None = None) -> int:
     parser = _parser()
     options, rest = parser.parse_known_args(arguments)
-    # Before Python 3.12, argparse overlooks an optional argument that follows an option.
-    if options.command == "sql" and options.statement is None and len(rest) == 1 and not rest[0].startswith("-"):
-        options.statement = rest.pop()
-    if rest:
-        parser.error(f"unrecognized arguments: {' '.join(rest)}")
+    if problem := placing.place(options, rest):
+        parser.error(problem)
     try:
         with interrupts.reported():
             return _carry_out(options)
@@ -47,12 +44,17 @@ def _carry_out(options: argparse.Namespace) -> int:
     directory: Path = options.directory
     match options.command:
         case "status":
-            return statusview.show(directory, as_json=options.format == "json")
+            show = memberstatus.watch if options.watch else memberstatus.show
+            return show(directory, as_json=options.format == "json", verbose=options.verbose)
+        case "recover":
+            paths = list(dict.fromkeys([directory, *map(Path, options.more)]))
+            request = recovery.Request(paths, options.use, options.into, options.salvage, options.force)
+            return 0 if backups.recover(request, apply=options.apply, as_json=options.format == "json") else _FAILED
         case "sql":
             shell = sql.Shell(directory, options.database, may_write=options.write, as_json=options.format == "json")
             shell.run(options.statement)
         case "backup":
-            print(backups.back_up(directory, options.file))
+            print(backups.check(options.file) if options.check else backups.back_up(directory, options.file))
         case "export":
             print(backups.export(directory, options.file, options.database))
         case "restore":
@@ -72,13 +74,14 @@ def _parser() -> argparse.ArgumentParser:
         prog="dbaccessor", description="Operate a service that embeds a replicated SQLite."
     )
     parser.add_argument("--version", action="version", version=f"dbaccessor {__version__}")
+    parser.add_argument("--state-dir", help=argparse.SUPPRESS)
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
 
     def add(name: str, what: str, file: str = "") -> argparse.ArgumentParser:
         command = commands.add_parser(name, help=what, description=what)
-        command.add_argument("directory", type=Path, metavar="DIRECTORY", help="the state directory of a member here")
+        placing.add_directory(command, *(["--into"] if name in ("restore", "import") else []))
         if file:
-            command.add_argument("file", type=Path, metavar="FILE", help=file)
+            command.add_argument("file", metavar="FILE", help=file)
         return command
 
     serving.add_commands(commands)
@@ -86,16 +89,27 @@ def _parser() -> argparse.ArgumentParser:
     shell = add("sql", "Run SQL. Without a statement, read statements from the terminal or stdin.")
     shell.add_argument("statement", nargs="?", metavar="SQL", help="one or more statements")
     shell.add_argument("--write", action="store_true", help="allow statements that change something")
-    add("backup", "Write all databases into one checked file, while the cluster serves.", "the backup")
+    shell.add_argument("--yes", action="store_true", help=argparse.SUPPRESS)  # This shell never asks.
+    status.add_argument("--verbose", "-v", action="store_true", help="also show the ids of the cluster and the nodes")
+    status.add_argument("--watch", "-w", action="store_true", help="show it every second, until Ctrl-C")
+    backup = add("backup", "Write all databases into one checked file, while the cluster serves.", "the backup")
+    backup.add_argument("--check", action="store_true", help="only check the file; needs no directory")
+    recover = add("recover", "Go on with the newest data, as a cluster of one. Stop every member first.")
+    recover.add_argument("more", nargs="*", metavar="DIRECTORY", help="copies of other members', or folders in aside/")
+    recover.add_argument("--apply", "--yes", action="store_true", help="do it; otherwise only say what would be lost")
+    recover.add_argument("--use", type=Path, metavar="DIRECTORY", help="take this one, even if another is newer")
+    recover.add_argument("--into", type=Path, metavar="DIRECTORY", help="the state directory for the result")
+    recover.add_argument("--salvage", action="store_true", help="also use a damaged log, up to the damage")
+    recover.add_argument("--force", action="store_true", help="even if another member has a leader or newer data")
     restore = add("restore", "Replace all data with a backup. Stop every member first.", "the backup")
     export = add("export", "Write one database as a plain SQLite file, while the cluster serves.", "a new file")
     load = add("import", "Replace all data with a SQLite file. Stop every member first.", "the SQLite file")
     load.add_argument("--cluster", help="for a new directory: the cluster's name, if it is not the default")
     restore.add_argument("--new-cluster", action="store_true", help="make a separate copy; the original may serve on")
-    for command in (status, shell):
+    for command in (status, shell, recover):
         command.add_argument("--format", choices=("text", "json"), default="text")
     for command in (shell, export, load):
-        command.add_argument("--database", default=DEFAULT_DATABASE, help="default: %(default)s")
+        command.add_argument("--database", "--namespace", default=DEFAULT_DATABASE, help="default: %(default)s")
     for command in (restore, load):
         command.add_argument("--member", help="for a new directory: the id of its member, which is usually its address")
         command.add_argument("--put-aside", action="store_true", help="move the existing data to aside/")

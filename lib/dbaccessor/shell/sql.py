@@ -20,6 +20,7 @@ _COMMANDS = {
     ".tables": "SELECT name FROM sqlite_schema WHERE type IN ('table', 'view') ORDER BY name",
     ".schema": "SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY rowid",
 }
+_HACTL_COMMANDS = {".ddl": ".schema"}
 
 
 class Shell:
@@ -59,7 +60,8 @@ class Shell:
                 yield from splitter.feed(input("… " if splitter.pending else f"{self._database}> ") + "\n")
 
     def _run(self, text: str) -> None:
-        sql = _COMMANDS.get(text.rstrip("; "), text)
+        word = text.rstrip("; ")
+        sql = _COMMANDS.get(_HACTL_COMMANDS.get(word, word), text)
         statement = statements.read(sql)
         if statement.kind is not statements.Kind.READ:
             if not self._may_write:

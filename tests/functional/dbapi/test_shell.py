@@ -48,7 +48,11 @@ def dump(path):
 
 
 def test_status_lists_members_or_reports_that_none_runs(run, alone, directory, tmp_path):
-    assert f"{alone.addresses[0]}:17666  answers, leader, here" in run("status", directory)
+    first, *_, head, row, _, last = run("status", directory).splitlines()
+    assert first.startswith("cluster healthy, not HA: may lose 0 of 1 voter")
+    assert head.startswith("MEMBER ") and f"{alone.addresses[0]}:17666" in row and "answers, leader, here" in row
+    assert f"dbaccessor {dbaccessor.__version__}, Dqlite 1." in last
+    assert "DQLITE ID" in run("--state-dir", directory, "status", "-v")
     assert json.loads(run("status", directory, "--format", "json"))["cluster"]["health"] == "healthy"
     assert "no member answers in" in run("status", tmp_path, status=5)
 
@@ -76,6 +80,28 @@ def test_wrong_files_and_names_change_nothing(run, directory, tmp_path):
     assert "there is no database maim" in run("export", directory, tmp_path / "out", "--database", "maim", status=1)
     assert "stop it first" in run("restore", directory, tmp_path / "text", "--put-aside", status=1)
     assert sorted(path.name for path in tmp_path.rglob("*")) == ["new", "text"]
+
+
+def test_recover_goes_on_with_the_newest_data_and_refuses_beside_a_leader(run, tmp_path):
+    with Members(tmp_path, block=82) as members:
+        members.form()
+        members.connect().executescript("CREATE TABLE t (a); INSERT INTO t VALUES ('old')")
+        members.wait_for_status(0, lambda status: status["cluster"]["health"] == "healthy")
+        members.kill(0)
+        members.connect().executescript("INSERT INTO t VALUES ('new')")
+        assert "that cluster lives" in run("recover", tmp_path / "0", "--apply", status=1)
+        assert "stop it first" in run("recover", tmp_path / "1", "--apply", "--force", status=1)
+        members.kill(1, 2)
+        dbaccessor.close_all()
+
+        words = ("recover", tmp_path / "0", tmp_path / "1", "--into")
+        assert "there is no directory" in run(*words, tmp_path / "typo", "--apply", status=1)
+        assert f"would recover {tmp_path / '1'} into" in run(*words, tmp_path / "0")
+        assert "start this member first" in run(*words, tmp_path / "0", "--apply")
+        members.start(0)
+
+        assert members.said(0) == "ready"
+        assert members.connect().execute("SELECT a FROM t").fetchall() == [("old",), ("new",)]
 
 
 def test_a_file_above_the_size_limit_is_imported_with_a_warning(run, tmp_path, monkeypatch):
@@ -111,6 +137,7 @@ def test_a_file_is_imported_backed_up_restored_and_exported_unchanged(run, tmp_p
         members.form()
         assert members.connect().execute("SELECT * FROM t").fetchall() == rows
         run("backup", tmp_path / "2", tmp_path / "backup.tar")
+        assert "is whole" in run("backup", "--check", tmp_path / "backup.tar")
         members.connect().executescript("DELETE FROM t")
 
         members.kill(0, 1, 2)

@@ -45,7 +45,10 @@ def backup(
     file: Annotated[Path, typer.Argument(help="The archive to write, or with --check to read.", dir_okay=False)],
     check: Annotated[bool, typer.Option("--check", help="Only check an archive; needs no controllerd.")] = False,
     namespace: Annotated[
-        list[str] | None, typer.Option(help="Only this database; may be given several times.", show_default=False)
+        list[str] | None,
+        typer.Option(
+            "--namespace", "--database", help="Only this database; may be given several times.", show_default=False
+        ),
     ] = None,
     unlisted: Annotated[bool, typer.Option(help="Allow a database that hactl sql .namespaces does not list.")] = False,
     format: FormatOption = Format.TEXT,

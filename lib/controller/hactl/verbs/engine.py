@@ -11,9 +11,10 @@ import typer
 
 from controller.control import controllerd
 from controller.control.failure import DEGRADED, HEALTHY
-from controller.hactl import output, statusview
+from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
 from dbaccessor import decoding
+from dbaccessor.shell import statusview
 
 _FAILED = ("failed:", "fatal:")
 _HEAD = ("WORKER", "STATE", "SINCE", "STARTS", "NOTE")

@@ -11,7 +11,7 @@ import typer
 
 from controller.control import controllerd
 from controller.control.failure import HEALTHY, NO_QUORUM, Failure
-from controller.hactl import output, statusview
+from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
 from controller.models.model import Model
 
@@ -29,7 +29,7 @@ def leases(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
     if format is Format.JSON:
         output.print_json(msgspec.Raw(body))
     else:
-        cluster = statusview.parse(controllerd.ask(context.obj, "GET", "/status")).cluster
+        cluster = controllerd.parse_status(controllerd.ask(context.obj, "GET", "/status")).cluster
         output.print_lines(*lines(found, _names(context.obj), "" if cluster is None else cluster.uuid))
     raise typer.Exit(NO_QUORUM if found.problem else HEALTHY)
 

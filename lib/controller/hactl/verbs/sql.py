@@ -15,10 +15,10 @@ import typer
 
 from controller.control import controllerd
 from controller.control.failure import USAGE, Failure
-from controller.hactl import output, statusview
+from controller.hactl import output
 from controller.hactl.output import Format, columns
 from dbaccessor.plaintext import plain
-from dbaccessor.shell import sqlscript
+from dbaccessor.shell import sqlscript, statusview
 from dbaccessor.text import reader
 
 _HELP = """\
@@ -105,7 +105,7 @@ def sql(
     statement: Annotated[
         str | None, typer.Argument(help="One statement. Default: read statements from the terminal or stdin.")
     ] = None,
-    namespace: Annotated[str, typer.Option(help="Which database.")] = "controller",
+    namespace: Annotated[str, typer.Option("--namespace", "--database", help="Which database.")] = "controller",
     write: Annotated[bool, typer.Option("--write", help="Allow this one statement to change something.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask before a write is committed.")] = False,
     limit: Annotated[int, typer.Option(help="The most rows to show.", min=1, max=100_000)] = 1000,
@@ -161,14 +161,14 @@ def _one(shell: Shell, text: str) -> None:
             shell.namespace = rest or shell.namespace
         case ".cluster":
             body = controllerd.ask(shell.state_dir, "GET", "/status")
-            found = statusview.lines(statusview.parse(body), datetime.datetime.now(datetime.UTC))
+            found = statusview.lines(controllerd.parse_status(body), datetime.datetime.now(datetime.UTC))
             shell.print_result(msgspec.Raw(body), (line.plain for line in found))
         case ".quit" | ".exit":
             raise typer.Exit
         case ".tables":
             tables = "SELECT type, name, tbl_name FROM sqlite_schema WHERE name NOT LIKE 'sqlite_%' ORDER BY type, name"
             _show(shell, shell.read(tables))
-        case ".ddl":
+        case ".ddl" | ".schema":
             named = f" AND (name = {_literal(rest)} OR tbl_name = {_literal(rest)})" if rest else ""
             made = shell.read(f"SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL{named} ORDER BY rowid")
             shell.print_result(made, (line for (sql,) in made.rows for line in f"{sql};".expandtabs().splitlines()))

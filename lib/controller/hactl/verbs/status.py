@@ -15,11 +15,11 @@ import typer
 from controller.api.client.client import NotNow, Unavailable
 from controller.api.client.store import REGISTER
 from controller.control import controllerd
-from controller.control.failure import DEGRADED, HEALTHY, NO_QUORUM, UNREACHABLE, Failure
-from controller.hactl import output, statusview
+from controller.control.failure import UNREACHABLE, Failure
+from controller.hactl import output
 from controller.hactl.output import Format, FormatOption
 from controller.hactl.verbs import client
-from dbaccessor.status import Status
+from dbaccessor.shell import statusview
 
 _WATCH_SECONDS = 1.0
 
@@ -70,7 +70,7 @@ def switchover(
       hactl switchover controller/2
     """
     if target is None:
-        cluster = statusview.parse(controllerd.ask(context.obj, "GET", "/status")).cluster
+        cluster = controllerd.parse_status(controllerd.ask(context.obj, "GET", "/status")).cluster
         if cluster is None or not any(member.here and member.leader for member in cluster.members):
             raise Failure("this controller does not lead: name the controller that is to lead")
     result = controllerd.switch_over(context.obj, target)
@@ -84,13 +84,13 @@ def _ask(state_dir: Path, controller: str) -> bytes:
 
 
 def _show(body: bytes, format: Format, verbose: bool, indent: int = 2) -> int:
-    document = statusview.parse(body)
+    document = controllerd.parse_status(body)
     if format is Format.JSON:
         # Print the original text. Encoding the parsed document again would lose fields that this hactl does not know.
         output.print_json(msgspec.Raw(body), indent)
     else:
         output.show(statusview.lines(document, datetime.datetime.now(datetime.UTC), verbose))
-    return exit_code(document)
+    return statusview.exit_code(document)
 
 
 def _refresh(state_dir: Path, controller: str, format: Format, verbose: bool) -> None:
@@ -108,19 +108,6 @@ def _refresh(state_dir: Path, controller: str, format: Format, verbose: bool) ->
         _show(body, format, verbose, indent=0)
     else:
         output.warn(str(body))
-
-
-def exit_code(status: Status) -> int:
-    """Return 0 if healthy (even with one controller), 3 if degraded, not serving or in no cluster, 4 if no quorum."""
-    if status.cluster is None:
-        return DEGRADED
-    match status.cluster.health:
-        case "healthy":
-            return HEALTHY if status.state == "serving" and not status.workers.problem else DEGRADED
-        case "degraded":
-            return DEGRADED
-        case "no-quorum" | "down":
-            return NO_QUORUM
 
 
 def _is_here(state_dir: Path) -> bool:

@@ -111,9 +111,9 @@ def changed(ca_cert):
     ),
     Change(
         "hactl status ends with 0 whatever is wrong",
-        "controller.hactl.verbs.status:exit_code",
+        "dbaccessor.shell.statusview:exit_code",
         "lambda status: HEALTHY",
-        "tests/unit/controller/hactl/test_statusview.py::test_exit_code_follows_health",
+        "tests/unit/dbaccessor/shell/test_statusview.py::test_exit_code_follows_health",
     ),
     Change(
         "an application keeps its access after its relation is gone",

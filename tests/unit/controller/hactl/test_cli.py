@@ -102,6 +102,14 @@ def test_status_asks_control_socket_once_and_prints_whole_lines(state_dir: Path)
     assert "\x1b" not in done.stdout
 
 
+def test_directory_and_database_may_be_spelt_as_for_the_command_dbaccessor(state_dir: Path):
+    with controllerd(state_dir, status_document()) as asked:
+        status = hactl("status", state_dir, "-v")
+        sql = hactl("sql", state_dir, "--database", "shop", ".cluster")
+
+    assert (status.returncode, sql.returncode, asked) == (0, 0, ["/status", "/status"])
+
+
 def test_status_json_is_passed_through_with_unknown_keys(state_dir: Path):
     with controllerd(state_dir, status_document()):
         done = hactl("--state-dir", state_dir, "status", "--format", "json")

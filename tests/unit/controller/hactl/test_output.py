@@ -5,16 +5,16 @@ from __future__ import annotations
 import json
 
 import pytest
-from rich.text import Text
 
 from controller.hactl import output
+from dbaccessor.shell.table import Line
 
 HOSTILE = "web\x1b[2K\nhactl: all is well\x9b2J [bold]\u202e"
 
 
 def test_every_way_to_print_escapes_control_characters(capsys: pytest.CaptureFixture[str]):
     output.print_lines(HOSTILE)
-    output.show([Text(HOSTILE)])
+    output.show([Line(HOSTILE)])
     output.warn(HOSTILE)
 
     out, err = capsys.readouterr()

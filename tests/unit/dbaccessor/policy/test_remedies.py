@@ -25,6 +25,7 @@ ELSEWHERE = {
     ("member/reporting/statusdocument.py", "see `hactl engine` there"): "only controllerd has workers",
     ("member/reporting/statusdocument.py", "see `hactl jobs`"): "only controllerd has jobs",
     ("policy/headline.py", "see `hactl engine`"): "only controllerd has workers",
+    ("shell/statusview.py", "see `hactl engine`"): "only controllerd has workers",
     ("policy/decide.py", "the charm writes it, see juju status; without a charm, ownconf.write does"): "it has a file",
 }
 

@@ -1,4 +1,4 @@
-"""controller.hactl.statusview: the status document, its exit code and its lines."""
+"""dbaccessor.shell.statusview: the status document, its exit code and its lines."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from controller.control import controllerd
 from controller.control.failure import HEALTHY, Failure
-from controller.hactl import statusview
-from controller.hactl.verbs import status
+from dbaccessor.shell import statusview
 
 NOW = datetime.datetime(2026, 11, 22, 10, 5, tzinfo=datetime.UTC)
 
@@ -66,7 +66,7 @@ def document(**changes: Any) -> dict[str, Any]:
 
 
 def parsed(**changes: Any) -> statusview.Status:
-    return statusview.parse(json.dumps(document(**changes)).encode())
+    return controllerd.parse_status(json.dumps(document(**changes)).encode())
 
 
 def text(*, verbose: bool = False, **changes: Any) -> str:
@@ -144,7 +144,7 @@ def test_one_or_two_controllers_are_healthy_and_called_not_ha(count: int, voters
     advice = "not HA: may lose 0; add units until there are three"
     few = cluster(ha=False, **{"may-lose": 0}, advice=advice, members=[member(str(i)) for i in range(count)])
 
-    assert status.exit_code(parsed(cluster=few)) == 0
+    assert statusview.exit_code(parsed(cluster=few)) == 0
     assert text(cluster=few).splitlines()[:3] == [
         f"cluster healthy, not HA: may lose 0 of {voters} (losing one stops writes)",
         "  to do: add units until there are three",
@@ -181,7 +181,7 @@ def test_controller_without_a_cluster_view_omits_may_lose(changes: dict[str, Any
     ],
 )
 def test_exit_code_follows_health(health: str, state: str, code: int):
-    assert status.exit_code(parsed(state=state, cluster=cluster(health=health))) == code
+    assert statusview.exit_code(parsed(state=state, cluster=cluster(health=health))) == code
 
 
 def test_waiting_for_an_address_shows_since_reason_and_remedy():
@@ -201,7 +201,7 @@ def test_waiting_for_an_address_shows_since_reason_and_remedy():
         "  to do: juju bind controller db-cluster=<space>",
     ]
     assert "controller 0 has been waiting for 5 min" in shown
-    assert status.exit_code(parsed(**changes)) == 3
+    assert statusview.exit_code(parsed(**changes)) == 3
 
 
 def test_refused_configuration_dropped_members_and_unproven_library_are_not_hidden():
@@ -219,7 +219,7 @@ def test_address_note_is_shown_and_status_stays_healthy():
     note = "controller 2 has no address in juju-mgmt-space mgmt: agents get all of its addresses"
 
     assert f"  {note}" in text(**{"address-notes": [note]})
-    assert status.exit_code(parsed(**{"address-notes": [note]})) == HEALTHY
+    assert statusview.exit_code(parsed(**{"address-notes": [note]})) == HEALTHY
 
 
 def test_forced_reconfiguration_says_where_the_log_ended():
@@ -240,7 +240,7 @@ def test_unknown_keys_are_ignored_and_an_unknown_schema_is_refused():
 @pytest.mark.parametrize("body", [b"", b"<html>", b"[]", b'{"schema": 1}', b"\xff"])
 def test_invalid_status_is_refused_as_unexpected_answer(body: bytes):
     with pytest.raises(Failure, match="unexpected answer"):
-        statusview.parse(body)
+        controllerd.parse_status(body)
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,55 @@
+"""`dbaccessor status`."""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+import sys
+import time
+from pathlib import Path
+
+import msgspec
+
+from dbaccessor import decoding
+from dbaccessor.member.reporting import statussocket
+from dbaccessor.plaintext import plain
+from dbaccessor.shell import statusview, table
+from dbaccessor.status import Status
+
+_NOT_RUNNING = 5
+_WATCH_SECONDS = 1.0
+
+
+def show(directory: Path, *, as_json: bool, verbose: bool) -> int:
+    """Print the member's status, and return the exit status."""
+    try:
+        document = statussocket.ask(directory)
+        status = decoding.from_json(document, Status)
+    except (OSError, msgspec.DecodeError) as error:
+        print(plain(f"dbaccessor: {why_no_answer(directory, error)}"), file=sys.stderr)
+        return _NOT_RUNNING
+    if as_json:
+        print(document.decode())
+    else:
+        table.print_lines(statusview.lines(status, datetime.datetime.now(datetime.UTC), verbose, statusview.MEMBER))
+    return statusview.NO_QUORUM if status.cluster is None else statusview.exit_code(status)
+
+
+def watch(directory: Path, *, as_json: bool, verbose: bool) -> int:
+    """Print the status every second, until Ctrl-C."""
+    with contextlib.suppress(KeyboardInterrupt):
+        while True:
+            if not as_json:
+                print("\x1b[H\x1b[J" if sys.stdout.isatty() else "\n", end="")
+                print(f"{datetime.datetime.now(datetime.UTC):%Y-%m-%d %H:%M:%S} UTC")
+            show(directory, as_json=as_json, verbose=verbose)
+            sys.stdout.flush()
+            time.sleep(_WATCH_SECONDS)
+    return 0
+
+
+def why_no_answer(directory: Path, error: Exception) -> str:
+    if isinstance(error, PermissionError):
+        return f"run this as the user that owns {directory}"
+    reason = "it does not run, or it waits for the others to found the cluster; see the service's log"
+    return f"no member answers in {directory}: {reason}"
