@@ -15,7 +15,7 @@ from typing import Any, Final, Literal
 import msgspec
 
 from dbaccessor import decoding, naturalorder, timing
-from dbaccessor.text import reader, yamltext
+from dbaccessor.text import hostport, reader, yamltext
 
 FILE_NAME = "controller.conf"
 SCHEMA = 1
@@ -69,14 +69,16 @@ class Changes(msgspec.Struct, frozen=True, rename="kebab"):
 class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     """One published controller configuration, as seen by one controller.
 
-    - `db_bind_addresses` maps controller ids to numeric IP addresses without a port.
+    - `db_bind_addresses` maps controller ids to addresses (`dbaccessor.text.hostport`). `dqlite_port` applies to those
+      without a port. The charm's file has only IP addresses without a port.
+    - `listen` is the address to listen on, if that is not this controller's own.
     - `db_voters`, `db_epoch`, `db_last_index` and `db_last_term` are advisory keys: they can only forbid a node to
       start or to go on alone. They contain the newest report that any member gave to its charm: the voters and the
       epoch of the cluster, and the end of the reporting member's log (0: unknown). See
       `docs/contribute/decisions.md`.
     - `generation` rises when one of the values in `covered()` changes. It stays the same when only other keys change:
       the advisory keys, `leaving`, `units`, and the keys of this controller alone (`controller_id`, the ports, the
-      latency, `lease_seconds`, `tls`, `application`, `metrics`, `provisional_address`, `failure_domain`).
+      latency, `lease_seconds`, `tls`, `application`, `metrics`, `provisional_address`, `failure_domain`, `listen`).
     - `provisional_address` is this controller's address while `db_bind_addresses` has none for it. The charm sets it
       when a unit must join although Juju's leader unit may be unable to publish.
     - `failure_domain` names the zone or rack of this controller, "" if it is unknown. Voters spread over domains.
@@ -88,7 +90,7 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
       commands.
     - `changes` is None unless `dbaccessor.connect` or `serve` has written the file. The other keys include its effect.
     - `tls` is "required" or "off". It may be "off" only if every address belongs to this machine, so that no
-      unencrypted data leaves it.
+      unencrypted data leaves it. A name then counts only with its loopback addresses.
     """
 
     controller_id: str
@@ -115,6 +117,7 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     metrics: MetricsEndpoint | None = None
     provisional_address: str | None = None
     failure_domain: str = ""
+    listen: str | None = None
     units: dict[str, str] = {}
     changes: Changes | None = None
     extra: dict[str, Any] = {}
@@ -122,6 +125,11 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     @property
     def own_address(self) -> str | None:
         return self.db_bind_addresses.get(self.controller_id, self.provisional_address)
+
+    @property
+    def listen_address(self) -> str | None:
+        own = self.own_address
+        return None if own is None else listen_address(own, self.listen, self.dqlite_port)
 
     @property
     def others(self) -> dict[str, str]:
@@ -239,10 +247,13 @@ def own_space_problem(name: str) -> str | None:
 
 
 def is_loopback(address: str) -> bool:
-    """Return whether data that is sent to this IP address never leaves the machine."""
-    ip = ipaddress.ip_address(address)
-    mapped = ip.ipv4_mapped if isinstance(ip, ipaddress.IPv6Address) else None
-    return (mapped or ip).is_loopback
+    """Return whether this is an IP address without a port, and data that is sent to it never leaves the machine."""
+    return hostport.HostPort(address).is_loopback
+
+
+def listen_address(own: str, listen: str | None, common_port: int) -> str:
+    """Return where the member with the address `own` listens, as HOST:PORT. Raises BadAddress."""
+    return hostport.with_port(listen or own, hostport.split(own, common_port)[1])
 
 
 def _load(text: str) -> Mapping[str, Any]:
@@ -273,18 +284,7 @@ def _check(conf: ControllerConf) -> None:
         raise BadConf(f"network-latency-ms is {conf.network_latency_ms}, not between 1 and 10000")
     if not 1 <= conf.lease_seconds <= 3600:
         raise BadConf(f"lease-seconds is {conf.lease_seconds}, not between 1 and 3600")
-    owners: dict[str, str] = {}
-    own = {} if conf.own_address is None else {conf.controller_id: conf.own_address}
-    for controller_id, address in {**conf.db_bind_addresses, **own}.items():
-        try:
-            ip = str(ipaddress.ip_address(address))
-        except ValueError as error:
-            raise BadConf(f"db-bind-addresses: {address!r} of controller {controller_id} is no IP address") from error
-        if ip in owners:
-            raise BadConf(f"db-bind-addresses: controllers {owners[ip]} and {controller_id} both have {ip}")
-        owners[ip] = controller_id
-        if conf.tls == "off" and not is_loopback(address):
-            raise BadConf(f"tls is off, and {address} of controller {controller_id} is no loopback address: remove tls")
+    _check_addresses(conf)
     for key, ids in (("db-unresolved", conf.db_unresolved), ("departed", conf.departed)):
         both = naturalorder.sort(set(ids) & set(conf.db_bind_addresses))
         if both:
@@ -298,3 +298,26 @@ def _check(conf: ControllerConf) -> None:
             ipaddress.ip_network(subnet)
         except ValueError as error:
             raise BadConf(f"management-space: {subnet!r} is no subnet: {error}") from error
+
+
+def _check_addresses(conf: ControllerConf) -> None:
+    owners: dict[tuple[str, int], str] = {}
+    own = {} if conf.own_address is None else {conf.controller_id: conf.own_address}
+    for controller_id, address in {**conf.db_bind_addresses, **own}.items():
+        place = _address(f"db-bind-addresses of controller {controller_id}", address)
+        if conf.application and (place.is_name or place.port is not None):
+            raise BadConf(f"db-bind-addresses: {address!r} of controller {controller_id} is no IP address")
+        owner = owners.setdefault((place.host, place.port or conf.dqlite_port), controller_id)
+        if owner != controller_id:
+            raise BadConf(f"db-bind-addresses: controllers {owner} and {controller_id} both have {place}")
+        if conf.tls == "off" and place.is_remote:
+            raise BadConf(f"tls is off, and {address} of controller {controller_id} is no loopback address: remove tls")
+    if conf.listen is not None and _address("listen", conf.listen).is_remote and conf.tls == "off":
+        raise BadConf(f"tls is off, and listen is {conf.listen}, which is no loopback address: remove tls")
+
+
+def _address(key: str, text: str) -> hostport.HostPort:
+    try:
+        return hostport.parse(text)
+    except hostport.BadAddress as error:
+        raise BadConf(f"{key}: {error}") from None

@@ -14,6 +14,7 @@ import yaml
 
 from dbaccessor import conf, files, naturalorder, timing
 from dbaccessor.conf import BadConf, ControllerConf
+from dbaccessor.state import knownaddresses
 from dbaccessor.state.store import Store
 from dbaccessor.text import reader
 
@@ -30,11 +31,14 @@ def write(
     dqlite_port: int = 17666,
     network_latency_ms: int = timing.LATENCY_DEFAULT_MS,
     failure_domain: str = "",
+    listen: str | None = None,
     changes: conf.Changes | None = None,
 ) -> ControllerConf:
     """Write `controller.conf` with these members, and return its content. An identical file is not rewritten.
 
-    - `addresses` has the address of each member by controller id, this controller included.
+    - `addresses` has the address of each member by controller id, this controller included: a host name or an IP
+      address, with `:PORT` if the member does not use `dqlite_port`.
+    - `listen` is where this controller listens, if not on its own address: 0.0.0.0, or an address behind NAT.
     - `departed` are the members that have left for good.
     - `cluster` is the cluster's name. All its members use this name.
     - `found` lets this controller create the cluster, unless its state directory belongs to a cluster already. Without
@@ -61,7 +65,8 @@ def write(
                 f" {controller_id} of cluster {cluster}: give the id and the name that it has, or use another state"
                 " directory"
             )
-        if lost := naturalorder.sort(old.db_bind_addresses.keys() - addresses.keys() - gone):
+        before = knownaddresses.apply(old, members).db_bind_addresses
+        if lost := naturalorder.sort(before.keys() - addresses.keys() - gone):
             raise BadConf(f"{path} has controller {lost[0]} as a member: add its address, or name it as departed")
     elif identity is not None and identity.cluster_uuid != cluster:
         raise BadConf(
@@ -84,6 +89,7 @@ def write(
         dqlite_port=dqlite_port,
         network_latency_ms=network_latency_ms,
         failure_domain=failure_domain,
+        listen=listen,
         changes=changes,
     )
     if old is None or new.covered() != old.covered() or old.generation < members.generation:

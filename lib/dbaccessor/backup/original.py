@@ -25,6 +25,7 @@ def objection(manifest: Manifest, listed: Sequence[Known], where: Target) -> str
     configuration = newcluster.configuration_of(where.store.state_dir)
     own_port = (configuration or conf.ControllerConf(controller_id="", generation=0)).dqlite_port
     dialer = dial.Dialer(dial.Caller(), dial.AddressBook(port=manifest.port or own_port), timing.for_latency())
+    dialer.may_leave_in_clear = True  # The question contains no data.
     keyring = handshake.Keyring(where.store.state_dir / certfiles.DIRECTORY, where.controller_id)
     if (configuration is None or configuration.tls != "off") and keyring.problem() is None:
         dialer.keyring = keyring

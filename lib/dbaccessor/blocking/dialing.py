@@ -2,36 +2,49 @@
 
 from __future__ import annotations
 
+import contextlib
 import socket
 
-from dbaccessor.network import dial, preamble
+from dbaccessor.network import dial, lookup, preamble
 from dbaccessor.network.dial import Caller, Dialer, DialError
-from dbaccessor.network.preamble import Answer, Purpose
+from dbaccessor.network.lookup import Endpoint
+from dbaccessor.network.preamble import Answer, Hello, Purpose
 from dbaccessor.state.identity import controller_of
 from dbaccessor.tls.certfiles import BadCredentials
 
 
 def open_socket(dialer: Dialer, caller: Caller, name: str, purpose: Purpose, token: int = 0) -> socket.socket:
     """Return a socket to the node `name`, whose controller has accepted `purpose`. Raises DialError."""
-    ip, stream = dialer.address_of(name), None
+    address = dialer.address_of(name)
     try:
-        stream = socket.create_connection((ip, dialer.book.port), dialer.timing.connect_seconds)
+        found = lookup.resolve_blocking(address, dialer.book.port, dialer.lookup_seconds, local_only=dialer.local_only)
+        for endpoint in found[:-1]:
+            with contextlib.suppress(OSError, EOFError):
+                return _open(dialer, endpoint, caller.hello(purpose, target=name, token=token))
+        return _open(dialer, found[-1], caller.hello(purpose, target=name, token=token))
+    except (OSError, EOFError, BadCredentials) as error:
+        raise DialError(f"{name} at {address}: {dial.describe(error)}") from error
+
+
+def _open(dialer: Dialer, endpoint: Endpoint, hello: Hello) -> socket.socket:
+    stream = None
+    try:
+        stream = socket.create_connection(endpoint.pair, dialer.timing.connect_seconds)
         dial.prepare(stream)
         stream.settimeout(dialer.timing.connect_tls_seconds)  # Also in clear: a program's threads wait for each other.
         if dialer.keyring is not None:
             contexts = dialer.keyring.current()
             stream = contexts.client.wrap_socket(stream)
-            preamble.check_peer(contexts.identify(stream), controller_of(name))
-        stream.sendall(preamble.encode(caller.hello(purpose, target=name, token=token)))
+            preamble.check_peer(contexts.identify(stream), controller_of(hello.target))
+        stream.sendall(preamble.encode(hello))
         length = preamble.body_length(read_exactly(stream, preamble.HEADER.size))
         answer = preamble.decode(Answer, read_exactly(stream, length))
         if not answer.accepted:
             raise ConnectionRefusedError(f"it refuses: {answer.reason}")
-    except BaseException as error:
+    except BaseException:
+        endpoint.avoid()
         if stream is not None:
             stream.close()
-        if isinstance(error, OSError | EOFError | BadCredentials):
-            raise DialError(f"{name} at {ip}: {dial.describe(error)}") from error
         raise
     return stream
 

@@ -44,7 +44,7 @@ class Connector:
         self.silent_nodes: set[str] = set()
         self._dialer = dialer
         self._searches = 0
-        # The running `_ask` tasks, by the IP address that they ask. The key "" holds the `_keep_asking` task.
+        # The running `_ask` tasks, by the address that they ask. The key "" holds the `_keep_asking` task.
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._conversations: dict[str, Conversation] = {}
         self._lingering: asyncio.Task[None] | None = None
@@ -161,26 +161,26 @@ class Connector:
             if name := await self._ask_own():
                 self._notify(name)
             elif loop.time() >= due:
-                for ip in self._addresses_to_ask():
-                    if ip not in self._tasks:
-                        self._tasks[ip] = loop.create_task(self._ask(ip))
+                for address in self._addresses_to_ask():
+                    if address not in self._tasks:
+                        self._tasks[address] = loop.create_task(self._ask(address))
                 due = loop.time() + pause
                 pause = min(_GROWTH * pause, _MAX_PAUSE_SECONDS)
             await asyncio.sleep(pause / _OWN_TIMES)
 
-    async def _ask(self, ip: str) -> None:
-        conversation = self._conversations.setdefault(ip, Conversation(self._dialer, ip, patient=True))
+    async def _ask(self, address: str) -> None:
+        conversation = self._conversations.setdefault(address, Conversation(self._dialer, address, patient=True))
         self._problems.pop("", None)
-        self._problems.setdefault(ip, f"{ip} has not answered yet")
+        self._problems.setdefault(address, f"{address} has not answered yet")
         try:
             answer = await conversation.ask()
             objection = self._objection(answer)
-            self._problems[ip] = f"controller {answer.controller_id} {objection}" if objection else ""
+            self._problems[address] = f"controller {answer.controller_id} {objection}" if objection else ""
             if answer.leading and not objection:
                 self._notify(answer.name)
         except DialError as error:
-            self._problems[ip] = str(error)
-        del self._tasks[ip]
+            self._problems[address] = str(error)
+        del self._tasks[address]
 
     def _notify(self, name: str) -> None:
         news, self._news = self._news, asyncio.get_running_loop().create_future()
@@ -242,7 +242,7 @@ class MemberConnector(Connector):
 
     def _addresses_to_ask(self) -> Iterable[str]:
         own = self._dialer.caller.controller_id
-        return {ip for number, ip in self._dialer.book.addresses.items() if number != own}
+        return {address for number, address in self._dialer.book.addresses.items() if number != own}
 
     def _objection(self, answer: Answer) -> str | None:
         caller = self._dialer.caller
@@ -252,7 +252,7 @@ class MemberConnector(Connector):
 class OutsideConnector(Connector):
     """Connects a program outside the cluster to the leader.
 
-    - `addresses` returns the IP address for each controller id. It is called before every attempt.
+    - `addresses` returns the address for each controller id. It is called before every attempt.
     - `cluster_uuid` is the cluster to accept. None accepts the cluster of the first leader that answers.
     - `keyring` holds a certificate of that cluster's authority. None switches TLS off, for loopback addresses only.
 

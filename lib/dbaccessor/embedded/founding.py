@@ -7,12 +7,13 @@ lowest id ever founds, and only after every other member has answered that it be
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable
 from pathlib import Path
 
 from dbaccessor import naturalorder, timing
 from dbaccessor.embedded.settings import Settings
-from dbaccessor.network.dial import AddressBook, Caller, Dialer, DialError
+from dbaccessor.network.dial import AddressBook, Caller, Conversation, Dialer, DialError
 from dbaccessor.network.preamble import Answer
 from dbaccessor.state.store import Store
 
@@ -23,9 +24,9 @@ async def may_found(settings: Settings, state_dir: Path, on_wait: Callable[[str]
     """Return whether this member founds the cluster. Waits until that is certain, and tells `on_wait` for what."""
     members, store = dict(settings.members), Store(state_dir)
     has_data = store.identity() is not None or (store.data_dir.is_dir() and any(store.data_dir.iterdir()))
-    if has_data or naturalorder.sort(members)[0] != settings.own_id:
+    if has_data or naturalorder.sort(members)[0] != settings.listed_id:
         return False
-    del members[settings.own_id]
+    del members[settings.listed_id]
     dialer = Dialer(Caller(), AddressBook(settings.port), timing.for_latency(settings.network_latency_ms))
     dialer.keyring = settings.keyring
     while True:
@@ -41,7 +42,12 @@ async def may_found(settings: Settings, state_dir: Path, on_wait: Callable[[str]
 async def _ask(dialer: Dialer, member: str, address: str) -> Answer | str:
     """Return the member's answer, or why there is none."""
     try:
-        answer = await dialer.ask(address)
+        with contextlib.closing(Conversation(dialer, address)) as conversation:
+            answer = await conversation.ask()
     except DialError as error:
         return str(error)
-    return answer if answer.controller_id == member else f"{address} does not answer as member {member}"
+    # A member that is listed without an id may have brought one along from an earlier address.
+    if answer.controller_id == member or (member == address and dialer.book.is_same(answer.address, address)):
+        return answer
+    conversation.look_elsewhere()
+    return f"{address} does not answer as member {member}, but as {answer.controller_id or 'none'}"

@@ -23,6 +23,7 @@ from dbaccessor.embedded.messages import Ending, Hello, State
 from dbaccessor.embedded.settings import Settings
 from dbaccessor.embedded.users import LogSender, Users
 from dbaccessor.network import listener
+from dbaccessor.text import hostport
 
 log = logging.getLogger(__name__)
 
@@ -65,7 +66,7 @@ class Member:
         self._accessor: DbAccessor | None = None
         self._lock_file = (state_dir / sockets.LOCK).stat()
         # The abstract socket on which an unused member is asked to give its port up.
-        self._port_socket = f"\0dbaccessor/{os.geteuid()}/{settings.port}/{settings.address}"[:100]
+        self._port_socket = f"\0dbaccessor/{os.geteuid()}/{settings.listen_address}"[:100]
 
     def state(self) -> State:
         if self.users.must_stop.is_set():
@@ -170,12 +171,12 @@ class Member:
 
     async def _check_port(self) -> None:
         """Raise Refused if the member cannot listen."""
-        address, port = self._settings.address or "", self._settings.port
+        address, port = hostport.split(self._settings.listen_address, 0)
         loop = asyncio.get_running_loop()
         deadline = loop.time() + _PORT_SECONDS
         while True:
             try:
-                listener.open_listener(address, port).close()
+                await listener.try_out(self._settings.listen_address, local_only=self._settings.secret is None)
                 break
             except listener.CannotListen as error:
                 self._wait = f"the member in {self._state_dir} cannot listen on {address} port {port}: {error.cause}"

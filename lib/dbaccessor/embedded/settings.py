@@ -2,23 +2,24 @@
 
 from __future__ import annotations
 
-import ipaddress
 import os
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 from typing import TypedDict, Unpack
 
 from dbaccessor import conf, errors, ownconf, timing
 from dbaccessor.database.connectors import OutsideConnector
+from dbaccessor.embedded import memberids
 from dbaccessor.embedded.directoryconnector import DirectoryConnector
-from dbaccessor.text import pem
+from dbaccessor.text import hostport, pem
 from dbaccessor.tls import certfiles
 from dbaccessor.tls.handshake import Keyring
 
 Location = str | os.PathLike[str]
-# IP addresses, which then also are the members' ids, or an address for each id. Text has commas between the entries.
-Members = str | Iterable[str] | Mapping[str, str]
+# Addresses, or an address for each id. Text has commas between the entries, and an entry may be ID=ADDRESS.
+Members = str | Iterable[str] | Mapping[str, str] | None
 
 DEFAULT_CLUSTER = "embedded"
 _MAKE_SECRET = "make one with `python -m dbaccessor.authority found DIR`, and copy DIR/authority.json to every member"
@@ -30,16 +31,20 @@ class Options(TypedDict, total=False):
 
     secret: Location | None
     tls: Location | None
-    port: int
-    cluster: str
-    departed: str | Iterable[str]
-    failure_domain: str
-    network_latency_ms: int
+    listen: str | None
+    port: int | str | None
+    cluster: str | None
+    departed: str | Iterable[str] | None
+    failure_domain: str | None
+    network_latency_ms: int | str | None
 
 
 @dataclass(frozen=True)
 class Settings:
-    """`address` is None for a client. A client on a member's machine has only `directory`."""
+    """`address` is None for a client. A client on a member's machine has only `directory`.
+
+    `members` has pairs of id and address. Where the caller gave no id, the address stands in for it.
+    """
 
     directory: Path | None
     address: str | None
@@ -51,10 +56,22 @@ class Settings:
     departed: tuple[str, ...] = ()
     failure_domain: str = ""
     network_latency_ms: int = timing.LATENCY_DEFAULT_MS
+    listen: str | None = None
+
+    @property
+    def listed_id(self) -> str:
+        return next(member for member, address in self.members if address == self.address)
 
     @property
     def own_id(self) -> str:
-        return next(member for member, address in self.members if address == self.address)
+        """Return the id that the caller gave, or else the one that the directory has stored, or else the address."""
+        assert self.directory is not None
+        return memberids.own(self.directory, self.listed_id, dict(self.members))
+
+    @property
+    def listen_address(self) -> str:
+        assert self.address is not None
+        return conf.listen_address(self.address, self.listen, self.port)
 
     @property
     def keyring(self) -> Keyring | None:
@@ -82,38 +99,47 @@ class Settings:
         return DirectoryConnector(self.directory, addresses, first.dqlite_port, first.cluster_uuid or None, keyring)
 
     def write_conf(self, state_dir: Path, *, found: bool) -> None:
+        addresses, departed = memberids.assign(state_dir, self.listed_id, dict(self.members), self.departed)
         ownconf.write(
             state_dir,
             self.own_id,
-            dict(self.members),
+            addresses,
             cluster=self.cluster or DEFAULT_CLUSTER,
             found=found,
-            departed=self.departed,
+            departed=departed,
             tls="off" if self.secret is None else "required",
             dqlite_port=self.port,
             network_latency_ms=self.network_latency_ms,
             failure_domain=self.failure_domain,
+            listen=self.listen,
             changes=conf.Changes(),
         )
 
 
 def parse(directory: Location | None, address: str | None, members: Members, **options: Unpack[Options]) -> Settings:
-    """Raises Refused with the remedy, and TypeError for an unknown option."""
+    """Raises Refused with the remedy, and TypeError for an unknown option. None stands for an option's default."""
     if unknown := options.keys() - Options.__optional_keys__:
         raise TypeError(f"unknown option {min(unknown)!r}")
-    own = None if address is None else _ip(address)
-    addresses = _addresses(members) or ({own: own} if own else {})
+    port = _number("port", options.get("port"), Settings.port, 65535)
+    own = None if address is None else _member_address("address", address)
+    addresses = _addresses(members, port) or ({own: own} if own else {})
+    if own is not None:  # The list may spell the common port out, or leave it away.
+        own = next((a for a in addresses.values() if hostport.split(a, port) == hostport.split(own, port)), own)
+    cluster, listen = _text("cluster", options.get("cluster")), options.get("listen")
     settings = Settings(
-        _path(directory),
+        _directory(directory),
         own,
         tuple(sorted(addresses.items())),
         secret=_private_path("secret", options.get("secret"), _MAKE_SECRET),
         tls=_private_path("tls", options.get("tls"), _MAKE_CLIENT, must_exist=False),
-        port=options.get("port", Settings.port),
-        cluster=options.get("cluster", DEFAULT_CLUSTER if own else None),
-        departed=tuple(_entries(options.get("departed", ()))),
-        failure_domain=options.get("failure_domain", ""),
-        network_latency_ms=options.get("network_latency_ms", Settings.network_latency_ms),
+        port=port,
+        cluster=cluster or (DEFAULT_CLUSTER if own else None),
+        departed=tuple(_entries("departed", options.get("departed"))),
+        failure_domain=_text("failure_domain", options.get("failure_domain")),
+        network_latency_ms=_number(
+            "network_latency_ms", options.get("network_latency_ms"), Settings.network_latency_ms, 10_000
+        ),
+        listen=None if listen in (None, "") else str(_address("listen", listen)),
     )
     if problem := _problem(settings):
         raise errors.Refused(problem)
@@ -122,12 +148,13 @@ def parse(directory: Location | None, address: str | None, members: Members, **o
 
 def _problem(settings: Settings) -> str | None:
     addresses = [address for _, address in settings.members]
-    remote = next((address for address in addresses if not conf.is_loopback(address)), None)
-    if not 1 <= settings.port <= 65535:
-        return f"{settings.port} is not a port"
+    places = [*addresses, *filter(None, [settings.listen])]
+    remote = next((place for place in places if hostport.parse(place).is_remote), None)
     if settings.address is None:
         if (settings.directory is None) == (not addresses):
             return "give directory, address and members for a member; for a client, only directory or only members"
+        if settings.listen is not None:
+            return "only a member listens: give directory and address too, or no `listen`"
         if settings.secret is not None:
             return f"only a member takes the secret: {_MAKE_CLIENT}"
         return (
@@ -146,25 +173,67 @@ def _problem(settings: Settings) -> str | None:
     return None
 
 
-def _addresses(members: Members) -> dict[str, str]:
+def _addresses(members: Members, port: int) -> dict[str, str]:
     if isinstance(members, Mapping):
-        return {str(member): _ip(address) for member, address in members.items()}
-    pairs = (entry.rpartition("=") for entry in _entries(members))
-    return {member.strip() or _ip(address): _ip(address) for member, _, address in pairs}
+        pairs: list[tuple[str, object]] = [(str(member), address) for member, address in members.items()]
+    else:
+        pairs = [(member.strip(), a) for member, _, a in (e.rpartition("=") for e in _entries("members", members))]
+    addresses: dict[str, str] = {}
+    owners: dict[tuple[str, int], str] = {}
+    for given_id, given in pairs:
+        address = _member_address("members", given)
+        member = given_id or address
+        if addresses.setdefault(member, address) != address:
+            raise errors.Refused(f"`members` has two addresses for {member}: give each member an id of its own")
+        if (owner := owners.setdefault(hostport.split(address, port), member)) != member:
+            raise errors.Refused(f"members {owner} and {member} both have {address}: give each its own host or port")
+    return addresses
 
 
-def _entries(given: str | Iterable[str]) -> list[str]:
-    return [entry.strip() for entry in (given.split(",") if isinstance(given, str) else given) if entry.strip()]
+def _entries(argument: str, given: object) -> list[str]:
+    entries = () if given is None else given.split(",") if isinstance(given, str) else given
+    if not isinstance(entries, Iterable) or isinstance(entries, bytes | bytearray):
+        raise errors.Refused(f"`{argument}` takes a list, or text with commas, not {type(given).__name__}")
+    return [text for entry in entries if (text := _text(argument, entry).strip())]
 
 
-def _ip(text: str) -> str:
+def _text(argument: str, given: object) -> str:
+    if given is not None and not isinstance(given, str | int | IPv4Address | IPv6Address):
+        raise errors.Refused(f"`{argument}` takes text, not {type(given).__name__}")
+    return "" if given is None else str(given)
+
+
+def _number(argument: str, given: object, default: int, highest: int) -> int:
+    if given is None or given == "":
+        return default
+    text = str(given).strip()
+    if not (text.isascii() and text.isdigit() and len(text) < 10 and 1 <= int(text) <= highest):
+        raise errors.Refused(f"`{argument}` is {repr(given)[:60]}: give a whole number from 1 to {highest}")
+    return int(text)
+
+
+def _address(argument: str, given: object) -> hostport.HostPort:
     try:
-        ip = ipaddress.ip_address(text.strip())
-    except ValueError:
-        raise errors.Refused(f"{text[:60]!r} is not an IP address: give no host name, and the port in `port`") from None
-    if ip.is_unspecified:
-        raise errors.Refused(f"{ip} names no machine: give the address at which the other members reach this one")
-    return str(ip)
+        return hostport.parse(_text(argument, given).strip())
+    except hostport.BadAddress as error:
+        raise errors.Refused(f"`{argument}`: {error}") from None
+
+
+def _member_address(argument: str, given: object) -> str:
+    place = _address(argument, given)
+    if place.is_wildcard:
+        raise errors.Refused(
+            f"{place.host} names no machine: give the address at which the other members reach this one, and"
+            f" {place.host} as `listen`"
+        )
+    return str(place)
+
+
+def _directory(given: Location | None) -> Path | None:
+    try:
+        return _path(given)
+    except (OSError, ValueError, TypeError, RuntimeError):
+        raise errors.Refused(f"`directory` is {repr(given)[:60]}: give the path of a folder for the data") from None
 
 
 def _private_path(argument: str, given: Location | None, remedy: str, *, must_exist: bool = True) -> Path | None:
@@ -183,4 +252,6 @@ def _private_path(argument: str, given: Location | None, remedy: str, *, must_ex
 
 
 def _path(given: Location | None) -> Path | None:
+    if given == "":
+        raise ValueError("an empty path would mean the current folder")
     return None if given is None else Path(given).expanduser().resolve()

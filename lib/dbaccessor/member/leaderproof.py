@@ -51,10 +51,10 @@ class LeaderProof:
     async def log_problem(self, identity: Identity) -> str | None:
         """Return why the node must not start with its log, or None. Raises NotReady or DialError if it cannot tell."""
         leader, directory = self.cluster_view().leader_answer, self.data_dir
-        if leader is not None and (ip := self.dialer.book.addresses.get(leader.controller_id)) is not None:
+        if leader is not None and (address := self.dialer.book.addresses.get(leader.controller_id)) is not None:
 
             async def ask(index: int) -> logcomparison.Entry | None:
-                return (await self.dialer.ask(ip, index)).entry
+                return (await self.dialer.ask(address, index)).entry
 
             if not await logcomparison.contradiction(directory, identity.name, ask):
                 return None

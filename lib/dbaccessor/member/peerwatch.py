@@ -47,7 +47,7 @@ class _Record:
 
 
 class PeerWatch:
-    """Polls each controller in `targets()` (id -> IP) for its identity. Calls `on_news` on a change or no answer."""
+    """Polls each controller in `targets()`, by id and address. Calls `on_news` on a change or no answer."""
 
     def __init__(self, dialer: Dialer, targets: Callable[[], Mapping[str, str]], on_news: Callable[[], None]) -> None:
         self._loop = asyncio.get_running_loop()
@@ -90,7 +90,7 @@ class PeerWatch:
         targets = dict(self._targets())
         for gone in set(self._records) - set(targets):
             self._records.pop(gone).conversation.close()
-        await asyncio.gather(*(self._ask(i, ip) for i, ip in targets.items()))
+        await asyncio.gather(*(self._ask(i, address) for i, address in targets.items()))
         self._asked_all = frozenset(targets.items())
         unanswered = any(record.unanswered for record in self._records.values())
         return unanswered or self._asked_all != asked_before or self.answers() != before
@@ -131,7 +131,7 @@ class PeerWatch:
         """Tell all controllers that this one is about to stop. Only their status depends on it, so wait briefly."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_ANNOUNCE_SECONDS):
-                await asyncio.gather(*(self._dialer.announce(ip, absence) for ip in self._targets().values()))
+                await asyncio.gather(*(self._dialer.announce(address, absence) for address in self._targets().values()))
 
     def record_call(self, hello: Hello) -> None:
         """Restart the silence timer of a controller that has connected to us. This does not count as an answer."""
@@ -172,12 +172,12 @@ class PeerWatch:
             gave_up_data=answer.gave_up_data,
         )
 
-    async def _ask(self, controller_id: str, ip: str) -> None:
+    async def _ask(self, controller_id: str, address: str) -> None:
         record = self._records.get(controller_id)
-        if record is None or record.conversation.ip != ip:
+        if record is None or record.conversation.address != address:
             if record is not None:
                 record.conversation.close()
-            record = self._records[controller_id] = _Record(Conversation(self._dialer, ip, patient=True))
+            record = self._records[controller_id] = _Record(Conversation(self._dialer, address, patient=True))
         asked_at = time.monotonic()
         try:
             answer = await record.conversation.ask()
@@ -191,8 +191,8 @@ class PeerWatch:
         record.distrusted = False
         if answer.controller_id != controller_id:
             # Another controller has this address, or had it when the connection was opened. So connect again next time.
-            record.conversation.close()
-            self._silent(record, asked_at, f"{ip} is controller {answer.controller_id or '(unknown)'} now")
+            record.conversation.look_elsewhere()
+            self._silent(record, asked_at, f"{address} is controller {answer.controller_id or '(unknown)'} now")
             return
         record.answer, record.asked_at, record.answered_at = answer, asked_at, time.monotonic()
         record.silent_since, record.unanswered, record.problem = None, 0, ""

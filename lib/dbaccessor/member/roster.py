@@ -33,7 +33,7 @@ class Roster:
 
     @property
     def addresses(self) -> Mapping[str, str]:
-        """Return the newest known IP address of each controller, by id."""
+        """Return the newest known address of each controller, by id."""
         return self._presence.dialer.book.addresses
 
     def load(self) -> None:

@@ -13,9 +13,12 @@ from dataclasses import dataclass, field
 
 from dbaccessor import transports
 from dbaccessor.dqlite import localnode
-from dbaccessor.network import peeruser, preamble
+from dbaccessor.network import lookup, peeruser, preamble
+from dbaccessor.network.listener import family
+from dbaccessor.network.lookup import Endpoint
 from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcome, Purpose, newer_epoch
 from dbaccessor.state.identity import Epoch, controller_of, node_name
+from dbaccessor.text import hostport
 from dbaccessor.timing import Timing
 from dbaccessor.tls import handshake
 from dbaccessor.tls.certfiles import BadCredentials
@@ -25,6 +28,8 @@ _SILENCE_SECONDS = 5
 _CLOSE_SECONDS = 1.0
 # A patient `Conversation` waits this many times `ask_seconds` for an answer, before it closes its connection.
 _PATIENCE = 4
+# The lookup of a name may take this part of `ask_seconds`, so that the caller learns what was too slow.
+_LOOKUP_SHARE = 0.8
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
@@ -76,10 +81,33 @@ class Caller:
 
 @dataclass(frozen=True)
 class AddressBook:
-    """The newest known IP address of each controller id. Replace it as a whole, because other threads read it."""
+    """The newest known address of each controller id. Replace it as a whole, because other threads read it.
+
+    `port` applies to the addresses without one.
+    """
 
     port: int = 17666
     addresses: Mapping[str, str] = field(default_factory=dict)
+
+    def is_same(self, one: str, other: str) -> bool:
+        return hostport.with_port(one, self.port) == hostport.with_port(other, self.port)
+
+    def describe(self, address: str) -> str:
+        try:
+            host, port = hostport.split(address, self.port)
+        except hostport.BadAddress:
+            return repr(address[:60])
+        return f"{host} port {port}"
+
+
+@dataclass(frozen=True)
+class _Opened:
+    streams: Streams
+    peer: handshake.Peer | None
+    endpoint: Endpoint
+
+    def abort(self) -> None:
+        transports.abort(self.streams[1].transport)
 
 
 @dataclass(eq=False)
@@ -88,6 +116,7 @@ class Dialer:
 
     `keyring` holds the certificates; None switches TLS off. `on_answer` gets every answer, and must be thread-safe.
     Each question for an identity names the `dropped` members, because they may not know this controller's address.
+    Without TLS, only loopback addresses are dialled, unless `may_leave_in_clear` is set.
     """
 
     caller: Caller
@@ -96,11 +125,20 @@ class Dialer:
     on_answer: Callable[[Answer], None] = lambda _: None
     keyring: handshake.Keyring | None = None
     dropped: tuple[str, ...] = ()
+    may_leave_in_clear: bool = False
     _seen: dict[str, float] = field(default_factory=dict)
 
     @property
     def connect_seconds(self) -> float:
         return self.timing.connect_seconds if self.keyring is None else self.timing.connect_tls_seconds
+
+    @property
+    def local_only(self) -> bool:
+        return self.keyring is None and not self.may_leave_in_clear
+
+    @property
+    def lookup_seconds(self) -> float:
+        return _LOOKUP_SHARE * self.timing.ask_seconds
 
     def saw(self, controller_id: str) -> None:
         """Record that this controller was reached just now."""
@@ -110,19 +148,19 @@ class Dialer:
         """Return how long ago this controller was last reached, infinity if it never was."""
         return time.monotonic() - self._seen.get(controller_id, float("-inf"))
 
-    async def ask(self, ip: str, entry: int = 0) -> Answer:
-        """Return what the controller at `ip` reports about itself. Raises DialError within `ask_seconds`."""
-        with contextlib.closing(Conversation(self, ip)) as conversation:
+    async def ask(self, address: str, entry: int = 0) -> Answer:
+        """Return what the controller at `address` reports about itself. Raises DialError within `ask_seconds`."""
+        with contextlib.closing(Conversation(self, address)) as conversation:
             return await conversation.ask(entry)
 
-    async def announce(self, ip: str, absence: str) -> None:
-        """Tell the controller at `ip` that this one is about to stop. A failure is ignored. Has no deadline."""
+    async def announce(self, address: str, absence: str) -> None:
+        """Tell the controller at `address` that this one is about to stop. A failure is ignored. Has no deadline."""
         with contextlib.suppress(OSError, EOFError):
-            opened = await self._open(ip, None)
+            opened = await self._open(address, None)
             try:
-                await self._greet(*opened, Hello(purpose="identity", absence=absence, **vars(self.caller)))
+                await self._greet(opened, Hello(purpose="identity", absence=absence, **vars(self.caller)))
             finally:
-                transports.abort(opened[0][1].transport)
+                opened.abort()
 
     async def open_client(self, name: str, token: int = 0) -> Streams:
         """Return a stream to the Dqlite node `name`. A failure raises DialError, or OSError for the local node."""
@@ -144,52 +182,63 @@ class Dialer:
             transports.abort(writer.transport)
 
     def address_of(self, name: str) -> str:
-        """Return the IP address of the node `name`. Raises DialError."""
-        ip = self.book.addresses.get(controller_of(name))
-        if ip is None:
+        """Return the address of the node `name`. Raises DialError."""
+        address = self.book.addresses.get(controller_of(name))
+        if address is None:
             raise DialError(f"no address is known for {name}")
-        return ip
+        return address
+
+    async def connect(self, address: str, limit_seconds: float | None = None) -> tuple[socket.socket, Endpoint]:
+        """Look the address up, and return a non-blocking socket to its first endpoint that accepts. Raises OSError."""
+        *earlier, last = await lookup.resolve(address, self.book.port, self.lookup_seconds, local_only=self.local_only)
+        for endpoint in earlier:
+            with contextlib.suppress(OSError):
+                return await _connect(endpoint, self.timing.reach_seconds), endpoint
+        return await _connect(last, limit_seconds), last
 
     async def open_stream(
         self, name: str, purpose: Purpose, request: MembershipRequest | None = None, token: int = 0
     ) -> Streams:
         """Return a stream to the node `name`, whose controller has accepted `purpose`. Raises DialError."""
-        ip = self.address_of(name)
-        writer: asyncio.StreamWriter | None = None
+        address = self.address_of(name)
+        opened: _Opened | None = None
         try:
             async with asyncio.timeout(self.connect_seconds):
-                (reader, writer), peer = await self._open(ip, controller_of(name))
-                hello = self.caller.hello(purpose, target=name, request=request, token=token)
-                answer = await self._greet((reader, writer), peer, hello)
+                opened = await self._open(address, controller_of(name))
+                answer = await self._greet(opened, self.caller.hello(purpose, name, request, token=token))
                 if not answer.accepted:
                     raise RefusedByPeer(f"{name} refuses: {answer.reason}", answer)
         except BaseException as error:
-            if writer is not None:
-                transports.abort(writer.transport)
+            if opened is not None:
+                opened.endpoint.avoid()
+                opened.abort()
             if isinstance(error, (OSError, EOFError, BadCredentials)) and not isinstance(error, DialError):
-                raise DialError(f"{name} at {ip}: {describe(error)}") from error
+                raise DialError(f"{name} at {address}: {describe(error)}") from error
             raise
-        return reader, writer
+        return opened.streams
 
-    async def _open(self, ip: str, controller_id: str | None) -> tuple[Streams, handshake.Peer | None]:
+    async def _open(self, address: str, controller_id: str | None) -> _Opened:
         """Connect to `controller_id` (None: to any controller). Raises OSError or BadCredentials."""
         contexts = self.keyring.current() if self.keyring is not None else None
-        if contexts is None:
-            reader, writer = await asyncio.open_connection(ip, self.book.port)
-        else:
-            reader, writer = await _open_tls(ip, self.book.port, contexts.client)
+        stream, endpoint = await self.connect(address)
+        writer: asyncio.StreamWriter | None = None
         try:
-            prepare(writer.get_extra_info("socket"))
+            if contexts is None:
+                reader, writer = await asyncio.open_connection(sock=stream)
+            else:
+                reader, writer = await _open_tls(stream, contexts.client)
             peer = contexts.identify(writer.get_extra_info("ssl_object")) if contexts is not None else None
             if peer is not None and controller_id is not None:
                 preamble.check_peer(peer, controller_id)
         except BaseException:
-            transports.abort(writer.transport)
+            endpoint.avoid()
+            if writer is not None:
+                transports.abort(writer.transport)
             raise
-        return (reader, writer), peer
+        return _Opened((reader, writer), peer, endpoint)
 
-    async def _greet(self, streams: Streams, peer: handshake.Peer | None, hello: Hello) -> Answer:
-        reader, writer = streams
+    async def _greet(self, opened: _Opened, hello: Hello) -> Answer:
+        (reader, writer), peer = opened.streams, opened.peer
         writer.write(preamble.encode(hello))
         await writer.drain()
         answer = preamble.decode(Answer, await _read_frame(reader))
@@ -217,10 +266,24 @@ class Dialer:
         self.on_answer(answer)
 
 
-async def _open_tls(ip: str, port: int, context: ssl.SSLContext) -> Streams:
+async def _connect(endpoint: Endpoint, limit_seconds: float | None) -> socket.socket:
+    stream = socket.socket(family(endpoint.ip), socket.SOCK_STREAM)
+    try:
+        stream.setblocking(False)
+        async with asyncio.timeout(limit_seconds):
+            await asyncio.get_running_loop().sock_connect(stream, endpoint.pair)
+        prepare(stream)
+    except BaseException:
+        endpoint.avoid()
+        stream.close()
+        raise
+    return stream
+
+
+async def _open_tls(stream: socket.socket, context: ssl.SSLContext) -> Streams:
     """Open a TLS connection. Unlike asyncio.open_connection, this does not wait for the other side when cancelled."""
     loop = asyncio.get_running_loop()
-    plain, _ = await loop.create_connection(asyncio.Protocol, ip, port)
+    plain, _ = await loop.create_connection(asyncio.Protocol, sock=stream)
     reader = asyncio.StreamReader(loop=loop)
     protocol = asyncio.StreamReaderProtocol(reader, loop=loop)
     try:
@@ -241,11 +304,11 @@ class Conversation:
     dropped. Otherwise each timeout would cost a new handshake, which keeps an overloaded machine overloaded.
     """
 
-    def __init__(self, dialer: Dialer, ip: str, *, patient: bool = False) -> None:
-        self.ip = ip
+    def __init__(self, dialer: Dialer, address: str, *, patient: bool = False) -> None:
+        self.address = address
         self._dialer = dialer
         self._patient = patient
-        self._open: tuple[Streams, handshake.Peer | None] | None = None
+        self._open: _Opened | None = None
         self._exchange: asyncio.Task[Answer] | None = None
 
     async def ask(self, entry: int = 0) -> Answer:
@@ -262,12 +325,12 @@ class Conversation:
                 else:
                     answer = await self._ask(entry)
         except (ssl.SSLError, preamble.WrongPeer) as error:
-            raise Distrusted(f"{self.ip} port {dialer.book.port}: {describe(error)}") from error
+            raise Distrusted(f"{dialer.book.describe(self.address)}: {describe(error)}") from error
         except (OSError, EOFError, BadCredentials) as error:
-            raise DialError(f"{self.ip} port {dialer.book.port} does not answer: {describe(error)}") from error
+            raise DialError(f"{dialer.book.describe(self.address)} does not answer: {describe(error)}") from error
         if not answer.accepted:
-            self.close()
-            raise RefusedByPeer(f"{self.ip} port {dialer.book.port} refuses: {answer.reason}", answer)
+            self.look_elsewhere()
+            raise RefusedByPeer(f"{dialer.book.describe(self.address)} refuses: {answer.reason}", answer)
         if answer.controller_id:
             dialer.saw(answer.controller_id)
         return answer
@@ -279,14 +342,22 @@ class Conversation:
             async with asyncio.timeout(_PATIENCE * dialer.timing.ask_seconds):
                 if self._open is not None:
                     try:
-                        return await dialer._greet(*self._open, hello)
+                        return await dialer._greet(self._open, hello)
                     except (OSError, EOFError):
                         self._hang_up()  # The old connection has ended. The controller may still answer on a new one.
-                self._open = await dialer._open(self.ip, None)
-                return await dialer._greet(*self._open, hello)
+                self._open = await dialer._open(self.address, None)
+                return await dialer._greet(self._open, hello)
         except BaseException:
+            if self._open is not None:
+                self._open.endpoint.avoid()
             self._hang_up()
             raise
+
+    def look_elsewhere(self) -> None:
+        """Close the connection, because the wrong controller answers. A name may have another IP address to try."""
+        if self._open is not None:
+            self._open.endpoint.avoid()
+        self.close()
 
     def close(self) -> None:
         """Do not call this while `ask` runs, unless that is cancelled."""
@@ -296,7 +367,7 @@ class Conversation:
 
     def _hang_up(self) -> None:
         if self._open is not None:
-            transports.abort(self._open[0][1].transport)
+            self._open.abort()
             self._open = None
 
 

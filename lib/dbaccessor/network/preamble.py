@@ -111,6 +111,7 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `gave_up_data`: true if the controller has no identity, and its disk records that it had data of this cluster.
     - `dropped`: the raft names that this epoch has left behind, and that may not know it yet.
     - `log_end_without_leader`: where a running node's log ends, if it has lost touch with its leader; else None.
+    - `address`: the address by which the controller knows itself; "" from an earlier version.
     - `entry`: the entry that the Hello asks for (`dbaccessor.dqlite.raft.logcomparison`).
     """
 
@@ -143,6 +144,7 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     # In the JSON, this field is still called "bereft-at", because earlier versions know only that name.
     log_end_without_leader: LastEntry | None = msgspec.field(default=None, name="bereft-at")
     entry: Entry | None = None
+    address: str = ""
 
 
 class Outcome(msgspec.Struct, frozen=True):

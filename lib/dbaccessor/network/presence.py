@@ -18,7 +18,7 @@ from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.raft.protocol import REQUEST_VOTE, Message
 from dbaccessor.dqlite.workarounds import newterm
-from dbaccessor.network import dial, succession
+from dbaccessor.network import dial, listener, succession
 from dbaccessor.network.listener import CannotListen
 from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcome, newer_epoch
 from dbaccessor.network.proxy import Proxy
@@ -26,6 +26,7 @@ from dbaccessor.network.raftdial import RaftDialer
 from dbaccessor.network.raftterms import Terms
 from dbaccessor.policy import owncluster
 from dbaccessor.state.identity import Epoch, Identity, node_name
+from dbaccessor.text import hostport
 from dbaccessor.tls import handshake
 from dbaccessor.tls.certfiles import BadCredentials
 
@@ -71,6 +72,7 @@ class Presence:
         self.proxy.thread.background.append(lambda: newterm.catch_up(self._asked, lambda: self.dialer.timing))
         if early is not None:
             self.proxy.thread.background.append(lambda: early.watch(terms))
+        self._listens_for = ""
         self._terms = terms
         self._is_changing = is_changing
         self._credentials = credentials
@@ -125,7 +127,11 @@ class Presence:
             )
         if conf is not None:
             state = msgspec.structs.replace(
-                state, controller_id=conf.controller_id, generation=conf.generation, failure_domain=conf.failure_domain
+                state,
+                controller_id=conf.controller_id,
+                generation=conf.generation,
+                failure_domain=conf.failure_domain,
+                address=conf.own_address or "",
             )
         self.proxy.facts, self.dialer.dropped = state, state.dropped
         self._update_caller()
@@ -137,7 +143,7 @@ class Presence:
         return named_alike and not own.includes(answer.cluster_uuid, answer.epoch, answer.name, answer.dropped)
 
     def targets(self) -> dict[str, str]:
-        """Return the id and IP address of every controller that was ever known, except this one."""
+        """Return the id and address of every controller that was ever known, except this one."""
         me = self.dialer.caller.controller_id
         return {i: a for i, a in self.dialer.book.addresses.items() if i != me}
 
@@ -165,17 +171,42 @@ class Presence:
         controller. Without a certificate, this method does nothing.
         """
         conf = self._conf
-        if conf is None or conf.own_address is None or not self.certified:
+        if conf is None or (address := conf.listen_address) is None or not self.certified:
             return
-        if self.proxy.listening is not None and self.proxy.listening[0] in conf.others.values():
+        own, before = hostport.split(address, conf.dqlite_port), self.proxy.listening
+        if before not in (None, own) and before in (hostport.split(a, conf.dqlite_port) for a in conf.others.values()):
             await self.proxy.stop_listening()
         try:
-            await self.proxy.listen(conf.own_address, conf.dqlite_port)
+            await self._listen(address, conf)
             self.listen_problem = None
         except CannotListen as error:
             if str(self.listen_problem) != str(error):
                 log.error("%s", error)
             self.listen_problem = error
+
+    async def _listen(self, address: str, conf: ControllerConf) -> None:
+        try:
+            ips = listener.own_ips(address, local_only=conf.tls == "off")
+        except listener.UnusableName:
+            if self.proxy.listening is None or address != self._listens_for:
+                raise
+            # Kubernetes withdraws the name of a pod that is not ready. The listener is still good.
+            listener.check_address(*self.proxy.listening)
+            return
+        wanted = ips[0], hostport.split(address, conf.dqlite_port)[1]
+        if self._blocks(wanted):
+            await self.proxy.stop_listening()
+        await self.proxy.listen(*wanted, *ips[1:])
+        self._listens_for = address
+        if conf.listen is None and conf.tls != "off" and not self.proxy.facts.running:
+            listener.check_reachable(address, ips, conf.others.values())
+
+    def _blocks(self, wanted: tuple[str, int]) -> bool:
+        """Return whether the present listener is in the way of a new one, because one of them has all addresses."""
+        before = self.proxy.listening
+        if before is None or before == wanted or before[1] != wanted[1]:
+            return False
+        return any(hostport.HostPort(ip).is_wildcard for ip, _ in (before, wanted))
 
     def _keyring(self, conf: ControllerConf | None) -> handshake.Keyring | None:
         """Return the certificates, None if TLS is off. Keep the existing ones, unless the controller id is new."""

@@ -1,4 +1,4 @@
-"""Listens on the IP address from controller.conf, and copies the bytes of other controllers to the local Dqlite node.
+"""Listens on the address from controller.conf, and copies the bytes of other controllers to the local Dqlite node.
 
 The node itself listens on an abstract Unix socket, which other machines cannot reach. So other controllers connect to
 this proxy, which first checks their certificate and their preamble (`dbaccessor.network.preamble`). If the IP address
@@ -60,7 +60,7 @@ _LOG_SECONDS = 60.0
 
 
 class Proxy:
-    """Listens on one address at a time, and serves the connections that pass the preamble.
+    """Listens on the IP addresses of one host, and serves the connections that pass the preamble.
 
     - `on_request` carries out a membership request.
     - `on_hello` gets each Hello that agrees with the caller's certificate.
@@ -93,7 +93,7 @@ class Proxy:
         self._on_request = on_request
         self._on_hello = on_hello
         self.thread = ProxyThread()
-        self._accepting: asyncio.Task[None] | None = None
+        self._accepting: dict[tuple[str, int], asyncio.Task[None]] = {}
         # The tasks of connections that have not passed the preamble, oldest first.
         self._strangers: dict[asyncio.Task[None], None] = {}
         self.admitted = Admitted(lambda: self._current_facts(), lambda: self.departed, self._count_and_log)
@@ -105,14 +105,14 @@ class Proxy:
     def start(self) -> None:
         self.thread.start()
 
-    async def listen(self, ip: str, port: int) -> None:
-        """Listen on this address instead of the previous one. On failure, raise CannotListen and keep the previous.
+    async def listen(self, ip: str, port: int, *more_ips: str) -> None:
+        """Listen on these addresses instead of the previous ones. If all fail, raise CannotListen and keep those.
 
         If the proxy already listens on this address, only check that the machine still has the address. If the machine
         has lost it, raise CannotListen, but keep the listener: the address may return.
         """
-        if self.listening != (ip, port):
-            await self.thread.call(self._listen(ip, port))
+        if self.listening != (ip, port) or more_ips or len(self._accepting) > 1:
+            await self.thread.call(self._listen([(each, port) for each in (ip, *more_ips)]))
         else:
             listener.check_address(ip, port)
 
@@ -133,19 +133,32 @@ class Proxy:
 
     # Everything below runs on the proxy's own thread.
 
-    async def _listen(self, ip: str, port: int) -> None:
-        opened = listener.open_listener(ip, port)
-        await self._stop_listening()
-        self._accepting = self.thread.loop.create_task(self._accept(opened))
-        self._accepting.add_done_callback(lambda _: opened.close())
-        self.listening = (ip, port)
+    async def _listen(self, wanted: list[tuple[str, int]]) -> None:
+        problems = []
+        for place in (each for each in wanted if each not in self._accepting):
+            try:
+                self._begin_accepting(place)
+            except listener.CannotListen as error:
+                problems.append(error)
+        if len(problems) == len(wanted):
+            raise problems[0]
+        await self._stop_accepting(self._accepting.keys() - set(wanted))
+        self.listening = next(each for each in wanted if each in self._accepting)
+
+    def _begin_accepting(self, place: tuple[str, int]) -> None:
+        opened = listener.open_listener(*place)
+        self._accepting[place] = self.thread.loop.create_task(self._accept(opened))
+        self._accepting[place].add_done_callback(lambda _: opened.close())
 
     async def _stop_listening(self) -> None:
         self.listening = None
-        if self._accepting is not None:
-            self._accepting.cancel()
-            await asyncio.gather(self._accepting, return_exceptions=True)
-            self._accepting = None
+        await self._stop_accepting(set(self._accepting))
+
+    async def _stop_accepting(self, places: set[tuple[str, int]]) -> None:
+        tasks = [self._accepting.pop(place) for place in places]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _accept(self, opened: socket.socket) -> None:
         while True:

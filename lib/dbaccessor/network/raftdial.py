@@ -20,7 +20,6 @@ from dbaccessor.dqlite.workarounds.raftaliases import Aliases
 from dbaccessor.dqlite.workarounds.raftrepeats import Repeats
 from dbaccessor.network import dial, preamble
 from dbaccessor.network.dial import Dialer, DialError, RefusedByPeer
-from dbaccessor.network.listener import family
 from dbaccessor.network.proxythread import ProxyThread
 from dbaccessor.network.pump import Pump
 from dbaccessor.network.tlsstream import Stream
@@ -82,27 +81,25 @@ class RaftDialer:
 
     def _connect_once(self, name: str) -> int:
         book = self.dialer.book
-        ip = book.addresses.get(controller_of(name))
-        if ip is None:
+        address = book.addresses.get(controller_of(name))
+        if address is None:
             raise DialError(f"no address is known for controller {controller_of(name)}")
         try:
             limit_seconds = 2 * self.dialer.connect_seconds
-            return self._thread.wait_for(self._open(name, ip, book.port), limit_seconds).detach()
+            return self._thread.wait_for(self._open(name, address), limit_seconds).detach()
         except (OSError, EOFError, BadCredentials) as error:
             if isinstance(error, DialError):
                 raise
-            raise DialError(f"{name} at {ip} port {book.port}: {dial.describe(error)}") from error
+            raise DialError(f"{name} at {book.describe(address)}: {dial.describe(error)}") from error
 
-    async def _open(self, name: str, ip: str, port: int) -> socket.socket:
+    async def _open(self, name: str, address: str) -> socket.socket:
         """Return a blocking socket that leads to the node `name`. Runs on the proxy's thread."""
         dialer, peer = self.dialer, None
         contexts = dialer.keyring.current() if dialer.keyring is not None else None
-        stream = Stream(socket.socket(family(ip), socket.SOCK_STREAM))
+        connected, endpoint = await dialer.connect(address, dialer.timing.reach_seconds)
+        stream = Stream(connected)
         try:
             async with asyncio.timeout(dialer.connect_seconds):
-                async with asyncio.timeout(dialer.timing.reach_seconds):
-                    await asyncio.get_running_loop().sock_connect(stream.socket, (ip, port))
-                dial.prepare(stream.socket)
                 if contexts is not None:
                     await stream.secure(contexts.client, server_side=False)
                     peer = contexts.identify(stream.socket)
@@ -113,8 +110,9 @@ class RaftDialer:
             dialer.check_user(stream.socket, answer)
             dialer.note(answer, peer)
             if not answer.accepted:
-                raise RefusedByPeer(f"{name} at {ip} port {port} refuses: {answer.reason}", answer)
+                raise RefusedByPeer(f"{name} at {dialer.book.describe(address)} refuses: {answer.reason}", answer)
         except BaseException:
+            endpoint.avoid()
             stream.close()
             raise
         dialer.saw(controller_of(name))

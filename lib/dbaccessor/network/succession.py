@@ -159,10 +159,10 @@ class Succession:
         """Return whether the old leader is silent, or its port refuses connections because the process has ended."""
         if silent:
             return True
-        ip = self.dialer.address_of(old.name)
+        address = self.dialer.address_of(old.name)
         while True:
             try:
-                await self.dialer.ask(ip)
+                await self.dialer.ask(address)
             except DialError as error:
                 if isinstance(error.__cause__, ConnectionRefusedError | TimeoutError):
                     return isinstance(error.__cause__, ConnectionRefusedError)

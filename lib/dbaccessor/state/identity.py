@@ -53,6 +53,13 @@ class Known(msgspec.Struct, frozen=True, rename="kebab"):
     dropped: bool = False
 
 
+class Move(msgspec.Struct, frozen=True):
+    """A member answers at `address`, although controller.conf lists it at `listed`."""
+
+    listed: str
+    address: str
+
+
 class Members(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     """What this node remembers about all members.
 
@@ -66,6 +73,8 @@ class Members(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
       bootstraps these clusters again.
     - `foreign` are the listed controllers whose last answer showed the data of another cluster with the same name.
     - `unheard` are the controllers that were added to the list while this node had data, and have not answered since.
+    - `moved` has the controllers that this node has followed to another address.
+    - `aliases` has the real id of each controller that is listed with its address as its id, but has another.
     """
 
     generation: int = 0
@@ -78,6 +87,8 @@ class Members(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     held: tuple[str, ...] = ()
     foreign: tuple[str, ...] = ()
     unheard: tuple[str, ...] = ()
+    moved: dict[str, Move] = {}
+    aliases: dict[str, str] = {}
     schema: int = SCHEMA
 
 

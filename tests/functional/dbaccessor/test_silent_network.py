@@ -39,6 +39,7 @@ async def play(folder, tls):
         controller.proxy.start()
         await controller.proxy.listen("10.99.0.2", 1700 + int(controller.controller_id))
     zero.meet(one)
+    zero.dialer.may_leave_in_clear = True
     (near, far), (idle, other_idle) = [await asyncio.to_thread(connect, zero, one) for _ in range(2)]
     near.settimeout(60)
     idle.settimeout(60)

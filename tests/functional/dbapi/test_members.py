@@ -165,7 +165,7 @@ def test_a_leader_without_its_voters_answers_no_read(members, monkeypatch):
     ("changes", "reason"),
     [
         ({"address": "127.0.0.99"}, "address 127.0.0.99 is not among the members"),
-        ({"address": "db1.example:9000"}, "'db1.example:9000' is not an IP address"),
+        ({"address": "tcp://db1"}, "'tcp://db1' is no address"),
         ({"address": "0.0.0.0"}, "names no machine"),
         ({"directory": None}, "needs a directory"),
         ({"secret": "/nonexistent"}, "does not exist: make one with"),
@@ -173,7 +173,7 @@ def test_a_leader_without_its_voters_answers_no_read(members, monkeypatch):
         ({"secret": None, "address": "10.0.0.1", "members": "10.0.0.1, 10.0.0.2"}, "need TLS and a secret"),
         ({"address": None}, "for a client, only directory or only members"),
         ({"address": None, "members": (), "secret": None}, "no member has run in"),
-        ({"port": 0}, "0 is not a port"),
+        ({"port": 0}, "`port` is 0: give a whole number"),
     ],
 )
 def test_wrong_arguments_name_the_remedy(members, changes, reason):

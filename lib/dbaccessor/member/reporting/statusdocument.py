@@ -27,6 +27,7 @@ from dbaccessor.state.diskhealth import Disk
 from dbaccessor.state.identity import Identity, Known, controller_of
 from dbaccessor.status import NOT_HA, Cluster, Conf, Health, Workers, without_node_ids
 from dbaccessor.status import Member as ShownMember
+from dbaccessor.text import hostport
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -145,7 +146,7 @@ def _section(
                 controller_id=controller_of(m.name),
                 dqlite_id=m.dqlite_id,
                 name=m.name,
-                address=_with_port(addresses.get(controller_of(m.name), ""), book.port),
+                address=hostport.with_port(addresses.get(controller_of(m.name), ""), book.port),
                 role=str(m.role),
                 leader=m.name == leader,
                 answers=m.dqlite_id in ids,
@@ -186,9 +187,3 @@ def engine_report(status: Mapping[str, Any], databases: Mapping[str, Any]) -> di
         "generation": status["conf"]["generation"],
         "databases": dict(databases),
     }
-
-
-def _with_port(ip: str, port: int) -> str:
-    if not ip:
-        return ""
-    return f"[{ip}]:{port}" if ":" in ip else f"{ip}:{port}"

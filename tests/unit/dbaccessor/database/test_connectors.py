@@ -151,7 +151,7 @@ def test_connector_follows_only_the_first_of_two_rival_epochs(monkeypatch: pytes
     leading: dict[str, Epoch] = {}
 
     async def ask(conversation: Conversation) -> Answer:
-        ip = conversation.ip
+        ip = conversation.address
         if ip not in leading:
             raise DialError(f"{ip} does not answer")
         return Answer(

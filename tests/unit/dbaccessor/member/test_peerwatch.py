@@ -63,10 +63,10 @@ class Scripted:
     says: ClassVar[dict[str, Answer | DialError]] = {}
 
     def __init__(self, _: object, ip: str, patient: bool) -> None:
-        self.ip = ip
+        self.address = ip
 
     async def ask(self) -> Answer:
-        said = self.says[self.ip]
+        said = self.says[self.address]
         if isinstance(said, DialError):
             raise said
         return said

@@ -1,0 +1,161 @@
+"""Turns a member's address into the IP addresses to dial, without blocking an event loop or waiting long for DNS.
+
+The resolver cannot be cancelled, and may take half a minute. So each name has at most one lookup at a time, on a thread
+of its own. While DNS is slow or down, the name's last IP addresses are used: the preamble shows who answers there.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import os
+import socket
+import threading
+import time
+from concurrent import futures
+from dataclasses import dataclass, field
+from typing import Final
+
+from dbaccessor.text import hostport
+from dbaccessor.text.hostport import HostPort
+
+# Dials within this time share one lookup. A search for the leader dials a stopped member fifty times a second.
+_SHARED_SECONDS: Final = 0.1
+# A dial waits this long for a lookup if the name has IP addresses from an earlier one.
+_FRESH_SECONDS: Final = 0.1
+_UNKNOWN_NAME: Final = (socket.EAI_NONAME, socket.EAI_NODATA)
+
+
+class Unresolved(ConnectionError):
+    """The address leads to no IP address that may be used. The message names the host."""
+
+
+class NeedsTls(Unresolved):
+    """Without TLS, only loopback addresses may be used, and the host has none."""
+
+
+@dataclass
+class _Name:
+    done: futures.Future[None] = field(default_factory=futures.Future)
+    began_at: float = -math.inf
+    ips: tuple[str, ...] = ()
+    problem: str = "DNS has not answered"
+    # When each IP address and port last led to no member, or to the wrong one.
+    failed_at: dict[tuple[str, int], float] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class Endpoint:
+    """One IP address of `host`, with the port."""
+
+    host: str
+    ip: str
+    port: int
+
+    @property
+    def pair(self) -> tuple[str, int]:
+        return self.ip, self.port
+
+    def avoid(self) -> None:
+        """Let later dials try the other IP addresses of the host first."""
+        if (name := _names.get(self.host)) is not None:
+            kept = {pair: at for pair, at in name.failed_at.items() if pair[0] in name.ips}
+            name.failed_at = {**kept, self.pair: time.monotonic()}
+
+
+_names: dict[str, _Name] = {}
+_lock = threading.Lock()
+
+
+async def resolve(address: str, common_port: int, seconds: float, *, local_only: bool) -> list[Endpoint]:
+    """Look the address up, and return its endpoints, the most promising first. Raises Unresolved within `seconds`."""
+    place = _parse(address, common_port)
+    if place.is_name and (wait_seconds := _patience(name := _look_up(place.host, _SHARED_SECONDS), seconds)):
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(wait_seconds):
+                await asyncio.wrap_future(name.done)
+    return _endpoints(place, local_only)
+
+
+def resolve_blocking(address: str, common_port: int, seconds: float, *, local_only: bool) -> list[Endpoint]:
+    """Do what `resolve` does, on a thread without an event loop."""
+    place = _parse(address, common_port)
+    if place.is_name and (wait_seconds := _patience(name := _look_up(place.host, _SHARED_SECONDS), seconds)):
+        with contextlib.suppress(TimeoutError):
+            name.done.result(wait_seconds)
+    return _endpoints(place, local_only)
+
+
+def recent(address: str, common_port: int, max_age_seconds: float, *, local_only: bool) -> list[Endpoint]:
+    """Return the result of the last lookup at once. If that is too old, also begin a new one. Raises Unresolved."""
+    place = _parse(address, common_port)
+    if place.is_name:
+        _look_up(place.host, max_age_seconds)
+    return _endpoints(place, local_only)
+
+
+def _parse(address: str, common_port: int) -> HostPort:
+    try:
+        return HostPort(*hostport.split(address, common_port))
+    except hostport.BadAddress as error:
+        raise Unresolved(str(error)) from None
+
+
+def _patience(name: _Name, seconds: float) -> float:
+    if name.done.done():
+        return 0.0
+    return max(0.0, name.began_at + _FRESH_SECONDS - time.monotonic()) if name.ips else seconds
+
+
+def _endpoints(place: HostPort, local_only: bool) -> list[Endpoint]:
+    host, port = place.host, place.port or 0
+    name = _names.get(host, _Name()) if place.is_name else _Name(ips=(host,))
+    ips, failed_at = name.ips, name.failed_at
+    if not ips:
+        raise Unresolved(f"the name {host} does not resolve: {name.problem}")
+    usable = [Endpoint(host, ip, port) for ip in ips if not local_only or HostPort(ip).is_loopback]
+    if not usable:
+        which = f"{host} resolves to {ips[0]}, which" if place.is_name else host
+        raise NeedsTls(f"{which} is not a loopback address, and without TLS no data may leave this machine")
+    return sorted(usable, key=lambda endpoint: failed_at.get(endpoint.pair, -math.inf))
+
+
+def _look_up(host: str, max_age_seconds: float) -> _Name:
+    """Begin a lookup, unless one runs or is recent."""
+    with _lock:
+        name, now = _names.setdefault(host, _Name()), time.monotonic()
+        if name.done.running() or now - name.began_at < max_age_seconds:
+            return name
+        name.done, name.began_at = futures.Future(), now
+        done = name.done
+        done.set_running_or_notify_cancel()
+    try:
+        threading.Thread(target=_ask_resolver, args=(host, name, done), name="dbaccessor-lookup", daemon=True).start()
+    except RuntimeError as error:  # The interpreter is exiting, or has no room for a thread.
+        name.problem = str(error)
+        done.set_result(None)
+    return name
+
+
+def _ask_resolver(host: str, name: _Name, done: futures.Future[None]) -> None:
+    try:
+        found = dict.fromkeys(str(entry[4][0]) for entry in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM))
+        name.problem = "its address names no machine"
+        name.ips = tuple(ip for ip in found if not HostPort(ip).is_wildcard)
+    except OSError as error:
+        name.problem = error.strerror or str(error)
+        if error.errno in _UNKNOWN_NAME:
+            name.ips = ()
+    finally:
+        done.set_result(None)
+
+
+def _forget() -> None:
+    """A forked child has none of the threads, so their lookups would never end."""
+    global _lock
+    _lock = threading.Lock()
+    _names.clear()
+
+
+os.register_at_fork(after_in_child=_forget)
