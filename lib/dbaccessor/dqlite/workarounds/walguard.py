@@ -115,7 +115,7 @@ def install(path: str) -> str | None:
 def _reach_problem(path: str) -> str | None:
     """The hooks go to the SQLite that libdqlite names. But the linker prefers one in the global scope."""
     named, preferred = (
-        ctypes.cast(getattr(ctypes.CDLL(scope), "sqlite3_auto_extension", None), ctypes.c_void_p).value
+        ctypes.cast(getattr(ctypes.CDLL(scope), "sqlite3_auto_extension", 0), ctypes.c_void_p).value
         for scope in (path, None)
     )
     if named is None:
