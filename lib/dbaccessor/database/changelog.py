@@ -80,7 +80,7 @@ def renewal(table: str, key: Mapping[str, str]) -> Iterator[str]:
     yield f"CREATE INDEX {quoted(mark(table))} ON {LOG} (seq) WHERE 0"
 
 
-def decode(key: str) -> tuple[Any, ...] | None:
+def decode(key: str | bytes) -> tuple[Any, ...] | None:
     """Return the values of a logged key. Return None if version 0.3.0 has logged one of them inexactly."""
 
     def exact(number: str) -> float:
@@ -89,7 +89,7 @@ def decode(key: str) -> tuple[Any, ...] | None:
         return float(number)
 
     try:
-        flat = json.loads(key, parse_float=exact)
+        flat = json.loads(key if isinstance(key, str) else key.decode(errors="surrogateescape"), parse_float=exact)
     except ValueError:
         return None
     if any(isinstance(value, list | dict) for value in flat):

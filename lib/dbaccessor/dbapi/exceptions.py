@@ -1,35 +1,40 @@
-"""The exceptions of PEP 249, and their translation from `dbaccessor.errors`."""
+"""The exceptions of PEP 249, and their translation from `dbaccessor.errors`. Each is also the one of sqlite3."""
 
 from __future__ import annotations
+
+import sqlite3
 
 from dbaccessor import errors
 
 _TOO_BIG, _MISMATCH = 18, 20
+# sqlite3 lists SQLite's result codes first, and its extended ones behind other constants with small numbers.
+_NAMES = {code: name for name, code in reversed(vars(sqlite3).items()) if name.startswith("SQLITE_")}
 
 
-class Warning(Exception):  # noqa: A001
+class Warning(sqlite3.Warning):  # noqa: A001
     """Never raised. PEP 249 requires it."""
 
 
-class Error(Exception):
+class Error(sqlite3.Error):
     """`sqlite_errorcode` is the extended code of SQLite or Dqlite, 0 for none."""
 
     sqlite_errorcode = 0
+    sqlite_errorname = "SQLITE_UNKNOWN"
 
 
-class InterfaceError(Error):
+class InterfaceError(Error, sqlite3.InterfaceError):
     """Never raised. PEP 249 requires it."""
 
 
-class DatabaseError(Error):
+class DatabaseError(Error, sqlite3.DatabaseError):
     pass
 
 
-class DataError(DatabaseError):
+class DataError(DatabaseError, sqlite3.DataError):
     """A value is too large."""
 
 
-class OperationalError(DatabaseError):
+class OperationalError(DatabaseError, sqlite3.OperationalError):
     """Nothing was done. As in sqlite3, this includes wrong SQL and missing tables."""
 
 
@@ -44,25 +49,27 @@ class CommitInDoubt(DatabaseError):
     """
 
 
-class IntegrityError(DatabaseError):
+class IntegrityError(DatabaseError, sqlite3.IntegrityError):
     """A row would break a constraint."""
 
 
-class InternalError(DatabaseError):
+class InternalError(DatabaseError, sqlite3.InternalError):
     """Never raised. PEP 249 requires it."""
 
 
-class ProgrammingError(DatabaseError):
+class ProgrammingError(DatabaseError, sqlite3.ProgrammingError):
     """The call is wrong, or the statement is not possible here. It was not sent."""
 
 
-class NotSupportedError(DatabaseError):
+class NotSupportedError(DatabaseError, sqlite3.NotSupportedError):
     """A feature of sqlite3 that needs the database in the caller's own process."""
 
 
 def translate(error: errors.DbAccessorError) -> DatabaseError:
     translated = _class_of(error)(str(error))
     translated.sqlite_errorcode = error.code
+    if error.code in _NAMES and error.code:
+        translated.sqlite_errorname = _NAMES[error.code]
     return translated
 
 

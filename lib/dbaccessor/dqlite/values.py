@@ -23,6 +23,10 @@ class ProtocolError(ValueError):
     """The bytes are not a valid message, or a value cannot be encoded in this protocol."""
 
 
+class InvalidText(bytes):
+    """A text that is not UTF-8. SQLite accepts any bytes as text."""
+
+
 def encode_u64(value: int) -> bytes:
     if not 0 <= value < 2**64:
         raise ProtocolError(f"{value} does not fit into 64 bits")
@@ -95,8 +99,14 @@ def text_at(body: bytes, offset: int) -> tuple[str, int]:
     end = body.find(b"\0", offset)
     if end < 0:
         raise ProtocolError("a text in a response does not end")
-    # SQLite accepts any bytes as text. Replace invalid UTF-8, so that one such value does not make its row unreadable.
     return body[offset:end].decode("utf-8", "replace"), within(body, offset + (end - offset) // WORD * WORD + WORD)
+
+
+def _stored_text_at(body: bytes, offset: int) -> tuple[str | InvalidText, int]:
+    text, end = text_at(body, offset)
+    if "\ufffd" in text and (data := body[offset:end].partition(b"\0")[0]) != text.encode():
+        return InvalidText(data), end
+    return text, end
 
 
 def _blob_at(body: bytes, offset: int) -> tuple[bytes, int]:
@@ -114,10 +124,10 @@ def _boolean_at(body: bytes, offset: int) -> tuple[bool, int]:
 VALUES: Final[dict[int, Callable[[bytes, int], tuple[Value, int]]]] = {
     _INTEGER: i64_at,
     _FLOAT: _f64_at,
-    _TEXT_CODE: text_at,
+    _TEXT_CODE: _stored_text_at,
     _BLOB: _blob_at,
     _NULL: lambda body, offset: (None, within(body, offset + WORD)),
     _UNIXTIME: i64_at,
-    _ISO8601: text_at,
+    _ISO8601: _stored_text_at,
     _BOOLEAN: _boolean_at,
 }

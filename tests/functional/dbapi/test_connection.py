@@ -300,3 +300,23 @@ def test_generated_statements_have_the_same_results_as_in_sqlite3(other, steps):
         for sql, a, b, c in [*steps, ("COMMIT", 0, 0, 0), ("SELECT * FROM v ORDER BY rowid", 0, 0, 0)]:
             values = {"a": a, "b": b, "c": c}
             assert _outcome(other, dbapi, sql, values) == _outcome(local, sqlite3, sql, values), sql
+
+
+def test_a_program_catches_the_exceptions_of_sqlite3(db):
+    with pytest.raises(sqlite3.IntegrityError) as caught:
+        db.executemany(INSERT, [("a",), ("a",)])
+    assert caught.value.sqlite_errorname == "SQLITE_CONSTRAINT_UNIQUE"
+    with pytest.raises(sqlite3.OperationalError) as caught:
+        db.execute("SELECT missing")
+    assert caught.value.sqlite_errorname == "SQLITE_ERROR"
+
+
+def test_text_that_is_not_utf8_arrives_whole_also_as_a_watched_key(empty):
+    async def story():
+        async with await dbaccessor.connect_async(**empty) as database:
+            await database.execute("CREATE TABLE w (k TEXT PRIMARY KEY)")
+            await (changes := database.watch("w")).start()
+            await database.execute("INSERT INTO w VALUES (CAST(x'61ff' AS TEXT))")
+            return await database.one("SELECT k, char(65533) FROM w"), (await anext(aiter(changes))).key
+
+    assert asyncio.run(story()) == ((b"a\xff", "\ufffd"), ("a\udcff",))

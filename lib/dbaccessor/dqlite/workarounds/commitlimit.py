@@ -20,6 +20,8 @@ BYTES_PER_LATENCY_MS: Final = 2 << 20
 MAX_BYTES: Final = 480 << 20
 # libdqlite stores an entry with one system call, and Linux writes less than 2 GiB in one.
 MAX_ALONE_BYTES: Final = 2 << 30
+# The SQL function that returns the node's present limit in bytes.
+FUNCTION: Final = "ha_controller_commit_limit"
 
 
 def choose(latency_ms: int, *, alone: bool) -> int:

@@ -54,6 +54,7 @@ class Hooks:
             return ctypes.PYFUNCTYPE(result, c_void_p, *arguments)((f"sqlite3_{name}", library))
 
         FUNCTIONS.load(declare)
+        FUNCTIONS.create_function(commitlimit.FUNCTION, 0, lambda: commitlimit.limit_bytes)
         self._runaway = runaway.Guard(declare, self._is_too_large)
         self._exec = declare("exec", c_int, c_char_p, c_void_p, c_void_p, c_void_p)
         self._commit_hook = declare("commit_hook", c_void_p, c_void_p, c_void_p)
@@ -68,6 +69,7 @@ class Hooks:
         self._text = declare("value_text", c_char_p)
         self._column_count = declare("column_count", c_int)
         self._column_name = declare("column_name", c_char_p, c_int)
+        self._column_type = declare("column_decltype", c_char_p, c_int)
         self._result_blob = declare("result_blob", None, c_char_p, c_int, c_void_p)
         self._prepare = CFUNCTYPE(c_int, c_void_p, c_char_p, c_int, c_void_p, c_void_p)(("sqlite3_prepare_v2", library))
         self._finalize = CFUNCTYPE(c_int, c_void_p)(("sqlite3_finalize", library))
@@ -84,20 +86,22 @@ class Hooks:
     def attach(self, db: int) -> int:
         """Set up the new connection at the address `db`. Return SQLite's result code: an error fails the opening."""
         self._commit_hook(db, self._on_commit, db)
-        for name, function in (
-            (interrupts.FUNCTION, self._on_token),
-            (interrupts.WRITER_FUNCTION, self._on_writer_token),
-            (widerows.FUNCTION, self._on_describe),
+        for name, count, function in (
+            (interrupts.FUNCTION, 1, self._on_token),
+            (interrupts.WRITER_FUNCTION, 1, self._on_writer_token),
+            (widerows.FUNCTION, 1, self._on_describe),
+            (widerows.FUNCTION, 2, self._on_describe),
         ):
-            if code := self._create_function(db, name.encode(), 1, _FUNCTION_FLAGS, None, function, None, None):
+            if code := self._create_function(db, name.encode(), count, _FUNCTION_FLAGS, None, function, None, None):
                 return int(code)
         return int(FUNCTIONS.attach(db) or self._exec(db, _PRAGMAS + sizelimit.pragma(), None, None, None))
 
-    def _describe(self, context: int, _count: int, arguments: Any) -> None:
+    def _describe(self, context: int, count: int, arguments: Any) -> None:
+        describe = self._column_name if count == 1 else self._column_type
         statement = c_void_p()
         self._prepare(self._db_of(context), self._text(arguments[0]) or b"", -1, ctypes.byref(statement), None)
         if statement.value is not None:
-            names = b"\0".join(self._column_name(statement, n) or b"" for n in range(self._column_count(statement)))
+            names = b"\0".join(describe(statement, n) or b"" for n in range(self._column_count(statement)))
             self._finalize(statement)
             self._result_blob(context, names, len(names), _TRANSIENT)
 
