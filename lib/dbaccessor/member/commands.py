@@ -257,7 +257,7 @@ class Commands:
             try:
                 await hand_leadership_over(identity, local, cluster_view)
             except (errors.DbAccessorError, OSError) as error:
-                log.warning("leadership could not be handed over: %s", error)
+                log.info("leadership could not be handed over: %s", error)  # Usual when all members stop together.
         result = await self._await_replacement(began + self.presence.dialer.timing.handover_seconds)
         log.info("handover: %s", result)
         self.status_record.handed_over(Handover(result, round(time.monotonic() - began, 3)))

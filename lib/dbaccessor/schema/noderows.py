@@ -91,7 +91,15 @@ async def rows(database: Database) -> tuple[tuple[NodeRow, ...], tuple[Known, ..
 async def record_joining(database: Database, request: MembershipRequest, generation: int) -> None:
     """Write a node's row before the leader adds the node. `generation` is the higher of the node's and the leader's."""
     row = (request.controller_id, str(request.dqlite_id), request.name, request.address, generation)
-    await _execute(database, _UPSERT, row)
+
+    async def write(tx: Transaction) -> None:
+        # In a new cluster, a node may join before the founder has written its own row.
+        if not (await tx.query("PRAGMA table_info(controller_node)")).rows:
+            patches = schema.controller_patches()
+            await schema.apply(tx, patches, own_version=len(patches), lowest_version=0)
+        await tx.execute(_UPSERT, row)
+
+    await database.run(write)
 
 
 async def delete(database: Database, name: str) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 from typing import Any, cast
 
 from dbaccessor.schema import noderows
@@ -49,3 +50,15 @@ def test_node_rows_and_dropped_members_are_read_in_one_query():
 
     asyncio.run(play())
     assert len(asked) == 3
+
+
+def test_a_node_may_join_before_the_founder_has_written_its_row():
+    database = cast(Any, SqliteDatabase())
+    request = SimpleNamespace(controller_id="1", dqlite_id=101, name="controller-1-101", address="10.0.0.11")
+
+    async def play() -> set[str]:
+        await noderows.record_joining(database, cast(Any, request), 1)
+        await noderows.announce(database, member("0", 100), "10.0.0.10", 1, ())
+        return {row.controller_id for row in (await noderows.rows(database))[0]}
+
+    assert asyncio.run(play()) == {"0", "1"}
