@@ -48,7 +48,7 @@ def stage(root: Path, folder: Path) -> None:
     metadata = {
         "name": "dbaccessor",
         "version": __version__,
-        "description": "A replicated SQLite that runs inside your Python service",
+        "description": "A replicated SQLite for your Python service, without a database server",
         "python_requires": project["requires-python"],
         "license_files": ["licenses/*"],
         "install_requires": [text for text in project["dependencies"] if re.split("[<>=]", text)[0] in NEEDED],

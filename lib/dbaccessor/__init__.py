@@ -1,4 +1,4 @@
-"""An embedded, replicated SQLite that heals itself: one Dqlite node in this process, owned by one worker.
+"""An embedded, replicated SQLite that heals itself: one Dqlite node on each machine, owned by one worker.
 
 Programs import what they need from here; docs/how-to/use-from-python.md begins with five lines.
 

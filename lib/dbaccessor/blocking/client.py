@@ -17,9 +17,8 @@ from concurrent.futures import CancelledError, Future
 from typing import TypeVar
 
 from dbaccessor import errors
-from dbaccessor.blocking import dialing
+from dbaccessor.blocking import dialing, loopthread
 from dbaccessor.blocking.link import Link
-from dbaccessor.blocking.loopthread import LoopThread
 from dbaccessor.blocking.voters import Voters
 from dbaccessor.database import confirm, pool
 from dbaccessor.database.connectors import OutsideConnector
@@ -58,7 +57,7 @@ class Client:
         # The links with an open transaction, each with the time for which it may be idle.
         self._writing: dict[Link, float] = {}
         self._closed = threading.Event()
-        self._loop_thread = LoopThread("dbaccessor-client")
+        self._loop_thread = loopthread.LoopThread("dbaccessor-client")
         self._loop = self._loop_thread.loop
         self._heartbeat = threading.Thread(target=self._keep_links, name="dbaccessor-heartbeat", daemon=True)
         self._heartbeat.start()
@@ -220,7 +219,8 @@ class Client:
             return ""
 
     def _keep_links(self) -> None:
-        while not self._closed.wait(PULSE_SECONDS) and os.getpid() == self._pid:  # A greenlet survives a fork.
+        while not self._closed.wait(PULSE_SECONDS):
+            loopthread.stay_in(self._pid)
             with self._lock:
                 writing = self._writing.copy()
             for link, idle_limit_seconds in writing.items():

@@ -7,6 +7,7 @@ could not start, and Django would refuse every query. Therefore this is always a
 from __future__ import annotations
 
 import asyncio
+import os
 import sys
 import threading
 from concurrent.futures import Future
@@ -38,3 +39,9 @@ class LoopThread:
             loop.close()
         finally:
             self._ended.set_result(None)
+
+
+def stay_in(pid: int) -> None:
+    """Never return in a forked child. Only under gevent does a thread survive a fork, and its end there would raise."""
+    if os.getpid() != pid:
+        threading.Event().wait()

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from dbaccessor import __version__, errors
+from dbaccessor.blocking import loopthread
 from dbaccessor.embedded import launching, messages, sockets, sqlfunctions
 from dbaccessor.embedded.messages import Afterwards, Ask, Ending, Goodbye, Hello, Log, Message, State
 from dbaccessor.embedded.settings import Settings
@@ -119,8 +120,9 @@ class Keeper:
                 self._follow(stream)
             if not self.trouble or time.monotonic() - began > _STEADY_SECONDS:
                 pause = _PAUSE_SECONDS
-            if self._leaving.wait(pause) or os.getpid() != self._pid:  # Under gevent, a thread survives a fork.
+            if self._leaving.wait(pause):
                 return
+            loopthread.stay_in(self._pid)
             try:
                 self._stream = self._attach()
             except (errors.Refused, OSError) as error:
@@ -152,7 +154,8 @@ class Keeper:
                         ending = message
             self._state = State()
             self._stream = None
-        if os.getpid() != self._pid or (ending is None and self._leaving.is_set()):
+        loopthread.stay_in(self._pid)
+        if ending is None and self._leaving.is_set():
             return
         if ending is not None:
             if failure := ending.failure():

@@ -1,7 +1,7 @@
 """The program that `launching` runs: `python launcher.py DIRECTORY`. It leaves a member behind, and exits at once.
 
 It takes the directory's lock before it imports anything large, because all workers of a server may run it together.
-If it gets the lock, it prints the member's pid. An error goes to stderr. Its stdin is the connection to the first user.
+It prints the member's pid, or 0 if the lock is taken. An error goes to stderr. Its stdin leads to the first user.
 
 The member is no child of the program, so a program that waits for all its children does not wait for the member.
 """
@@ -43,6 +43,7 @@ def _main(state_dir: Path) -> None:
                 os.write(1, b"%d" % pid)
                 os._exit(0)
         except directorylock.Owned:
+            os.write(1, b"0")
             return
         except OSError as error:
             sys.exit(str(error))

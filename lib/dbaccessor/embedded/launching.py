@@ -56,12 +56,11 @@ def launch(
                 process.kill()
     except (OSError, subprocess.TimeoutExpired) as error:
         raise errors.Refused(f"the member cannot start: {error}") from error
-    if last_word := b"".join(pid.split()[-1:]):  # A .pth file may have printed something before.
-        with contextlib.suppress(ValueError):
-            return int(last_word)
-    if problem:
-        raise errors.Refused(f"the member cannot start: {problem.decode(errors='replace').strip()}")
-    return None
+    try:
+        return int(pid.split()[-1]) or None  # A .pth file may have printed something before.
+    except (IndexError, ValueError):
+        reason = problem.decode(errors="replace").strip() or f"{command[0]} has ended with status {process.returncode}"
+        raise errors.Refused(f"the member cannot start: {reason}") from None
 
 
 def last_words(state_dir: Path) -> str:

@@ -189,7 +189,7 @@ class Member:
         self._wait = ""
 
     async def _give_leadership_away(self) -> None:
-        if self._accessor is not None and self.has_served:
+        if self._accessor is not None:
             try:
                 await self._accessor.give_leadership_away()
             except (errors.DbAccessorError, OSError) as error:
