@@ -5,6 +5,7 @@ import itertools
 import json
 import os
 import shlex
+import signal
 import subprocess
 import sys
 import threading
@@ -14,9 +15,12 @@ from pathlib import Path
 
 import pytest
 
+import memberprocesses
+
 ROOT = Path(__file__).parents[2]
 EXAMPLE = ROOT / "docs" / "examples" / "shop"
 ADDRESSES = [f"127.84.{os.getpid() % 250}.{10 + n}" for n in range(3)]
+KILLS = [("program", "member"), ("member", "program"), ("member",), ("program",)]
 
 
 @pytest.fixture
@@ -50,7 +54,8 @@ def until(fact):
         time.sleep(0.1)
 
 
-def test_no_acknowledged_request_is_lost_while_each_member_is_killed_and_a_migration_runs(venv, tmp_path):
+@pytest.mark.timeout(900)
+def test_no_acknowledged_request_is_lost_while_programs_and_members_are_killed_and_a_migration_runs(venv, tmp_path):
     subprocess.run([venv / "python", "-m", "dbaccessor.authority", "found", tmp_path], check=True)
     acknowledged, enough, servers = [], threading.Event(), {}
 
@@ -79,15 +84,24 @@ def test_no_acknowledged_request_is_lost_while_each_member_is_killed_and_a_migra
         until(lambda: all(ask(n, "/docs") for n in range(3)))
         assert start(1, "alembic", "upgrade", "0001").wait(120) == 0
         writer.start()
-        for n in range(3):
-            wait_for_writes()
-            servers[n].kill()
-            servers[n].wait()
-            if n == 1:
+        for step, (victims, n) in enumerate(itertools.product(KILLS, range(3))):
+            for victim in victims:
+                wait_for_writes()
+                if victim == "program":
+                    servers[n].kill()
+                    servers[n].wait()
+                else:
+                    memberprocesses.send(tmp_path / str(n), signal.SIGKILL)
+            if step == 1:
                 assert start(2, "alembic", "upgrade", "head").wait(120) == 0
             wait_for_writes()
-            serve(n)
+            if "program" in victims:
+                serve(n)
+            until(lambda n=n: ask(n, "/docs"))
             until(lambda n=n: subprocess.run([venv / "dbaccessor", "status", tmp_path / str(n)]).returncode == 0)
+        for n in range(3):
+            memberprocesses.send(tmp_path / str(n), signal.SIGKILL)
+        wait_for_writes()
         enough.set()
         writer.join()
 
