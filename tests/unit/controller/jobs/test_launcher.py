@@ -3,6 +3,9 @@
 import asyncio
 import os
 import signal
+import subprocess
+import sys
+import sysconfig
 import time
 from pathlib import Path
 
@@ -94,6 +97,14 @@ def trial(launcher):
 )
 def test_every_end_of_a_job_is_reported(trial, body, error):
     assert trial.run(body) == messages.Ending(error)
+
+
+def test_the_runtime_has_all_that_sqlalchemys_dialect_imports(launcher):
+    """The editable install would supply a missing module, so `-S` keeps it out."""
+    path = os.pathsep.join([str(launcher.cache.runtime), sysconfig.get_path("purelib")])
+    code = "import sqlalchemy; print(sqlalchemy.create_engine('dbaccessor://', creator=print).dialect.name)"
+
+    assert subprocess.check_output([sys.executable, "-SPBc", code], env={"PYTHONPATH": path}) == b"sqlite\n"
 
 
 def test_job_has_no_privileges_and_nothing_of_controllerds_environment(trial, monkeypatch, tmp_path):
