@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import os
 import shutil
 from pathlib import Path
 from typing import Any, TypeVar
@@ -49,6 +50,8 @@ class Store:
         self.staging_dir = state_dir / STAGING
         self.unpacked_dir = state_dir / UNPACKED
         self._reported: set[str] = set()
+        # A directory that is deleted or moved under a running node must not come back with a part of its files.
+        self._may_create = not os.path.exists(state_dir)  # noqa: PTH110  # This one never raises.
 
     def identity(self) -> Identity | None:
         """Return who this node is, None if it is in no cluster.
@@ -114,7 +117,7 @@ class Store:
 
     def make_data_dir(self, dqlite_id: int) -> str:
         """Create an empty data directory, marked with `dqlite_id`. Return the directory's fingerprint."""
-        self.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self.data_dir.mkdir(mode=0o700, parents=self._may_create, exist_ok=True)
         self.mark(dqlite_id)
         return self.fingerprint()
 
@@ -215,7 +218,7 @@ class Store:
 
     def _make_anew(self, directory: Path) -> Path:
         self._delete(directory)
-        directory.mkdir(mode=0o700, parents=True)
+        directory.mkdir(mode=0o700, parents=self._may_create)
         return directory
 
     def _delete(self, directory: Path) -> None:
@@ -243,7 +246,8 @@ class Store:
             return None
 
     def _save(self, name: str, value: msgspec.Struct) -> None:
-        self.state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if self._may_create:
+            self.state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         files.replace(self.state_dir / name, msgspec.json.format(msgspec.json.encode(value), indent=1) + b"\n")
 
     def _remove(self, name: str) -> None:

@@ -176,3 +176,16 @@ def test_merge_known_keeps_a_known_address():
     new = (Known("1", "n1", "", "voter"), Known("2", "n2"))
 
     assert merge_known(old, new) == (Known("1", "n1", "10.0.0.1", "voter"), Known("2", "n2"))
+
+
+def test_a_deleted_state_directory_is_not_created_again(tmp_path):
+    (tmp_path / "state").mkdir()
+    store = Store(tmp_path / "state")
+    store.state_dir.rmdir()
+
+    with pytest.raises(FileNotFoundError):
+        store.save_members(Members())
+    with pytest.raises(FileNotFoundError):
+        store.make_data_dir(7)
+
+    assert not store.state_dir.exists()
