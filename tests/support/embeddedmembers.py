@@ -88,7 +88,7 @@ class Members:
         return self.addresses.index(name.split("-")[1])
 
     def connect(self, **options):
-        return dbaccessor.connect(**self.outside, **{"wait_seconds": 30, **options})
+        return dbaccessor.connect(**{**self.outside, "wait_seconds": 30, **options})
 
     def member_pid(self, n):
         return memberprocesses.only(self._directories[n])

@@ -59,6 +59,9 @@ class Connector:
         """Return why a controller's answer must be ignored, or "" if it is acceptable."""
         raise NotImplementedError
 
+    def _record(self, conversation: Conversation, answer: Answer | None) -> None:
+        """Take note of a question's outcome. `answer` is None if none came, or if it must be ignored."""
+
     async def _ask_own(self) -> str:
         """Return the raft name of the leader that the local node follows, "" for none."""
         return ""
@@ -176,10 +179,12 @@ class Connector:
             answer = await conversation.ask()
             objection = self._objection(answer)
             self._problems[address] = f"controller {answer.controller_id} {objection}" if objection else ""
+            self._record(conversation, None if objection else answer)
             if answer.leading and not objection:
                 self._notify(answer.name)
         except DialError as error:
             self._problems[address] = str(error)
+            self._record(conversation, None)
         del self._tasks[address]
 
     def _notify(self, name: str) -> None:

@@ -14,7 +14,7 @@ from dbaccessor.blocking.client import Client
 from dbaccessor.embedded import creation, exiting
 from dbaccessor.embedded.keeper import Keeper
 from dbaccessor.embedded.messages import Afterwards
-from dbaccessor.embedded.settings import Settings
+from dbaccessor.embedded.settings import Settings, check_database
 
 _PAUSE_SECONDS = 0.05
 
@@ -32,6 +32,7 @@ class Cluster:
 
         This waits only the first time. Raises NotReady with the reasons, Refused and LibraryTooOld.
         """
+        check_database(database)
         deadline = time.monotonic() + wait_seconds
         while (keeper := self.keeper) is not None:
             is_prepared = keeper.is_prepared()

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 
-from dbaccessor.database.connectors import OutsideConnector
+from dbaccessor.embedded.followingconnector import FollowingConnector
 from dbaccessor.epoch import Epoch
 from dbaccessor.network.preamble import Answer
 from dbaccessor.state.identity import Identity, controller_of
@@ -14,7 +14,7 @@ from dbaccessor.state.store import NewerFile, Store
 from dbaccessor.tls.handshake import Keyring
 
 
-class DirectoryConnector(OutsideConnector):
+class DirectoryConnector(FollowingConnector):
     """Accepts a leader only if its cluster has the directory's id, and has admitted the directory's member."""
 
     def __init__(

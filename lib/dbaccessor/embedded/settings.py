@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -13,6 +14,9 @@ from dbaccessor import conf, errors, ownconf, timing
 from dbaccessor.database.connectors import OutsideConnector
 from dbaccessor.embedded import memberids
 from dbaccessor.embedded.directoryconnector import DirectoryConnector
+from dbaccessor.embedded.followingconnector import FollowingConnector
+from dbaccessor.state import knownaddresses
+from dbaccessor.state.store import NewerFile, Store
 from dbaccessor.text import hostport, pem
 from dbaccessor.tls import certfiles
 from dbaccessor.tls.handshake import Keyring
@@ -81,17 +85,24 @@ class Settings:
     def connector(self) -> OutsideConnector:
         """Return a new connector to the cluster. Raises Refused."""
         if self.directory is None:
-            return OutsideConnector(lambda: dict(self.members), self.port, self.cluster, self.keyring)
+            return FollowingConnector(lambda: dict(self.members), self.port, self.cluster, self.keyring)
         if self.members:
-            return DirectoryConnector(self.directory, lambda: dict(self.members), self.port, self.cluster, self.keyring)
+            listed = dict(self.members) | ({self.listed_id: _from_here(self.listen_address)} if self.listen else {})
+            return DirectoryConnector(self.directory, lambda: listed, self.port, self.cluster, self.keyring)
         reader = conf.ConfReader(self.directory / conf.FILE_NAME)
         reader.read()
         if (first := reader.conf) is None:
             raise errors.Refused(reader.problem or f"no member has run in {self.directory}: give address and members")
 
+        store = Store(self.directory)
+
         def addresses() -> Mapping[str, str]:
             reader.read()
-            return (reader.conf or first).db_bind_addresses
+            now = reader.conf or first
+            with contextlib.suppress(OSError, NewerFile):
+                now = knownaddresses.apply(now, store.members())
+            own = {now.controller_id: _from_here(now.listen_address)} if now.listen and now.listen_address else {}
+            return now.db_bind_addresses | own
 
         keyring = None if first.tls == "off" else Keyring(self.directory / certfiles.DIRECTORY)
         if first.application and first.cluster_uuid:  # The charm's name for a cluster is random.
@@ -144,6 +155,20 @@ def parse(directory: Location | None, address: str | None, members: Members, **o
     if problem := _problem(settings):
         raise errors.Refused(problem)
     return settings
+
+
+def check_database(given: object) -> None:
+    """Raise Refused unless the argument `database` is text. sqlite3 takes a path there."""
+    if not isinstance(given, str):
+        raise errors.Refused(
+            f'`database` takes a name such as "main", not {type(given).__name__}: the data\'s path goes in `directory`'
+        )
+
+
+def _from_here(listen_address: str) -> str:
+    """Return where a program on the member's machine reaches it. Its public address may not work from behind NAT."""
+    place = hostport.parse(listen_address)
+    return str(place._replace(host="127.0.0.1")) if place.is_wildcard else listen_address
 
 
 def _problem(settings: Settings) -> str | None:

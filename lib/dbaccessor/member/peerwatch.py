@@ -15,7 +15,8 @@ from dataclasses import dataclass
 
 from dbaccessor import naturalorder, ticks
 from dbaccessor.dqlite.raft.disklog import LastEntry
-from dbaccessor.network.dial import Conversation, Dialer, DialError, Distrusted
+from dbaccessor.network.dial import Barred, Conversation, Dialer, DialError, Distrusted
+from dbaccessor.network.lookup import Unresolved
 from dbaccessor.network.preamble import Answer, Hello
 from dbaccessor.policy.owncluster import OwnCluster
 from dbaccessor.policy.situation import Peer
@@ -42,6 +43,8 @@ class _Record:
     unanswered: int = 0
     problem: str = ""
     distrusted: bool = False
+    cause: BaseException | None = None  # Why the last question got no answer.
+    occupant: Answer | None = None  # The last answer, if it came from another controller.
     absence: str = ""
     absent_since: float = float("-inf")
 
@@ -145,6 +148,23 @@ class PeerWatch:
         """Return id -> reason for each running controller whose certificate we refuse, or which refuses ours."""
         return {i: r.problem for i, r in self._in_order() if r.distrusted}
 
+    def silent(self) -> set[str]:
+        """Return the controllers that have not answered the last question."""
+        return {i for i, r in self._records.items() if r.problem}
+
+    def ended(self) -> set[str]:
+        """Return the silent controllers that have announced their stop, or that provably are not at their address."""
+        gone = {i for i, r in self._records.items() if r.occupant or isinstance(r.cause, ConnectionRefusedError)}
+        return self.silent() & (gone | self.absences().keys())
+
+    def occupants(self) -> dict[str, Answer]:
+        """Return, by the expected id, the answers that came from another controller."""
+        return {i: r.occupant for i, r in self._records.items() if r.occupant is not None}
+
+    def address_problems(self) -> dict[str, str]:
+        """Return id -> reason for each controller whose address leads nowhere, or to the wrong process."""
+        return {i: r.problem for i, r in self._in_order() if r.occupant or isinstance(r.cause, Unresolved | Barred)}
+
     def _in_order(self) -> list[tuple[str, _Record]]:
         return sorted(self._records.items(), key=lambda item: naturalorder.key(item[0]))
 
@@ -186,12 +206,13 @@ class PeerWatch:
                 record.silent_since, record.unanswered = None, 0
                 asked_at = time.monotonic()
             self._silent(record, asked_at, str(error))
-            record.distrusted = isinstance(error, Distrusted)
+            record.distrusted, record.cause, record.occupant = isinstance(error, Distrusted), error.__cause__, None
             return
-        record.distrusted = False
+        record.distrusted, record.cause, record.occupant = False, None, None
         if answer.controller_id != controller_id:
             # Another controller has this address, or had it when the connection was opened. So connect again next time.
             record.conversation.look_elsewhere()
+            record.occupant = answer
             self._silent(record, asked_at, f"{address} is controller {answer.controller_id or '(unknown)'} now")
             return
         record.answer, record.asked_at, record.answered_at = answer, asked_at, time.monotonic()

@@ -6,10 +6,14 @@ import logging
 from collections.abc import Mapping
 from pathlib import Path
 
+import msgspec
+
 from dbaccessor.conf import ConfReader, ControllerConf
 from dbaccessor.member.knownmembers import KnownMembers
 from dbaccessor.network.preamble import Answer
 from dbaccessor.network.presence import Presence
+from dbaccessor.state import knownaddresses
+from dbaccessor.state.identity import Move
 
 log = logging.getLogger(__name__)
 
@@ -21,11 +25,18 @@ class Roster:
         self.known = known
         self._reader = ConfReader(conf_file)
         self._presence = presence
+        self._conf: ControllerConf | None = None
 
     @property
     def conf(self) -> ControllerConf | None:
-        """Return the last good configuration."""
-        return self._reader.conf
+        """Return the last good configuration, with the ids and addresses that this node has learned since."""
+        return self._conf
+
+    @property
+    def listed(self) -> Mapping[str, str]:
+        """Return the addresses in the file, by the members' real ids."""
+        written, unmoved = self._reader.conf, msgspec.structs.replace(self.known.members, moved={})
+        return {} if written is None else knownaddresses.apply(written, unmoved).db_bind_addresses
 
     @property
     def conf_problem(self) -> str | None:
@@ -48,19 +59,24 @@ class Roster:
             return False
         if self._reader.problem is not None:
             log.error("%s", self._reader.problem)
-        if (conf := self.conf) is None:
+        if self._reader.conf is None:
             return False
+        conf, listed = knownaddresses.apply(self._reader.conf, self.known.members), self.listed
         log.info("configuration generation %d: %s", conf.generation, conf.db_bind_addresses)
         before = self.known.members
         has_run = self._presence.identity is not None and before.generation > 0 and not conf.application
         added = [i for i in conf.others if has_run and i not in before.addresses]
         addresses = {**before.addresses, **conf.db_bind_addresses}
-        self.known.save(generation=conf.generation, addresses=addresses, unheard=(*before.unheard, *added))
+        moved = {i: move for i, move in before.moved.items() if listed.get(i) == move.listed}
+        self.known.save(generation=conf.generation, moved=moved, addresses=addresses, unheard=(*before.unheard, *added))
         self.update_addresses()
         return True
 
     def update_addresses(self) -> None:
-        members = self.known.members
+        members, written = self.known.members, self._reader.conf
+        corrected = None if written is None else knownaddresses.apply(written, members)
+        if corrected != self._conf:
+            self._conf = corrected
         earlier = {k.controller_id: k.address for k in members.known if k.address}
         self._presence.use_configuration(self.conf, {**earlier, **members.addresses}, (k.name for k in members.known))
 
@@ -78,6 +94,25 @@ class Roster:
         unheard = tuple(i for i in self.known.members.unheard if i not in answers)
         if (foreign, unheard) != (marked, self.known.members.unheard):
             self.known.save(foreign=foreign, unheard=unheard)
+
+    def remember_move(self, controller_id: str, address: str) -> None:
+        """Reach this controller at `address`, until it moves again or the file gives it another address."""
+        members, listed = self.known.members, self.listed.get(controller_id, address)
+        moved = {i: move for i, move in members.moved.items() if i != controller_id}
+        if address != listed:
+            moved[controller_id] = Move(listed, address)
+        self.known.save(moved=moved, addresses={**members.addresses, controller_id: address})
+        self.update_addresses()
+
+    def remember_alias(self, address: str, controller_id: str) -> None:
+        """Remember the real id of the member that the file lists with `address` as its id."""
+        members = self.known.members
+        self.known.save(
+            aliases={**members.aliases, address: controller_id},
+            addresses={i: a for i, a in members.addresses.items() if i != address} | {controller_id: address},
+            unheard=tuple(controller_id if i == address else i for i in members.unheard),
+        )
+        self.update_addresses()
 
     def remember_unlisted(self, controller_id: str, address: str, generation: int) -> None:
         """Remember a controller that joins at this generation, although controller.conf does not list it.

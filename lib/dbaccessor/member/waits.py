@@ -151,6 +151,8 @@ class Problems:
     # True if this controller cannot use its address or its certificate. Then the other controllers may seem silent
     # although they run.
     unreachable: bool = False
+    # The waits for members whose addresses do not lead to them.
+    addresses: tuple[tuple[str, str, str], ...] = ()
 
     def own(self) -> list[tuple[str, str, str]]:
         """Return (topic, reason, remedy) for each local problem that can cut this controller off from its peers."""
@@ -170,6 +172,7 @@ class Problems:
         for controller_id, problem in self.distrusted.items():
             remedy = "on both machines, compare the clock, and the authorities in ca.pem"
             waits.append((f"certificate of {controller_id}", f"controller {controller_id}: {problem}", remedy))
+        waits += self.addresses
         if self.registry:
             remedy = "the controller retries by itself, and serves once the row is written"
             waits.append(("registry", self.registry, remedy))

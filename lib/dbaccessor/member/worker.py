@@ -31,6 +31,7 @@ from dbaccessor.dqlite.roles.manager import RoleManager
 from dbaccessor.dqlite.workarounds.snapshotwriting import SnapshotWriting
 from dbaccessor.dqlite.workarounds.walwatch import WalWatch
 from dbaccessor.member import forks
+from dbaccessor.member.addresswatch import AddressWatch
 from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.member.commands import Commands
 from dbaccessor.member.executor import Executor
@@ -111,6 +112,7 @@ class Worker:
         dialer = presence.dialer
         self._peers = peers = PeerWatch(dialer, presence.targets, wake.set)
         self._roster = roster = Roster(state_dir / FILE_NAME, KnownMembers(store), presence)
+        self._addresses = AddressWatch(roster=roster, presence=presence, peers=peers, cluster_view=view)
 
         # The databases.
         self._connector = connector = MemberConnector(dialer, lambda: own.local, lambda: own.terms)
@@ -204,7 +206,7 @@ class Worker:
             notify=request_hook,
         )
         snapshots = SnapshotWriting(store.data_dir, own.pace_snapshots)
-        self._beside = (peers, roles, records, duties, self.charm_hooks, wal, snapshots)
+        self._beside = (peers, self._addresses, roles, records, duties, self.charm_hooks, wal, snapshots)
 
     async def run(self) -> None:
         """Run the node until cancelled. Raises only errors that need an operator or a new process."""
@@ -239,7 +241,8 @@ class Worker:
         return cluster_view
 
     def _problems(self, restart: str | None = None) -> Problems:
-        return dataclasses.replace(self._monitor.problems(), registry=self._records.problem, restart=restart)
+        problems, addresses = self._monitor.problems(), self._addresses.waits()
+        return dataclasses.replace(problems, registry=self._records.problem, restart=restart, addresses=addresses)
 
     async def _keep_deciding(self) -> None:
         wake = self._wake
@@ -276,6 +279,12 @@ class Worker:
         await self._presence.listen()
         cluster_view = await self._poll()
         if self._departure.leaving:
+            return
+        if (duplicate := self._addresses.second_process()) is not None:
+            if self._own.running:
+                log.error("%s; the node stops", duplicate.reason)
+                await self._executor.stop_node()
+            self._status_record.decided(duplicate, self._problems(), leader=False, running=False, announced=False)
             return
         view, kept_from_restart = self._monitor.view(cluster_view, self._executor.damage), None
         if (why := self._own.restart_reason) and not self._presence.unreachable:

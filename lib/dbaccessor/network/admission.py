@@ -36,6 +36,8 @@ def refusal(hello: Hello, own: Answer, peer: Peer | None = None, departed: Colle
         return Refusal("purpose", "this version does not serve that purpose")
     if hello.purpose == "identity":
         return None
+    if hello.process in own.barred:
+        return Refusal("identity", f"another process runs controller {hello.controller_id}")
     if hello.purpose == "raft" and not 0 < hello.dqlite_id < 1 << 64:
         return Refusal("identity", "only nodes may use raft, and the caller does not say which node it is")
     if not own.cluster_uuid or hello.cluster_uuid != own.cluster_uuid:

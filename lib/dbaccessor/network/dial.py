@@ -11,6 +11,8 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
+import msgspec
+
 from dbaccessor import transports
 from dbaccessor.dqlite import localnode
 from dbaccessor.network import lookup, peeruser, preamble
@@ -40,6 +42,10 @@ class DialError(ConnectionError):
 
 class Distrusted(DialError):
     """The other controller runs, but one of the two does not accept the other's certificate."""
+
+
+class Barred(DialError):
+    """The process that answers is not the one that runs this member."""
 
 
 class RefusedByPeer(DialError):
@@ -116,7 +122,8 @@ class Dialer:
 
     `keyring` holds the certificates; None switches TLS off. `on_answer` gets every answer, and must be thread-safe.
     Each question for an identity names the `dropped` members, because they may not know this controller's address.
-    Without TLS, only loopback addresses are dialled, unless `may_leave_in_clear` is set.
+    Without TLS, only loopback addresses are dialled, unless `may_leave_in_clear` is set. `address`, `process` and
+    `barred` are as in this controller's Answer.
     """
 
     caller: Caller
@@ -126,6 +133,9 @@ class Dialer:
     keyring: handshake.Keyring | None = None
     dropped: tuple[str, ...] = ()
     may_leave_in_clear: bool = False
+    address: str = ""
+    process: str = ""
+    barred: tuple[str, ...] = ()
     _seen: dict[str, float] = field(default_factory=dict)
 
     @property
@@ -139,6 +149,10 @@ class Dialer:
     @property
     def lookup_seconds(self) -> float:
         return _LOOKUP_SHARE * self.timing.ask_seconds
+
+    def encode(self, hello: Hello) -> bytes:
+        """Return the frame for this Hello, which then also says where and in which process the caller runs."""
+        return preamble.encode(msgspec.structs.replace(hello, address=self.address, process=self.process))
 
     def saw(self, controller_id: str) -> None:
         """Record that this controller was reached just now."""
@@ -239,7 +253,7 @@ class Dialer:
 
     async def _greet(self, opened: _Opened, hello: Hello) -> Answer:
         (reader, writer), peer = opened.streams, opened.peer
-        writer.write(preamble.encode(hello))
+        writer.write(self.encode(hello))
         await writer.drain()
         answer = preamble.decode(Answer, await _read_frame(reader))
         if peer is not None and answer.controller_id not in ("", peer.controller_id):
@@ -264,6 +278,8 @@ class Dialer:
         if peer is not None and peer.retired and newer_epoch(self.caller.epoch, answer.superseded or answer.epoch):
             raise DialError(f"{peer} announces a newer epoch, but the authority of its certificate was replaced")
         self.on_answer(answer)
+        if answer.process in self.barred:
+            raise Barred(f"a second process of controller {answer.controller_id} answers there")
 
 
 async def _connect(endpoint: Endpoint, limit_seconds: float | None) -> socket.socket:
@@ -352,6 +368,11 @@ class Conversation:
                 self._open.endpoint.avoid()
             self._hang_up()
             raise
+
+    @property
+    def has_alternative(self) -> bool:
+        """Return whether the open connection leads to one of several IP addresses of a name."""
+        return self._open is not None and self._open.endpoint.has_alternative
 
     def look_elsewhere(self) -> None:
         """Close the connection, because the wrong controller answers. A name may have another IP address to try."""

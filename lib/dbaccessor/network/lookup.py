@@ -57,6 +57,10 @@ class Endpoint:
     def pair(self) -> tuple[str, int]:
         return self.ip, self.port
 
+    @property
+    def has_alternative(self) -> bool:
+        return (name := _names.get(self.host)) is not None and len(name.ips) > 1
+
     def avoid(self) -> None:
         """Let later dials try the other IP addresses of the host first."""
         if (name := _names.get(self.host)) is not None:

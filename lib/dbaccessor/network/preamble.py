@@ -68,7 +68,7 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     A caller of another version may send a `purpose` that this version does not know. `entry` is the index of the log
     entry that the Answer must describe, or 0. `token` names a client's connection, so that the proxy can interrupt its
     query when the connection ends (`dbaccessor.dqlite.workarounds.interrupts`). `absence` announces that the caller
-    is about to stop (`dbaccessor.status.Absence`). `dropped` is as in an Answer.
+    is about to stop (`dbaccessor.status.Absence`). `dropped`, `address` and `process` are as in an Answer.
     """
 
     purpose: str
@@ -81,6 +81,8 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     entry: int = 0
     token: int = 0
     absence: str = ""
+    address: str = ""
+    process: str = ""
     dropped: tuple[str, ...] = ()
 
 
@@ -92,6 +94,14 @@ class RolesReport(msgspec.Struct, frozen=True, rename="kebab"):
     left_behind: frozenset[int] = frozenset()
     lags: tuple[tuple[int, int], ...] = ()
     refusing: frozenset[int] = frozenset()
+
+
+class Sighting(msgspec.Struct, frozen=True, rename="kebab"):
+    """The address at which a controller looks for another member, and the process that answers there, "" for none."""
+
+    controller_id: str
+    address: str
+    process: str = ""
 
 
 class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
@@ -112,6 +122,8 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `dropped`: the raft names that this epoch has left behind, and that may not know it yet.
     - `log_end_without_leader`: where a running node's log ends, if it has lost touch with its leader; else None.
     - `address`: the address by which the controller knows itself; "" from an earlier version.
+    - `process`, `sightings`, `barred`: the random token of this process, the members that it lists, and the
+      processes that it refuses (`dbaccessor.member.addresswatch`).
     - `entry`: the entry that the Hello asks for (`dbaccessor.dqlite.raft.logcomparison`).
     """
 
@@ -145,6 +157,9 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     log_end_without_leader: LastEntry | None = msgspec.field(default=None, name="bereft-at")
     entry: Entry | None = None
     address: str = ""
+    process: str = ""
+    sightings: tuple[Sighting, ...] = ()
+    barred: tuple[str, ...] = ()
 
 
 class Outcome(msgspec.Struct, frozen=True):

@@ -8,8 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import secrets
+import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
@@ -20,7 +23,7 @@ from dbaccessor.dqlite.raft.protocol import REQUEST_VOTE, Message
 from dbaccessor.dqlite.workarounds import newterm
 from dbaccessor.network import dial, listener, succession
 from dbaccessor.network.listener import CannotListen
-from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcome, newer_epoch
+from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcome, Sighting, newer_epoch
 from dbaccessor.network.proxy import Proxy
 from dbaccessor.network.raftdial import RaftDialer
 from dbaccessor.network.raftterms import Terms
@@ -31,6 +34,21 @@ from dbaccessor.tls import handshake
 from dbaccessor.tls.certfiles import BadCredentials
 
 log = logging.getLogger(__name__)
+
+# Each restart of a member bars its previous process. A forgotten process that still runs is barred again.
+_MAX_BARRED = 32
+# A member calls twice a second. A process that has not called for this many `ask_seconds` is forgotten.
+_CALL_ASKS = 6
+
+
+class Call(NamedTuple):
+    """The calls of one process of another member. `address` is the one that it names. Times are monotonic."""
+
+    controller_id: str
+    address: str
+    has_node: bool
+    first_at: float
+    last_at: float
 
 
 class Presence:
@@ -64,6 +82,9 @@ class Presence:
         # Why the proxy does not listen on the configured address; None if it does.
         self.listen_problem: CannotListen | None = None
         self.dialer = dial.Dialer(dial.Caller(), dial.AddressBook(), timing.for_latency(), self._on_answer)
+        self.dialer.process = secrets.token_hex(8)
+        self._sightings: tuple[Sighting, ...] = ()
+        self._calls: dict[str, Call] = {}
         early = succession.of_proven_library(self.dialer, native.load().version)
         self.proxy = Proxy(
             on_request, self._hello, terms=terms, data_dir=data_dir, on_refused=on_refused, succession=early
@@ -99,6 +120,7 @@ class Presence:
         self.cluster = owncluster.of(conf, self.identity, self._nodes)
         self.proxy.departed = frozenset(conf.departed if conf is not None else ())
         self.dialer.keyring = self.proxy.keyring = self._keyring(conf)
+        self.dialer.address = "" if conf is None or conf.application else conf.own_address or ""
         if conf is None:
             self.dialer.book = dial.AddressBook(addresses=earlier)
         else:
@@ -133,8 +155,36 @@ class Presence:
                 failure_domain=conf.failure_domain,
                 address=conf.own_address or "",
             )
+        dialer = self.dialer
+        state = msgspec.structs.replace(state, process=dialer.process, sightings=self._sightings, barred=dialer.barred)
         self.proxy.facts, self.dialer.dropped = state, state.dropped
         self._update_caller()
+
+    def tell(self, sightings: Iterable[Sighting]) -> None:
+        """Answer with these at once: a member that returns waits for them, and the worker's step may be a long one."""
+        self._sightings = tuple(sightings)
+        self.proxy.facts = msgspec.structs.replace(self.proxy.facts, sightings=self._sightings)
+
+    def recent_calls(self) -> dict[str, Call]:
+        """Return the processes of listed members that have called lately, by their tokens."""
+        since = time.monotonic() - _CALL_ASKS * self.dialer.timing.ask_seconds
+        self._calls = {process: call for process, call in self._calls.copy().items() if call.last_at > since}
+        return self._calls.copy()
+
+    async def bar(self, process: str) -> None:
+        """Close the node's connections with this process of another member, and refuse new ones."""
+        if process in self.dialer.barred:
+            return
+        self.dialer.barred = (*self.dialer.barred, process)[-_MAX_BARRED:]
+        self.proxy.facts = msgspec.structs.replace(self.proxy.facts, barred=self.dialer.barred)
+
+        async def close() -> None:
+            incoming = {task: guest.hello.process for task, guest in self.proxy.admitted.guests.items()}
+            for task, other in (incoming | self.raft_dialer.processes).items():
+                if other == process:
+                    task.cancel()
+
+        await self.proxy.thread.call(close())
 
     def is_foreign(self, answer: Answer) -> bool:
         """Return whether the answer comes from another cluster with the same name. Any thread may call this."""
@@ -247,15 +297,24 @@ class Presence:
     def _hello(self, hello: Hello) -> None:
         """Take note of a caller's Hello, on the proxy's loop. Wakes the worker only if it names a newer epoch."""
         identity, caller = self.identity, node_name(hello.controller_id, hello.dqlite_id)
-        if identity is None or not self.cluster.includes(hello.cluster_uuid, hello.epoch, caller, hello.dropped):
+        is_ours = self.cluster.includes(hello.cluster_uuid, hello.epoch, caller, hello.dropped)
+        if hello.address and hello.process and (is_ours or not hello.cluster_uuid):
+            self._record_call(hello)
+        if identity is None or not is_ours:
             return
         if hello.controller_id in self.targets():
             self.dialer.saw(hello.controller_id)
-            if hello.epoch == identity.epoch:
+            if hello.epoch == identity.epoch and hello.process not in self.dialer.barred:
                 self._on_member(hello)
         elif hello.epoch == identity.epoch and hello.controller_id not in ("", identity.controller_id):
             self.strangers |= {hello.controller_id}
         self._on_epoch(hello.cluster_uuid, hello.epoch)
+
+    def _record_call(self, hello: Hello) -> None:
+        if hello.controller_id in self.targets() and hello.process not in self.dialer.barred:
+            now, before = time.monotonic(), self._calls.get(hello.process)
+            first_at = before.first_at if before is not None else now
+            self._calls[hello.process] = Call(hello.controller_id, hello.address, hello.dqlite_id != 0, first_at, now)
 
     def _on_epoch(self, cluster_uuid: str, epoch: Epoch | None) -> None:
         """Take note of an epoch of this cluster if it is newer than the node's own. Any thread may call this."""

@@ -308,13 +308,15 @@ class Proxy:
     async def _answer(self, stream: Stream, guest: Accepted) -> tuple[bool, int]:
         """Answer the guest's Hello. Return whether it was accepted, and this node's Dqlite id."""
         own, hello, peer = await self._current_facts(), guest.hello, guest.peer
+        own = msgspec.structs.replace(own, barred=self.facts.barred)  # A process may have been barred meanwhile.
         refusal = admission.refusal(hello, own, peer, self.departed)
         if refusal is None and hello.purpose in ("client", "terms") and self.admitted.count_clients() >= _MAX_CLIENTS:
             refusal = Refusal("crowded", f"this node has {_MAX_CLIENTS} clients, and takes no more of them")
         if refusal is None and hello.purpose not in ("identity", "membership"):
             self.admitted.add(_this_task(), guest)
         if peer is None or admission.is_credible(hello, own, peer):
-            self._on_hello(hello)
+            # A certificate whose authority was replaced may be stolen. Its owner must not redirect a member's traffic.
+            self._on_hello(msgspec.structs.replace(hello, address="") if peer is not None and peer.retired else hello)
         if hello.entry and own.running:
             entry = await asyncio.to_thread(logcomparison.find, self._data_dir, hello.entry)
             own = msgspec.structs.replace(own, entry=entry)

@@ -48,6 +48,8 @@ class RaftDialer:
         self._thread = thread
         self._closing = threading.Event()
         self.dead_links = DeadLinks()
+        # The process at the other end of each open connection. Only the proxy's thread may use this.
+        self.processes: dict[asyncio.Task[None], str] = {}
         thread.background.append(self.dead_links.watch)
 
     def stop(self) -> None:
@@ -104,7 +106,7 @@ class RaftDialer:
                     await stream.secure(contexts.client, server_side=False)
                     peer = contexts.identify(stream.socket)
                     preamble.check_peer(peer, controller_of(name))
-                await stream.write(preamble.encode(dialer.caller.hello("raft", target=name)))
+                await stream.write(dialer.encode(dialer.caller.hello("raft", target=name)))
                 header = await stream.read_exactly(preamble.HEADER.size)
                 answer = preamble.decode(preamble.Answer, await stream.read_exactly(preamble.body_length(header)))
             dialer.check_user(stream.socket, answer)
@@ -122,5 +124,7 @@ class RaftDialer:
         aliases = Aliases()
         pump = Pump(stream, ours, node=False, passing=lambda data: aliases.rewrite(repeats.without(data)))
         task = self._thread.own(pump.run(), pump.close)
+        self.processes[task] = answer.process
+        task.add_done_callback(self.processes.pop)
         self.dead_links.add(stream.socket, task.cancel)
         return theirs

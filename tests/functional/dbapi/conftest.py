@@ -1,6 +1,8 @@
 """One member in another process, for the tests that need no fault."""
 
 import contextlib
+import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -8,6 +10,18 @@ from dbaccessor.schema import quoted
 from embeddedmembers import Members
 from memberprocesses import no_member_outlives_its_module as no_member_outlives_its_module
 from memberprocesses import no_member_outlives_its_test as no_member_outlives_its_test
+
+LAST_RELEASE = "20f16146"
+
+
+@pytest.fixture
+def released(tmp_path):
+    root = Path(__file__).parents[3]
+    packed = subprocess.run(["git", "archive", LAST_RELEASE, "lib"], cwd=root, capture_output=True, check=False)
+    if packed.returncode:
+        pytest.skip(f"this checkout does not have the commit {LAST_RELEASE}")
+    subprocess.run(["tar", "x", "-C", tmp_path], input=packed.stdout, check=True)
+    return tmp_path / "lib"
 
 
 @pytest.fixture(scope="module")

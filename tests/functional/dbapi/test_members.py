@@ -7,6 +7,7 @@ import shutil
 import threading
 import time
 import traceback
+from pathlib import Path
 
 import pytest
 
@@ -174,6 +175,7 @@ def test_a_leader_without_its_voters_answers_no_read(members, monkeypatch):
         ({"address": None}, "for a client, only directory or only members"),
         ({"address": None, "members": (), "secret": None}, "no member has run in"),
         ({"port": 0}, "`port` is 0: give a whole number"),
+        ({"database": Path("shop.db")}, "`database` takes a name"),
     ],
 )
 def test_wrong_arguments_name_the_remedy(members, changes, reason):

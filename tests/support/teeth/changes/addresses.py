@@ -1,0 +1,45 @@
+"""Deliberate bugs in the rules for host names, and for members that move."""
+
+from teeth.change import Change
+
+_WATCH = "dbaccessor.member.addresswatch:AddressWatch"
+_TESTS = "tests/unit/dbaccessor/member/test_addresswatch.py"
+
+CHANGES = (
+    Change(
+        "a member is followed to a new address while its earlier process may be in a quorum",
+        "dbaccessor.policy.moves:_MIN_QUORUM",
+        "99",
+        "tests/unit/dbaccessor/policy/test_moves.py::test_obstacle",
+    ),
+    Change(
+        "a member is followed to a new address while another reaches its earlier process",
+        "dbaccessor.member.addresswatch:_sightings",
+        "lambda answers, member: ()",
+        f"{_TESTS}::test_a_member_is_not_followed_while_another_reaches_its_earlier_process",
+    ),
+    Change(
+        "a member's earlier process may still vote after a move to a new address",
+        f"{_WATCH}._accept",
+        "lambda self, answer: asyncio.sleep(0)",
+        f"{_TESTS}::test_a_member_is_followed_and_its_earlier_process_is_barred",
+    ),
+    Change(
+        "a copy at a new address may vote beside its original",
+        f"{_WATCH}._bar_second_processes",
+        "lambda self, answers, calls: original(self, answers, {})",
+        f"{_TESTS}::test_a_copy_that_calls_while_the_member_answers_is_barred",
+    ),
+    Change(
+        "a barred process at a new address gets a raft connection",
+        "dbaccessor.network.admission:refusal",
+        "lambda hello, own, *more: original(hello, __import__('msgspec').structs.replace(own, barred=()), *more)",
+        "tests/unit/dbaccessor/network/test_admission.py::test_each_refusal_has_a_keyword_and_a_matching_reason",
+    ),
+    Change(
+        "another cluster's member at a new address is taken for this cluster's",
+        f"{_WATCH}._is_ours",
+        "lambda self, answer: True",
+        f"{_TESTS}::test_an_address_of_another_member_or_cluster_is_not_followed",
+    ),
+)
