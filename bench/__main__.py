@@ -17,7 +17,7 @@ import typer
 from demo import pace, resultfile
 from rich.console import Console
 
-from bench import cutoff, etcd, growth, promises, scale, steal, table, wakeups
+from bench import busyprogram, cutoff, etcd, growth, promises, scale, steal, table, wakeups
 from bench.cluster import BenchError, Cluster
 from bench.drivers import comparison
 from bench.numbers import ratio, spread
@@ -102,6 +102,10 @@ class Bench:
 
     def drivers(self, cluster: Cluster, folder: Path) -> None:
         self.skipped |= comparison.measure(self.note, cluster, folder, self._rounds + 2, self._seconds / 5)
+
+    def busy_program(self) -> None:
+        with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name:
+            busyprogram.measure(self.note, Path(name), 2 * self._rounds + 1, self._seconds / 2)
 
     def failover(self, cluster: Cluster, rounds: int) -> None:
         """Kill or stop the leader while another member writes."""
@@ -214,6 +218,7 @@ class Bench:
             )
             if before and during:
                 compared[f"one {whom} peer, p50 while / before"] = ratio(during, before)
+        compared |= busyprogram.ratios(self.values)
         return {
             "schema": 1,
             "machine": {"cpus": os.cpu_count(), "python": platform.python_version(), "kernel": platform.release()},
@@ -241,6 +246,7 @@ def main(
     only_drivers: Annotated[
         bool, typer.Option("--drivers", help="Only our interfaces, beside PostgreSQL and bare libdqlite.")
     ] = False,
+    only_busy: Annotated[bool, typer.Option("--busy", help="Only commits while the leader's program is busy.")] = False,
     only_scale: Annotated[bool, typer.Option("--scale", help="Only three controllers with many idle models.")] = False,
     models: Annotated[int, typer.Option(help="How many models --scale adds.", min=1)] = 50,
     agents: Annotated[int, typer.Option(help="How many agents --scale runs.", min=0)] = 100,
@@ -258,6 +264,8 @@ def main(
             _measure_growth(bench)
         elif only_drivers:
             _measure_drivers(bench)
+        elif only_busy:
+            bench.busy_program()
         elif only_scale:
             _measure_scale(bench, models, agents, agents_per_model)
         else:
@@ -268,6 +276,7 @@ def main(
     # After a failure, the values that were measured before it are still valid.
     document = bench.document(load)
     judged = promises.GROWTH_PROMISES if only_growth else () if only_scale or only_drivers else promises.PROMISES
+    judged = (promises.BUSY_PROMISE,) if only_busy else judged
     verdicts = promises.judge({**document["measures"], **document["ratios"]}, document["skipped"], judged)
     document["promises"] = [verdict.record() for verdict in verdicts]
     content = (json.dumps(document, indent=2) + "\n").encode()
@@ -304,6 +313,7 @@ def _measure(bench: Bench, *, quick: bool) -> None:
             bench.cut_off()
     if not quick:
         _measure_growth(bench)
+    bench.busy_program()
 
 
 def _measure_growth(bench: Bench) -> None:

@@ -1,4 +1,4 @@
-"""`python -m bench.busyprogram`: what four busy threads in the leader's program cost another member's commits.
+"""What four busy threads in the leader's program cost another member's commits.
 
 The same threads run in turn in the leader's program and in a process that has nothing to do with the database.
 """
@@ -6,18 +6,24 @@ The same threads run in turn in the leader's program and in a process that has n
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 
 import dbaccessor
+from bench.cluster import BenchError
 from bench.numbers import ratio
 from dbaccessor import dbapi
+from dbaccessor.member.reporting import statussocket
 
-_ROUNDS, _SECONDS = 7, 2.0
+INSIDE = "commit with busy threads in the leader's program, p50 ms"
+BESIDE = "commit beside a busy process, p50 ms"
+RATIO = "commit with busy threads, in the leader's program / in another process"
 # Each line of its input starts or ends the threads.
 _PROGRAM = """
 import sys, threading, dbaccessor
@@ -38,11 +44,11 @@ dbaccessor.close_all()
 """
 
 
-def main() -> None:
+def measure(note: Callable[[str, float], None], folder: Path, rounds: int, seconds: float) -> None:
+    """Pass each result to `note`. Raises BenchError."""
     addresses = [f"127.90.{os.getpid() % 250}.{n}" for n in (1, 2, 3)]
+    places = [(f"{folder}/{address}", address, ",".join(addresses)) for address in addresses]
     with contextlib.ExitStack() as stack:
-        folder = stack.enter_context(tempfile.TemporaryDirectory())
-        places = [(f"{folder}/{address}", address, ",".join(addresses)) for address in addresses]
 
         def start(*place: str) -> subprocess.Popen[bytes]:
             line = [sys.executable, "-c", _PROGRAM, *place]
@@ -50,25 +56,33 @@ def main() -> None:
 
         leader, other, unrelated = start(*places[0]), start(*places[1]), start()  # The founder leads.
         stack.callback(dbaccessor.close_all)
-        db = dbaccessor.connect(*places[2], autocommit=True)
-        db.execute("CREATE TABLE t (a)")
-        for program in (leader, other, unrelated):
-            _wait_for(program)
-        rounds = [(_commit_ms(db, leader), _commit_ms(db, unrelated)) for _ in range(_ROUNDS)]
-    inside, beside = zip(*rounds, strict=True)
-    print(f"commit with busy threads in the leader's program, p50 ms: {statistics.median(inside):.1f}")
-    print(f"commit beside a busy process, p50 ms: {statistics.median(beside):.1f}")
-    print(f"ratio: {ratio(inside, beside)}")
+        try:
+            db = dbaccessor.connect(*places[2], autocommit=True)
+            db.execute("CREATE TABLE t (a)")
+            for program in (leader, other, unrelated):
+                _wait_for(program)
+            for _ in range(rounds):
+                inside = _commit_ms(db, leader, seconds)
+                if addresses[0] not in str(json.loads(statussocket.ask(Path(places[0][0])))["cluster"]["leader"]):
+                    raise BenchError("the member of the busy program does not lead any more")
+                note(INSIDE, inside)
+                note(BESIDE, _commit_ms(db, unrelated, seconds))
+        except (dbapi.Error, OSError) as error:
+            raise BenchError(f"the commits beside busy threads failed: {error}") from error
 
 
-def _commit_ms(db: dbapi.Connection, busy: subprocess.Popen[bytes]) -> float:
+def ratios(values: Mapping[str, Sequence[float]]) -> dict[str, dict[str, float]]:
+    return {RATIO: ratio(values[INSIDE], values[BESIDE])} if BESIDE in values else {}
+
+
+def _commit_ms(db: dbapi.Connection, busy: subprocess.Popen[bytes], seconds: float) -> float:
     _toggle(busy)
-    times, end = [], time.monotonic() + _SECONDS
+    times, end = [], time.monotonic() + seconds
     while (began := time.monotonic()) < end:
         db.execute("INSERT INTO t VALUES (1)")
         times.append(time.monotonic() - began)
     _toggle(busy)
-    return 1000 * statistics.median(times)
+    return round(1000 * statistics.median(times), 2)
 
 
 def _toggle(program: subprocess.Popen[bytes]) -> None:
@@ -80,7 +94,3 @@ def _toggle(program: subprocess.Popen[bytes]) -> None:
 def _wait_for(program: subprocess.Popen[bytes]) -> None:
     assert program.stdout is not None
     program.stdout.readline()
-
-
-if __name__ == "__main__":
-    main()

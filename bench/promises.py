@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal
 
+from bench import busyprogram
 from controller.leases import timing as timings
 
 _LEASE_SECONDS = timings.for_latency().duration_seconds
@@ -57,6 +58,7 @@ GROWTH_PROMISES = (
         for name in ("join", "backup")
     ),
 )
+BUSY_PROMISE = Promise(busyprogram.RATIO, "at most", 1.5, "times")
 PROMISES = (
     Promise(
         "group commit at 64 / etcd's puts by 500 clients", "at least", 1, "times", needs=("etcd", "etcd, 500 clients")
@@ -83,6 +85,7 @@ PROMISES = (
     ),
     Promise("one frozen peer, p50 while / before", "at most", 2, "times"),
     Promise("one cut off peer, p50 while / before", "at most", 2, "times", needs=(CUT_OFF,)),
+    BUSY_PROMISE,
     *GROWTH_PROMISES,
 )
 

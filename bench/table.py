@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from rich.table import Table
 
+from bench import busyprogram
 from bench.drivers import comparison
 from bench.promises import LARGE_MB, SMALL_MB, Promise, Verdict
 
@@ -78,6 +79,11 @@ HEADINGS: Final[Mapping[str, Mapping[str, str]]] = {
         "a writer outside, p50 ms before one peer is cut off": "before it is cut off, p50 ms",
         "a writer outside, p50 ms while one peer is cut off": "while it is cut off, p50 ms",
         "one cut off peer, p50 while / before": "cut off, while / before",
+    },
+    "Commits beside four busy threads": {
+        busyprogram.INSIDE: "in the leader's program, p50 ms",
+        busyprogram.BESIDE: "in another process, p50 ms",
+        busyprogram.RATIO: "leader's program / another",
     },
     "Longest gap in a failover": {
         "failover by kill -9, longest gap between two rows, ms": "kill -9 of the leader, ms",

@@ -1,6 +1,7 @@
-"""The part of the bench that compares drivers works, in one short round."""
+"""The parts of the bench that use `dbaccessor.connect` work, in one short round."""
 
 import pytest
+from bench import busyprogram
 from bench.cluster import Cluster
 from bench.drivers import comparison
 
@@ -15,3 +16,12 @@ def test_each_driver_reads_and_commits(tmp_path):
     drivers = [driver for driver in comparison.DRIVERS if not (skipped and "psycopg" in driver)]
     assert found.keys() == {comparison.name(work, driver) for work in comparison.WORK for driver in drivers}
     assert all(ratio["median"] > 0 for ratio in comparison.ratios(found).values())
+
+
+@pytest.mark.long
+def test_commits_are_timed_beside_busy_threads(tmp_path):
+    found = {}
+
+    busyprogram.measure(lambda name, ms: found.setdefault(name, [ms]), tmp_path, 1, 0.5)
+
+    assert busyprogram.ratios(found)[busyprogram.RATIO]["median"] > 0

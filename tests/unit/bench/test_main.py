@@ -14,7 +14,7 @@ from typing import Any, cast
 
 import pytest
 from bench import __main__ as command
-from bench import etcd, promises, table
+from bench import busyprogram, etcd, promises, table
 from bench.drivers import comparison
 from rich.console import Console
 from typer.testing import CliRunner
@@ -35,6 +35,7 @@ class Said:
         self.puts = 3000.0
         self.cut_off = 2.5
         self.pause_ms = 200.0
+        self.busy_ms = 11.0
         self.stolen = {"long_per_s": 4.0, "lost_percent": 2.5, "others_percent": 60.0}
 
 
@@ -85,6 +86,11 @@ def compare_drivers(said: Said, note: Callable[[str, float], None]) -> dict[str,
     return {}
 
 
+def keep_busy(said: Said, note: Callable[[str, float], None]) -> None:
+    note(busyprogram.INSIDE, said.busy_ms)
+    note(busyprogram.BESIDE, 10.0)
+
+
 @pytest.fixture
 def said(monkeypatch: pytest.MonkeyPatch) -> Said:
     numbers = Said()
@@ -103,6 +109,7 @@ def said(monkeypatch: pytest.MonkeyPatch) -> Said:
     monkeypatch.setattr(command.cutoff, "measure", lambda: (2.0, numbers.cut_off))
     monkeypatch.setattr(command.growth, "measure", lambda note, folder: grow(numbers, note))
     monkeypatch.setattr(comparison, "measure", lambda note, *_: compare_drivers(numbers, note))
+    monkeypatch.setattr(busyprogram, "measure", lambda note, *_: keep_busy(numbers, note))
     monkeypatch.setattr(etcd, "available", lambda: None)
     monkeypatch.setattr(etcd, "Etcd", lambda folder: contextlib.nullcontext(Theirs()))
     return numbers
@@ -123,7 +130,7 @@ def test_full_run_measures_and_meets_every_promise(said: Said, tmp_path: Path):
 
     assert code == 0, printed
     assert outcomes(document) == {promise.of: "met" for promise in promises.PROMISES}
-    assert "20 of 20 promises met" in printed
+    assert "21 of 21 promises met" in printed
     assert "not met" not in printed.lower()
     assert "proves little" not in printed
 
@@ -212,6 +219,14 @@ def test_growth_can_be_measured_and_checked_alone(said: Said, tmp_path: Path):
     assert {name.partition(" ")[0].strip(",") for name in document["measures"]} == {"join", "backup", "restore"}
     said.pause_ms = 1000
     assert run(tmp_path, "--growth", "--check")[0] == 1
+
+
+def test_a_busy_program_can_be_measured_and_checked_alone(said: Said, tmp_path: Path):
+    code, document, _ = run(tmp_path, "--busy", "--check")
+
+    assert (code, outcomes(document)) == (0, {busyprogram.RATIO: "met"})
+    said.busy_ms = 16.0
+    assert run(tmp_path, "--busy", "--check")[0] == 1
 
 
 def test_steal_is_measured_before_and_after_the_run(said: Said, tmp_path: Path):
