@@ -80,11 +80,15 @@ def test_three_members_start_together_and_stop_quietly_at_exit(start):
 
 
 @libraryversion.returning
-def test_django_runs_under_gunicorn_with_manage_py_beside_it_and_one_member_outlives_its_workers(start, tmp_path):
+@pytest.mark.parametrize(
+    "how",
+    ["-ksync", pytest.param("--preload", marks=pytest.mark.long), pytest.param("-kgevent", marks=pytest.mark.long)],
+)
+def test_django_runs_under_gunicorn_with_manage_py_beside_it_and_one_member_outlives_its_workers(start, tmp_path, how):
     with (tmp_path / "settings.py").open("a") as settings:
         settings.write(SETTINGS)
     (tmp_path / "urls.py").write_text(URLS)
-    server = start("-m", "gunicorn", "--workers", "2", "--bind", f"{NETWORK}9:18080", "wsgi")
+    server = start("-m", "gunicorn", how, "--workers", "2", "--bind", f"{NETWORK}9:18080", "wsgi")
 
     def workers():
         return set(map(int, Path(f"/proc/{server.pid}/task/{server.pid}/children").read_text().split()))
