@@ -25,6 +25,7 @@ _BEGIN = Request(RequestType.EXEC_SQL, (0, "BEGIN IMMEDIATE"), mark=wire.LOCKS)
 _COMMIT = Request(RequestType.EXEC_SQL, (0, "COMMIT"), mark=wire.UNLOCKS)
 _ROLLBACK = Request(RequestType.EXEC_SQL, (0, "ROLLBACK"), mark=wire.UNLOCKS)
 _ROLLBACK_SECONDS = 1.0
+_NO_LOCK = "the write lock was not granted"
 # A write takes one round trip only if the leader has just answered. Otherwise the leader may have died unnoticed, and a
 # BEGIN of its own finds that out without leaving the write in doubt.
 _RECENT_SECONDS = 0.1
@@ -43,6 +44,8 @@ class Session:
     def __init__(self, client: Client, database: str, limits: Limits, *, foreign_keys: bool) -> None:
         self.foreign_keys = foreign_keys
         """Applies from the next transaction on."""
+        self.lock_seconds: float | None = None
+        """The wait for the write lock, if that is not `wait_seconds`."""
         self.in_transaction = False
         self._client = client
         self._database = database
@@ -177,7 +180,7 @@ class Session:
                 link.close()
                 self._client.distrust(link.name)
             self._client.give_back(link, self._database, True)
-            raise type(error)(f"the write lock was not granted: {error}", code=error.code) from error
+            raise type(error)(f"{_NO_LOCK}: {error}", code=error.code) from error
         self._link, self._wrote, self._temporary = link, False, False
         self._client.keep_alive(link, self._limits.idle_seconds)
         return link
@@ -218,13 +221,17 @@ class Session:
     def _retry(self, attempt: Callable[[float], Result]) -> Result:
         """Call `attempt` with the deadline, and again after each error that says that nothing was done."""
         deadline, pauses = self._after(self._limits.wait_seconds), None
+        lock_deadline = self._after(self._limits.wait_seconds if self.lock_seconds is None else self.lock_seconds)
         while True:
             try:
                 return attempt(deadline)
-            except errors.LATER:
+            except errors.LATER as error:
                 pauses = pauses or retry.pauses()
-                if time.monotonic() + (pause := next(pauses)) >= deadline:
+                is_locked = error.code == errors.BUSY and _NO_LOCK in str(error)
+                if time.monotonic() + (pause := next(pauses)) >= (lock_deadline if is_locked else deadline):
                     raise
+                if is_locked:  # The leader has answered.
+                    deadline = self._after(self._limits.wait_seconds)
             time.sleep(pause)
 
     @staticmethod
