@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager
 from typing import Any, Literal, Protocol
 
 from dbaccessor import errors
-from dbaccessor.dbapi.connection import Connection
+from dbaccessor.dbapi.connection import LEGACY_TRANSACTION_CONTROL, Connection
 from dbaccessor.dqlite import tokens
 from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.statements import Kind, Statement
@@ -33,6 +33,8 @@ class JobSession:
 
     def __init__(self, channel: Channel) -> None:
         self.in_transaction = False
+        self.lock_seconds: float | None = None
+        """Has no effect, because controllerd queues the transactions of a job."""
         self.uncommitted: set[object] = set()
         """Has an entry for this session from its first write until `commit` or `roll_back`."""
         self._channel = channel
@@ -89,11 +91,11 @@ class JobConnection(Connection):
     """With `autocommit`, `with connection:` is a `transaction` block, and a script does not end it."""
 
     def __init__(self, session: JobSession, *, autocommit: bool) -> None:
-        super().__init__(session, autocommit=autocommit)
+        super().__init__(session, autocommit=autocommit or LEGACY_TRANSACTION_CONTROL)
         self._blocks: list[AbstractContextManager[Connection]] = []  # An open block keeps other threads out.
 
     def __enter__(self) -> Connection:
-        if self.autocommit:
+        if self.autocommit is True:
             (block := self.transaction()).__enter__()
             self._blocks.append(block)
         return self
@@ -106,7 +108,7 @@ class JobConnection(Connection):
 
     def _run_script(self, script: str) -> None:
         with self._using():
-            if not (self.autocommit and self.in_transaction):
+            if not (self.autocommit is True and self.in_transaction):
                 super()._run_script(script)
                 return
             for sql in tokens.split_script(script):

@@ -7,7 +7,7 @@ import importlib
 import sqlite3
 from typing import TYPE_CHECKING
 
-from dbaccessor.dbapi.connection import Connection
+from dbaccessor.dbapi.connection import LEGACY_TRANSACTION_CONTROL, Connection
 from dbaccessor.dbapi.cursor import Cursor
 from dbaccessor.dbapi.exceptions import (
     CommitInDoubt,
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 __all__ = [
     "BINARY",
     "DATETIME",
+    "LEGACY_TRANSACTION_CONTROL",
     "NUMBER",
     "ROWID",
     "STRING",
@@ -77,6 +78,16 @@ DateFromTicks = datetime.date.fromtimestamp
 TimestampFromTicks = datetime.datetime.fromtimestamp
 # SQLite's values have types, but its result columns have none. So `Cursor.description` never has one of these.
 STRING, BINARY, NUMBER, DATETIME, ROWID = str, bytes, float, datetime.datetime, int
+# These are sqlite3's own, as are the constants PARSE_… and SQLITE_…. So an adapter or converter applies to both.
+_SHARED = (
+    "PrepareProtocol",
+    "adapt",
+    "adapters",
+    "complete_statement",
+    "converters",
+    "register_adapter",
+    "register_converter",
+)
 
 
 def TimeFromTicks(ticks: float) -> datetime.time:
@@ -85,6 +96,8 @@ def TimeFromTicks(ticks: float) -> datetime.time:
 
 def __getattr__(name: str) -> object:
     """Load `connect` on its first use, so that connections and exceptions need only the standard library."""
+    if name in _SHARED or name.startswith(("PARSE_", "SQLITE_")):
+        return getattr(sqlite3, name)
     if name != "connect":
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return importlib.import_module("dbaccessor.dbapi.connecting").connect

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import sqlite3
+from collections.abc import Callable
+from types import EllipsisType
 from typing import Any, Unpack
 
 from dbaccessor import errors
 from dbaccessor.blocking.session import Limits, Session
 from dbaccessor.database.database import Database
 from dbaccessor.dbapi import exceptions
-from dbaccessor.dbapi.connection import Connection
+from dbaccessor.dbapi.connection import LEGACY_TRANSACTION_CONTROL, WAIT_SECONDS, Connection
 from dbaccessor.embedded import clusters, settings
 from dbaccessor.embedded.settings import Location, Members, Options
 
@@ -24,27 +27,49 @@ def connect(
     members: Members = (),
     *,
     database: str = DEFAULT_DATABASE,
-    autocommit: bool = False,
+    autocommit: int = LEGACY_TRANSACTION_CONTROL,
     foreign_keys: bool = False,
     start_seconds: float = START_SECONDS,
-    wait_seconds: float = 10,
+    wait_seconds: float = WAIT_SECONDS,
     statement_seconds: float = 300,
     idle_seconds: float = 60,
+    timeout: float | None = None,
+    isolation_level: str | EllipsisType | None = ...,
+    detect_types: int = 0,
+    check_same_thread: bool = False,
+    factory: Callable[..., Connection] = Connection,
+    cached_statements: int = 128,
+    uri: bool = False,
     **options: Unpack[Options],
 ) -> Connection:
     """Return a DB-API connection to a replicated database. It raises the exceptions of `dbaccessor.dbapi`.
 
     With `directory`, `address` and `members`, this machine is a member: the first call starts it, waits until the
     cluster serves, and creates the database. With only `directory`, or only `members`, this process is a client.
-    docs/reference/database.md describes the other arguments.
+    docs/reference/database.md describes the other arguments. From `timeout` on, they are those of sqlite3.
     """
+    if uri:
+        raise exceptions.NotSupportedError("a replicated database has no file, and so no URI: give `directory`")
+    if sqlite3.Connection in getattr(factory, "__mro__", ()):
+        raise exceptions.NotSupportedError("`factory` would open a file: derive it from dbaccessor.dbapi.Connection")
+    lock_seconds = wait_seconds if timeout is None else max(0.0, timeout)
     try:
         cluster = clusters.get(settings.parse(directory, address, members, **options))
         cluster.prepare(database, start_seconds)
     except errors.DbAccessorError as error:
         raise exceptions.translate(error) from error
     limits = Limits(wait_seconds, statement_seconds, idle_seconds)
-    return Connection(Session(cluster.client, database, limits, foreign_keys=foreign_keys), autocommit=autocommit)
+    session = Session(cluster.client, database, limits, foreign_keys=foreign_keys)
+    session.lock_seconds = lock_seconds
+    connection = factory(
+        session,
+        autocommit=autocommit,
+        isolation_level=isolation_level,
+        detect_types=detect_types,
+        check_same_thread=check_same_thread,
+    )
+    connection._check_open()
+    return connection
 
 
 def start(**arguments: Any) -> clusters.Cluster:

@@ -1,90 +1,146 @@
-"""The connection of PEP 249, with the shortcuts of sqlite3. docs/reference/database.md says where the two differ."""
+"""The connection of PEP 249, with the interface of sqlite3. docs/reference/database.md says where the two differ."""
 
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import os
 import re
 import threading
-from collections.abc import Iterable, Iterator
-from typing import Final, Protocol
+from collections.abc import Callable, Iterable, Iterator
+from types import EllipsisType
+from typing import Any, Final
 
 from dbaccessor import errors
-from dbaccessor.dbapi import exceptions
+from dbaccessor.dbapi import conversion, dumps, exceptions, pragmas, rewriting
+from dbaccessor.dbapi.batching import Batch
 from dbaccessor.dbapi.cursor import Cursor
+from dbaccessor.dbapi.extensions import Extensions
+from dbaccessor.dbapi.transactions import Session, Transactions
 from dbaccessor.dqlite import statements, tokens
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.results import Result, Rows
 from dbaccessor.dqlite.statements import Kind, Statement
-from dbaccessor.dqlite.values import Value
+from dbaccessor.dqlite.workarounds import widerows
+
+LEGACY_TRANSACTION_CONTROL: Final = -1
+WAIT_SECONDS: Final = 10
 
 _NOTHING: Final = Result(None, 0)
-# This setting belongs to the connection, whose statements go over changing links. So the node never sees the pragma.
-_FOREIGN_KEYS: Final = re.compile(
-    r"""\s*PRAGMA\s+foreign_keys\s*(?:[=(]\s*['"]?(?:(?P<on>on|true|yes|1)|(?P<off>off|false|no|0))['"]?\s*\)?)?[\s;]*""",
-    re.IGNORECASE,
-)
-_CHANGED_BY_DROP: Final = (
-    "SELECT DISTINCT s.name FROM sqlite_schema AS s, pragma_foreign_key_list(s.name) AS f WHERE s.type = 'table'"
-    """ AND f."table" = ?1 COLLATE NOCASE AND s.name <> ?1 COLLATE NOCASE"""
-    " AND f.on_delete NOT IN ('NO ACTION', 'RESTRICT')"
-)
+_LEVELS: Final = ("", "DEFERRED", "IMMEDIATE", "EXCLUSIVE")
+_VERB: Final = re.compile(r"\s*[A-Za-z]")
+_TYPES: Final = dataclasses.replace(statements.read("SELECT ?, 1"), sql=widerows.TYPES_QUERY)
+_SCHEMA_WITH_LIKE: Final = "SELECT name, sql FROM sqlite_schema WHERE instr(lower(sql), 'like')"
+_STORED_LIKE: Final = "PRAGMA case_sensitive_like cannot apply to the LIKE in {}, which all connections share: use GLOB"
 
 
-class Session(Protocol):
-    """What a connection runs on. `dbaccessor.blocking.session.Session` describes the methods."""
-
-    in_transaction: bool
-    foreign_keys: bool
-
-    def begin(self) -> None: ...
-    def run(self, statement: Statement, values: tuple[Value, ...]) -> Result: ...
-    def commit(self) -> None: ...
-    def roll_back(self) -> None: ...
-    def abandon(self) -> None: ...
-
-
-class Connection:
+class Connection(Extensions):
     """Threads may share a connection, and then share its transaction, except for a `transaction` block.
 
-    Without `autocommit`, the first write begins a transaction, which lasts until `commit` or `rollback`. With
-    `serializable`, a query begins it too. With `named_rows`, cursors return `Row` objects, otherwise plain tuples.
+    By default, the first write begins a transaction, which lasts until `commit` or `rollback`. With `serializable`, a
+    query begins it too. Without a `row_factory`, cursors return `Row` objects, or plain tuples if `named_rows` is off.
     """
 
-    def __init__(self, session: Session, *, autocommit: bool) -> None:
-        self.autocommit = autocommit
+    _pid = 0
+
+    def __init__(
+        self,
+        session: Session,
+        *,
+        autocommit: int = LEGACY_TRANSACTION_CONTROL,
+        isolation_level: str | EllipsisType | None = ...,
+        detect_types: int = 0,
+        check_same_thread: bool = False,
+    ) -> None:
+        super().__init__()
         self.serializable = False
         self.named_rows = True
+        self.row_factory: Callable[[Any, tuple[Any, ...]], object] | None = None
+        self.text_factory: Callable[[bytes], object] = str
         self._session = session
+        self._transactions = Transactions(session)
+        self._detect_types = detect_types
+        self._thread = threading.get_ident() if check_same_thread else None
         self._lock = threading.RLock()
         self._pid = os.getpid()
-        self._closed = False
+        self._closed = self._in_script = False
+        self._batch: Batch | None = None
+        self._level: str | EllipsisType | None = ...
+        self.autocommit = autocommit
+        if isolation_level is not ...:
+            self.isolation_level = isolation_level
+
+    @property
+    def autocommit(self) -> int:
+        """True commits each write, and False none. By default, `isolation_level` decides."""
+        return self._autocommit
+
+    @autocommit.setter
+    def autocommit(self, mode: int) -> None:
+        if mode not in (True, False, LEGACY_TRANSACTION_CONTROL):
+            raise ValueError("autocommit must be True, False, or sqlite3.LEGACY_TRANSACTION_CONTROL")
+        self._autocommit = mode if mode == LEGACY_TRANSACTION_CONTROL else bool(mode)
+        if self._autocommit is True and self.in_transaction:
+            self.commit()
+
+    @property
+    def isolation_level(self) -> str | None:
+        """None commits each write. Once another level is set, only a change of rows begins a transaction."""
+        return "" if self._level is ... else self._level
+
+    @isolation_level.setter
+    def isolation_level(self, level: str | None) -> None:
+        if level is not None and not isinstance(level, str):
+            raise TypeError("isolation_level must be str or None")
+        if level is not None and level.upper() not in _LEVELS:
+            raise ValueError("isolation_level string must be '', 'DEFERRED', 'IMMEDIATE', or 'EXCLUSIVE'")
+        self._level = level and level.upper()
+        if self.commits_each_write and self.in_transaction:
+            self.commit()
+
+    @property
+    def commits_each_write(self) -> bool:
+        return self._level is None if self._autocommit == LEGACY_TRANSACTION_CONTROL else bool(self._autocommit)
 
     @property
     def in_transaction(self) -> bool:
         return self._session.in_transaction
 
-    def cursor(self) -> Cursor:
+    @property
+    def total_changes(self) -> int:
+        """The rows that this connection's statements have changed, without those of triggers and foreign keys."""
         self._check_open()
-        return Cursor(self)
+        return self._transactions.total_changes
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether another process has opened the connection, and has then forked this one."""
+        return self._pid != os.getpid()
+
+    def cursor(self, factory: Callable[[Connection], Cursor] = Cursor) -> Cursor:
+        self._check_open()
+        cursor = factory(self)
+        if not issubclass(type(cursor), Cursor):
+            raise TypeError(f"factory must return a dbaccessor.dbapi.Cursor, not {type(cursor).__name__}")
+        if self.row_factory is not None:
+            cursor.row_factory = self.row_factory
+        return cursor
 
     def execute(self, sql: str, parameters: Parameters = ()) -> Cursor:
-        return Cursor(self).execute(sql, parameters)
+        return self.cursor().execute(sql, parameters)
 
     def executemany(self, sql: str, many: Iterable[Parameters]) -> Cursor:
-        return Cursor(self).executemany(sql, many)
+        return self.cursor().executemany(sql, many)
 
     def executescript(self, script: str) -> Cursor:
-        return Cursor(self).executescript(script)
+        return self.cursor().executescript(script)
 
     def commit(self) -> None:
         """End the transaction. After any error except CommitInDoubt, it has been rolled back."""
-        with self._using() as session:
-            session.commit()
+        self._end("COMMIT")
 
     def rollback(self) -> None:
-        with self._using() as session:
-            session.roll_back()
+        self._end("ROLLBACK")
 
     @contextlib.contextmanager
     def transaction(self) -> Iterator[Connection]:
@@ -94,7 +150,7 @@ class Connection:
         """
         with self._lock:
             if not self.in_transaction:
-                self.execute("BEGIN")
+                self._run("BEGIN", ())
                 try:
                     yield self
                 except BaseException:
@@ -102,24 +158,27 @@ class Connection:
                     raise
                 self.commit()
                 return
-            self.execute("SAVEPOINT block")
+            self._run("SAVEPOINT block", ())
             try:
                 yield self
             except BaseException:
                 with contextlib.suppress(exceptions.Unavailable):  # Then the whole transaction is rolled back.
-                    self.execute("ROLLBACK TO block")
-                    self.execute("RELEASE block")
+                    self._run("ROLLBACK TO block", ())
+                    self._run("RELEASE block", ())
                 raise
-            self.execute("RELEASE block")
+            self._run("RELEASE block", ())
 
     def close(self) -> None:
         """Roll back what is not committed. A member in this process keeps running."""
-        with self._lock:
-            if not self._closed and self._pid == os.getpid():
-                self._session.roll_back()
-            self._closed = True
+        if not self.is_inherited:  # A thread that the fork has left behind may hold the lock.
+            self._check_thread()
+            with self._lock:
+                if not self._closed:
+                    self._session.roll_back()
+                self._closed = True
 
     def __enter__(self) -> Connection:
+        self._check_open()
         return self
 
     def __exit__(self, kind: object, *_: object) -> None:
@@ -134,89 +193,150 @@ class Connection:
 
     def _run(self, sql: str, parameters: Parameters) -> tuple[Result, bool]:
         """Return the statement's result, and whether this has a count of rows."""
-        with self._using() as session:
-            if pragma := _FOREIGN_KEYS.fullmatch(sql):
-                return self._foreign_keys(pragma), False
-            statement = statements.read(sql)
-            values = statement.bind(parameters)
-            if statement.kind is Kind.CONTROL:
-                self._control(statement.verb, sql)
+        with self._using():
+            self._check_length(sql)
+            if not _VERB.match(sql) and not tokens.split(sql):
                 return _NOTHING, False
-            if statement.verb == "VACUUM":
-                raise errors.Refused(statements.NO_VACUUM)
-            if (statement.kind is not Kind.READ or self.serializable) and not session.in_transaction:
-                if not self.autocommit:
-                    session.begin()
-                elif statement.kind is Kind.SAVEPOINT:
-                    raise errors.Refused(f"{statement.verb} needs a transaction: send BEGIN first")
-            if statement.verb == "DROP" and session.foreign_keys:
-                self._protect_children(statements.dropped_table(sql))
-            return session.run(statement, values), statement.counts_rows
+            if pragma := pragmas.parse(sql):
+                self._trace(sql)
+                return Result(None, 0, self._apply(pragma)), False
+            is_dump = self._transactions.settings.values["writable_schema"] and self.in_transaction
+            if is_dump and dumps.load(sql, self._transactions.query):
+                return _NOTHING, False
+            statement, edits = self._read(sql)
+            values = conversion.bind(statement, parameters)
+            self._begin_for(statement)
+            if self._tracer is not None:
+                self._trace(rewriting.expanded(sql, statement, values))
+            if statement.kind is Kind.CONTROL:
+                self._transactions.control(statement.verb, sql)
+                return _NOTHING, False
+            result = self._transactions.run(statement, values)
+            if edits:
+                columns = tuple(rewriting.original_name(name, sql, edits) for name in result.returned.columns)
+                result = dataclasses.replace(result, returned=Rows(columns, result.returned.rows))
+            return result, statement.counts_rows
 
     def _run_many(self, sql: str, many: Iterable[Parameters]) -> int:
         with self._using():
-            if (statement := statements.read(sql)).kind is not Kind.WRITE:
+            self._check_length(sql)
+            statement, edits = self._read(sql)
+            if statement.kind is not Kind.WRITE:
                 raise errors.Refused(f"executemany() can only run statements that write, not {statement.verb}")
-            with self.transaction() if self.autocommit and not self.in_transaction else contextlib.nullcontext():
-                return sum(self._run(sql, parameters)[0].rows_affected for parameters in many)
+            with (
+                self.transaction() if self.commits_each_write and not self.in_transaction else contextlib.nullcontext()
+            ):
+                if edits or self._tracer is not None or not statement.counts_rows:
+                    return sum(self._run(sql, parameters)[0].rows_affected for parameters in many)
+                return self._run_batches(statement, many)
 
     def _run_script(self, script: str) -> None:
-        with self._using() as session:
-            session.commit()
-            autocommit, self.autocommit = self.autocommit, True
+        with self._using():
+            self._check_length(script)
+            self.commit()
+            self._in_script = True
             try:
                 for sql in tokens.split_script(script):
                     self._run(sql, ())
             finally:
-                self.autocommit = autocommit
+                self._in_script = False
 
-    def _control(self, verb: str, sql: str) -> None:
-        if verb == "BEGIN":
-            self._session.begin()
-            if any(token.is_word("IMMEDIATE", "EXCLUSIVE") for token in tokens.split(sql)):
-                self._take_write_lock()
-        elif verb == "ROLLBACK":
-            self._session.roll_back()
-        else:
-            self._session.commit()
-
-    def _take_write_lock(self) -> None:
-        try:
-            self._query("SELECT 1")
-        except BaseException:
-            self._session.roll_back()
-            raise
-
-    def _foreign_keys(self, pragma: re.Match[str]) -> Result:
-        if pragma.lastgroup is None:
-            return Result(None, 0, Rows(("foreign_keys",), ((int(self._session.foreign_keys),),)))
-        if not self.in_transaction:  # SQLite too ignores the pragma within a transaction.
-            self._session.foreign_keys = pragma.lastgroup == "on"
-        return _NOTHING
-
-    def _protect_children(self, table: str | None) -> None:
-        """Refuse a DROP TABLE that would cascade. Migration tools drop a table in order to rebuild it."""
-        for (child,) in self._query(_CHANGED_BY_DROP, table):
-            if self._query(f"SELECT 1 FROM {tokens.quoted(child)} LIMIT 1"):
-                raise errors.Refused(
-                    f"dropping {table} would delete or change rows of {child}: send PRAGMA foreign_keys = OFF before"
-                    f" the transaction, or empty {child} first"
-                )
-
-    def _query(self, sql: str, *values: str | None) -> Rows:
-        return self._session.run(statements.read(sql), values).returned
+    def _declared_types(self, sql: str) -> list[str]:
+        """Return the declared type of each result column, or no types. This costs a request."""
+        with self._using() as session:
+            if pragmas.parse(sql) or (statement := statements.read(sql)).verb in ("PRAGMA", "EXPLAIN"):
+                return []
+            try:
+                found = session.run(_TYPES, (statement.sql,)).returned.scalar()
+            except errors.Refused as error:
+                raise exceptions.NotSupportedError(
+                    f"PARSE_DECLTYPES needs a leader of 0.4.0 or later: {error}"
+                ) from error
+            return [] if found is None else list(found.decode(errors="replace").split("\0"))
 
     def _check_open(self) -> None:
+        if self._pid != os.getpid():
+            if not self._pid:
+                raise exceptions.ProgrammingError("Base Connection.__init__ not called.")
+            raise exceptions.ProgrammingError("Cannot operate on a closed database: connect again after a fork.")
         if self._closed:
             raise exceptions.ProgrammingError("Cannot operate on a closed database.")
-        if self._pid != os.getpid():
-            raise exceptions.ProgrammingError("Cannot operate on a closed database: connect again after a fork.")
+        self._check_thread()
+
+    def _check_thread(self) -> None:
+        if self._thread is not None and self._thread != threading.get_ident():
+            raise exceptions.ProgrammingError(
+                "SQLite objects created in a thread can only be used in that same thread, with check_same_thread"
+            )
+
+    def _read(self, sql: str) -> tuple[Statement, list[rewriting.Edit]]:
+        """Return the statement to send, and how its text differs from `sql`."""
+        statement = statements.read(sql)
+        edits: list[rewriting.Edit] = []
+        if statement.verb == "VACUUM":
+            raise errors.Refused(statements.NO_VACUUM)
+        self._check_statement(statement)
+        is_case_sensitive = self._transactions.settings.values["case_sensitive_like"]
+        if statement.verb not in ("CREATE", "ALTER"):
+            edits += rewriting.counters(sql, self._transactions.counters, in_transaction=self.in_transaction)
+            edits += rewriting.case_sensitive_like(sql) if is_case_sensitive else ()
+            edits += dumps.without_unistr(sql)
+        elif is_case_sensitive and rewriting.has_like(sql):
+            raise exceptions.NotSupportedError(_STORED_LIKE.format("this definition"))
+        return statements.read(rewriting.apply(sql, edits)) if edits else statement, edits
+
+    def _begin_for(self, statement: Statement) -> None:
+        if self.in_transaction or self._in_script or self.commits_each_write or statement.kind is Kind.CONTROL:
+            return
+        only_for_rows = self._autocommit == LEGACY_TRANSACTION_CONTROL and self._level is not ...
+        if self.serializable or (statement.counts_rows if only_for_rows else statement.kind is not Kind.READ):
+            self._trace(f"BEGIN {self.isolation_level or ''}")
+            self._session.begin()
+
+    def _run_batches(self, statement: Statement, many: Iterable[Parameters]) -> int:
+        outer, batch = self._batch, Batch(statement, self._transactions.run)
+        self._batch = batch
+        try:
+            for parameters in many:
+                values = conversion.bind(statement, parameters)
+                self._begin_for(statement)
+                batch.add(values)
+        finally:
+            self._batch = outer
+            batch.flush()
+        return batch.rows_affected
+
+    def _apply(self, pragma: pragmas.Pragma) -> Rows:
+        session, settings = self._session, self._transactions.settings
+        lock_seconds = WAIT_SECONDS if session.lock_seconds is None else session.lock_seconds
+        settings.values.update(foreign_keys=int(session.foreign_keys), busy_timeout=round(lock_seconds * 1000))
+        was_case_sensitive = settings.values["case_sensitive_like"]
+        rows = settings.apply(pragma)
+        if pragma.name == "foreign_keys" and not self.in_transaction:  # SQLite too ignores it within a transaction.
+            session.foreign_keys = bool(settings.values["foreign_keys"])
+        elif pragma.name == "busy_timeout" and pragma.value is not None:
+            session.lock_seconds = int(settings.values["busy_timeout"]) / 1000
+        elif settings.values["case_sensitive_like"] and not was_case_sensitive:
+            settings.values["case_sensitive_like"] = 0
+            for name, sql in self._transactions.query(_SCHEMA_WITH_LIKE):
+                if rewriting.has_like(sql):
+                    raise exceptions.NotSupportedError(_STORED_LIKE.format(name))
+            settings.values["case_sensitive_like"] = 1
+        return rows
+
+    def _end(self, verb: str) -> None:
+        with self._using():
+            if self.in_transaction:
+                self._trace(verb)
+            self._transactions.control(verb, verb)
 
     @contextlib.contextmanager
     def _using(self) -> Iterator[Session]:
         self._check_open()
         with self._lock:
             try:
+                if self._batch is not None:  # The iterator of an `executemany` uses the connection.
+                    self._batch.flush()
                 yield self._session
             except errors.DbAccessorError as error:
                 raise exceptions.translate(error) from error

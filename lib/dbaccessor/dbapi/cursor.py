@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import functools
 import itertools
-from collections.abc import Iterable, Iterator
+import sqlite3
+from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
+from dbaccessor.dbapi import conversion
 from dbaccessor.dbapi.exceptions import ProgrammingError
 from dbaccessor.dqlite.parameters import Parameters
-from dbaccessor.dqlite.results import Result
+from dbaccessor.dqlite.rows import Row, Rows
+from dbaccessor.dqlite.values import InvalidText
 
 if TYPE_CHECKING:
     from dbaccessor.dbapi.connection import Connection
@@ -20,17 +24,26 @@ class Cursor:
     """Use a cursor in one thread at a time. Its attributes are those of sqlite3's cursor."""
 
     def __init__(self, connection: Connection) -> None:
+        if not hasattr(connection, "_run"):
+            raise TypeError(f"a cursor needs a dbaccessor.dbapi.Connection, not {type(connection).__name__}")
         self.connection = connection
+        self.row_factory: Callable[[Any, tuple[Any, ...]], object] | None = None
         self.arraysize = 1
         self.description: Description | None = None
         self.rowcount = -1
         self.lastrowid: int | None = None
         self._rows: Iterator[Any] = iter(())
+        self._columns: tuple[str, ...] = ()
+        self._converters: list[conversion.Converter | None] = []
+        self._must_convert = False
         self._closed = False
 
     def execute(self, sql: str, parameters: Parameters = ()) -> Cursor:
         self._clear()
-        self._show(*self.connection._run(sql, parameters))
+        result, counts_rows = self.connection._run(sql, parameters)
+        self._show(sql, result.returned)
+        self.rowcount = result.rows_affected if counts_rows else -1
+        self.lastrowid = result.last_insert_id or self.connection._transactions.counters["LAST_INSERT_ROWID"]
         return self
 
     def executemany(self, sql: str, many: Iterable[Parameters]) -> Cursor:
@@ -49,18 +62,19 @@ class Cursor:
         return next(self, None)
 
     def fetchmany(self, size: int | None = None) -> list[Any]:
-        self._check_open()
-        return list(itertools.islice(self._rows, self.arraysize if size is None else size))
+        return list(itertools.islice(self._fetching(), self.arraysize if size is None else size))
 
     def fetchall(self) -> list[Any]:
-        self._check_open()
-        return list(self._rows)
+        return list(self._fetching())
 
     def scalar(self) -> Any:
         """Return the first value of the next row, or None if there is no row."""
-        return (self.fetchone() or (None,))[0]
+        self._check_open()
+        row = next(self._rows, None)
+        return None if row is None else self._convert(row)[0]
 
     def close(self) -> None:
+        self.connection._check_thread()
         self._closed, self._rows = True, iter(())
 
     def setinputsizes(self, sizes: object) -> None:
@@ -73,8 +87,7 @@ class Cursor:
         return self
 
     def __next__(self) -> Any:
-        self._check_open()
-        return next(self._rows)
+        return next(self._fetching())
 
     def __enter__(self) -> Cursor:
         return self
@@ -85,14 +98,39 @@ class Cursor:
     def _check_open(self) -> None:
         if self._closed:
             raise ProgrammingError("Cannot operate on a closed cursor.")
+        self.connection._check_open()
 
     def _clear(self) -> None:
         self._check_open()
         self.description, self.rowcount, self._rows = None, -1, iter(())
 
-    def _show(self, result: Result, counts_rows: bool) -> None:
-        rows = result.returned
-        self.description = tuple([(name, None, None, None, None, None, None) for name in rows.columns]) or None
-        self.rowcount = result.rows_affected if counts_rows else -1
-        self.lastrowid = result.last_insert_id
-        self._rows = iter(rows if self.connection.named_rows else rows.rows)
+    def _show(self, sql: str, rows: Rows) -> None:
+        detect, count = self.connection._detect_types, len(rows.columns)
+        self._columns, self._converters = rows.columns, [None] * count
+        if detect and count:
+            declared = self.connection._declared_types(sql) if detect & sqlite3.PARSE_DECLTYPES and rows else []
+            names = rows.columns if detect & sqlite3.PARSE_COLNAMES else [""] * count
+            self._converters = list(map(conversion.find_converter, names, [*declared, *[""] * count]))
+            if detect & sqlite3.PARSE_COLNAMES:
+                self._columns = tuple(map(conversion.plain_name, rows.columns))
+        self._must_convert = any(self._converters) or InvalidText in map(type, itertools.chain.from_iterable(rows.rows))
+        self.description = tuple([(name, None, None, None, None, None, None) for name in self._columns]) or None
+        self._rows = iter(rows.rows)
+
+    def _fetching(self) -> Iterator[Any]:
+        """Return the remaining rows, as the factories make them now."""
+        self._check_open()
+        rows = self._rows
+        factory: Any = self.row_factory
+        if self._must_convert or self.connection.text_factory is not str:
+            rows = map(self._convert, rows)
+        if factory is None or factory is Row:
+            return (
+                map(functools.partial(Row.of, self._columns), rows) if factory or self.connection.named_rows else rows
+            )
+        if isinstance(factory, type) and issubclass(factory, sqlite3.Row) and self._columns:
+            return map(functools.partial(factory, conversion.native_cursor(self._columns)), rows)
+        return map(functools.partial(factory, self), rows)
+
+    def _convert(self, row: tuple[Any, ...]) -> tuple[Any, ...]:
+        return conversion.convert(row, self._columns, self._converters, self.connection.text_factory)

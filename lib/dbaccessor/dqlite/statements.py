@@ -99,12 +99,26 @@ _PRAGMAS_OF_A_NAME = frozenset(
     | {"DEFER_FOREIGN_KEYS", "SECURE_DELETE"}  # These two affect only the present transaction or connection.
 )
 _PRAGMAS_ALONE = frozenset(
-    {"COMPILE_OPTIONS", "DATABASE_LIST", "ENCODING", "FOREIGN_KEYS", "FREELIST_COUNT"}
+    {"APPLICATION_ID", "COMPILE_OPTIONS", "DATABASE_LIST", "ENCODING", "FOREIGN_KEYS", "FREELIST_COUNT"}
     | {"PAGE_COUNT", "PAGE_SIZE", "SCHEMA_VERSION", "USER_VERSION"}
 )
-# Pragmas that list what SQLite supports. They are accepted only as tables, such as `pragma_function_list`.
+# Pragmas that list what SQLite supports.
 _LISTS = frozenset({"COLLATION_LIST", "FUNCTION_LIST", "MODULE_LIST", "PRAGMA_LIST"})
-_PRAGMA_TABLE: Final = re.compile("pragma_(.*)", re.IGNORECASE | re.DOTALL)
+# The first two set a number in the database's header, which SQLite itself never reads. The third lasts as long as the
+# connection, which is therefore closed after the transaction. SQLite limits the depth of triggers.
+_PRAGMAS_THAT_WRITE = frozenset({"APPLICATION_ID", "USER_VERSION", "RECURSIVE_TRIGGERS"})
+# The tables of all other pragmas, in any build of SQLite up to 3.53. A query of such a table runs the pragma.
+_PRAGMA_TABLE: Final = re.compile(
+    """pragma_(activate_extensions|analysis_limit|auto_vacuum|automatic_index|busy_timeout|cache_size|cache_spill
+    |case_sensitive_like|cell_size_check|checkpoint_fullfsync|count_changes|data_store_directory|data_version
+    |default_cache_size|delete_database|empty_result_callbacks|full_column_names|fullfsync|hard_heap_limit
+    |ignore_check_constraints|incremental_vacuum|journal_mode|journal_size_limit|legacy_alter_table|legacy_file_format
+    |lock_proxy_file|lock_status|locking_mode|max_page_count|mmap_size|optimize|parser_trace|query_only
+    |read_uncommitted|recursive_triggers|reverse_unordered_selects|short_column_names|shrink_memory|soft_heap_limit
+    |sql_trace|stats|synchronous|temp_store|temp_store_directory|threads|trusted_schema|vdbe_[a-z]+
+    |wal_autocheckpoint|wal_checkpoint|writable_schema)""",
+    re.IGNORECASE | re.VERBOSE,
+)
 # FTS3's optimize() writes, and fts3_tokenizer() takes an address in the node's memory.
 _FUNCTIONS: Final = frozenset(
     map(str.upper, ("optimize", "fts3_tokenizer", interrupts.FUNCTION, interrupts.WRITER_FUNCTION, widerows.FUNCTION))
@@ -193,7 +207,7 @@ def _read(sql: str) -> Statement:
         parameters=parameters.find(tokens),
         inserts=verb in ("INSERT", "REPLACE") and not updates,
         returning=returning,
-        temporary=verb == "CREATE" and _is_temporary(tokens),
+        temporary=_is_temporary(verb, tokens),
         width=widerows.estimate(sql, "RETURNING" if returning else verb, tokens) if has_columns else Width.FITS,
         searches=any(word.text == "MATCH" for word in words),
     )
@@ -214,7 +228,9 @@ def _verb(words: Sequence[Token]) -> str:
     raise errors.Refused("the statement begins with WITH, but no SELECT, INSERT, UPDATE or other verb follows")
 
 
-def _is_temporary(tokens: Sequence[Token]) -> bool:
+def _is_temporary(verb: str, tokens: Sequence[Token]) -> bool:
+    if verb != "CREATE":
+        return verb == "PRAGMA" and any(token.is_word("RECURSIVE_TRIGGERS") for token in tokens)
     names = [token.text.upper() for token in tokens]
     return bool({"TEMP", "TEMPORARY"} & {*names[1:2]}) or ("TEMP", ".") in itertools.pairwise(names)
 
@@ -222,9 +238,9 @@ def _is_temporary(tokens: Sequence[Token]) -> bool:
 def _check_pragma(tokens: Sequence[Token]) -> Kind:
     rest = tokens[3:] if len(tokens) > 2 and (tokens[2].kind, tokens[2].text) == ("other", ".") else tokens[1:]
     name = rest[0].text if rest and rest[0].kind == "word" else "without a plain name"
-    if name in _PRAGMAS_OF_A_NAME or (name in _PRAGMAS_ALONE and len(rest) == 1):
+    if name in _PRAGMAS_OF_A_NAME or (name in _PRAGMAS_ALONE | _LISTS and len(rest) == 1):
         return Kind.READ
-    if name == "USER_VERSION":
+    if name in _PRAGMAS_THAT_WRITE and len(rest) > 1:
         return Kind.WRITE
     raise errors.Refused(f"PRAGMA {name.lower()} is not possible here, or not with a value")
 
@@ -234,8 +250,7 @@ def _check_hidden_writes(tokens: Sequence[Token]) -> None:
     for token, after in itertools.zip_longest(tokens, tokens[1:]):
         if token.kind not in ("word", "quoted"):
             continue
-        pragma = _PRAGMA_TABLE.fullmatch(token.text)
-        if (pragma and pragma[1].upper() not in _PRAGMAS_OF_A_NAME | _PRAGMAS_ALONE | _LISTS) or (
+        if _PRAGMA_TABLE.fullmatch(token.text) or (
             token.text.upper() in _FUNCTIONS and after is not None and after.text == "("
         ):
             raise errors.Refused(f"{token.text.lower()} is not possible here; if it is only text, give it as a value")

@@ -327,3 +327,17 @@ def test_width_is_many_once_the_header_of_a_row_is_longer_than_a_word(form: str)
 )
 def test_dropped_table_returns_the_name_of_the_table(sql: str, name: str | None):
     assert statements.dropped_table(sql) == name
+
+
+def test_the_table_of_each_pragma_is_refused_unless_the_pragma_only_describes():
+    database = sqlite3.connect(":memory:")
+    names = [name for (name,) in database.execute("PRAGMA pragma_list")]
+    database.close()
+
+    for name in names:
+        try:
+            statements.read(f"SELECT * FROM pragma_{name}")
+        except errors.Refused:
+            continue
+        assert statements.read(f"PRAGMA {name}").kind is Kind.READ
+    assert len(names) > 50 and statements.read("SELECT pragma_id FROM pragma_notes")

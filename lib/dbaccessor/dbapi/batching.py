@@ -1,0 +1,86 @@
+"""Runs `executemany`. Many rows of a plain INSERT go into one statement, because each costs a round trip."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.dqlite import statements, tokens
+from dbaccessor.dqlite.results import Result
+from dbaccessor.dqlite.statements import Statement
+from dbaccessor.dqlite.values import Value
+
+_MIN_ROWS: Final = 4  # A batch takes three round trips.
+_MAX_ROWS: Final = 250
+_MAX_VALUES: Final = 4000
+_MAX_BYTES: Final = 1 << 20
+
+
+class Batch:
+    """Collects the rows for one statement. `run` must be in a transaction. The methods raise what it raises."""
+
+    def __init__(self, statement: Statement, run: Callable[[Statement, tuple[Value, ...]], Result]) -> None:
+        self.rows_affected = 0
+        self._statement = statement
+        self._run = run
+        self._around = _around_row(statement)
+        self._max_rows = 1 if self._around is None else min(_MAX_ROWS, _MAX_VALUES // len(statement.parameters))
+        self._rows: list[tuple[Value, ...]] = []
+        self._bytes = 0
+
+    def add(self, values: tuple[Value, ...]) -> None:
+        size = sum(len(value) for value in values if isinstance(value, str | bytes))
+        if self._bytes + size > _MAX_BYTES:
+            self.flush()
+        self._rows.append(values)
+        self._bytes += size
+        if len(self._rows) >= self._max_rows:
+            self.flush()
+
+    def flush(self) -> None:
+        rows, self._rows, self._bytes = self._rows, [], 0
+        if len(rows) < _MIN_ROWS or not self._insert_together(rows):
+            for values in rows:
+                self.rows_affected += self._run(self._statement, values).rows_affected
+
+    def _insert_together(self, rows: list[tuple[Value, ...]]) -> bool:
+        """Return False if nothing was inserted. As in sqlite3, the rows before a failing one must stay."""
+        assert self._around is not None
+        row = f"({','.join('?' * len(rows[0]))})"
+        try:
+            together = statements.read(",".join([row] * len(rows)).join(self._around))
+        except errors.Refused:
+            return False
+        self._run(statements.read("SAVEPOINT executemany"), ())
+        try:
+            result = self._run(together, tuple(value for values in rows for value in values))
+        except errors.Refused as error:
+            try:
+                self._run(statements.read("ROLLBACK TO executemany"), ())
+            except errors.DbAccessorError:  # The error has ended the transaction.
+                raise error from None
+            result = None
+        self._run(statements.read("RELEASE executemany"), ())
+        self.rows_affected += result.rows_affected if result else 0
+        return result is not None
+
+
+@functools.lru_cache(maxsize=32)
+def _around_row(statement: Statement) -> tuple[str, str] | None:
+    """Return the text before and after the row, if the statement inserts one row that has only its parameters."""
+    found, count = tokens.split(statement.sql), len(statement.parameters)
+    at = next((at for at, token in enumerate(found) if token.is_word("VALUES")), len(found))
+    row, rest = found[at + 1 : at + 2 * count + 2], found[at + 2 * count + 2 :]
+    is_plain = (
+        found[0].is_word("INSERT", "REPLACE")
+        and not statement.returning
+        and not any(token.is_word("SELECT") for token in found)
+        and [token.text for token in row[::2]] == ["(", *[","] * (count - 1), ")"]
+        and [(token.kind, token.text) for token in row[1::2]]
+        == [("named", name) if name else ("mark", "?") for name in statement.parameters]
+        and not any(token.kind in ("named", "mark") for token in rest)
+        and (not rest or rest[0].is_word("ON"))
+    )
+    return (statement.sql[: row[0].start], statement.sql[row[-1].end :]) if count and is_plain else None

@@ -1,0 +1,90 @@
+"""Converts values and rows as sqlite3 does: with its adapters and converters, `text_factory` and `row_factory`."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import re
+import sqlite3
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
+
+from dbaccessor.dbapi.exceptions import OperationalError, ProgrammingError
+from dbaccessor.dqlite.parameters import Parameters
+from dbaccessor.dqlite.statements import Statement
+from dbaccessor.dqlite.tokens import quoted
+from dbaccessor.dqlite.values import InvalidText, Value
+
+Converter = Callable[[bytes], object]
+
+_PLAIN: Final = frozenset({int, float, str, bytes, bool, type(None)})
+_TYPE_IN_NAME: Final = re.compile(r"\[([^][]*)\]")
+_FIRST_WORD: Final = re.compile(r"[^ (]*")
+
+
+def bind(statement: Statement, given: Parameters) -> tuple[Value, ...]:
+    """Apply the adapters, and then do `Statement.bind`."""
+    if isinstance(given, Mapping):
+        adapted = {}
+        for name in filter(None, statement.parameters):
+            with contextlib.suppress(KeyError):
+                adapted[name[1:]] = given[name[1:]]
+        return statement.bind({name: _adapt(value) for name, value in adapted.items()})
+    if not hasattr(given, "__getitem__"):
+        raise ProgrammingError("parameters are of unsupported type")
+    if isinstance(given, str | bytes):
+        return statement.bind(given)
+    return statement.bind([_adapt(given[position]) for position in range(len(given))])
+
+
+def _adapt(value: object) -> object:
+    adapter = sqlite3.adapters.get((type(value), sqlite3.PrepareProtocol))
+    if adapter is None:
+        return value if type(value) in _PLAIN else sqlite3.adapt(value, sqlite3.PrepareProtocol, value)
+    # sqlite3's own adapters for dates are deprecated. `Statement.bind` gives the same text without a warning.
+    return value if getattr(adapter, "__module__", "") == "sqlite3.dbapi2" else adapter(value)
+
+
+def plain_name(column: str) -> str:
+    """Return the name of a column without the [type] that PARSE_COLNAMES reads."""
+    name, bracket, _ = column.partition("[")
+    return name.removesuffix(" ") if bracket else name
+
+
+def find_converter(column: str, declared: str) -> Converter | None:
+    """Return the converter for the [type] in a column's name, or else for its declared type. Either may be empty."""
+    in_name, word = _TYPE_IN_NAME.search(column), _FIRST_WORD.match(declared)
+    names = (in_name[1] if in_name else "", word[0] if word else "")
+    return next((sqlite3.converters[name.upper()] for name in names if name.upper() in sqlite3.converters), None)
+
+
+def convert(
+    row: tuple[Any, ...],
+    columns: Sequence[str],
+    converters: Sequence[Converter | None],
+    text_factory: Callable[[bytes], object],
+) -> tuple[Any, ...]:
+    """Raises OperationalError for a text that `str` cannot hold."""
+    converted = []
+    for value, column, converter in zip(row, columns, converters, strict=True):
+        if converter is not None:
+            data = b"" if value is None else bytes(value) if isinstance(value, bytes) else str(value).encode()
+            converted.append(converter(data) if data else None)
+        elif isinstance(value, str | InvalidText) and text_factory is not str:
+            converted.append(text_factory(value.encode() if isinstance(value, str) else bytes(value)))
+        elif isinstance(value, InvalidText):
+            raise OperationalError(
+                f"Could not decode to UTF-8 column '{column}': set text_factory, or CAST the column AS BLOB"
+            )
+        else:
+            converted.append(value)
+    return tuple(converted)
+
+
+@functools.lru_cache(maxsize=128)
+def native_cursor(columns: tuple[str, ...]) -> sqlite3.Cursor:
+    """Return a cursor with these column names. `sqlite3.Row` takes them only from a cursor of sqlite3."""
+    with contextlib.closing(sqlite3.connect(":memory:")) as local:
+        cursor = local.execute(f"SELECT {', '.join(f'0 AS {quoted(name)}' for name in columns)}")
+        cursor.close()
+        return cursor

@@ -1,0 +1,146 @@
+"""The methods of sqlite3's connection beyond statements and transactions. Most need SQLite in the caller's process."""
+
+from __future__ import annotations
+
+import contextlib
+import sqlite3
+from collections.abc import Callable
+from typing import Any, Final, NoReturn
+
+from dbaccessor.dbapi import exceptions, rewriting
+from dbaccessor.dqlite import parameters, statements
+from dbaccessor.dqlite.statements import Statement
+from dbaccessor.dqlite.workarounds import widerows
+
+_LIMITS: Final = {
+    sqlite3.SQLITE_LIMIT_LENGTH: 64 << 20,
+    sqlite3.SQLITE_LIMIT_SQL_LENGTH: statements.MAX_SQL_BYTES,
+    sqlite3.SQLITE_LIMIT_COLUMN: widerows.MAX_COLUMNS,
+    sqlite3.SQLITE_LIMIT_EXPR_DEPTH: 1000,
+    sqlite3.SQLITE_LIMIT_COMPOUND_SELECT: 500,
+    sqlite3.SQLITE_LIMIT_VDBE_OP: 250_000_000,
+    sqlite3.SQLITE_LIMIT_FUNCTION_ARG: 127,
+    sqlite3.SQLITE_LIMIT_ATTACHED: 0,
+    sqlite3.SQLITE_LIMIT_LIKE_PATTERN_LENGTH: 50_000,
+    sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER: parameters.MAX_PARAMETERS,
+    sqlite3.SQLITE_LIMIT_TRIGGER_DEPTH: 1000,
+    sqlite3.SQLITE_LIMIT_WORKER_THREADS: 0,
+}
+# A pattern, a text, and whether `re.search` finds one in the other.
+_SEARCHES: Final = ((r"\d", "a1b", True), ("B", "abc", False), ("^b", "a\nb", False), ("a.b", "a\nb", False))
+_REMOTE: Final = "the leader runs every statement, in another process"
+_EXPORT: Final = "the database is not in this process; use `dbaccessor export`"
+
+
+def _unsupported(name: str, reason: str) -> Callable[..., NoReturn]:
+    def refuse(self: Extensions, *_: object, **__: object) -> NoReturn:
+        self._check_open()
+        raise exceptions.NotSupportedError(f"{name}() is not possible: {reason}")
+
+    refuse.__doc__ = "Raises NotSupportedError."
+    return refuse
+
+
+class Extensions:
+    """A part of `Connection`."""
+
+    Warning, Error, InterfaceError = exceptions.Warning, exceptions.Error, exceptions.InterfaceError
+    DatabaseError, DataError = exceptions.DatabaseError, exceptions.DataError
+    OperationalError, IntegrityError = exceptions.OperationalError, exceptions.IntegrityError
+    InternalError, ProgrammingError = exceptions.InternalError, exceptions.ProgrammingError
+    NotSupportedError = exceptions.NotSupportedError
+
+    backup = _unsupported("backup", _EXPORT)
+    iterdump = _unsupported("iterdump", _EXPORT)
+    serialize = _unsupported("serialize", _EXPORT)
+    deserialize = _unsupported("deserialize", "the database is not in this process; use `dbaccessor import`")
+    blobopen = _unsupported("blobopen", f"{_REMOTE}; use substr() and UPDATE")
+    interrupt = _unsupported("interrupt", f"{_REMOTE}; use statement_seconds")
+    load_extension = _unsupported("load_extension", _REMOTE)
+    getconfig = _unsupported("getconfig", f"{_REMOTE}; use a pragma")
+    setconfig = _unsupported("setconfig", f"{_REMOTE}; use a pragma")
+
+    def __init__(self) -> None:
+        self._limits = dict(_LIMITS)
+        self._callables: set[str] = set()
+        self._tracer: Callable[[str], object] | None = None
+
+    def getlimit(self, category: int, /) -> int:
+        self._check_open()
+        if category not in _LIMITS:
+            raise exceptions.ProgrammingError("'category' is out of bounds")
+        return self._limits[category]
+
+    def setlimit(self, category: int, limit: int, /) -> int:
+        """Only the length of a statement and the number of its parameters can be lowered."""
+        before, wanted = self.getlimit(category), min(limit, _LIMITS[category])
+        if limit >= 0 and wanted != before:
+            if category not in (sqlite3.SQLITE_LIMIT_SQL_LENGTH, sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER):
+                raise exceptions.NotSupportedError(f"this limit cannot be changed: {_REMOTE}")
+            self._limits[category] = wanted
+        return before
+
+    def set_trace_callback(self, trace_callback: Callable[[str], object] | None) -> None:
+        self._check_open()
+        self._tracer = trace_callback
+
+    def create_function(self, name: str, narg: int, func: Any, *, deterministic: bool = False) -> None:
+        """Programs define functions by habit. So only a statement that calls one raises NotSupportedError.
+
+        The member's own `regexp` stands in for one that behaves like `re.search`.
+        """
+        self._define(name, None if (name.lower(), narg) == ("regexp", 2) and _is_search(func) else func)
+
+    def create_aggregate(self, name: str, n_arg: int, aggregate_class: object) -> None:
+        self._define(name, aggregate_class)
+
+    def create_window_function(self, name: str, num_params: int, aggregate_class: object, /) -> None:
+        self._define(name, aggregate_class)
+
+    def create_collation(self, name: str, callback: object, /) -> None:
+        self._define(name, callback)
+
+    def set_authorizer(self, authorizer_callback: object) -> None:
+        self._refuse_if(authorizer_callback is not None, "an authorizer")
+
+    def set_progress_handler(self, progress_handler: object, n: int) -> None:
+        self._refuse_if(progress_handler is not None, "a progress handler")
+
+    def enable_load_extension(self, enable: bool, /) -> None:
+        self._refuse_if(enable, "an extension")
+
+    def _check_open(self) -> None:
+        raise NotImplementedError
+
+    def _check_length(self, sql: str) -> None:
+        if not isinstance(sql, str):
+            raise TypeError(f"the statement must be str, not {type(sql).__name__}")
+        limit = self._limits[sqlite3.SQLITE_LIMIT_SQL_LENGTH]
+        if limit < statements.MAX_SQL_BYTES and len(sql.encode(errors="replace")) > limit:
+            raise exceptions.DataError("query string is too large")
+
+    def _check_statement(self, statement: Statement) -> None:
+        if len(statement.parameters) > self._limits[sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER]:
+            raise exceptions.OperationalError("too many SQL variables")
+        if name := rewriting.called(statement.sql, self._callables):
+            raise exceptions.NotSupportedError(f"{name} is defined in Python, but {_REMOTE}: compute it in the program")
+
+    def _trace(self, sql: str) -> None:
+        if self._tracer is not None:
+            with contextlib.suppress(Exception):  # As in sqlite3.
+                self._tracer(sql)
+
+    def _define(self, name: str, implementation: object) -> None:
+        self._check_open()
+        (self._callables.discard if implementation is None else self._callables.add)(name.upper())
+
+    def _refuse_if(self, is_wanted: bool, what: str) -> None:
+        self._check_open()
+        if is_wanted:
+            raise exceptions.NotSupportedError(f"{what} is not possible: {_REMOTE}")
+
+
+def _is_search(function: Callable[[str, str], object]) -> bool:
+    with contextlib.suppress(Exception):
+        return all(function(pattern, text) == found for pattern, text, found in _SEARCHES)
+    return False

@@ -1,0 +1,128 @@
+"""The pragmas that belong to one connection. Its statements go over changing links, so the connection answers them.
+
+`dbaccessor.dqlite.statements` judges every other pragma, and every one that is sent from here.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import Final
+
+from dbaccessor.dbapi.exceptions import NotSupportedError, ProgrammingError
+from dbaccessor.dqlite import tokens
+from dbaccessor.dqlite.rows import Rows
+
+NO_ROWS: Final = Rows((), ())
+# The connection itself gives these their effect.
+_SWITCHES: Final = ("case_sensitive_like", "foreign_keys", "query_only", "writable_schema")
+# These act on the link that runs a transaction. Each transaction begins with those that are on.
+_FOR_TRANSACTIONS: Final = ("defer_foreign_keys", "recursive_triggers", "secure_delete")
+# No value of these changes a result. As SQLite does when it cannot change a setting, they report the one that holds.
+_TUNING: Final[dict[str, int | str]] = {
+    **dict.fromkeys(("analysis_limit", "auto_vacuum", "cache_spill", "cell_size_check", "checkpoint_fullfsync"), 0),
+    **dict.fromkeys(("fullfsync", "hard_heap_limit", "mmap_size", "read_uncommitted", "soft_heap_limit"), 0),
+    **dict.fromkeys(("temp_store", "threads", "wal_autocheckpoint"), 0),
+    "automatic_index": 1,
+    "cache_size": -2000,
+    "encoding": "UTF-8",
+    "journal_mode": "wal",
+    "journal_size_limit": -1,
+    "page_size": 4096,
+    "synchronous": 2,
+    "trusted_schema": 1,
+}
+# Another value of these would change results, or let rows break their constraints.
+_FIXED: Final[dict[str, int | str]] = {
+    **dict.fromkeys(("count_changes", "empty_result_callbacks", "full_column_names", "ignore_check_constraints"), 0),
+    "legacy_alter_table": 0,
+    "locking_mode": "normal",
+    "reverse_unordered_selects": 0,
+    "short_column_names": 1,
+}
+# Upkeep that the node does by itself, or that changes no result.
+_CHORES: Final = {
+    **dict.fromkeys(("incremental_vacuum", "optimize", "shrink_memory"), NO_ROWS),
+    "wal_checkpoint": Rows(("busy", "log", "checkpointed"), ((0, 0, 0),)),
+}
+_ANSWER_WHEN_SET: Final = (
+    *("analysis_limit", "busy_timeout", "hard_heap_limit", "journal_mode", "journal_size_limit", "locking_mode"),
+    *("mmap_size", "secure_delete", "soft_heap_limit", "threads", "wal_autocheckpoint"),
+)
+_NAMES: Final = {"busy_timeout", *_SWITCHES, *_FOR_TRANSACTIONS, *_TUNING, *_FIXED, *_CHORES}
+_WORDS: Final = {"on": 1, "true": 1, "yes": 1, "off": 0, "false": 0, "no": 0}
+_MENTION: Final = re.compile("pragma", re.IGNORECASE)
+_FORM: Final = re.compile(r"pragma (?:main \. )?(\w+)(?: = ((?:[-+] )?[\w.-]+)| \( ((?:[-+] )?[\w.-]+) \))?", re.ASCII)
+
+
+@dataclass(frozen=True)
+class Pragma:
+    name: str
+    value: str | None
+
+
+def parse(sql: str) -> Pragma | None:
+    """Return the pragma if the connection answers it. Raises Refused."""
+    if not _MENTION.search(sql):
+        return None
+    found = _FORM.fullmatch(" ".join(token.text for token in tokens.split(sql)[:9]).lower())
+    if found is None or found[1] not in _NAMES:
+        return None
+    value = found[2] or found[3]
+    return Pragma(found[1], value and value.replace(" ", ""))
+
+
+class Settings:
+    """The values of one connection. `foreign_keys` and `busy_timeout` are its session's, and only pass through here."""
+
+    def __init__(self) -> None:
+        self.values: dict[str, int | str] = dict.fromkeys(("busy_timeout", *_SWITCHES, *_FOR_TRANSACTIONS), 0)
+        self.values["secure_delete"] = 2
+        self._sent: dict[str, int | str] = {}
+        self._defaults = {name: self.values[name] for name in _FOR_TRANSACTIONS}
+
+    def apply(self, pragma: Pragma) -> Rows:
+        """Return what SQLite would answer. Raises ProgrammingError or NotSupportedError, and then changes nothing."""
+        name = pragma.name
+        if name in _CHORES:
+            return _CHORES[name]
+        if pragma.value is not None and name not in _TUNING:
+            value = _value(name, pragma.value)
+            if name not in _FIXED:
+                self.values[name] = value
+            elif value != _FIXED[name]:
+                raise NotSupportedError(
+                    f"PRAGMA {name} is always {_FIXED[name]}, because all connections share the leader's SQLite"
+                )
+        if pragma.value is not None and name not in _ANSWER_WHEN_SET:
+            return NO_ROWS
+        return Rows(("timeout" if name == "busy_timeout" else name,), (((_TUNING | _FIXED | self.values)[name],),))
+
+    def unsent(self) -> dict[str, int | str]:
+        """Return the values that the present or next transaction lacks."""
+        return {name: self.values[name] for name, was in self._defaults.items() if self._differs(name, was)}
+
+    def note_sent(self, name: str) -> None:
+        self._sent[name] = self.values[name]
+
+    def end_transaction(self) -> None:
+        self._sent.clear()
+        self.values["defer_foreign_keys"] = 0
+
+    def _differs(self, name: str, default: int | str) -> bool:
+        return self.values[name] != self._sent.get(name, default)
+
+
+def _value(name: str, text: str) -> int | str:
+    is_number = re.fullmatch(r"[-+]?[0-9]{1,10}", text)
+    if name == "locking_mode":
+        return text
+    if name == "busy_timeout":
+        if not is_number:
+            raise ProgrammingError(f"PRAGMA busy_timeout takes milliseconds, not {text}")
+        return max(0, int(text))
+    if (name, text) == ("secure_delete", "fast"):
+        return 2
+    if not is_number and text not in _WORDS:
+        raise ProgrammingError(f"PRAGMA {name} takes ON or OFF, not {text}")
+    return int(int(text) > 0) if is_number else _WORDS[text]

@@ -1,0 +1,128 @@
+"""Begins and ends the transactions of one connection, and sends its checked statements to the session."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, Protocol
+
+from dbaccessor import errors
+from dbaccessor.dbapi import pragmas
+from dbaccessor.dqlite import statements, tokens
+from dbaccessor.dqlite.results import Result
+from dbaccessor.dqlite.rows import Rows
+from dbaccessor.dqlite.statements import Kind, Statement
+from dbaccessor.dqlite.values import Value
+
+_READONLY: Final = 8
+_CHANGED_BY_DROP: Final = (
+    "SELECT DISTINCT s.name FROM sqlite_schema AS s, pragma_foreign_key_list(s.name) AS f WHERE s.type = 'table'"
+    """ AND f."table" = ?1 COLLATE NOCASE AND s.name <> ?1 COLLATE NOCASE"""
+    " AND f.on_delete NOT IN ('NO ACTION', 'RESTRICT')"
+)
+
+
+class Session(Protocol):
+    """What a connection runs on. `dbaccessor.blocking.session.Session` describes the methods."""
+
+    in_transaction: bool
+    foreign_keys: bool
+    lock_seconds: float | None
+
+    def begin(self) -> None: ...
+    def run(self, statement: Statement, values: tuple[Value, ...]) -> Result: ...
+    def commit(self) -> None: ...
+    def roll_back(self) -> None: ...
+    def abandon(self) -> None: ...
+
+
+class Transactions:
+    """Not thread-safe. Raises the errors of `dbaccessor.errors`."""
+
+    def __init__(self, session: Session) -> None:
+        self.settings = pragmas.Settings()
+        self.total_changes = 0
+        self.counters: dict[str, int | None] = {"LAST_INSERT_ROWID": 0, "CHANGES": 0}
+        """What these SQL functions would return on one SQLite connection. None if the node has not told it."""
+        self._session = session
+        self._savepoints: list[str] = []  # Only if the first one has begun the transaction.
+
+    def end(self, how: Callable[[], None]) -> None:
+        """`how` is the session's `commit` or `roll_back`."""
+        if self._session.in_transaction:
+            self.settings.end_transaction()
+            self._savepoints.clear()
+        how()
+
+    def control(self, verb: str, sql: str) -> None:
+        if verb != "BEGIN":
+            self.end(self._session.roll_back if verb == "ROLLBACK" else self._session.commit)
+            return
+        self._session.begin()
+        if any(token.is_word("IMMEDIATE", "EXCLUSIVE") for token in tokens.split(sql)):
+            self._roll_back_if_fails(statements.read("SELECT 1"), ())
+
+    def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
+        """Run a statement in the open transaction, or else by itself."""
+        if statement.kind is Kind.WRITE and self.settings.values["query_only"]:
+            raise errors.Refused("attempt to write a readonly database: PRAGMA query_only is on", code=_READONLY)
+        if statement.verb == "DROP" and self._session.foreign_keys:
+            self._protect_children(statements.dropped_table(statement.sql))
+        if statement.kind is Kind.SAVEPOINT and (self._savepoints or not self._session.in_transaction):
+            return self._run_savepoint(statement)
+        if statement.kind is Kind.WRITE and not self._session.in_transaction and self.settings.unsent():
+            self._session.begin()
+            result = self._roll_back_if_fails(statement, values)
+            self.end(self._session.commit)
+        else:
+            result = self._send(statement, values)
+        if statement.counts_rows:
+            self.total_changes += result.rows_affected
+            self.counters["CHANGES"] = result.rows_affected
+            if statement.verb in ("INSERT", "REPLACE") and result.rows_affected:
+                self.counters["LAST_INSERT_ROWID"] = result.last_insert_id
+        return result
+
+    def query(self, sql: str, *values: Value) -> Rows:
+        return self.run(statements.read(sql), values).returned
+
+    def _send(self, statement: Statement, values: tuple[Value, ...]) -> Result:
+        if self._session.in_transaction:
+            for name, value in self.settings.unsent().items():
+                self._session.run(statements.read(f"PRAGMA {name} = {('OFF', 'ON', 'FAST')[int(value)]}"), ())
+                self.settings.note_sent(name)
+        return self._session.run(statement, values)
+
+    def _roll_back_if_fails(self, statement: Statement, values: tuple[Value, ...]) -> Result:
+        try:
+            return self._send(statement, values)
+        except BaseException:
+            self.end(self._session.roll_back)
+            raise
+
+    def _run_savepoint(self, statement: Statement) -> Result:
+        """As in SQLite, a savepoint outside a transaction begins one, and its RELEASE commits."""
+        name = tokens.split(statement.sql)[-1].text.upper()
+        if self._session.in_transaction:
+            result = self._send(statement, ())
+        elif statement.verb == "SAVEPOINT":
+            self._session.begin()
+            result = self._roll_back_if_fails(statement, ())
+        else:
+            raise errors.Refused(f"no such savepoint: {name.lower()}", code=errors.ERROR)
+        if statement.verb == "SAVEPOINT":
+            self._savepoints.append(name)
+        elif name in self._savepoints:
+            newest = max(at for at, each in enumerate(self._savepoints) if each == name)
+            del self._savepoints[newest + (statement.verb == "ROLLBACK") :]
+            if not self._savepoints:
+                self.end(self._session.commit)
+        return result
+
+    def _protect_children(self, table: str | None) -> None:
+        """Refuse a DROP TABLE that would cascade. Migration tools drop a table in order to rebuild it."""
+        for (child,) in self.query(_CHANGED_BY_DROP, table):
+            if self.query(f"SELECT 1 FROM {tokens.quoted(child)} LIMIT 1"):
+                raise errors.Refused(
+                    f"dropping {table} would delete or change rows of {child}: send PRAGMA foreign_keys = OFF before"
+                    f" the transaction, or empty {child} first"
+                )

@@ -1,0 +1,26 @@
+"""Deliberate bugs in what programs for sqlite3 rely on."""
+
+from teeth.change import Change
+
+_TESTS = "tests/functional/dbapi/test_like_sqlite3.py"
+
+CHANGES = (
+    Change(
+        "isolation_level = None is ignored, and rows are lost at close()",
+        "dbaccessor.dbapi.connection:Connection.commits_each_write",
+        "property(lambda self: self.autocommit is True)",
+        f"{_TESTS}::test_an_isolation_level_begins_and_ends_transactions_as_in_sqlite3",
+    ),
+    Change(
+        "one connection's recursive_triggers stay on the link for the next caller",
+        "dbaccessor.dqlite.statements:_is_temporary",
+        "lambda verb, tokens: verb == 'CREATE' and original(verb, tokens)",
+        f"{_TESTS}::test_pragmas_that_change_results_apply_to_their_own_connection_only",
+    ),
+    Change(
+        "executemany puts rows together whose values depend on each other",
+        "dbaccessor.dbapi.batching:_around_row",
+        "lambda statement: original(statement) or (statement.sql.partition('(?')[0], '')",
+        f"{_TESTS}::test_executemany_leaves_the_rows_that_sqlite3_leaves",
+    ),
+)
