@@ -21,6 +21,7 @@ from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.frameworks.dialect import Dialect
 
 _T = TypeVar("_T")
+_SETTINGS = ("autocommit", "isolation_level", "row_factory", "text_factory")
 
 
 class _Connection(AdaptedConnection):
@@ -30,6 +31,19 @@ class _Connection(AdaptedConnection):
         self._thread = ThreadPoolExecutor(1, "dbaccessor-sqlalchemy")
         self.blocking = self.call(connect)
         self._connection = cast(Any, self.blocking)
+
+    def __getattr__(self, name: str) -> Any:
+        """Give a listener for new connections the attributes of sqlite3's. Methods run on the connection's thread."""
+        found = getattr(object.__getattribute__(self, "blocking"), name)
+        if name in _SETTINGS or not callable(found):
+            return found
+        return lambda *arguments, **options: self.call(functools.partial(found, *arguments, **options))
+
+    def __setattr__(self, name: str, value: object) -> None:
+        if name in _SETTINGS:
+            self.call(setattr, self.blocking, name, value)
+        else:
+            super().__setattr__(name, value)
 
     def call(self, fn: Callable[..., _T], *arguments: object) -> _T:
         return await_only(asyncio.get_running_loop().run_in_executor(self._thread, fn, *arguments))
@@ -70,13 +84,15 @@ class AsyncDialect(Dialect):
     supports_statement_cache = True
     is_async = True
     has_terminate = True
+    supports_server_side_cursors = True  # `stream` needs it. The rows are in memory all the same.
 
     @classmethod
     def get_pool_class(cls, url: URL) -> type[pool.Pool]:
         return pool.AsyncAdaptedQueuePool
 
     def connect(self, *cargs: Any, **cparams: Any) -> Any:
-        return _Connection(functools.partial(super().connect, *cargs, **cparams))
+        # The event loop fetches the rows that the connection's thread has received.
+        return _Connection(functools.partial(super().connect, *cargs, **{**cparams, "check_same_thread": False}))
 
     def get_driver_connection(self, connection: Any) -> Any:
         return connection.blocking

@@ -1,4 +1,7 @@
-"""SQLAlchemy's dialect `dbaccessor:///DATABASE?…`. The query has the arguments of `dbaccessor.connect`."""
+"""SQLAlchemy's dialect `dbaccessor:///DATABASE?…`. The query has the arguments of `dbaccessor.connect`.
+
+Its other scheme, `sqlite+dbaccessor`, is for programs that choose their SQL by the beginning of the URL.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from sqlalchemy import exc, pool
-from sqlalchemy.dialects.sqlite.base import SQLiteDialect
+from sqlalchemy.dialects.sqlite.base import SQLiteCompiler, SQLiteDialect, SQLiteExecutionContext
 from sqlalchemy.engine import URL, Connection
 
 from dbaccessor import dbapi
@@ -24,10 +27,30 @@ def _boolean(text: str) -> bool:
 
 _ARGUMENTS: Final[dict[str, Callable[[str], object]]] = {
     **dict.fromkeys(("directory", "address", "members", "secret", "tls", "cluster", "departed", "failure_domain"), str),
-    **dict.fromkeys(("port", "network_latency_ms"), int),
-    **dict.fromkeys(("start_seconds", "wait_seconds", "statement_seconds", "idle_seconds"), float),
-    "foreign_keys": _boolean,
+    "listen": str,
+    **dict.fromkeys(("port", "network_latency_ms", "detect_types", "cached_statements"), int),
+    **dict.fromkeys(("start_seconds", "wait_seconds", "statement_seconds", "idle_seconds", "timeout"), float),
+    **dict.fromkeys(("foreign_keys", "check_same_thread"), _boolean),
 }
+
+
+class _Compiler(SQLiteCompiler):
+    locks = False
+
+    def for_update_clause(self, select: Any, **kw: Any) -> str:
+        self.locks = True
+        return ""
+
+
+class _Context(SQLiteExecutionContext):
+    def pre_exec(self) -> None:
+        """SQLite has no FOR UPDATE. Such a query begins the transaction, and so runs under the write lock."""
+        connection = self.cursor.connection
+        if getattr(self.compiled, "locks", False) and not (connection.in_transaction or connection.commits_each_write):
+            connection.execute("BEGIN")  # This sends nothing, so it does not block an event loop.
+
+    def create_server_side_cursor(self) -> Any:
+        return self.create_default_cursor()
 
 
 class Dialect(SQLiteDialect):
@@ -39,6 +62,8 @@ class Dialect(SQLiteDialect):
     driver = "sync"
     supports_statement_cache = True
     returns_native_bytes = True
+    statement_compiler = _Compiler
+    execution_ctx_cls = _Context
 
     @classmethod
     def import_dbapi(cls) -> Any:
@@ -75,6 +100,14 @@ class Dialect(SQLiteDialect):
         connection.named_rows = False
         return connection
 
+    def do_ping(self, dbapi_connection: Any) -> bool:
+        connection = self.get_driver_connection(dbapi_connection)
+        serializable, connection.serializable = connection.serializable, False  # A ping must begin no transaction.
+        try:
+            return super().do_ping(dbapi_connection)
+        finally:
+            connection.serializable = serializable
+
     def is_disconnect(self, e: Exception, connection: Any, cursor: Any) -> bool:
         return isinstance(e, dbapi.ProgrammingError) and "closed database" in str(e)
 
@@ -86,10 +119,11 @@ class Dialect(SQLiteDialect):
 
     def set_isolation_level(self, dbapi_connection: Any, level: str) -> None:
         connection = self.get_driver_connection(dbapi_connection)
-        connection.autocommit, connection.serializable = level == "AUTOCOMMIT", level == "SERIALIZABLE"
+        connection.autocommit = level == "AUTOCOMMIT" or dbapi.LEGACY_TRANSACTION_CONTROL
+        connection.serializable = level == "SERIALIZABLE"
 
     def detect_autocommit_setting(self, dbapi_conn: Any) -> bool:
-        return bool(self.get_driver_connection(dbapi_conn).autocommit)
+        return bool(self.get_driver_connection(dbapi_conn).commits_each_write)
 
     def get_table_names(self, connection: Connection, *args: Any, **kw: Any) -> list[str]:
         own = {name for name, sql in connection.exec_driver_sql(owntables.QUERY) if owntables.is_own(sql)}

@@ -2,6 +2,8 @@
 
 import asyncio
 import datetime
+import tomllib
+from pathlib import Path
 
 import pytest
 import sqlalchemy as sa
@@ -11,7 +13,9 @@ from alembic.operations import Operations
 from sqlalchemy import orm
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
+import dbaccessor
 import libraryversion
+from dbaccessor import dbapi
 
 
 class Base(orm.DeclarativeBase):
@@ -97,6 +101,53 @@ def test_isolation_levels(engine, level, locks, items):
         connection.execute(sa.delete(Item))
 
     assert count_items(engine) == items
+
+
+def is_locked(empty):
+    try:
+        dbaccessor.connect(**empty, timeout=0.2, autocommit=True).execute("DELETE FROM item WHERE false")
+    except dbapi.Unavailable:
+        return True
+    return False
+
+
+def test_with_for_update_takes_the_write_lock_also_from_the_cache(engine, empty):
+    for locks in (False, True, True, False):
+        with orm.Session(engine) as session:
+            session.get(Shop, 1, with_for_update=locks or None)
+            assert is_locked(empty) == locks
+
+
+def test_a_ping_begins_no_transaction(engine, url, empty):
+    pinging = sa.create_engine(url, isolation_level="SERIALIZABLE", pool_pre_ping=True)
+    pinging.connect().close()
+
+    with pinging.connect() as connection:
+        assert not is_locked(empty)
+        connection.execute(sa.select(Item))
+        assert is_locked(empty)
+    pinging.dispose()
+
+
+def test_the_scheme_of_sqlite_streams_and_takes_the_recipes_for_sqlite(engine, url):
+    project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text())["project"]
+    target = project["entry-points"]["sqlalchemy.dialects"]["sqlite.dbaccessor"]
+    sa.dialects.registry.register("sqlite.dbaccessor", *target.split(":"))
+    streaming = create_async_engine(f"sqlite+{url}&timeout=5", connect_args={"check_same_thread": True})
+
+    @sa.event.listens_for(streaming.sync_engine, "connect")
+    def set_up(connection, _):
+        connection.isolation_level = None
+        connection.execute("PRAGMA journal_mode = WAL")
+
+    async def play():
+        async with streaming.connect() as connection:
+            found = [row.id async for row in await connection.stream(sa.select(Item))]
+            await connection.execute(sa.delete(Item))
+        await streaming.dispose()
+        return found
+
+    assert (asyncio.run(play()), count_items(engine)) == ([1, 2], 0)
 
 
 def test_tasks_write_at_once_and_a_cancelled_one_releases_the_lock(engine, url):

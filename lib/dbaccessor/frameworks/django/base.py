@@ -7,21 +7,46 @@ import sqlite3
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
+import django
 from django.core.exceptions import ImproperlyConfigured
 from django.db.backends.base import client, creation
 from django.db.backends.sqlite3 import base, features, introspection, operations
 from django.utils.asyncio import async_unsafe
+from django.utils.functional import cached_property
 
 from dbaccessor import dbapi
 from dbaccessor.dbapi import connecting
 from dbaccessor.dqlite.content import owntables
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.embedded import sqlfunctions
+from dbaccessor.frameworks.django.schema import SchemaEditor
+
+# Django 6 would size its batches by the limit for parameters. `bulk_update` would then exceed that for a statement.
+_MAX_QUERY_PARAMS = 8000
+_QUOTES_IN_JSON_PATHS = {
+    "SQLite does not parse escaped double quotes in the JSON path notation": {
+        "model_fields.test_jsonfield.TestQuerying.test_lookups_special_chars_double_quotes"
+    }
+}
 
 
 class Features(features.DatabaseFeatures):
+    """Django asks Python's SQLite for its features, but the leader's runs the statements. That is at least 3.38."""
+
     can_clone_databases = False
     test_db_allows_multiple_connections = True
+    can_alter_table_drop_column = True
+    can_return_columns_from_insert = True
+    max_query_params = _MAX_QUERY_PARAMS if django.VERSION >= (6,) else features.DatabaseFeatures.max_query_params
+
+    @cached_property
+    def supports_aggregate_order_by_clause(self) -> bool:
+        return bool(self.connection.get_database_version() >= (3, 44))
+
+    @cached_property
+    def django_test_skips(self) -> dict[str, set[str]]:
+        is_old = django.VERSION >= (5, 2) and self.connection.get_database_version() < (3, 47)
+        return {**super().django_test_skips, **(_QUOTES_IN_JSON_PATHS if is_old else {})}
 
 
 class Introspection(introspection.DatabaseIntrospection):
@@ -36,6 +61,9 @@ class Operations(operations.DatabaseOperations):
         """Quote values for the debug log. Django would ask the database, which costs a request for each query."""
         with contextlib.closing(sqlite3.connect(":memory:")) as local:
             return tuple(local.execute("SELECT quote(?)", (value,)).fetchone()[0] for value in params)
+
+    def force_group_by(self) -> list[str]:
+        return ["GROUP BY TRUE"] if self.connection.get_database_version() < (3, 39) else []
 
 
 class Creation(creation.BaseDatabaseCreation):
@@ -80,30 +108,56 @@ class DatabaseWrapper(base.DatabaseWrapper):
     features_class = Features
     introspection_class = Introspection
     ops_class = Operations
-    transaction_mode = None
+    SchemaEditorClass = SchemaEditor
+    connection: Any
 
     def get_connection_params(self) -> dict[str, Any]:
         name = self.settings_dict["NAME"] or connecting.DEFAULT_DATABASE
-        return {"foreign_keys": True, **self.settings_dict["OPTIONS"], "database": name}
+        options = {"foreign_keys": True, **self.settings_dict["OPTIONS"], "database": name}
+        mode = options.pop("transaction_mode", None) or "DEFERRED"
+        if str(mode).upper() not in ("DEFERRED", "IMMEDIATE", "EXCLUSIVE"):
+            raise ImproperlyConfigured(f"transaction_mode is {mode!r}: use DEFERRED, IMMEDIATE or EXCLUSIVE")
+        options.pop("init_command", None)
+        return {**options, "check_same_thread": False}  # Django checks the thread itself.
 
     @async_unsafe
     def get_new_connection(self, conn_params: Mapping[str, Any]) -> dbapi.Connection:
         connection = dbapi.connect(**conn_params)
         connection.named_rows = False
+        connection.executescript(self.settings_dict["OPTIONS"].get("init_command") or "")
         return connection
 
-    def create_cursor(self, name: str | None = None) -> Cursor:
-        self.connection.cursor()  # Raises if the connection is closed.
-        return Cursor(self.connection)
+    def ensure_connection(self) -> None:
+        """Replace a connection from before a fork. The parent's `atomic` block cannot go on here, and fails."""
+        if self.connection is not None and self.connection.is_inherited and not self.in_atomic_block:
+            self.connection = None
+        super().ensure_connection()
+
+    def is_usable(self) -> bool:
+        return not self.connection.is_inherited
+
+    def get_database_version(self) -> tuple[int, ...]:
+        return tuple(self._leader_version)
+
+    @cached_property
+    def _leader_version(self) -> tuple[int, ...]:
+        self.ensure_connection()
+        with self.wrap_database_errors:
+            return tuple(map(int, self.connection.execute("SELECT sqlite_version()").scalar().split(".")))
+
+    def create_cursor(self, name: str | None = None) -> Any:
+        return self.connection.cursor(Cursor)
 
     def is_in_memory_db(self) -> bool:
         return False
 
     def _set_autocommit(self, autocommit: bool) -> None:
         with self.wrap_database_errors:
-            if autocommit:
-                self.connection.commit()  # As sqlite3 does.
             self.connection.autocommit = autocommit
+
+    def _start_transaction_under_autocommit(self) -> None:
+        mode = self.settings_dict["OPTIONS"].get("transaction_mode")
+        self.cursor().execute(f"BEGIN {mode.upper()}" if mode else "BEGIN")
 
 
 def _convert(sql: str, parameters: Parameters) -> str:
