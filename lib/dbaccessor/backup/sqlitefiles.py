@@ -18,7 +18,8 @@ from dbaccessor.backup import archive
 from dbaccessor.backup.archive import Entry, Manifest
 from dbaccessor.dqlite import statements
 from dbaccessor.dqlite.content import nultext, owntables
-from dbaccessor.dqlite.tokens import quoted
+from dbaccessor.dqlite.tokens import quoted, split
+from dbaccessor.dqlite.workarounds import columntypes
 from dbaccessor.schema import LEDGER_TABLES
 from dbaccessor.schema.namespaces import CREATE_FENCE, FENCE
 
@@ -29,14 +30,8 @@ def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path
     """Write a backup into `folder`, with `source` as the database `name`, and return it. Raises Refused or OSError."""
     copy, backup = folder / "import.sqlite", folder / "import.tar"
     try:
-        # Not immutable, because the source's write-ahead log may have committed rows.
-        with (
-            closing(sqlite3.connect(f"{source.resolve().as_uri()}?mode=ro", uri=True)) as original,
-            closing(sqlite3.connect(copy)) as database,
-        ):
-            original.execute("BEGIN").execute("SELECT count(*) FROM sqlite_schema")  # backup() would wait for ever.
-            original.backup(database)
-        _vacuum(name, copy)
+        _copy(source.resolve(), copy)
+        _vacuum_if_possible(name, copy)
         with closing(sqlite3.connect(copy, isolation_level=None)) as database:
             _refuse_nul(database)
             _adapt(database)
@@ -51,6 +46,39 @@ def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path
         out.write(archive.padding(size) + archive.ending(msgspec.structs.replace(manifest, databases=(entry,))))
     copy.unlink()
     return backup
+
+
+def _copy(source: Path, copy: Path) -> None:
+    """Copy what `source` has committed, and leave it unchanged."""
+    try:
+        # Not immutable, because the source's write-ahead log may have committed rows.
+        with (
+            closing(sqlite3.connect(f"{source.as_uri()}?mode=ro", uri=True)) as original,
+            closing(sqlite3.connect(copy)) as database,
+        ):
+            original.execute("BEGIN").execute("SELECT count(*) FROM sqlite_schema")  # backup() would wait for ever.
+            original.backup(database)
+    except sqlite3.OperationalError as error:
+        if error.sqlite_errorcode != sqlite3.SQLITE_READONLY_ROLLBACK:
+            raise
+        # A writer has crashed. SQLite rolls the copy back when it opens it, with the copy of the hot journal.
+        for suffix in ("-journal", ""):
+            shutil.copyfile(f"{source}{suffix}", f"{copy}{suffix}")
+
+
+def _vacuum_if_possible(name: str, path: Path) -> None:
+    """Do `_vacuum`. Only its own program can sort an index with a custom collation, so such a file stays as it is."""
+    try:
+        _vacuum(name, path)
+    except sqlite3.OperationalError as error:
+        if "no such collation" not in str(error):
+            raise
+        with closing(sqlite3.connect(path)) as database:
+            if database.execute("PRAGMA page_size").fetchone() != (archive.PAGE_BYTES,):
+                raise errors.Refused(
+                    f"{error}; in its own program, send PRAGMA page_size = {archive.PAGE_BYTES} and VACUUM"
+                ) from error
+        archive.check_database(name, path)
 
 
 def _refuse_nul(database: sqlite3.Connection) -> None:
@@ -131,3 +159,9 @@ def make_plain(path: Path) -> None:
         for name, is_own in tables.items():
             if is_own and not (is_patched and name in ("schema_patch", "schema_needs")):
                 database.execute(f"DROP TABLE {name}")
+        database.execute("PRAGMA writable_schema = ON")
+        defined = "SELECT rowid, CAST(sql AS BLOB) FROM sqlite_schema WHERE type = 'table' AND instr(sql, '(0)')"
+        for row, data in database.execute(defined).fetchall():
+            plain = columntypes.undo(sql := data.decode(errors="surrogateescape"), split(sql))
+            update = "UPDATE sqlite_schema SET sql = CAST(? AS TEXT) WHERE rowid = ?"
+            database.execute(update, (plain.encode(errors="surrogateescape"), row))

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from dbaccessor import dbapi, errors
+from dbaccessor.dbapi import pragmas
 from dbaccessor.dqlite import statements
 from dbaccessor.plaintext import plain
 from dbaccessor.shell import interrupts, sqlscript, table
@@ -28,6 +29,7 @@ class Shell:
 
     def __init__(self, directory: Path, database: str, *, may_write: bool, as_json: bool) -> None:
         self._connection = dbapi.connect(directory, database=database, autocommit=True, foreign_keys=True)
+        self._connection.text_factory = _text_or_bytes
         self._database = database
         self._may_write = may_write
         self._as_json = as_json
@@ -37,10 +39,7 @@ class Shell:
         """Run `script`, or else what comes from stdin. Only on a terminal does the shell go on after an error."""
         with contextlib.closing(self._connection):
             if script is not None or not sys.stdin.isatty():
-                limit = _MAX_STATEMENT_CHARACTERS
-                lines = reader.lines(sys.stdin.buffer, "stdin", limit) if script is None else io.StringIO(script)
-                for text in sqlscript.statements(lines, limit):
-                    self._run(text)
+                self._run_script(script)
             else:
                 print(f"End each statement with a semicolon. There are also {', '.join(_COMMANDS)}, and Ctrl-D.")
                 for typed in self._typed():
@@ -50,6 +49,19 @@ class Shell:
                         print(plain(str(error)), file=sys.stderr)
             if self._connection.in_transaction:
                 raise errors.Refused("the last transaction had no COMMIT, and was rolled back")
+
+    def _run_script(self, script: str | None) -> None:
+        limit = _MAX_STATEMENT_CHARACTERS
+        if script is None:
+            lines = reader.lines(sys.stdin.buffer, "stdin", limit, exact=True)
+        else:
+            lines = io.StringIO(script, newline="")
+        for number, text in sqlscript.numbered(lines, limit):
+            try:
+                self._run(text)
+            except (errors.DbAccessorError, dbapi.Error) as error:
+                error.args = (f"line {number}: {error}",)
+                raise
 
     def _typed(self) -> Iterator[str]:
         with contextlib.suppress(ImportError):
@@ -62,8 +74,7 @@ class Shell:
     def _run(self, text: str) -> None:
         word = text.rstrip("; ")
         sql = _COMMANDS.get(_HACTL_COMMANDS.get(word, word), text)
-        statement = statements.read(sql)
-        if statement.kind is not statements.Kind.READ:
+        if not pragmas.parse(sql) and (statement := statements.read(sql)).kind is not statements.Kind.READ:
             if not self._may_write:
                 raise errors.Refused(f"{statement.verb} may change something: to allow that, add --write")
             interrupts.defer()
@@ -83,6 +94,13 @@ class Shell:
             table.show(columns, ([_as_text(value) for value in row] for row in cursor))
         elif cursor.rowcount >= 0:
             print(f"rows changed: {cursor.rowcount}")
+
+
+def _text_or_bytes(data: bytes) -> str | bytes:
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        return data
 
 
 def _as_text(value: object) -> str:

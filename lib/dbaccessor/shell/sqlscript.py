@@ -15,17 +15,26 @@ _CLOSING: Final = {"/*": "*/", "'": "'", '"': '"', "`": "`", "[": "]"}
 
 def statements(lines: Iterable[str], max_characters: int) -> Iterator[str]:
     """Yield the statements and dot-commands. The last statement needs no semicolon. Raises Unreadable."""
+    return (text for _, text in numbered(lines, max_characters))
+
+
+def numbered(lines: Iterable[str], max_characters: int) -> Iterator[tuple[int, str]]:
+    """Do what `statements` does, and yield each with the number of its first line."""
     splitter = Splitter(max_characters)
     for line in lines:
-        yield from splitter.feed(line)
+        for text in splitter.feed(line):
+            yield splitter.first_line, text
     if splitter.pending:
-        yield splitter.pending
+        yield splitter.first_line, splitter.pending
 
 
 class Splitter:
     """Keeps the incomplete statement between two lines. Comments between statements are dropped."""
 
     def __init__(self, max_characters: int) -> None:
+        self.first_line = 0
+        """Where the statement begins that is pending, or was just yielded."""
+        self._line = 0
         self._max_characters = max_characters
         self._end = StatementEnd()
         self._parts: list[str] = []
@@ -38,20 +47,24 @@ class Splitter:
 
     def feed(self, line: str) -> Iterator[str]:
         """Yield each statement that this line completes. A dot-command is a line that begins with a dot."""
+        self._line += 1
         if not self._end.is_pending and not self._closing and line.lstrip().startswith("."):
+            self.first_line = self._line
             yield line.strip()
             return
         start = 0
         for token in self._tokens(line):
             was_pending = self._end.is_pending
             if not was_pending:
-                start = token.start()
+                start, self.first_line = token.start(), self._line
             if self._end.is_reached_by(token[0]) and was_pending:
                 self._keep(line[start : token.end()])
                 text, self._parts, self._length = self.pending, [], 0
                 yield text
         if self._end.is_pending:
-            self._keep(line[start:])
+            # Within quotes, a CR is data. Elsewhere it ends a line, and so must end a comment.
+            is_data = self._closing or not line.endswith(("\r", "\r\n"))
+            self._keep(line[start:] if is_data else line[start:].rstrip("\r\n") + "\n")
 
     def _tokens(self, line: str) -> Iterator[re.Match[str]]:
         position = 0

@@ -36,17 +36,17 @@ def decode(content: bytes, name: str, max_bytes: int = MAX_BYTES) -> str:
     return "".join(lines(io.BytesIO(content), name, max_bytes))
 
 
-def lines(stream: IO[bytes], name: str, max_characters: int = MAX_BYTES) -> Iterator[str]:
-    """Yield each line with its \\n, as soon as it has arrived. Raises Unreadable."""
+def lines(stream: IO[bytes], name: str, max_characters: int = MAX_BYTES, *, exact: bool = False) -> Iterator[str]:
+    """Yield each line with \\n, or if `exact` with its own ending, as soon as it has arrived. Raises Unreadable."""
     parts: list[str] = []
     number, length = 1, 0
-    for chunk in _chunks(stream, name):
-        for part in io.StringIO(chunk):
+    for chunk in _chunks(stream, name, exact):
+        for part in io.StringIO(chunk, newline=""):
             parts.append(part)
             length += len(part)
             if length > max_characters:
                 raise Unreadable(f"line {number} of {name} has more than {max_characters} characters: split it")
-            if part.endswith("\n"):
+            if part.endswith(("\n", "\r")):
                 yield _line(parts, number, name)
                 parts, number, length = [], number + 1, 0
     if parts:
@@ -65,9 +65,9 @@ def _line(parts: list[str], number: int, name: str) -> str:
     return line.removeprefix("\ufeff")  # After `cat`, each of the files brings its own byte order mark.
 
 
-def _chunks(stream: IO[bytes], name: str) -> Iterator[str]:
+def _chunks(stream: IO[bytes], name: str, exact: bool) -> Iterator[str]:
     content = stream.read(2)
-    decoder = io.IncrementalNewlineDecoder(_decoder(content), translate=True)
+    decoder = io.IncrementalNewlineDecoder(_decoder(content), translate=not exact)
     read_some = getattr(stream, "read1", stream.read)
     try:
         while content:

@@ -1,8 +1,10 @@
 """The command `dbaccessor` on real members."""
 
 import contextlib
+import io
 import json
 import sqlite3
+import sys
 from pathlib import Path
 
 import pytest
@@ -44,7 +46,7 @@ def directory(alone, empty):
 
 def dump(path):
     with contextlib.closing(sqlite3.connect(path)) as database:
-        return sorted(line.replace("(0)", "") for line in database.iterdump())
+        return sorted(database.iterdump())
 
 
 def test_status_lists_members_or_reports_that_none_runs(run, alone, directory, tmp_path):
@@ -67,6 +69,19 @@ def test_sql_writes_only_when_allowed_and_escapes_what_it_prints(run, directory)
     found = json.loads(run("sql", "--format", "json", directory, "SELECT b FROM t"))
     assert found["rows"] == [[{"blob": "00"}], [{"real": "inf"}]]
     assert "t" in run("sql", directory, ".tables").split()
+
+
+def test_sql_loads_a_dump_keeps_cr_in_texts_and_names_the_line_of_an_error(run, directory, monkeypatch):
+    dump = (
+        b"PRAGMA foreign_keys=OFF;\r\nBEGIN TRANSACTION;\rCREATE TABLE t (a -- comment\r REFERENCES later);\n"
+        b"INSERT INTO t VALUES('a\r\nb\rc'), (CAST(x'ff' AS TEXT));\r\nCOMMIT;\n\n-- comment\nSELECT\n missing;"
+    )
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(dump)))
+
+    assert "line 11: no such column" in run("sql", "--write", directory, status=1)
+
+    found = json.loads(run("sql", "--format", "json", directory, "SELECT a FROM t"))
+    assert found["rows"] == [["a\r\nb\rc"], [{"blob": "ff"}]]
 
 
 def test_wrong_files_and_names_change_nothing(run, directory, tmp_path):

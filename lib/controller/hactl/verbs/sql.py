@@ -138,7 +138,7 @@ def sql(
         _interactive(shell)
     else:
         shell.indent = 0
-        lines = reader.lines(sys.stdin.buffer, "stdin", _MAX_STATEMENT_CHARACTERS)
+        lines = reader.lines(sys.stdin.buffer, "stdin", _MAX_STATEMENT_CHARACTERS, exact=True)
         try:
             for text in sqlscript.statements(lines, _MAX_STATEMENT_CHARACTERS):
                 _one(shell, text)

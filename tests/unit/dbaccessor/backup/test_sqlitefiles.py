@@ -120,3 +120,49 @@ def test_import_refuses_a_damaged_page(tmp_path):
 
     with pytest.raises(errors.Refused, match="cannot be imported.*malformed"):
         sqlitefiles.to_backup(source, "main", MANIFEST, tmp_path)
+
+
+def exported(backup, folder):
+    path = checking.unpack(backup, folder).databases["main"]
+    sqlitefiles.make_plain(path)
+    return connect(path)
+
+
+def test_names_and_types_come_back_as_they_were_imported(tmp_path):
+    create = "CREATE TABLE t (pragma_id DATETIME NOT NULL, b boolean, c DECIMAL(0), d DEFAULT 'DATE(0)')"
+
+    with exported(imported(tmp_path, create), tmp_path) as database:
+        assert database.execute("SELECT sql FROM sqlite_schema").fetchall() == [(create,)]
+
+
+def test_import_rolls_a_hot_journal_back_in_its_own_copy(tmp_path):
+    with connect(tmp_path / "live") as live:
+        live.executescript("CREATE TABLE t AS SELECT 'old' AS a, zeroblob(900000) AS b; PRAGMA cache_size = 1")
+        live.executescript("BEGIN; UPDATE t SET a = 'new', b = randomblob(900000)")
+        crashed = {suffix: (tmp_path / f"live{suffix}").read_bytes() for suffix in ("", "-journal")}
+    for suffix, content in crashed.items():
+        (tmp_path / f"crashed{suffix}").write_bytes(content)
+
+    with exported(sqlitefiles.to_backup(tmp_path / "crashed", "main", MANIFEST, tmp_path), tmp_path) as database:
+        assert database.execute("SELECT a, b = zeroblob(900000) FROM t").fetchall() == [("old", 1)]
+    assert crashed == {suffix: (tmp_path / f"crashed{suffix}").read_bytes() for suffix in crashed}
+
+
+@pytest.mark.parametrize("page_bytes", [4096, 1024])
+def test_import_keeps_the_order_of_a_custom_collation_or_names_the_remedy(tmp_path, page_bytes):
+    def backwards(a, b):
+        return (a < b) - (a > b)
+
+    with connect(tmp_path / "plain") as plain:
+        plain.create_collation("backwards", backwards)
+        plain.executescript(f"PRAGMA page_size = {page_bytes}; CREATE TABLE t (a COLLATE backwards UNIQUE)")
+        plain.execute("INSERT INTO t VALUES ('a'), ('c'), ('b')")
+    if page_bytes != 4096:
+        with pytest.raises(errors.Refused, match="backwards; in its own program, send PRAGMA page_size = 4096"):
+            sqlitefiles.to_backup(tmp_path / "plain", "main", MANIFEST, tmp_path)
+        return
+
+    with exported(sqlitefiles.to_backup(tmp_path / "plain", "main", MANIFEST, tmp_path), tmp_path) as database:
+        database.create_collation("backwards", backwards)
+        assert database.execute("SELECT a FROM t ORDER BY a").fetchall() == [("c",), ("b",), ("a",)]
+        assert database.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
