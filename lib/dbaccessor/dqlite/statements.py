@@ -177,6 +177,8 @@ def _read(sql: str) -> Statement:
         raise errors.Refused(f"the statement {problem}")
     if len(sql.encode()) > MAX_SQL_BYTES:
         raise errors.Refused(f"the statement is longer than {MAX_SQL_BYTES} bytes")
+    if sql.endswith("/*"):
+        sql += " "  # Otherwise SQLite sees two operators, and the node a second statement.
     tokens = split(sql)
     words = [token for token in tokens if token.kind == "word"]
     if not words:

@@ -273,3 +273,9 @@ def test_a_dump_with_virtual_tables_loads(connect, order):
     assert db.execute("SELECT rowid FROM f('green') UNION SELECT id FROM r").fetchall() == [(1,), (3,), (7,)]
     assert db.execute("SELECT a FROM plain").scalar() == "it's\\\r\n"
     db.executescript("DROP TABLE f; DROP TABLE r")
+
+
+def test_an_open_comment_may_end_a_statement(db):
+    db.execute(f"{INSERT}; /*", ("a",))
+
+    assert db.execute("SELECT name FROM t; /*").fetchall() == [("a",)]
