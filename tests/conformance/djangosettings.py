@@ -3,6 +3,8 @@
 import json
 import os
 
+import django
+
 from dbaccessor.frameworks.django import base
 
 DATABASES = {
@@ -11,7 +13,8 @@ DATABASES = {
 }
 SECRET_KEY = "only for tests"
 PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]
-DEFAULT_AUTO_FIELD = "django.db.models.AutoField"
+if django.VERSION < (6,):  # As in the settings that Django itself tests with.
+    DEFAULT_AUTO_FIELD = "django.db.models.AutoField"
 USE_TZ = False
 
 # The tests that cannot pass, by reason.

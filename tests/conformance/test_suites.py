@@ -9,9 +9,6 @@ from pathlib import Path
 
 import django
 import pytest
-import sqlalchemy as sa
-
-from embeddedmembers import Members
 
 HERE = Path(__file__).parent
 DOWNLOADS = HERE.parents[1] / "build" / "conformance"
@@ -20,14 +17,6 @@ QUERY_TESTS = """
     many_to_many datetimes dates model_fields db_functions
 """
 SCHEMA_TESTS = "schema introspection constraints migrations"
-
-
-@pytest.fixture
-def follower(tmp_path):
-    """The arguments of a member that does not lead."""
-    with Members(tmp_path, block=81) as members:
-        members.form(imports=["dbaccessor.frameworks.django.base"])
-        yield members.arguments((members.leader() + 1) % 3)
 
 
 @pytest.fixture(scope="session")
@@ -44,6 +33,7 @@ def django_tests():
 
 @pytest.mark.parametrize("driver", ["dbaccessor", "dbaccessor+async"])
 def test_sqlalchemy(follower, driver):
+    sa = pytest.importorskip("sqlalchemy")
     url = sa.URL.create(driver, database="main", query={"directory": follower["directory"]})
     options = ["-q", "--tb=short", "-p", "no:cacheprovider", "-c", "test.cfg", "--dburi", str(url), "suite.py"]
 
@@ -52,7 +42,7 @@ def test_sqlalchemy(follower, driver):
 
 @pytest.mark.parametrize("labels", [QUERY_TESTS, SCHEMA_TESTS], ids=["queries", "schema"])
 def test_django(follower, django_tests, labels):
-    environment = {**os.environ, "PYTHONPATH": str(HERE), "MEMBER": json.dumps(follower)}
+    environment = {**os.environ, "PYTHONPATH": f"{HERE}:{HERE.parents[1] / 'lib'}", "MEMBER": json.dumps(follower)}
     line = [sys.executable, "runtests.py", "--settings=djangosettings", "--parallel=1", "--noinput", *labels.split()]
 
     assert subprocess.run(line, cwd=django_tests, env=environment).returncode == 0

@@ -24,6 +24,7 @@ EXCLUDED = {
     "SQLAlchemy leaves them out on SQLite too": "implicitly_named_constraints json_index_supplementary_unicode_element"
     " parens_in_union_contained_select_w_limit_offset parens_in_union_contained_select_wo_limit_offset",
     "SQLite's schemas need ATTACH, which is not replicated": "schemas",
+    "the tests know only other drivers' cursors; ours always hold the whole result": "server_side_cursors",
     "a temporary table ends with its transaction": "temp_table_reflection temp_table_reflect_indexes",
 }
 

@@ -1,0 +1,97 @@
+"""Runs CPython's tests of sqlite3 on our DB-API. Arguments: the folder above test_sqlite3, and a member as JSON."""
+
+import collections
+import contextlib
+import fnmatch
+import itertools
+import json
+import os
+import sqlite3
+import sys
+import types
+import unittest
+
+import test
+
+from dbaccessor import dbapi
+
+MODULES = ("test_dbapi", "test_factory", "test_transactions", "test_types")
+# The tests that cannot pass, by reason. Each of them must fail, so that this list never outlives its reasons.
+EXCLUDED = {
+    "They open a file, or give sqlite3's arguments by position. Our first arguments name the cluster.": """
+        OpenTests.* *.test_failed_open *.test_error_code_on_exception *_positional_arg* *.test_connection_*reinit
+        MultiprocessTests.*""",
+    "They need SQLite in this process, and get NotSupportedError.": """
+        BlobTests.* SerializeTests.* *.test_interrupt *.test_connection_config""",
+    "libdqlite would cut a text at NUL, so it is refused.": """
+        *WithEmbeddedZeroBytes.* *.test_execute_arg_string_with_zero_byte *.test_string_with_null_character""",
+    "VACUUM and PRAGMA count_changes are refused.": "*.test_rowcount_vaccuum SpecialCommandTests.test_pragma",
+    "As documented since 0.3.0, what is refused before it is sent raises ProgrammingError.": """
+        *.test_script_syntax_error *.test_cursor_executescript_with_* *.test_string_with_surrogates
+        *.test_too_large_int""",
+    "As documented since 0.3.0, a query begins no transaction and takes no lock, and a script commits.": """
+        *.test_autocommit_disabled* *.test_autocommit_enabled_then_disabled *.test_autocommit_enabled_executescript""",
+    "After a lost transaction, commit() must not seem to succeed.": "*.test_on_conflict_rollback_*",
+    "Named parameters need a dict, as from Python 3.14 on.": "*.test_execute_named_param_and_sequence",
+    "They expect a warning or a deprecated name. We store dates as the same text, without a warning.": """
+        DateTimeTests.test_sqlite_* DateTimeTests.test_date_time_* *.test_deprecated_version
+        *.test_connection_resource_warning""",
+    "They test sqlite3.adapt and sqlite3.Row themselves, which know neither our exceptions nor our cursor.": """
+        ObjectAdaptationTests.test_defect_* ObjectAdaptationTests.test_missing_* *.test_row_no_description""",
+    "They test the C types: calling a connection, or using one whose __init__ has not run.": """
+        *.test_closed_call *.test_connection_signature *.test_disallow_instantiation *.test_uninit_operations""",
+    "Threads may share our connections but not our cursors, which is level 2.": "*.test_thread_safety",
+}
+
+_numbers = itertools.count()
+_files = collections.defaultdict(lambda: f"test-{next(_numbers)}")
+_opened = contextlib.ExitStack()
+
+
+def connect(database, **options):
+    """Give each file, and each connection to :memory:, a new database. Two of our defaults differ from sqlite3's."""
+    name = f"test-{next(_numbers)}" if database == ":memory:" else _files[os.fspath(database)]
+    options = {"isolation_level": "", "check_same_thread": True, **options}
+    connection = dbapi.connect(**json.loads(sys.argv[2]), database=name, **options)
+    _opened.callback(connection._session.abandon)  # A test may leave its transaction open.
+    return connection
+
+
+class Result(unittest.TestResult):
+    def stopTest(self, test):
+        super().stopTest(test)
+        _opened.close()
+        _files.clear()
+
+
+def cases(suite):
+    for each in suite:
+        yield from cases(each) if isinstance(each, unittest.TestSuite) else [each]
+
+
+def main():
+    connect(":memory:").execute("SELECT 1")  # Our own modules import the real sqlite3 now.
+    sys.modules["sqlite3"] = ours = types.ModuleType("sqlite3")
+    vars(ours).update(connect=connect, Row=sqlite3.Row, __getattr__=lambda name: getattr(dbapi, name))
+    test.__path__.append(sys.argv[1])
+    found = list(cases(unittest.defaultTestLoader.loadTestsFromNames(f"test.test_sqlite3.{name}" for name in MODULES)))
+    result = unittest.TestSuite(found).run(Result())
+
+    def name(case):
+        return ".".join(getattr(case, "test_case", case).id().split(".")[-2:])
+
+    failures = {name(case): text for case, text in result.errors + result.failures}
+    patterns = [pattern for names in EXCLUDED.values() for pattern in names.split()]
+    excluded = {each for pattern in patterns for each in fnmatch.filter(failures, pattern)}
+    needless = [pattern for pattern in patterns if not fnmatch.filter(failures, pattern)]
+    for each in sorted(failures.keys() - excluded):
+        print(f"FAILED {each}\n{failures[each]}")
+    for pattern in needless:
+        print(f"EXCLUDED, but does not fail: {pattern}")
+    passed = len(found) - len(failures) - len(result.skipped)
+    print(f"{passed} passed, {len(excluded)} excluded, {len(result.skipped)} skipped by CPython")
+    return bool(failures.keys() - excluded or needless or not passed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
