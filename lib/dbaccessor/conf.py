@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final, Literal
 
@@ -52,11 +52,17 @@ class MetricsEndpoint(msgspec.Struct, frozen=True):
 
 
 class Change(msgspec.Struct, frozen=True):
-    """What the latest command has done to one member. Of two changes to a member, the higher `number` counts."""
+    """What the latest command has done to one member, in the epoch with the number `epoch`."""
 
     number: int
     address: str
     removed: bool = False
+    epoch: int = 0
+
+    @property
+    def rank(self) -> tuple[int, int, bool, str]:
+        """Of two changes to one member, the one of higher rank counts."""
+        return self.number, self.epoch, self.removed, self.address
 
 
 class Changes(msgspec.Struct, frozen=True, rename="kebab"):
@@ -64,6 +70,15 @@ class Changes(msgspec.Struct, frozen=True, rename="kebab"):
 
     cluster_id: str = ""
     members: dict[str, Change] = {}
+
+    @classmethod
+    def of_cluster(cls, cluster_id: str, told: Iterable[Changes]) -> Changes:
+        """Return the latest change to each member. Changes in other clusters do not count."""
+        pairs = (pair for changes in told if changes.cluster_id == cluster_id for pair in changes.members.items())
+        return cls(cluster_id, dict(sorted(pairs, key=lambda pair: (pair[0], pair[1].rank))))
+
+    def includes(self, changes: Mapping[str, Change]) -> bool:
+        return all(i in self.members and self.members[i].rank >= change.rank for i, change in changes.items())
 
 
 class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):

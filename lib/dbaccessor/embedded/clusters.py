@@ -70,7 +70,7 @@ class Cluster:
             self.keeper.leave(afterwards)
 
     def _create(self, database: str, deadline: float) -> None:
-        client, members = self.client, len(self.settings.members)
+        client, members = self.client, self.settings.count_members()
         client.call(lambda: creation.attempt(client.connector, client.databases, database, members, deadline))
 
 

@@ -16,12 +16,13 @@ from typing import NoReturn
 
 from dbaccessor import authority, errors, process
 from dbaccessor.accessor import DbAccessor
-from dbaccessor.conf import BadConf
+from dbaccessor.conf import BadConf, Changes
 from dbaccessor.dqlite import native
 from dbaccessor.embedded import founding, messages, sockets
 from dbaccessor.embedded.messages import Ending, Hello, State
 from dbaccessor.embedded.settings import Settings
 from dbaccessor.embedded.users import LogSender, Users
+from dbaccessor.memberlist import service
 from dbaccessor.network import listener
 from dbaccessor.text import hostport
 
@@ -160,7 +161,15 @@ class Member:
         self._settings.write_conf(self._state_dir, found=found)
         process.prepare()
         self._accessor = DbAccessor(self._state_dir, ready_seconds=math.inf)
-        async with self._accessor:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(service.run(self._accessor, self._state_dir, self._settings.departed, self._save_changes))
+            await self._serve(self._accessor)
+
+    def _save_changes(self, changes: Changes) -> None:
+        self._settings.write_conf(self._state_dir, found=False, news=changes)
+
+    async def _serve(self, accessor: DbAccessor) -> None:
+        async with accessor:
             self.has_served = True
             while True:
                 await asyncio.sleep(_RENEWAL_SECONDS)

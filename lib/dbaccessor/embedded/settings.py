@@ -15,6 +15,7 @@ from dbaccessor.database.connectors import OutsideConnector
 from dbaccessor.embedded import memberids
 from dbaccessor.embedded.directoryconnector import DirectoryConnector
 from dbaccessor.embedded.followingconnector import FollowingConnector
+from dbaccessor.memberlist import overlay
 from dbaccessor.state import knownaddresses
 from dbaccessor.state.store import NewerFile, Store
 from dbaccessor.text import hostport, pem
@@ -82,6 +83,10 @@ class Settings:
         folder = self.directory / certfiles.DIRECTORY if self.directory and self.secret else self.tls
         return None if folder is None else Keyring(folder)
 
+    def count_members(self) -> int:
+        """Return how many of `members` have not been removed by a command."""
+        return overlay.remaining(self.directory, dict(self.members)) if self.directory else len(self.members)
+
     def connector(self) -> OutsideConnector:
         """Return a new connector to the cluster. Raises Refused."""
         if self.directory is None:
@@ -109,21 +114,22 @@ class Settings:
             return OutsideConnector(addresses, first.dqlite_port, first.cluster_uuid, keyring)
         return DirectoryConnector(self.directory, addresses, first.dqlite_port, first.cluster_uuid or None, keyring)
 
-    def write_conf(self, state_dir: Path, *, found: bool) -> None:
+    def write_conf(self, state_dir: Path, *, found: bool, news: conf.Changes | None = None) -> None:
         addresses, departed = memberids.assign(state_dir, self.listed_id, dict(self.members), self.departed)
+        listed = overlay.of(state_dir, self.own_id, addresses, departed, news)
         ownconf.write(
             state_dir,
             self.own_id,
-            addresses,
+            listed.addresses,
             cluster=self.cluster or DEFAULT_CLUSTER,
             found=found,
-            departed=departed,
+            departed=listed.departed,
             tls="off" if self.secret is None else "required",
             dqlite_port=self.port,
             network_latency_ms=self.network_latency_ms,
             failure_domain=self.failure_domain,
             listen=self.listen,
-            changes=conf.Changes(),
+            changes=listed.changes,
         )
 
 

@@ -65,7 +65,9 @@ class Roster:
         log.info("configuration generation %d: %s", conf.generation, conf.db_bind_addresses)
         before = self.known.members
         has_run = self._presence.identity is not None and before.generation > 0 and not conf.application
-        added = [i for i in conf.others if has_run and i not in before.addresses]
+        # A command adds a member to this very cluster, so this node need not hear from it before it starts.
+        known = {*before.addresses, *(conf.changes.members if conf.changes is not None else ())}
+        added = [i for i in conf.others if has_run and i not in known]
         addresses = {**before.addresses, **conf.db_bind_addresses}
         moved = {i: move for i, move in before.moved.items() if listed.get(i) == move.listed}
         self.known.save(generation=conf.generation, moved=moved, addresses=addresses, unheard=(*before.unheard, *added))

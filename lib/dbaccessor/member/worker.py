@@ -335,6 +335,11 @@ class Worker:
         self._conf_due = 0.0
         self._loop.call_soon_threadsafe(self._wake.set)
 
+    async def survey(self) -> ClusterView:
+        """Ask all other controllers now, and return how the cluster looks."""
+        await self._peers.round()
+        return self._cluster_view()
+
     def backup(
         self, wanted: Sequence[str], listed: Collection[str], version: str, dqlite_version: str
     ) -> AsyncIterator[bytes]:
@@ -357,6 +362,14 @@ class Worker:
     @property
     def conf(self) -> ControllerConf | None:
         return self._roster.conf
+
+    @property
+    def view(self) -> ClusterView:
+        return self._cluster_view()
+
+    @property
+    def presence(self) -> Presence:
+        return self._presence
 
     @property
     def identity(self) -> Identity | None:

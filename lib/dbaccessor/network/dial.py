@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 import msgspec
 
 from dbaccessor import transports
+from dbaccessor.conf import Changes
 from dbaccessor.dqlite import localnode
 from dbaccessor.network import lookup, peeruser, preamble
 from dbaccessor.network.listener import family
@@ -132,6 +133,7 @@ class Dialer:
     on_answer: Callable[[Answer], None] = lambda _: None
     keyring: handshake.Keyring | None = None
     dropped: tuple[str, ...] = ()
+    changes: Changes | None = None
     may_leave_in_clear: bool = False
     address: str = ""
     process: str = ""
@@ -277,7 +279,7 @@ class Dialer:
         # A newer epoch would make this node give up its data. A removed controller must not be able to cause that.
         if peer is not None and peer.retired and newer_epoch(self.caller.epoch, answer.superseded or answer.epoch):
             raise DialError(f"{peer} announces a newer epoch, but the authority of its certificate was replaced")
-        self.on_answer(answer)
+        self.on_answer(msgspec.structs.replace(answer, changes=None) if peer is not None and peer.retired else answer)
         if answer.process in self.barred:
             raise Barred(f"a second process of controller {answer.controller_id} answers there")
 
@@ -353,7 +355,9 @@ class Conversation:
 
     async def _ask(self, entry: int) -> Answer:
         dialer = self._dialer
-        hello = Hello(purpose="identity", entry=entry, dropped=dialer.dropped, **vars(dialer.caller))
+        hello = Hello(
+            purpose="identity", entry=entry, dropped=dialer.dropped, changes=dialer.changes, **vars(dialer.caller)
+        )
         try:
             async with asyncio.timeout(_PATIENCE * dialer.timing.ask_seconds):
                 if self._open is not None:

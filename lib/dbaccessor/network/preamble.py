@@ -25,6 +25,7 @@ from typing import Final, Literal, TypeVar, get_args
 import msgspec
 
 from dbaccessor import decoding
+from dbaccessor.conf import Changes
 from dbaccessor.dqlite.localnode import MemberFact
 from dbaccessor.dqlite.raft.disklog import LastEntry
 from dbaccessor.dqlite.raft.logcomparison import Entry
@@ -68,7 +69,7 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     A caller of another version may send a `purpose` that this version does not know. `entry` is the index of the log
     entry that the Answer must describe, or 0. `token` names a client's connection, so that the proxy can interrupt its
     query when the connection ends (`dbaccessor.dqlite.workarounds.interrupts`). `absence` announces that the caller
-    is about to stop (`dbaccessor.status.Absence`). `dropped`, `address` and `process` are as in an Answer.
+    is about to stop (`dbaccessor.status.Absence`). The remaining fields are as in an Answer.
     """
 
     purpose: str
@@ -84,6 +85,7 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     address: str = ""
     process: str = ""
     dropped: tuple[str, ...] = ()
+    changes: Changes | None = None
 
 
 class RolesReport(msgspec.Struct, frozen=True, rename="kebab"):
@@ -124,6 +126,7 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `address`: the address by which the controller knows itself; "" from an earlier version.
     - `process`, `sightings`, `barred`: the random token of this process, the members that it lists, and the
       processes that it refuses (`dbaccessor.member.addresswatch`).
+    - `changes`: the members that commands have added or removed; None if the controller does not follow commands.
     - `entry`: the entry that the Hello asks for (`dbaccessor.dqlite.raft.logcomparison`).
     """
 
@@ -156,6 +159,7 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     # In the JSON, this field is still called "bereft-at", because earlier versions know only that name.
     log_end_without_leader: LastEntry | None = msgspec.field(default=None, name="bereft-at")
     entry: Entry | None = None
+    changes: Changes | None = None
     address: str = ""
     process: str = ""
     sightings: tuple[Sighting, ...] = ()

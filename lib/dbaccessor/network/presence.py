@@ -17,7 +17,7 @@ from typing import NamedTuple
 import msgspec
 
 from dbaccessor import timing
-from dbaccessor.conf import ControllerConf
+from dbaccessor.conf import Changes, ControllerConf
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.raft.protocol import REQUEST_VOTE, Message
 from dbaccessor.dqlite.workarounds import newterm
@@ -79,6 +79,8 @@ class Presence:
         self.heard_epoch: Epoch | None = None
         # The ids of controllers in this node's epoch that have connected, although controller.conf never named them.
         self.strangers: frozenset[str] = frozenset()
+        # What each controller has last told about the changes by commands (`dbaccessor.memberlist`).
+        self.heard: dict[str, Changes] = {}
         # Why the proxy does not listen on the configured address; None if it does.
         self.listen_problem: CannotListen | None = None
         self.dialer = dial.Dialer(dial.Caller(), dial.AddressBook(), timing.for_latency(), self._on_answer)
@@ -153,11 +155,12 @@ class Presence:
                 controller_id=conf.controller_id,
                 generation=conf.generation,
                 failure_domain=conf.failure_domain,
+                changes=conf.changes,
                 address=conf.own_address or "",
             )
         dialer = self.dialer
         state = msgspec.structs.replace(state, process=dialer.process, sightings=self._sightings, barred=dialer.barred)
-        self.proxy.facts, self.dialer.dropped = state, state.dropped
+        self.proxy.facts, self.dialer.dropped, self.dialer.changes = state, state.dropped, state.changes
         self._update_caller()
 
     def tell(self, sightings: Iterable[Sighting]) -> None:
@@ -292,6 +295,8 @@ class Presence:
     def _on_answer(self, answer: Answer) -> None:
         """Take note of the epoch in another controller's answer. Any thread may call this."""
         if not self.is_foreign(answer):
+            if answer.cluster_uuid == self.cluster.name:
+                self._hear(answer.controller_id, answer.changes)
             self._on_epoch(answer.cluster_uuid, answer.superseded or answer.epoch)
 
     def _hello(self, hello: Hello) -> None:
@@ -302,9 +307,13 @@ class Presence:
             self._record_call(hello)
         if identity is None or not is_ours:
             return
+        self._hear(hello.controller_id, hello.changes)
         if hello.controller_id in self.targets():
             self.dialer.saw(hello.controller_id)
-            if hello.epoch == identity.epoch and hello.process not in self.dialer.barred:
+            # A removed member keeps calling, but need not listen. The last member would wait forever for its answer.
+            own = hello.changes.members.get(hello.controller_id) if hello.changes is not None else None
+            is_removed = own is not None and own.removed
+            if hello.epoch == identity.epoch and hello.process not in self.dialer.barred and not is_removed:
                 self._on_member(hello)
         elif hello.epoch == identity.epoch and hello.controller_id not in ("", identity.controller_id):
             self.strangers |= {hello.controller_id}
@@ -315,6 +324,10 @@ class Presence:
             now, before = time.monotonic(), self._calls.get(hello.process)
             first_at = before.first_at if before is not None else now
             self._calls[hello.process] = Call(hello.controller_id, hello.address, hello.dqlite_id != 0, first_at, now)
+
+    def _hear(self, controller_id: str, changes: Changes | None) -> None:
+        if controller_id and changes is not None and changes.members:  # A client has no id.
+            self.heard[controller_id] = changes
 
     def _on_epoch(self, cluster_uuid: str, epoch: Epoch | None) -> None:
         """Take note of an epoch of this cluster if it is newer than the node's own. Any thread may call this."""

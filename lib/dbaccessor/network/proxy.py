@@ -315,8 +315,9 @@ class Proxy:
         if refusal is None and hello.purpose not in ("identity", "membership"):
             self.admitted.add(_this_task(), guest)
         if peer is None or admission.is_credible(hello, own, peer):
-            # A certificate whose authority was replaced may be stolen. Its owner must not redirect a member's traffic.
-            self._on_hello(msgspec.structs.replace(hello, address="") if peer is not None and peer.retired else hello)
+            # A certificate whose authority was replaced may be stolen. Its owner must not move or remove a member.
+            is_retired = peer is not None and peer.retired
+            self._on_hello(msgspec.structs.replace(hello, address="", changes=None) if is_retired else hello)
         if hello.entry and own.running:
             entry = await asyncio.to_thread(logcomparison.find, self._data_dir, hello.entry)
             own = msgspec.structs.replace(own, entry=entry)

@@ -21,6 +21,14 @@ _ABSENT: Final = {
     "stop": "does not answer: it was shut down, and may be restarting",
 }
 
+# What replaces each command of `dbaccessor` under the charm.
+JUJU_COMMANDS: Final = {
+    "add-member": "juju add-unit",
+    "remove-member": "juju remove-unit",
+    "replace-member": "juju remove-unit --force, and then juju add-unit",
+    "rebuild": "juju run UNIT rebuild-cluster",
+}
+
 
 @dataclass(frozen=True)
 class Remedies:
@@ -147,6 +155,25 @@ def split(conf: ControllerConf | None, rivals: Sequence[str]) -> tuple[str, str]
 def critical_domains(conf: ControllerConf | None, domains: Sequence[str]) -> str | None:
     """Return the advice for a cluster that loses its quorum with any one of these failure domains; None for none."""
     return f"losing zone {' or '.join(domains)} stops writes: {of(conf).spread}" if domains else None
+
+
+def awaited(conf: ControllerConf | None, members: Collection[str]) -> str | None:
+    """Return the advice for a member of `connect` or `serve` that lists more than these members; None for none."""
+    if conf is None or of(conf) is not MEMBER or not (missing := conf.db_bind_addresses.keys() - {*members}):
+        return None
+    named = ", ".join(naturalorder.sort(missing))
+    return f"member {named} is listed, but has not joined: start it, or use dbaccessor remove-member"
+
+
+def instead_of(command: str, conf: ControllerConf) -> str | None:
+    """Return what to do in place of one of `JUJU_COMMANDS`, None if that command works for this member."""
+    if conf.application:
+        return f"Juju manages these members, so use {JUJU_COMMANDS[command]}"
+    if conf.changes is not None:
+        return None
+    return "upgrade the program if it calls connect; otherwise have it call " + (
+        "DbAccessor.rebuild" if command == "rebuild" else "ownconf.write with the new list, on every member"
+    )
 
 
 def no_address(conf: ControllerConf) -> tuple[str, str]:

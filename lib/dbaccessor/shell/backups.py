@@ -18,7 +18,7 @@ from typing import cast
 
 import msgspec
 
-from dbaccessor import __version__, errors, files
+from dbaccessor import __version__, conf, errors, files
 from dbaccessor.backup import archive, checking, restoring, sqlitefiles, streaming
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.database.confirm import Confirmer
@@ -129,13 +129,24 @@ def _taken_over(directories: Sequence[Path]) -> Iterator[None]:
 
 
 def _prepare(directory: Path, target: Target) -> None:
+    _check_user(directory)
     keeper.stop_if_unused(directory)
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     known = newcluster.configuration_of(directory)
     if known and target.member not in (None, known.controller_id):
         raise errors.Refused(f"{directory} belongs to member {known.controller_id}, not to {target.member}")
-    if directory.stat().st_uid != os.geteuid():
-        raise errors.Refused(f"run this as the user that owns {directory}, or the service cannot read the new files")
+
+
+def _check_user(directory: Path) -> None:
+    """Raise Refused if the service probably runs as another user, and so could not read this process's files."""
+    written = directory / conf.FILE_NAME
+    deciding = next(path for path in (written, directory, *directory.absolute().parents) if path.exists())
+    owner, user = deciding.stat().st_uid, os.geteuid()
+    # A folder binds only root: a container's volume is root's, and the service writes there through its group.
+    if owner == user or (user != 0 and deciding != written):
+        return
+    other_way = "" if directory.exists() else f"; or first create {directory} as the service's user"
+    raise errors.Refused(f"run this as the user that owns {deciding}, or the service cannot read the files{other_way}")
 
 
 async def _back_up(directory: Path, file: Path, only: str | None) -> Manifest:

@@ -11,10 +11,10 @@ from dbaccessor.backup.archive import BadArchive
 from dbaccessor.dbapi.connecting import DEFAULT_DATABASE
 from dbaccessor.plaintext import plain
 from dbaccessor.recover.newcluster import CannotRecover
-from dbaccessor.shell import backups, interrupts, memberstatus, placing, recovery, serving, sql
+from dbaccessor.shell import backups, interrupts, members, memberstatus, placing, recovery, serving, sql
 from dbaccessor.text.reader import Unreadable
 
-_FAILED, _NO_QUORUM = 1, 4
+_FAILED, _NO_QUORUM, _NOT_RUNNING = 1, 4, 5
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -27,6 +27,8 @@ def main(arguments: list[str] | None = None) -> int:
             return _carry_out(options)
     except (errors.NotReady, dbapi.Unavailable) as error:
         return _fail(error, _NO_QUORUM)
+    except members.NoMember as error:
+        return _fail(error, _NOT_RUNNING)
     except (errors.DbAccessorError, dbapi.Error, BadArchive, CannotRecover, OSError) as error:
         return _fail(error, _FAILED)
     except (interrupts.Interrupted, Unreadable) as error:
@@ -46,6 +48,8 @@ def _carry_out(options: argparse.Namespace) -> int:
         case "status":
             show = memberstatus.watch if options.watch else memberstatus.show
             return show(directory, as_json=options.format == "json", verbose=options.verbose)
+        case command if command in members.COMMANDS:
+            members.carry_out(options)
         case "recover":
             paths = list(dict.fromkeys([directory, *map(Path, options.more)]))
             request = recovery.Request(paths, options.use, options.into, options.salvage, options.force)
@@ -104,6 +108,7 @@ def _parser() -> argparse.ArgumentParser:
     restore = add("restore", "Replace all data with a backup. Stop every member first.", "the backup")
     export = add("export", "Write one database as a plain SQLite file, while the cluster serves.", "a new file")
     load = add("import", "Replace all data with a SQLite file. Stop every member first.", "the SQLite file")
+    members.add_commands(add)
     load.add_argument("--cluster", help="for a new directory: the cluster's name, if it is not the default")
     restore.add_argument("--new-cluster", action="store_true", help="make a separate copy; the original may serve on")
     for command in (status, shell, recover):

@@ -177,7 +177,7 @@ async def _create(member: Member, parsed: Settings, names: list[str]) -> None:
         while names:
             try:
                 deadline = loop.time() + creation.ATTEMPT_SECONDS
-                await creation.attempt(connector, databases, names[0], len(parsed.members), deadline)
+                await creation.attempt(connector, databases, names[0], parsed.count_members(), deadline)
                 names = names[1:]
             except errors.DbAccessorError as error:
                 member.also_waits_for = f"the database {names[0]} is not created yet: {error}"

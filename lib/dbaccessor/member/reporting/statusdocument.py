@@ -111,6 +111,8 @@ def _verdict(
     for member in members:
         if problem := view.running[member.dqlite_id].workers.job_problem or "":
             return "degraded", problem, "see `hactl jobs`"
+    if awaited := remedies.awaited(conf, {controller_of(m.name) for m in members}):
+        return "healthy", "", awaited if len(members) > 2 else f"{NOT_HA}; {awaited}"
     if len(members) <= 2:
         return "healthy", "", f"{NOT_HA}; {remedies.of(conf).grow}"
     return "healthy", "", remedies.critical_domains(conf, quorum.critical_domains(members, view.domains)) or ""

@@ -24,7 +24,7 @@ async def serving(state_dir: Path, status: Callable[[], object]) -> AsyncIterato
         writer.write(msgspec.json.encode(status()))
         writer.close()
 
-    with _short_path(state_dir) as path:
+    with short_path(state_dir) as path:
         server = await asyncio.start_unix_server(answer, path)
         try:
             yield
@@ -36,7 +36,7 @@ async def serving(state_dir: Path, status: Callable[[], object]) -> AsyncIterato
 
 def ask(state_dir: Path) -> bytes:
     """Return the status document. Raises OSError."""
-    with _short_path(state_dir) as path, socket.socket(socket.AF_UNIX) as stream:
+    with short_path(state_dir) as path, socket.socket(socket.AF_UNIX) as stream:
         stream.settimeout(_ANSWER_SECONDS)
         stream.connect(path)
         with stream.makefile("rb") as answer:
@@ -44,10 +44,10 @@ def ask(state_dir: Path) -> bytes:
 
 
 @contextlib.contextmanager
-def _short_path(state_dir: Path) -> Iterator[str]:
+def short_path(state_dir: Path, name: str = FILE_NAME) -> Iterator[str]:
     """Yield a path to the socket that is within the kernel's limit of 107 bytes, however long `state_dir` is."""
     directory = os.open(state_dir, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        yield f"/proc/self/fd/{directory}/{FILE_NAME}"
+        yield f"/proc/self/fd/{directory}/{name}"
     finally:
         os.close(directory)

@@ -1,0 +1,68 @@
+"""`dbaccessor add-member`, `remove-member`, `replace-member` and `rebuild`. The running member does the work."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.memberlist import commandsocket
+from dbaccessor.memberlist.commandsocket import Request
+from dbaccessor.plaintext import plain
+from dbaccessor.policy import remedies
+from dbaccessor.recover import newcluster
+from dbaccessor.shell import interrupts, memberstatus
+
+COMMANDS: Final = tuple(remedies.JUJU_COMMANDS)
+
+
+class NoMember(Exception):
+    """No member answers in the state directory."""
+
+
+def add_commands(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
+    """`add` makes a command that has the directory as its first argument."""
+    new, old = "the new member's HOST[:PORT]; its id is the address, unless you give one", "the member's id or address"
+    command = add("add-member", "Let a new member join. Start it before or afterwards, with an empty directory.")
+    command.add_argument("first", metavar="[ID=]ADDRESS", help=new)
+    command = add("remove-member", "Remove a member for good, if the others keep their quorum. Stop it afterwards.")
+    command.add_argument("first", metavar="ID", help=old)
+    command = add("replace-member", "Remove a dead member, and let a new one join in its place.")
+    command.add_argument("first", metavar="ID", help=old)
+    command.add_argument("second", nargs="?", metavar="[NEW_ID=]ADDRESS", help=f"{new}; default: as the old one")
+    command = add("rebuild", "Make this running member the only one, if the quorum is lost for good.")
+    command.add_argument("--force", action="store_true", help="confirm that the silent members are off")
+
+
+def carry_out(options: argparse.Namespace) -> None:
+    """Raises NoMember, Refused, NotReady and Indefinite."""
+    directory: Path = options.directory
+    request = _request(options)
+    interrupts.describe(lambda: "the member may go on with the command: see dbaccessor status")
+    try:
+        _check_writer(directory, request.command)
+        text = commandsocket.ask(directory, request)
+    except OSError as error:
+        raise NoMember(memberstatus.why_no_answer(directory, error)) from error
+    for line in text.splitlines():
+        print(plain(line, None))
+
+
+def _request(options: argparse.Namespace) -> Request:
+    if options.command == "rebuild":
+        return Request("rebuild", force=options.force)
+    old, new = ("", options.first) if options.command == "add-member" else (options.first, vars(options).get("second"))
+    new_id, _, address = (new or "").rpartition("=")
+    if new is not None and not address.strip():
+        raise errors.Refused("give the new member as ADDRESS or ID=ADDRESS")
+    return Request(options.command, old, new_id.strip(), address.strip())
+
+
+def _check_writer(directory: Path, command: str) -> None:
+    """Raise Refused if the member runs under the charm or in a program, which then decides about the members."""
+    next(directory.iterdir(), None)  # Raises OSError for a wrong path or user.
+    written = newcluster.configuration_of(directory)
+    if written is not None and (remedy := remedies.instead_of(command, written)):
+        raise errors.Refused(f"{directory} is no directory of connect or serve, from version 0.4.0 on: {remedy}")

@@ -1,0 +1,54 @@
+"""The commands that add, remove and replace members."""
+
+from __future__ import annotations
+
+from teeth.change import Change
+
+_PLANNING = "tests/unit/dbaccessor/memberlist/test_planning.py::"
+_OVERLAY = "tests/unit/dbaccessor/memberlist/test_overlay.py::"
+_REFUSED = _PLANNING + "test_command_that_could_cost_the_quorum_or_data_is_refused"
+
+CHANGES = (
+    Change(
+        "remove-member takes the last copy of the data, or the quorum",
+        "dbaccessor.memberlist.planning:_check_quorum",
+        "lambda *_: None",
+        _REFUSED,
+    ),
+    Change(
+        "a command changes the members behind the back of an earlier version",
+        "dbaccessor.memberlist.planning:plan",
+        "lambda request, facts: original(request, Facts(**{**vars(facts), 'earlier': frozenset()}))",
+        _REFUSED,
+    ),
+    Change(
+        "a command gives a member's id to a second machine",
+        "dbaccessor.memberlist.planning:_last_address",
+        "lambda *_: ''",
+        _REFUSED,
+    ),
+    Change(
+        "a removal leaves a member with a short list alone in it, beside the other voters",
+        "dbaccessor.memberlist.planning:whole_list",
+        "lambda planned, facts: {**facts.changes.members, **planned.changes}",
+        _PLANNING + "test_changes_name_every_node_at_its_present_address",
+    ),
+    Change(
+        "a restart with the old arguments brings a removed member back",
+        "dbaccessor.memberlist.overlay:of",
+        "lambda *given: original(*given[:-1], given[-1] or Changes())",
+        _OVERLAY + "test_old_arguments_neither_drop_an_added_member_nor_bring_a_removed_one_back",
+    ),
+    Change(
+        "a command in another cluster removes a member of this one",
+        "dbaccessor.conf:Changes.of_cluster",
+        "staticmethod(lambda own, told: original(own, [Changes(own, changes.members) for changes in told]))",
+        _OVERLAY + "test_latest_change_of_the_own_cluster_counts_in_any_order",
+    ),
+    Change(
+        "root restores into files that the service cannot read",
+        "dbaccessor.shell.backups:_check_user",
+        "lambda *_: None",
+        "tests/unit/dbaccessor/shell/test_members.py::test_root_makes_no_file_where_another_user_runs_the_service",
+    ),
+)
