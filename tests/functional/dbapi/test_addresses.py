@@ -122,7 +122,7 @@ def test_a_name_that_leads_to_another_member_is_reported_and_its_other_address_i
     ownnames.run(swapped_names_story, tmp_path)
 
 
-def rolling_story(_, folder, has_ids):
+def rolling_story(_, folder, has_ids, rolls):
     with Members(folder) as members:
 
         def listed():
@@ -133,7 +133,7 @@ def rolling_story(_, folder, has_ids):
         outside = members.connect(members=listed())
         beside = dbaccessor.connect(folder / "0", wait_seconds=30)
 
-        for n in (2, 1, 0):
+        for n in rolls:
             stop(members, n)
             members.addresses[n] = f"127.0.2.{n + 1}"
             members.start(n, members=listed())
@@ -141,15 +141,20 @@ def rolling_story(_, folder, has_ids):
             write(outside, f"outside {n}")
             write(beside, f"beside {n}")
 
-        assert len(keys(outside)) == 6
+        assert len(keys(outside)) == 2 * len(rolls)
         for cluster in wait_until_healthy(members):
             assert shown(cluster, "dqlite-id") == shown(before, "dqlite-id")
             assert list(shown(cluster, "address").values()) == [f"{a}:17666" for a in members.addresses]
 
 
-@pytest.mark.parametrize("has_ids", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_a_member_that_returns_with_a_new_address_is_followed(tmp_path):
+    ownnames.run(rolling_story, tmp_path, True, [2])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_ids", [True, False])
 def test_a_rolling_restart_with_new_addresses_keeps_the_quorum_and_the_clients(tmp_path, has_ids):
-    ownnames.run(rolling_story, tmp_path, has_ids)
+    ownnames.run(rolling_story, tmp_path, has_ids, [2, 1, 0])
 
 
 def swap_story(_, folder):
@@ -297,6 +302,7 @@ def laptop_story(hosts, folder, library):
         assert keys(members.connect()) == {"from the laptop"}
 
 
+@pytest.mark.long
 def test_a_laptops_database_moves_to_a_server_and_grows_into_three(tmp_path):
     ownnames.run(laptop_story, tmp_path, None)
 
