@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import socket
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
@@ -21,9 +20,9 @@ def listen(state_dir: Path) -> socket.socket | None:
     listener = socket.socket(socket.AF_UNIX)
     try:
         remove(state_dir)
-        with _short_path(state_dir) as path:
-            os.fchmod(listener.fileno(), 0o600)
-            listener.bind(path)
+        os.fchmod(listener.fileno(), 0o600)
+        # The descriptor stays open, because asyncio looks this path up again, from Python 3.13 on.
+        listener.bind(_short_path(os.open(state_dir, os.O_PATH | os.O_DIRECTORY)))
         listener.listen(socket.SOMAXCONN)
     except OSError:
         listener.close()
@@ -39,19 +38,17 @@ def remove(state_dir: Path) -> None:
 def connect(state_dir: Path, stream: socket.socket) -> bool:
     """Connect `stream` to the member. Return False if no member listens, or if this user may not reach it."""
     try:
-        with _short_path(state_dir) as path:
+        directory = os.open(state_dir, os.O_PATH | os.O_DIRECTORY)
+        try:
             stream.settimeout(_CONNECT_SECONDS)
-            stream.connect(path)
+            stream.connect(_short_path(directory))
+        finally:
+            os.close(directory)
     except OSError:
         return False
     return True
 
 
-@contextlib.contextmanager
-def _short_path(state_dir: Path) -> Iterator[str]:
-    """Yield a path to the socket that is within the kernel's limit of 107 bytes, however long `state_dir` is."""
-    directory = os.open(state_dir, os.O_PATH | os.O_DIRECTORY)
-    try:
-        yield f"/proc/self/fd/{directory}/{_SOCKET}"
-    finally:
-        os.close(directory)
+def _short_path(directory: int) -> str:
+    """Return a path to the socket that is within the kernel's limit of 107 bytes, however long the directory's is."""
+    return f"/proc/self/fd/{directory}/{_SOCKET}"
