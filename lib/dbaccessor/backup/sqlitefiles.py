@@ -18,8 +18,7 @@ from dbaccessor.backup import archive
 from dbaccessor.backup.archive import Entry, Manifest
 from dbaccessor.dqlite import statements
 from dbaccessor.dqlite.content import nultext, owntables
-from dbaccessor.dqlite.tokens import quoted, split
-from dbaccessor.dqlite.workarounds import columntypes
+from dbaccessor.dqlite.tokens import quoted
 from dbaccessor.schema import LEDGER_TABLES
 from dbaccessor.schema.namespaces import CREATE_FENCE, FENCE
 
@@ -159,9 +158,3 @@ def make_plain(path: Path) -> None:
         for name, is_own in tables.items():
             if is_own and not (is_patched and name in ("schema_patch", "schema_needs")):
                 database.execute(f"DROP TABLE {name}")
-        database.execute("PRAGMA writable_schema = ON")
-        defined = "SELECT rowid, CAST(sql AS BLOB) FROM sqlite_schema WHERE type = 'table' AND instr(sql, '(0)')"
-        for row, data in database.execute(defined).fetchall():
-            plain = columntypes.undo(sql := data.decode(errors="surrogateescape"), split(sql))
-            update = "UPDATE sqlite_schema SET sql = CAST(? AS TEXT) WHERE rowid = ?"
-            database.execute(update, (plain.encode(errors="surrogateescape"), row))

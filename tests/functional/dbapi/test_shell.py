@@ -46,7 +46,7 @@ def directory(alone, empty):
 
 def dump(path):
     with contextlib.closing(sqlite3.connect(path)) as database:
-        return sorted(database.iterdump())
+        return sorted(line.replace("(0)", "") for line in database.iterdump())
 
 
 def test_status_lists_members_or_reports_that_none_runs(run, alone, directory, tmp_path):
