@@ -24,7 +24,7 @@ from dbaccessor.backup import streaming as backup
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.database import retry
 from dbaccessor.database.database import Database
-from dbaccessor.dqlite import native
+from dbaccessor.dqlite import native, sqlfunctions
 from dbaccessor.member.reporting import statussocket
 from dbaccessor.member.worker import Worker
 from dbaccessor.schema import Patch
@@ -56,6 +56,7 @@ class DbAccessor:
         Raises NotReady after `ready_seconds`, with the reasons and their remedies. Raises LibraryTooOld at once.
         """
         native.load()
+        sqlfunctions.load_for_own_node()
         self._owner = asyncio.current_task()
         self._failure: BaseException | None = None
         self._stopping = self._cancelled_owner = False

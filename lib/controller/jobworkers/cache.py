@@ -28,7 +28,6 @@ _RUNTIME: Final = (
     *(f"dbaccessor/{name}.py" for name in ("__init__", "errors", "plaintext", "transports")),
     *(f"dbaccessor/dqlite/{folder}*.py" for folder in ("", "content/", "workarounds/")),
     *(f"dbaccessor/frameworks/{name}.py" for name in ("__init__", "dialect")),
-    *(f"dbaccessor/embedded/{name}.py" for name in ("__init__", "sqlfunctions")),
 )
 # With these, SQLAlchemy finds its dialect there.
 _METADATA: Final = {

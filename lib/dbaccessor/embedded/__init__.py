@@ -1,5 +1,5 @@
 """A member that a program starts with one call, and that runs in a process of its own.
 
 In the program, which is the member's user: `clusters`, `keeper`, `launching` and `exiting`. In the member's process:
-`launcher`, `member`, `users`, `founding` and `sqlfunctions`. The two sides exchange `messages`.
+`launcher`, `member`, `users` and `founding`. The two sides exchange `messages`.
 """

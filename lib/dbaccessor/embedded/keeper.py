@@ -18,7 +18,8 @@ from typing import Final
 
 from dbaccessor import __version__, errors
 from dbaccessor.blocking import loopthread
-from dbaccessor.embedded import launching, messages, sockets, sqlfunctions
+from dbaccessor.dqlite import sqlfunctions
+from dbaccessor.embedded import launching, messages, sockets
 from dbaccessor.embedded.messages import Afterwards, Ask, Ending, Goodbye, Hello, Log, Message, State
 from dbaccessor.embedded.settings import Settings
 from dbaccessor.state import directorylock

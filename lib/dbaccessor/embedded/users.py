@@ -17,7 +17,8 @@ import struct
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from dbaccessor.embedded import messages, sqlfunctions
+from dbaccessor.dqlite import sqlfunctions
+from dbaccessor.embedded import messages
 from dbaccessor.embedded.messages import Afterwards, Ask, Ending, Goodbye, Hello, Log, Message, Replace, State
 
 # How long a member waits for the worker that replaces its last user.

@@ -13,9 +13,9 @@ from sqlalchemy.dialects.sqlite.base import SQLiteCompiler, SQLiteDialect, SQLit
 from sqlalchemy.engine import URL, Connection
 
 from dbaccessor import dbapi
+from dbaccessor.dqlite import sqlfunctions
 from dbaccessor.dqlite.content import owntables
 from dbaccessor.dqlite.workarounds import columntypes
-from dbaccessor.embedded import sqlfunctions
 
 # Queries before a transaction's first write run by themselves, as with sqlite3. SERIALIZABLE locks at the first query.
 _LEVELS: Final = ("READ COMMITTED", "SERIALIZABLE", "AUTOCOMMIT")

@@ -21,7 +21,8 @@ from dbaccessor import decoding, errors
 from dbaccessor.database.confirm import Confirmer
 from dbaccessor.database.instruments import Namespace
 from dbaccessor.dbapi.connecting import DEFAULT_DATABASE
-from dbaccessor.embedded import creation, keeper, launcher, owner, settings, sockets, sqlfunctions
+from dbaccessor.dqlite import sqlfunctions
+from dbaccessor.embedded import creation, keeper, launcher, owner, settings, sockets
 from dbaccessor.embedded.member import Member
 from dbaccessor.embedded.messages import Replace, State
 from dbaccessor.embedded.settings import Settings

@@ -21,7 +21,7 @@ from pathlib import Path
 import pytest
 
 import carriers
-import dbaccessor.frameworks.dialect  # noqa: F401  # It gives the nodes REGEXP, which backup and restore lack.
+import dbaccessor.frameworks.regexp  # noqa: F401  # It gives the nodes REGEXP, which backup and restore lack.
 import randomsql
 
 SEEDS = [int(seed) for seed in os.environ.get("HA_CONTROLLER_SEEDS", "").split()]

@@ -16,9 +16,9 @@ from django.utils.functional import cached_property
 
 from dbaccessor import dbapi
 from dbaccessor.dbapi import connecting
+from dbaccessor.dqlite import sqlfunctions
 from dbaccessor.dqlite.content import owntables
 from dbaccessor.dqlite.parameters import Parameters
-from dbaccessor.embedded import sqlfunctions
 from dbaccessor.frameworks.django.schema import SchemaEditor
 
 # Django 6 would size its batches by the limit for parameters. `bulk_update` would then exceed that for a statement.

@@ -13,11 +13,22 @@ log = logging.getLogger(__name__)
 _MODULES: Final = {"django": "dbaccessor.frameworks.djangofunctions", "sqlalchemy": "dbaccessor.frameworks.regexp"}
 
 _wanted: set[str] = set()
+_has_own_node = False
 
 
 def want(framework: str) -> None:
     """Have every member that this program connects to from now on load the framework's functions."""
     _wanted.add(framework)
+    if _has_own_node:
+        load(framework)
+
+
+def load_for_own_node() -> None:
+    """Give a node in this process the functions that are wanted now or later."""
+    global _has_own_node
+    _has_own_node = True
+    for framework in wanted():
+        load(framework)
 
 
 def wanted() -> tuple[str, ...]:
