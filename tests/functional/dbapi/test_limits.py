@@ -6,6 +6,8 @@ The numbers are written out, so that a changed constant cannot leave the manual 
 import asyncio
 import contextlib
 import itertools
+import subprocess
+import sys
 import time
 
 import pytest
@@ -15,7 +17,6 @@ import libraryversion
 from dbaccessor import dbapi, errors
 from dbaccessor.database.database import Database
 from dbaccessor.database.groupcommit import Batch
-from dbaccessor.dqlite.workarounds import commitlimit
 from dqlitenodes import Processes
 from embeddedmembers import Members
 
@@ -227,11 +228,28 @@ def test_a_search_has_up_to_50000_negations(member):
                 db.execute(*query)
 
 
-def test_a_runaway_write_of_a_blocking_client_ends_its_transaction_early(tmp_path, monkeypatch):
-    monkeypatch.setattr(commitlimit, "MAX_ALONE_BYTES", 4 * MIB)
-    monkeypatch.setattr(commitlimit, "limit_bytes", 4 * MIB)
-    with Members(tmp_path, count=1, block=82) as members:
-        db = dbaccessor.connect(**members.arguments(0))
+@contextlib.contextmanager
+def member_with_small_transactions(directory, address):
+    program = (
+        "import runpy; from dbaccessor.dqlite.workarounds import commitlimit;"
+        f"commitlimit.MAX_ALONE_BYTES = commitlimit.limit_bytes = {4 * MIB};"
+        "runpy.run_module('dbaccessor', run_name='__main__')"
+    )
+    line = [sys.executable, "-c", program, "serve", directory, "--address", address, "--members", address]
+    with subprocess.Popen(line) as process:
+        try:
+            yield
+        finally:
+            dbaccessor.close_all()
+            process.terminate()
+
+
+def test_a_runaway_write_of_a_blocking_client_ends_its_transaction_early(tmp_path):
+    with member_with_small_transactions(tmp_path / "state", "127.82.0.1"):
+        ready, deadline = [sys.executable, "-m", "dbaccessor", "ready", tmp_path / "state"], time.monotonic() + 60
+        while subprocess.run(ready, capture_output=True).returncode:
+            assert time.monotonic() < deadline
+        db = dbaccessor.connect(tmp_path / "state")
         db.executescript("CREATE TABLE t (b)")
 
         with pytest.raises(dbapi.OperationalError, match="too large to replicate"):
