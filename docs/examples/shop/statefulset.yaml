@@ -1,0 +1,83 @@
+# Three pods, each with `dbaccessor serve` as a sidecar of the shop. It needs Kubernetes 1.29.
+#
+#   python -m dbaccessor.authority found secret
+#   kubectl create secret generic shop-authority --from-file secret/authority.json
+#   kubectl apply --filename statefulset.yaml
+#   kubectl exec shop-0 --container shop -- alembic upgrade head
+apiVersion: v1
+kind: Service
+metadata:
+  name: shop-members
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true  # A member gets ready only after it has reached the others.
+  selector: {app: shop}
+  ports: [{name: dqlite, port: 17666}]
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: shop
+spec:
+  maxUnavailable: 1
+  selector: {matchLabels: {app: shop}}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: shop
+spec:
+  serviceName: shop-members
+  replicas: 3
+  podManagementPolicy: Parallel  # One pod alone has no quorum, and would never get ready.
+  minReadySeconds: 10
+  selector: {matchLabels: {app: shop}}
+  template:
+    metadata:
+      labels: {app: shop}
+    spec:
+      terminationGracePeriodSeconds: 60  # The member hands its role over first.
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch  # Otherwise each mount would let the group read the member's key.
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector: {matchLabels: {app: shop}}
+      initContainers:
+        - name: member
+          image: shop
+          imagePullPolicy: IfNotPresent
+          restartPolicy: Always  # This makes it a sidecar, which starts before the shop, and stops after it.
+          command: [dbaccessor, serve]
+          env:
+            - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: DBACCESSOR_ADDRESS, value: $(POD).shop-members}
+            - name: DBACCESSOR_MEMBERS
+              value: shop-0=shop-0.shop-members,shop-1=shop-1.shop-members,shop-2=shop-2.shop-members
+            - {name: DBACCESSOR_LISTEN, value: 0.0.0.0}
+            - {name: DBACCESSOR_SECRET, value: /run/secrets/shop/authority.json}
+          # There is no liveness probe: a restart cannot bring a quorum back, and a failed member exits by itself.
+          startupProbe: {exec: {command: [dbaccessor, ready]}, periodSeconds: 5, timeoutSeconds: 10, failureThreshold: 720}
+          readinessProbe: {exec: {command: [dbaccessor, ready]}, timeoutSeconds: 10}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/shop}
+            - {name: authority, mountPath: /run/secrets/shop, readOnly: true}
+      containers:
+        - name: shop
+          image: shop
+          imagePullPolicy: IfNotPresent
+          env:
+            - {name: DATABASE_URL, value: "dbaccessor:///main?directory=/var/lib/shop/member"}
+          ports: [{name: http, containerPort: 8000}]
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/shop}
+      volumes:
+        - {name: authority, secret: {secretName: shop-authority, defaultMode: 0440}}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: 10Gi}}

@@ -1,0 +1,152 @@
+"""Compose and Kubernetes read the example's files. What they have understood then runs, and loses no order."""
+
+import contextlib
+import itertools
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+
+import pytest
+
+from pods import EXAMPLE, Image, Namespaces, Network, Pod
+
+ASK = "import sys, urllib.request as r; print(r.urlopen(r.Request(sys.argv[1], method=sys.argv[2])).read().decode())"
+
+
+def until(what, fact):
+    deadline = time.monotonic() + 200
+    while not (found := fact()):
+        assert time.monotonic() < deadline, f"not in time: {what}"
+        time.sleep(0.2)
+    return found
+
+
+def succeeds(line):
+    return subprocess.run(line, capture_output=True, timeout=100).returncode == 0
+
+
+def owned(path, uid, gid, mode):
+    os.chown(path, uid, gid)
+    path.chmod(mode)
+    return path
+
+
+@pytest.fixture
+def image(folder, wheel):
+    subprocess.run([sys.executable, "-m", "dbaccessor.authority", "found", folder / "secret"], check=True)
+    return Image(folder / "image", wheel)
+
+
+def play(folder, start, probe, shop_environment):
+    """`start(network, number)` makes a pod and yields it. It goes on once `probe` has succeeded there."""
+    network, pods, orders, numbers = Network(folder), {}, [], itertools.count()
+
+    def ask(number, method, path):
+        line = network.inside(sys.executable, "-c", ASK, f"http://{pods[number].address}:8000{path}", method)
+        return subprocess.run(line, capture_output=True, text=True, timeout=100, env={}).stdout
+
+    def replace(*which):
+        starts = {number: start(network, number) for number in which}
+        pods.update({number: next(steps) for number, steps in starts.items()})
+        for number, steps in starts.items():
+            until("the probe", lambda number=number: succeeds(pods[number].line(probe, {})))
+            next(steps, None)
+        until("the shops", lambda: all(ask(number, "GET", "/docs") for number in which))
+
+    def order():
+        for number in pods:
+            orders.append(str(next(numbers)))
+            until("an order", lambda number=number: ask(number, "PUT", f"/orders/{orders[-1]}"))
+
+    try:
+        replace(0, 1, 2)
+        subprocess.run(pods[0].line(["alembic", "upgrade", "head"], shop_environment), check=True)
+        for number, how in ((2, signal.SIGTERM), (1, signal.SIGKILL), (0, signal.SIGTERM)):
+            order()
+            statuses = pods.pop(number).stop(how)
+            assert how == signal.SIGKILL or not any(statuses)
+            order()
+            replace(number)
+        for number in range(3):
+            pods.pop(number).stop(signal.SIGKILL)
+        replace(0, 1, 2)
+
+        assert sorted(json.loads(ask(1, "GET", "/orders"))) == sorted(orders)
+        until("three voters", lambda: succeeds(pods[0].line(["dbaccessor", "status"], {})))
+    finally:
+        for pod in pods.values():
+            pod.stop(signal.SIGKILL)
+        network.close()
+
+
+def test_the_compose_file(folder, image, program):
+    line = [program("docker-compose"), "--file", EXAMPLE / "compose.yaml", "config", "--format", "json"]
+    services = json.loads(subprocess.check_output(line, env={"SHOP_AUTHORITY": "set"}))["services"]
+    (secret,) = services["shop-0"]["secrets"]
+    file = (folder / "secret/authority.json").rename(folder / "secret" / secret["source"])
+    owned(file, int(secret["uid"]), 0, int(secret["mode"], 8))
+
+    def start(network, number):
+        name, service = list(services.items())[number]
+        (volume,) = service["volumes"]
+        (data := folder / volume["source"]).mkdir(exist_ok=True)
+        mounts = {volume["target"]: owned(data, image.uid, image.gid, 0o755)}
+        pod = Pod(network, image, name, {**mounts, "/run/secrets": owned(folder / "secret", 0, 0, 0o755)})
+        pod.start(service["command"], service["environment"])
+        yield pod
+
+    play(folder, start, services["shop-0"]["healthcheck"]["test"][1:], services["shop-0"]["environment"])
+
+
+def accepted_by_kubernetes(folder, program):
+    """Return the objects as a real API server stores them. It refuses unknown fields."""
+    subprocess.run(["openssl", "genrsa", "-out", folder / "accounts.key"], check=True, capture_output=True)
+    (folder / "tokens").write_text("test,test,1,system:masters\n")
+    accounts = [f"--service-account-{name}-file={folder}/accounts.key" for name in ("key", "signing-key")]
+    server = [program("kube-apiserver"), "--etcd-servers=http://127.0.0.1:2379", f"--cert-dir={folder}/tls", *accounts]
+    server += [f"--token-auth-file={folder}/tokens", "--service-account-issuer=test", "--advertise-address=10.85.1.1"]
+    kubectl = [program("kubectl"), "--server=https://127.0.0.1:6443", "--token=test", f"--cache-dir={folder}/cache"]
+    kubectl.append(f"--certificate-authority={folder}/tls/apiserver.crt")
+    with contextlib.ExitStack() as stack:
+        alone = stack.enter_context(contextlib.closing(Namespaces()))
+        for line in ([program("etcd"), f"--data-dir={folder}/etcd"], server):
+            process = stack.enter_context(subprocess.Popen(alone.inside(*line), stderr=subprocess.DEVNULL))
+            stack.callback(process.kill)
+        until("the API server", lambda: succeeds(alone.inside(*kubectl, "get", "namespace", "default")))
+        apply = ["apply", "--validate=strict", "--warnings-as-errors", "-o", "json", "-f", EXAMPLE / "statefulset.yaml"]
+        return {
+            each["kind"]: each for each in json.loads(subprocess.check_output(alone.inside(*kubectl, *apply)))["items"]
+        }
+
+
+def variables(container, pod_name):
+    found = {}
+    for each in container["env"]:
+        assert "value" in each or each["valueFrom"]["fieldRef"]["fieldPath"] == "metadata.name"
+        found[each["name"]] = re.sub(r"\$\((\w+)\)", lambda name: found[name[1]], each.get("value", pod_name))
+    return found
+
+
+def test_the_stateful_set(folder, image, program):
+    objects = accepted_by_kubernetes(folder, program)
+    name, spec = objects["StatefulSet"]["metadata"]["name"], objects["StatefulSet"]["spec"]
+    template = spec["template"]["spec"]
+    (member,), (shop,), (secret,) = template["initContainers"], template["containers"], template["volumes"]
+    assert spec["serviceName"] == objects["Service"]["metadata"]["name"]
+    group = template["securityContext"]["fsGroup"]
+    owned(folder / "secret/authority.json", 0, group, secret["secret"]["defaultMode"])
+
+    def start(network, number):
+        (data := folder / (own := f"{name}-{number}")).mkdir(exist_ok=True)
+        sources = {"data": owned(data, 0, group, 0o2775), secret["name"]: owned(folder / "secret", 0, group, 0o755)}
+        mounts = {each["mountPath"]: sources[each["name"]] for each in member["volumeMounts"]}
+        pod = Pod(network, image, f"{own}.{spec['serviceName']}", mounts)
+        pod.start(member["command"], variables(member, own))
+        yield pod
+        pod.start(shop.get("command"), variables(shop, own))
+
+    play(folder, start, member["startupProbe"]["exec"]["command"], variables(shop, f"{name}-0"))
