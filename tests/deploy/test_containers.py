@@ -110,7 +110,7 @@ def accepted_by_kubernetes(folder, program):
     server = [program("kube-apiserver"), "--etcd-servers=http://127.0.0.1:2379", f"--cert-dir={folder}/tls", *accounts]
     server += [f"--token-auth-file={folder}/tokens", "--service-account-issuer=test", "--advertise-address=10.85.1.1"]
     kubectl = [program("kubectl"), "--server=https://127.0.0.1:6443", "--token=test", f"--cache-dir={folder}/cache"]
-    kubectl.append(f"--certificate-authority={folder}/tls/apiserver.crt")
+    kubectl += [f"--certificate-authority={folder}/tls/apiserver.crt", "--tls-server-name=kubernetes"]
     with contextlib.ExitStack() as stack:
         alone = stack.enter_context(contextlib.closing(Namespaces()))
         for line in ([program("etcd"), f"--data-dir={folder}/etcd"], server):
