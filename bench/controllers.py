@@ -15,7 +15,7 @@ import yaml
 
 from bench import moreleases
 from bench.cluster import BenchError, Cluster
-from dbaccessor import unixhttp
+from controller.control import unixhttp
 
 _READY_SECONDS = 120.0
 _STOP_SECONDS = 60.0

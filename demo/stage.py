@@ -19,9 +19,8 @@ from typing import IO, Any, Self
 import msgspec
 from localjuju.client import Client, ClientError
 
-from controller.control import controllerd
+from controller.control import controllerd, unixhttp
 from controller.control.failure import Failure
-from dbaccessor import unixhttp
 from dbaccessor.dqlite.raft import disklog
 from dbaccessor.status import Status
 from demo import history

@@ -1,7 +1,7 @@
 """Reads what controllerd reports on control.socket, as typed values for the charm.
 
 Reading never fails a hook. If controllerd does not answer, the result is None, and the unit's status says so.
-`dbaccessor.unixhttp.reload` tells controllerd that controller.conf has changed.
+`controller.control.unixhttp.reload` tells controllerd that controller.conf has changed.
 """
 
 from __future__ import annotations
@@ -14,9 +14,8 @@ from pathlib import Path
 import msgspec
 
 import dbaccessor.status
-from controller.control import controllerd
+from controller.control import controllerd, unixhttp
 from controller.control.failure import Failure, InDoubt
-from dbaccessor import unixhttp
 from dbaccessor.status import Line
 
 logger = logging.getLogger(__name__)

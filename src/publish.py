@@ -16,8 +16,8 @@ import dbcluster
 import leader
 import paths
 import workload
-from dbaccessor import unixhttp
-from dbaccessor.state import hold
+from controller.control import unixhttp
+from controller.unitstate import hold
 from dbaccessor.status import Cluster
 from hookfacts import Facts
 from hookstatus import HookStatus

@@ -22,7 +22,7 @@ import workload
 from addresses import bindaddress
 from applications import clientrelation
 from backup import hookwork, s3relation, schedule
-from dbaccessor.state import hold
+from controller.unitstate import hold
 from hookfacts import Facts
 from hookstatus import HookStatus
 from jobs import settingsfile

@@ -17,7 +17,7 @@ import ops
 import controllerconf
 import paths
 from controller.jobworkers import charmsettings
-from dbaccessor.state import hold
+from controller.unitstate import hold
 from dbcluster import UnitBag
 
 logger = logging.getLogger(__name__)

@@ -1,8 +1,8 @@
 """Runs controllerd as a service of this machine, and puts hactl on its PATH.
 
 Both run from the charm's own folder, and nothing is downloaded. The service starts at boot, unless an operator has
-stopped it on purpose (`dbaccessor.state.hold`). After a boot, controllerd may have to wait for a hook before it starts
-its node (`dbaccessor.policy.afterreboot`).
+stopped it on purpose (`controller.unitstate.hold`). After a boot, controllerd may have to wait for a hook before it
+starts its node (`dbaccessor.policy.afterreboot`).
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ import controllerconf
 import paths
 import storage
 from controller.packages import confinement
+from controller.unitstate import hold
 from dbaccessor import files
-from dbaccessor.state import hold
 from jobs import services
 from options import LOG_LEVEL_DEFAULT, Options
 from topology import Goal

@@ -34,7 +34,7 @@ from controller import __version__, domainschema, logs, manifolds, metrics, node
 from controller.apiserver import apiserver
 from controller.apiserver.apiserver import ApiServer
 from controller.apiserver.pages import Sources
-from controller.control import auditing, routes, workerroutes
+from controller.control import auditing, routes, unixhttp, workerroutes
 from controller.control.databaseroutes import DatabaseRoutes
 from controller.control.noderoutes import NodeRoutes
 from controller.control.routes import Sockets
@@ -51,11 +51,12 @@ from controller.packages import confinement, installer
 from controller.packages.admission import Admission
 from controller.packages.folder import Folder
 from controller.plugins import Plugins
-from dbaccessor import errors, process, unixhttp
+from controller.unitstate import backuptimes
+from dbaccessor import errors, process
 from dbaccessor import schema as patching
 from dbaccessor.dqlite import native
 from dbaccessor.network.preamble import Outcome
-from dbaccessor.state import backuptimes, directorylock
+from dbaccessor.state import directorylock
 from dbaccessor.state.store import NewerFile
 from dbaccessor.status import Workers
 

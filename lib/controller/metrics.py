@@ -13,8 +13,8 @@ from typing import Any
 from prometheus_client.metrics_core import HistogramMetricFamily, Metric
 
 from controller.jobworkers.listing import JobStatus
+from controller.unitstate.backuptimes import BackupTimes
 from dbaccessor.member.reporting.metrics import Values, counter, gauge
-from dbaccessor.state.backuptimes import BackupTimes
 
 Report = Mapping[str, Any]
 

@@ -16,10 +16,10 @@ from typing import Any
 
 from controller import schema
 from controller.engine import Getter, Manifold, Missing, Worker
+from controller.unitstate import hold
 from dbaccessor import errors
 from dbaccessor.epoch import Epoch
 from dbaccessor.member import worker as dbworker
-from dbaccessor.state import hold
 from dbaccessor.state.identity import Identity
 from dbaccessor.status import Absence, Workers
 

@@ -17,8 +17,8 @@ from actions import datarepair, parameters, preparation, results
 from backup import archives
 from controller.control import controllerd
 from controller.control.failure import Failure
+from controller.unitstate import hold
 from dbaccessor import conf
-from dbaccessor.state import hold
 from tls import certificates
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import hactlprocess
 import paths
 from controller.control.failure import Failure
-from dbaccessor.state import hold
+from controller.unitstate import hold
 
 
 def is_confirmed(unit: str, apply: str) -> bool:

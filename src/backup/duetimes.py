@@ -7,7 +7,7 @@ import datetime
 import msgspec
 
 import paths
-from dbaccessor.state import backuptimes
+from controller.unitstate import backuptimes
 
 _DAILY = "*-*-* %H:%M:%S UTC"
 

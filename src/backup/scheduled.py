@@ -13,7 +13,7 @@ import controlsocket
 import paths
 from backup import archives, lastbackup
 from controller.control.failure import Failure
-from dbaccessor.state import hold
+from controller.unitstate import hold
 
 # How long each unit keeps checking whether its node leads. With a single check, every unit could miss a leadership that
 # is just moving. This way, two units may both make a backup, but at least one does.

@@ -18,7 +18,7 @@ import dbcluster
 import hookfacts
 import paths
 import unitstatus
-from dbaccessor.state import hold
+from controller.unitstate import hold
 from removal import lastcopy
 
 logger = logging.getLogger(__name__)

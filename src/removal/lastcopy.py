@@ -17,9 +17,9 @@ import ops
 
 import dbcluster
 import paths
+from controller.unitstate import hold
 from controlsocket import Status
 from dbaccessor import naturalorder
-from dbaccessor.state import hold
 from dbaccessor.state.identity import DbState
 from dbaccessor.status import Member
 from dbcluster import AppBag

@@ -105,7 +105,7 @@ def _asked(folder: Path, names: tuple[str, ...], served: Header, now: datetime.d
     if not names or (asked is not None and asked.names == names and not is_spent):
         return asked
     # Import it only here: it loads the cryptography package, which most hooks do not need.
-    from dbaccessor.tls import outside
+    from controller.api import outside
 
     asked = Request(names, *outside.request(names))
     files.replace(folder / _REQUEST, msgspec.json.encode(asked))
@@ -136,7 +136,7 @@ def _install(
     source = digest("".join((signed.certificate, *authorities, link.certificate if link else "", *pki.chain)))
     if served.source == source and now < served.ends:
         return None
-    from dbaccessor.tls import outside
+    from controller.api import outside
 
     try:
         chain = outside.chain(signed.certificate, authorities)

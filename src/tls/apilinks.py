@@ -28,7 +28,8 @@ def add(charm: ops.CharmBase, pki: PublishedCertificates) -> PublishedCertificat
     }
     if due:
         # Import them only here: they load the cryptography package, which most hooks do not need.
-        from dbaccessor.tls import outside, signing
+        from controller.api import outside
+        from dbaccessor.tls import signing
         from tls import certificatesecret
 
         try:

@@ -41,7 +41,7 @@ MEMBERS = 3
 _ENROL = """
 import json, sys
 from pathlib import Path
-from dbaccessor import unixhttp
+from controller.control import unixhttp
 found = []
 for number in range(int(sys.argv[1])):
     body = json.dumps({"number": number}).encode()

@@ -26,8 +26,9 @@ import workload
 from addresses import ownaddresses
 from addresses.ownaddresses import OwnAddresses
 from backup import schedule
+from controller.control import unixhttp
 from controller.packages import confinement
-from dbaccessor import conf, unixhttp
+from dbaccessor import conf
 from dbaccessor.policy import headline
 from dbaccessor.tls import signing
 from dbcluster import AppBag, UnitBag

@@ -20,7 +20,7 @@ import yaml
 
 import freezing
 import preloaded
-from dbaccessor import unixhttp
+from controller.control import unixhttp
 from dbaccessor.database.connectors import OutsideConnector
 from dbaccessor.tls import certfiles
 from dbaccessor.tls.handshake import Keyring

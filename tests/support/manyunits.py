@@ -23,8 +23,9 @@ import workload
 from addresses import ownaddresses
 from addresses.ownaddresses import OwnAddresses
 from charmmachine import network
+from controller.control import unixhttp
 from controller.packages import confinement
-from dbaccessor import conf, unixhttp
+from dbaccessor import conf
 from dbcluster import AppBag, UnitBag
 from topology import Goal
 

@@ -19,7 +19,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 from charms.signer.src.companyca import CompanyCA, pem
-from dbaccessor.tls import outside
+from controller.api import outside
 
 BEHIND_PROXY = "s3.example.test"  # The server's second name. Only `Tunnel` knows where it leads.
 _PYTHON = str(Path(__file__).parents[2] / ".venv" / "bin" / "python")  # The integration suite's own lacks moto.

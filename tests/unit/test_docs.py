@@ -8,9 +8,11 @@ from pathlib import Path
 import pytest
 
 import workload
-from dbaccessor import conf, unixhttp
+from controller.control import unixhttp
+from controller.unitstate import backuptimes, hold
+from dbaccessor import conf
 from dbaccessor.member import waits
-from dbaccessor.state import backuptimes, directorylock, hold, store
+from dbaccessor.state import directorylock, store
 from dbaccessor.tls import certfiles
 
 ROOT = Path(__file__).parents[2]

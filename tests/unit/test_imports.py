@@ -114,14 +114,14 @@ def test_the_charm_takes_from_lib_only_the_formats_of_files_and_the_socket():
         "dbaccessor.naturalorder",
         "dbaccessor.plaintext",
         "dbaccessor.status",
-        "dbaccessor.unixhttp",
-        "dbaccessor.state.backuptimes",
+        "controller.control.unixhttp",
+        "controller.unitstate.backuptimes",
         "dbaccessor.state.freespace",
-        "dbaccessor.state.hold",
+        "controller.unitstate.hold",
         "dbaccessor.state.identity",
         "dbaccessor.text.reader",
         "dbaccessor.text.yamltext",
-        "dbaccessor.tls.outside",
+        "controller.api.outside",
         "dbaccessor.tls.signing",
         "dbaccessor.tls.certfiles",
     }
@@ -154,7 +154,7 @@ FOLDERS += ["blocking", "accessor", "authority", "ownconf", "process", "memberli
 FOLDERS += ["embedded", "dbapi", "frameworks", "shell"]
 # On top: what every folder may import. The other modules on top are what programs import, and import the folders.
 FOUNDATION = ["errors", "epoch", "status", "decoding", "timing", "ticks"]
-FOUNDATION += ["conf", "files", "naturalorder", "plaintext", "text", "transports", "unixhttp"]
+FOUNDATION += ["conf", "files", "naturalorder", "plaintext", "text", "transports"]
 
 
 def test_imports_between_the_folders_of_dbaccessor_go_one_way():
@@ -266,10 +266,10 @@ def test_agents_and_clients_load_neither_dqlite_nor_the_engine(package: str):
         "dbaccessor.naturalorder",
         "dbaccessor.plaintext",
         "dbaccessor.status",
-        "dbaccessor.unixhttp",
-        "dbaccessor.state.backuptimes",
+        "controller.control.unixhttp",
+        "controller.unitstate.backuptimes",
         "dbaccessor.state.freespace",
-        "dbaccessor.state.hold",
+        "controller.unitstate.hold",
         "dbaccessor.tls.signing",
         "dbaccessor.tls.certfiles",
     ],

@@ -22,11 +22,12 @@ from apiserver import serving
 from controller.api import passwords, registration
 from controller.api.client import store
 from controller.api.limits import Limits
+from controller.control import unixhttp
 from controller.hactl.verbs import sql as hactl_sql
 from controller.leases import timing as lease_timing
 from controller.machines.schedule import Pace
 from controller.packages import wheels
-from dbaccessor import errors, schema, timing, unixhttp
+from dbaccessor import errors, schema, timing
 from dbaccessor.backup import archive
 from dbaccessor.database import budget, pool
 from dbaccessor.shell import sql as dbaccessor_sql

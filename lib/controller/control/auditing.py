@@ -6,13 +6,14 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
+from controller.control import unixhttp
 from controller.control.routes import Handlers
+from controller.control.unixhttp import Handler, Response
 from controller.history import events
 from controller.history.events import Kind
 from controller.history.sqltext import without_values
-from dbaccessor import decoding, unixhttp
+from dbaccessor import decoding
 from dbaccessor.status import without_node_ids
-from dbaccessor.unixhttp import Handler, Response
 
 _Body = dict[str, Any]
 

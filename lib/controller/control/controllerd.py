@@ -8,12 +8,13 @@ from typing import TypeVar
 
 import msgspec
 
+from controller.control import unixhttp
 from controller.control.failure import NO_QUORUM, REFUSED, UNREACHABLE, USAGE, Failure, InDoubt
-from dbaccessor import conf, decoding, unixhttp
+from controller.control.unixhttp import ConnectionLost, NoSocket, SocketTimeout
+from dbaccessor import conf, decoding
 from dbaccessor.shell import interrupts
 from dbaccessor.state import directorylock
 from dbaccessor.status import SCHEMA, Status, without_node_ids
-from dbaccessor.unixhttp import ConnectionLost, NoSocket, SocketTimeout
 
 SERVICE = "ha-controller"
 

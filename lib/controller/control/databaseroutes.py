@@ -11,15 +11,15 @@ from typing import Any, TypeVar
 import msgspec
 
 from controller.api import quorum
-from controller.control import routes
-from dbaccessor import decoding, errors, unixhttp
+from controller.control import routes, unixhttp
+from controller.control.unixhttp import Response
+from dbaccessor import decoding, errors
 from dbaccessor.database import retry
 from dbaccessor.database.database import Transaction
 from dbaccessor.dqlite import statements
 from dbaccessor.member.worker import Worker
 from dbaccessor.schema import quoted
 from dbaccessor.schema.namespaces import CONTROLLER
-from dbaccessor.unixhttp import Response
 
 _MAX_SECONDS = 3600.0
 _DATABASES_SECONDS = 10.0

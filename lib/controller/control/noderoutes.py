@@ -16,6 +16,7 @@ from prometheus_client.metrics_core import Metric
 
 from controller.addresses.reporter import own_endpoints
 from controller.control.routes import as_json, with_errors
+from controller.control.unixhttp import Handler, Response
 from dbaccessor import decoding
 from dbaccessor.member.reporting import metrics
 from dbaccessor.member.reporting.charmhooks import Shown
@@ -24,7 +25,6 @@ from dbaccessor.network.preamble import Outcome
 from dbaccessor.plaintext import plain, plain_document
 from dbaccessor.policy import headline
 from dbaccessor.status import SCHEMA
-from dbaccessor.unixhttp import Handler, Response
 
 _LEAVE_LIMIT_SECONDS = 35.0
 _STATUS_LIMIT_SECONDS = 5.0

@@ -18,9 +18,10 @@ from typing import Any
 import msgspec
 
 from controller.api import quorum
+from controller.control import unixhttp
+from controller.control.unixhttp import Handler, Response
 from controller.engine import Missing
-from dbaccessor import decoding, errors, unixhttp
-from dbaccessor.unixhttp import Handler, Response
+from dbaccessor import decoding, errors
 
 _GONE_SECONDS = 0.1
 

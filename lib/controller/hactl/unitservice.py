@@ -16,7 +16,7 @@ from pathlib import Path
 
 from controller.control.controllerd import SERVICE
 from controller.hactl import output
-from dbaccessor.state import hold
+from controller.unitstate import hold
 
 # The environment variables that the charm's `hactl` sets.
 STATE_DIR = "HA_CONTROLLER_STATE_DIR"

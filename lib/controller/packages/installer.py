@@ -27,8 +27,8 @@ from controller.packages.folder import Folder
 from controller.packages.rollout import Progress, Release, Rollout
 from controller.packages.store import RolloutStore
 from controller.poller import Poller
+from controller.unitstate import hold
 from dbaccessor import decoding, errors
-from dbaccessor.state import hold
 from dbaccessor.status import Cluster, Workers
 
 log = logging.getLogger(__name__)

@@ -24,7 +24,8 @@ from controller.api.connection import Connection
 from controller.api.messages import LoginParams, RPCError
 from controller.api.scopes import HostPort
 from controller.apiserver import facades
-from dbaccessor import errors, unixhttp
+from controller.control import unixhttp
+from dbaccessor import errors
 from dbaccessor.database.connectors import OutsideConnector
 from dbaccessor.tls.handshake import Keyring
 from fakedomain import Fakes

@@ -11,7 +11,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 import hactl
 from controller import schema
-from dbaccessor import unixhttp
+from controller.control import unixhttp
 from loopback import Cluster
 
 LAST_WORDS = '''

@@ -17,7 +17,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 import hactl
 import hostlesscloud
-from dbaccessor import unixhttp
+from controller.control import unixhttp
 from loopback import Cluster
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
-from dbaccessor.state import backuptimes
+from controller.unitstate import backuptimes
 from loopback import Cluster
 from monitoring import relations
 

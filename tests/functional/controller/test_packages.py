@@ -8,7 +8,7 @@ import pytest
 import hactl
 import wheelfiles
 from controller.manifolds import PRIMARY
-from dbaccessor.state import hold
+from controller.unitstate import hold
 from loopback import Cluster
 
 

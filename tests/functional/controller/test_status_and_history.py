@@ -3,7 +3,7 @@
 import pytest
 
 import hactl
-from dbaccessor.state import hold
+from controller.unitstate import hold
 from loopback import Cluster
 
 FAILING = """

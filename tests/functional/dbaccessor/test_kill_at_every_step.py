@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from dbaccessor import unixhttp
+from controller.control import unixhttp
 from dbaccessor.dqlite.workarounds import datacopy
 from dbaccessor.state.identity import Epoch, Journal
 from dbaccessor.state.store import Store

@@ -10,7 +10,8 @@ import time
 
 import pytest
 
-from dbaccessor import errors, unixhttp
+from controller.control import unixhttp
+from dbaccessor import errors
 from dbaccessor.database.database import Database
 from dbaccessor.dqlite.workarounds import walwatch
 from loopback import Cluster

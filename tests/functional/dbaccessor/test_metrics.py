@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from dbaccessor import unixhttp
+from controller.control import unixhttp
 from dbaccessor.network import preamble
 from loopback import Cluster
 

@@ -14,7 +14,8 @@ import time
 
 import pytest
 
-from dbaccessor import errors, unixhttp
+from controller.control import unixhttp
+from dbaccessor import errors
 from libraryversion import queries_on_threads
 from loopback import LIB, Cluster
 from offline import database, hactl, insert, json_output, rows

@@ -12,8 +12,8 @@ import pytest
 import jobdatabase
 import jobfiles
 import wheelfiles
+from controller.control import unixhttp
 from controller.jobworkers import charmsettings
-from dbaccessor import unixhttp
 
 PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "write-a-worker.md"
 

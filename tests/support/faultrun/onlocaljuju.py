@@ -13,7 +13,7 @@ from typing import Any
 from demo import history
 from localjuju.client import Client, ClientError
 
-from dbaccessor import unixhttp
+from controller.control import unixhttp
 from faultrun.clients import ROOT, Clients
 
 APP = "controller"

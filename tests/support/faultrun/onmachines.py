@@ -17,7 +17,7 @@ from demo import machinelog
 from localjuju.client import Client, ClientError
 from localjuju.provider import cloudlog
 
-from dbaccessor import unixhttp
+from controller.control import unixhttp
 from faultrun.onlocaljuju import Fault, JujuStage
 
 MakeFault = Callable[[random.Random, str], Fault]

@@ -22,8 +22,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 import offline
+from controller.control import unixhttp
 from cutcluster import CutCluster
-from dbaccessor import errors, unixhttp
+from dbaccessor import errors
 from faultrun import client, verdict
 from faultrun.clients import OPS, WITH_DBAPI, Clients
 from faultrun.powerloss import Disks

@@ -20,7 +20,7 @@ from charmmachine import (
     state,
     with_headline,
 )
-from dbaccessor.state import hold
+from controller.unitstate import hold
 from dbcluster import UnitBag
 
 

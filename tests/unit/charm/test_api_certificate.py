@@ -10,7 +10,8 @@ from ops import testing
 
 from charmmachine import FOUNDED, OWN, SECRET, Machine, app_bag, relation, state
 from charms.signer.src.companyca import DAY, CompanyCA, pem
-from dbaccessor.tls import certfiles, outside
+from controller.api import outside
+from dbaccessor.tls import certfiles
 from pki import NOW
 from tls import tlsrelation
 

@@ -13,7 +13,7 @@ import paths
 from backup import duetimes, lastbackup, names, scheduled
 from charmmachine import FOUNDED, OWN, Machine, relation, state
 from controller.control.failure import Failure
-from dbaccessor.state import backuptimes
+from controller.unitstate import backuptimes
 
 NIGHT = datetime.datetime(2026, 12, 21, 3, 30, tzinfo=datetime.UTC)
 UUID = "4f1c9a2e-0000-4000-8000-000000000000"

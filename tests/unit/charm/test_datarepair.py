@@ -12,7 +12,7 @@ from ops import testing
 
 import paths
 from charmmachine import FOUNDED, OWN, Machine, relation, state
-from dbaccessor.state import hold
+from controller.unitstate import hold
 
 ARCHIVE = {"made": "2026-11-22T03:00:00Z", "databases": [{"name": "controller"}, {"name": "prod"}]}
 PLAN = {

@@ -12,8 +12,8 @@ from ops import testing
 
 import hookfacts
 from charmmachine import APP, FOUNDED, OWN, Machine, relation, relation_of, state, with_relation
+from controller.unitstate import hold
 from controlsocket import Status
-from dbaccessor.state import hold
 from dbaccessor.status import Cluster, Member
 from dbcluster import AppBag
 from removal import handover, lastcopy

@@ -19,7 +19,7 @@ import s3server
 from backup import archives, names, s3, s3relation, s3settings, scheduled
 from charmmachine import FOUNDED, OWN, SECRET, Machine, relation, state
 from controller.control.failure import Failure
-from dbaccessor.state import backuptimes
+from controller.unitstate import backuptimes
 from dbaccessor.tls import signing
 
 KEYS = {"access-key": "AKIAIOSFODNN7EXAMPLE", "secret-key": "1e5"}

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Annotated, Any
 import msgspec
 import typer
 
-from controller.control import controllerd
+from controller.control import controllerd, unixhttp
 from controller.control.failure import Failure
 from controller.hactl import output, unitservice
 from controller.hactl.output import Format, FormatOption
 from controller.history import events
-from dbaccessor import files, unixhttp
+from dbaccessor import files
 from dbaccessor.backup import archive, checking
 from dbaccessor.backup.archive import BadArchive, Manifest
 from dbaccessor.shell import interrupts

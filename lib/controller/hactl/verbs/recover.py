@@ -7,12 +7,12 @@ from typing import Annotated
 
 import typer
 
+from controller.control import unixhttp
 from controller.control.failure import REFUSED, Failure
 from controller.hactl import output, unitservice
 from controller.hactl.output import Format, FormatOption
 from controller.hactl.verbs import backup
 from controller.history import events
-from dbaccessor import unixhttp
 
 
 def recover(

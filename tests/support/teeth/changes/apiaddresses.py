@@ -77,7 +77,7 @@ def changed(ca_cert):
         "a program with a certificate of the company's authority passes for a controller",
         "dbaccessor.tls.signing:_only",
         "lambda leaf: x509.NameConstraints([x509.RFC822Name(_NOWHERE)], None)",
-        "tests/unit/dbaccessor/tls/test_outside.py::test_the_link_permits_no_other_names_and_no_member_of_the_cluster",
+        "tests/unit/controller/api/test_outside.py::test_the_link_permits_no_other_names_and_no_member_of_the_cluster",
     ),
     Change(
         "any password lets a user in",

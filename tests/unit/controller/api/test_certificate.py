@@ -10,8 +10,9 @@ import pytest
 from cryptography import x509
 
 from charms.signer.src.companyca import DAY, CompanyCA
+from controller.api import outside
 from controller.api.certificate import OutsideCertificate, ServerCertificate
-from dbaccessor.tls import certfiles, outside, signing
+from dbaccessor.tls import certfiles, signing
 from dbaccessor.tls.handshake import Keyring
 from testauthority import NOW, TestAuthority, put
 

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner, Result
 
-from controller.control import controllerd, routes
+from controller.control import controllerd, routes, unixhttp
 from controller.hactl.app import app
 from controller.hactl.verbs import sql
-from dbaccessor import errors, unixhttp
+from dbaccessor import errors
 from rawsocket import TORN, Request, answer, rawsocket
 
 DOUBT = "outcome unknown, check before you retry"

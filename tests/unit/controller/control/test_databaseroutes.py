@@ -13,8 +13,9 @@ from typing import Any, cast
 
 import pytest
 
+from controller.control import unixhttp
 from controller.control.databaseroutes import DatabaseRoutes
-from dbaccessor import errors, unixhttp
+from dbaccessor import errors
 
 
 class Leaderless:

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from controller import metrics
-from dbaccessor.state.backuptimes import BackupTimes
+from controller.unitstate.backuptimes import BackupTimes
 
 PAGE = Path(__file__).parents[4] / "docs" / "reference" / "metrics.md"
 REPORT = {"manifolds": {"sockets": {"state": "started"}, "models": {"state": "stopped"}}}

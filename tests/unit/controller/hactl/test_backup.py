@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
+from controller.control import unixhttp
 from controller.hactl.app import app
 from controller.hactl.verbs import backup
-from dbaccessor import unixhttp
 from dbaccessor.backup import archive
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.state.store import JOURNAL, MEMBERS, Store

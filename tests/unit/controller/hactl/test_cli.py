@@ -20,9 +20,9 @@ from typer.main import get_command
 from typer.testing import CliRunner
 
 import preloaded
+from controller.control import unixhttp
 from controller.hactl.app import VERBS, app
 from controller.hactl.verbs import client, machines
-from dbaccessor import unixhttp
 
 STATUS: dict[str, Any] = {
     "schema": 1,
@@ -229,7 +229,7 @@ def test_watch_outlasts_a_restart_of_controllerd_and_ends_at_control_c(monkeypat
             raise answer
         return answer
 
-    monkeypatch.setattr("dbaccessor.unixhttp.request", request)
+    monkeypatch.setattr("controller.control.unixhttp.request", request)
     monkeypatch.setattr("controller.hactl.verbs.status._WATCH_SECONDS", 0)
     monkeypatch.setattr("controller.hactl.verbs.client.is_current", lambda: False)
 

@@ -54,7 +54,7 @@ def test_shell_discards_pending_input_on_ctrl_c_and_ctrl_d(monkeypatch):
         return 200, json.dumps({"columns": ["1"], "rows": [[1]]}).encode()
 
     monkeypatch.setattr("builtins.input", keyboard)
-    monkeypatch.setattr("dbaccessor.unixhttp.request", request)
+    monkeypatch.setattr("controller.control.unixhttp.request", request)
 
     sql._interactive(sql.Shell(Path("/nowhere"), "controller", sql.SqlFormat.TEXT, 10, 1.0, False))
 
@@ -158,7 +158,7 @@ def ask(monkeypatch: pytest.MonkeyPatch) -> Callable[..., str]:
         assert done.exit_code == 0, done.output
         return done.stdout
 
-    monkeypatch.setattr("dbaccessor.unixhttp.request", request)
+    monkeypatch.setattr("controller.control.unixhttp.request", request)
     return run
 
 
@@ -272,7 +272,7 @@ def test_write_shows_its_changes_before_applying_them(monkeypatch, outcome: dict
     def run(*words: str) -> Any:
         return CliRunner().invoke(app, ["--state-dir", "/nowhere", "sql", *words, "--write", "DROP TABLE t"])
 
-    monkeypatch.setattr("dbaccessor.unixhttp.request", request)
+    monkeypatch.setattr("controller.control.unixhttp.request", request)
 
     unsure = run()
     assert (unsure.exit_code, says in unsure.stderr) == (1, True)
@@ -294,7 +294,7 @@ def test_write_shows_its_changes_before_applying_them(monkeypatch, outcome: dict
 )
 def test_invalid_utf8_is_a_usage_error(monkeypatch, words: tuple[str, ...]):
     asked: list[str] = []
-    monkeypatch.setattr("dbaccessor.unixhttp.request", lambda *_: asked.append("something"))
+    monkeypatch.setattr("controller.control.unixhttp.request", lambda *_: asked.append("something"))
 
     done = CliRunner().invoke(app, ["--state-dir", "/nowhere", "sql", *words], input=b"SELECT '\xff';\n")
 

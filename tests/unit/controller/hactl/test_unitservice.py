@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from controller.hactl import unitservice
-from dbaccessor.state import hold
+from controller.unitstate import hold
 
 
 class Unit:

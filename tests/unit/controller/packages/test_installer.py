@@ -19,7 +19,7 @@ from controller.packages.folder import Folder
 from controller.packages.installer import Installer
 from controller.packages.rollout import Progress, Release
 from controller.packages.store import RolloutStore
-from dbaccessor.state import hold
+from controller.unitstate import hold
 from sqlitedatabase import SqliteDatabase
 
 SCHEMAS = (Path(dbaccessor.__file__).with_name("schema"), Path(controller.__file__).parent / "schema" / "controller")

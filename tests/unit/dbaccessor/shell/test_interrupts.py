@@ -48,7 +48,7 @@ def test_hactl_waits_for_the_answer_to_a_change(monkeypatch, presses, code, said
             control_c()
         return 200, b'{"name": "ann", "state": "removed"}'
 
-    monkeypatch.setattr("dbaccessor.unixhttp.request", request)
+    monkeypatch.setattr("controller.control.unixhttp.request", request)
 
     done = CliRunner().invoke(app, ["remove-user", "ann"])
 

@@ -11,7 +11,8 @@ import pytest
 from cryptography import x509
 
 from charms.signer.src.companyca import DAY, CompanyCA, pem
-from dbaccessor.tls import certfiles, outside, signing
+from controller.api import outside
+from dbaccessor.tls import certfiles, signing
 from dbaccessor.tls.handshake import load_chain
 from testauthority import NOW, TestAuthority
 

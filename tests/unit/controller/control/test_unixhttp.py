@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from dbaccessor import unixhttp
+from controller.control import unixhttp
 from rawsocket import rawsocket
 
 

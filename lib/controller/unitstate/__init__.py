@@ -1,0 +1,1 @@
+"""The files in a unit's state directory that the charm, hactl and controllerd share."""
