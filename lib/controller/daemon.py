@@ -93,8 +93,8 @@ class Daemon:
         facts = {
             "code": code,
             "version": __version__,
-            "dqlite-version": library.version,
-            "dqlite-proven": library.proven,
+            "dqlite_version": library.version,
+            "dqlite_proven": library.proven,
         }
         node_routes = NodeRoutes(
             own.worker,

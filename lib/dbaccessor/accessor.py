@@ -19,7 +19,9 @@ from collections.abc import AsyncGenerator, Sequence
 from pathlib import Path
 from typing import Any, cast
 
-from dbaccessor import __version__, decoding, errors
+import msgspec
+
+from dbaccessor import __version__, errors
 from dbaccessor.backup import streaming as backup
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.database import retry
@@ -82,15 +84,10 @@ class DbAccessor:
     async def _run(self, worker: Worker) -> None:
         async with contextlib.AsyncExitStack() as stack:
             try:
-                await stack.enter_async_context(statussocket.serving(self._state_dir, self._with_versions))
+                await stack.enter_async_context(statussocket.serving(self._state_dir, self.describe))
             except OSError as error:  # A full disk must not keep the node from starting.
                 log.warning("`dbaccessor status` will not work for %s: %s", self._state_dir, error)
             await worker.run()
-
-    def _with_versions(self) -> dict[str, Any]:
-        library = native.load()
-        versions = {"version": __version__, "dqlite-version": library.version, "dqlite-proven": library.proven}
-        return {**versions, **self.status()}
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         """If the node's worker has failed, cancel the `async with` block, which must not go on without the node."""
@@ -181,9 +178,7 @@ class DbAccessor:
 
         Their content type is `dbaccessor.member.reporting.metrics.CONTENT_TYPE`.
         """
-        library = native.load()
-        facts = {"version": str(self._version), "dqlite-version": library.version, "dqlite-proven": library.proven}
-        return self._running.metrics.text({**facts, **self.status()})
+        return self._running.metrics.text(msgspec.structs.replace(self.describe(), version=str(self._version)))
 
     async def leave(self) -> None:
         """Remove this node from the cluster for good, before you remove its machine. Idempotent. Raises NotReady.
@@ -213,11 +208,14 @@ class DbAccessor:
 
     def status(self) -> dict[str, Any]:
         """Return the node's part of the status document (docs/reference/control-socket.md)."""
-        return self._running.status()
+        return dict(msgspec.to_builtins(self.describe()))
 
     def describe(self) -> Status:
         """Return what `status` returns, as a typed object."""
-        return decoding.convert(self.status(), Status)
+        library = native.load()
+        return msgspec.structs.replace(
+            self._running.status(), version=__version__, dqlite_version=library.version, dqlite_proven=library.proven
+        )
 
     def nudge(self) -> None:
         """Read controller.conf now instead of within two seconds. Any thread may call this."""
@@ -231,14 +229,14 @@ class DbAccessor:
 
     async def _until_ready(self, worker: Worker) -> None:
         deadline = asyncio.get_running_loop().time() + self._ready_seconds
-        while (status := worker.status())["state"] != "serving":
+        while (status := worker.status()).state != "serving":
             if retry.left(deadline) <= 0:
                 raise errors.NotReady(f"not ready after {self._ready_seconds:g} s: {_reasons(status)}")
             await asyncio.sleep(_POLL_SECONDS)
 
 
-def _reasons(status: dict[str, Any]) -> str:
+def _reasons(status: Status) -> str:
     """Return why a node does not serve. List everything it waits for, because the main reason may not be the cause."""
-    waits = [f"{w['reason']} ({w['remedy']})" if w["remedy"] else w["reason"] for w in status["waits"]]
-    told = any(w["reason"] == status["reason"] for w in status["waits"])
-    return "; ".join(waits if told else [status["reason"], *waits])
+    waits = [f"{w.reason} ({w.remedy})" if w.remedy else w.reason for w in status.waits]
+    told = any(w.reason == status.reason for w in status.waits)
+    return "; ".join(waits if told else [status.reason, *waits])

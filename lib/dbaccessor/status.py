@@ -112,6 +112,14 @@ class Workers(msgspec.Struct, frozen=True):
     job_problem: str | None = msgspec.field(default=None, name="job-problem")
 
 
+class Handover(msgspec.Struct, frozen=True):
+    """How the handover of leadership and vote ended: "done", "kept-vote" (no member could take them) or "too-late"."""
+
+    result: str
+    seconds: float
+    at: str = ""
+
+
 class Line(msgspec.Struct, frozen=True):
     """One line in `juju status`. `level` is Juju's status name. If "blocked", `text` says what to do."""
 
@@ -137,6 +145,12 @@ class Status(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     reason: str = ""
     since: str = ""
     waits: Sequence[Wait] = []
+    leader_changes: int = 0
+    ready_seconds: float | None = None
+    last_handover: Handover | None = None
+    log_frames: int | None = None
+    disk_free_bytes: int | None = None
+    certificate_expiry: str | None = None
     conf: Conf = Conf()
     cluster: Cluster | None = None
     workers: Workers = Workers()

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import socket
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +23,7 @@ from controller.apiserver.pages import Sources
 from controller.apiserver.server import Server, listen
 from dbaccessor.tls.handshake import Keyring
 from fakedomain import Fakes, servers
+from statuses import typed
 from testauthority import TestAuthority
 
 SECRET = passwords.new_secret()
@@ -152,8 +153,8 @@ async def _metrics() -> tuple[str, bytes]:
     return "text/plain; version=0.0.4", b"up 1\n"
 
 
-async def _document() -> Mapping[str, Any]:
-    return {"state": "serving"}
+async def _document():
+    return typed({"state": "serving"})
 
 
 def parsed(body: str) -> Any:

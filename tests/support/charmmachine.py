@@ -34,6 +34,7 @@ from dbaccessor.tls import signing
 from dbcluster import AppBag, UnitBag
 from refresh import restarts
 from removal import handover
+from statuses import typed
 from tls import certificates, certificatesecret
 from topology import Goal
 
@@ -200,11 +201,7 @@ class FakeControllerd:
 
 def with_headline(status: dict[str, object]) -> dict[str, object]:
     """The same document with the lines that controllerd adds to it."""
-    cluster = status.get("cluster")
-    if isinstance(cluster, dict):
-        cluster = {"problem": "", "advice": "", "dropped": (), "health": "", "ha": False, "leader": None, **cluster}
-    known = {"waits": (), "conf": {"problem": None}, "reason": "", **status, "cluster": cluster}
-    return {**status, "headline": msgspec.to_builtins(headline.of(known))}
+    return {**status, "headline": msgspec.to_builtins(headline.of(typed(status)))}
 
 
 class Machine:

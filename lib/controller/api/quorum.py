@@ -6,14 +6,15 @@ Without this module, a login or a command would wait for a leader until its dead
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Final, TypeVar
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeVar
 
 from dbaccessor import errors
+from dbaccessor.status import Status
 
 _T = TypeVar("_T")
 
-Status = Callable[[], Awaitable[Mapping[str, Any]]]
+AskStatus = Callable[[], Awaitable[Status]]
 
 # A query waits this long for a new leader even if the status reports no quorum, unless the controller has also stopped
 # serving. Most elections end within this time. If one takes longer, for example on a slow network, the query fails
@@ -30,14 +31,14 @@ class NoQuorum(errors.NotReady):
         self.remedy = remedy
 
 
-async def require(status: Status) -> None:
+async def require(status: AskStatus) -> None:
     """Raise NoQuorum if this controller has stopped serving because the cluster has no quorum."""
     current = await status()
-    if current.get("state") != "serving" and (remedy := remedy_in(current)):
+    if current.state != "serving" and (remedy := remedy_in(current)):
         raise NoQuorum(remedy)
 
 
-async def answer(query: Awaitable[_T], status: Status, *, changes: bool = False) -> _T:
+async def answer(query: Awaitable[_T], status: AskStatus, *, changes: bool = False) -> _T:
     """Return the result of a query, or raise NoQuorum as soon as it is clear that the database cannot answer.
 
     If `changes` is true, the query is a write. Then raise Indefinite instead, because the write may have happened.
@@ -60,10 +61,8 @@ async def answer(query: Awaitable[_T], status: Status, *, changes: bool = False)
         await asyncio.gather(asked, return_exceptions=True)
 
 
-def remedy_in(status: Mapping[str, Any]) -> str | None:
+def remedy_in(status: Status) -> str | None:
     """Return what the operator must do to restore the quorum, or None if the status does not report its loss. Pure."""
-    cluster = status.get("cluster") or {}
-    if cluster.get("health") != "no-quorum":
+    if status.cluster is None or status.cluster.health != "no-quorum":
         return None
-    remedies = dict.fromkeys(wait["remedy"] for wait in status.get("waits", ()) if wait.get("remedy"))
-    return "; ".join(remedies) or str(cluster.get("advice", ""))
+    return "; ".join(dict.fromkeys(wait.remedy for wait in status.waits if wait.remedy)) or status.cluster.advice

@@ -41,7 +41,7 @@ _USER = re.compile(f"user-({users.NAME.pattern}|{users.APPLICATION.pattern})")
 class Logins:
     """Checks the logins on all connections of one server. `status` returns the controller's status document."""
 
-    def __init__(self, domain: Domain, facades: Facades, status: quorum.Status) -> None:
+    def __init__(self, domain: Domain, facades: Facades, status: quorum.AskStatus) -> None:
         self._domain = domain
         self._status = status
         self._facades = facades

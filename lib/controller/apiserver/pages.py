@@ -15,6 +15,7 @@ from controller.apiserver import login
 from controller.apiserver.facade import ONLY_SUPERUSERS
 from controller.apiserver.login import Logins
 from dbaccessor import errors
+from dbaccessor.status import Status
 
 _TEXT = "text/plain; charset=utf-8"
 _JSON = "application/json"
@@ -39,7 +40,7 @@ class Sources:
     unwell: Callable[[], str | None]
     metrics: Callable[[], Awaitable[tuple[str, bytes]]]
     depengine: Callable[[], Awaitable[Mapping[str, Any]]]
-    cluster: Callable[[], Awaitable[Mapping[str, Any]]]
+    cluster: Callable[[], Awaitable[Status]]
 
 
 class Pages:

@@ -20,6 +20,7 @@ from dbaccessor.dqlite import statements
 from dbaccessor.member.worker import Worker
 from dbaccessor.schema import quoted
 from dbaccessor.schema.namespaces import CONTROLLER
+from dbaccessor.status import Status
 
 _MAX_SECONDS = 3600.0
 _DATABASES_SECONDS = 10.0
@@ -155,7 +156,7 @@ class DatabaseRoutes:
         answered = quorum.answer(work, self._status, changes=changes)
         return routes.wait(answered, self._loop, limit_seconds, watch=watch, changes=changes)
 
-    async def _status(self) -> dict[str, Any]:
+    async def _status(self) -> Status:
         return self._worker.status()
 
 

@@ -24,7 +24,7 @@ from dbaccessor.member.worker import Worker
 from dbaccessor.network.preamble import Outcome
 from dbaccessor.plaintext import plain, plain_document
 from dbaccessor.policy import headline
-from dbaccessor.status import SCHEMA
+from dbaccessor.status import Status
 
 _LEAVE_LIMIT_SECONDS = 35.0
 _STATUS_LIMIT_SECONDS = 5.0
@@ -41,7 +41,7 @@ class _Switchover(msgspec.Struct, frozen=True):
 
 
 class NodeRoutes:
-    """Handles requests about the node and the engine. `facts` are fixed fields of the status document.
+    """Handles requests about the node and the engine. `facts` are fixed fields of `Status`.
 
     `report` returns the engine's report, and `counted` the engine's metrics. `address_notes` returns the notes on the
     published API addresses, as this controller saw them last. `leave` first gives up all leases that this controller
@@ -86,16 +86,16 @@ class NodeRoutes:
         }
         return {request: with_errors(handler) for request, handler in handlers.items()}
 
-    async def status(self) -> dict[str, Any]:
+    async def status(self) -> Status:
         """Return the status document of docs/reference/control-socket.md."""
-        notes = list(self._address_notes())
-        status = self._worker.status()
-        lines = msgspec.to_builtins(headline.of(status))
-        document = {"schema": SCHEMA, **self._facts, **status, "headline": lines, "address-notes": notes}
-        document["api-addresses"] = []
+        status, endpoints = self._worker.status(), []
         with contextlib.suppress(OSError):  # If the network interfaces cannot be read, the list stays empty.
-            document["api-addresses"] = own_endpoints(self._worker.conf)[0]
-        return {key: plain_document(value) for key, value in document.items()}
+            endpoints = list(own_endpoints(self._worker.conf)[0])
+        notes = list(self._address_notes())
+        whole = msgspec.structs.replace(
+            status, **self._facts, headline=headline.of(status), address_notes=notes, api_addresses=endpoints
+        )
+        return decoding.convert(plain_document(msgspec.to_builtins(whole)), Status)
 
     async def report(self) -> dict[str, Any]:
         """Return the engine's report (docs/reference/control-socket.md)."""
@@ -107,10 +107,10 @@ class NodeRoutes:
     def unwell(self) -> str | None:
         """Return why this controller does not serve; None if it does."""
         status = self._worker.status()
-        return None if status["state"] == "serving" else plain(f"{status['state']}: {status['reason']}")
+        return None if status.state == "serving" else plain(f"{status.state}: {status.reason}")
 
     def _agent_id(self, _: bytes) -> Response:
-        controller_id = str(self._call(self.status(), _STATUS_LIMIT_SECONDS)["controller-id"])
+        controller_id = self._call(self.status(), _STATUS_LIMIT_SECONDS).controller_id
         if not controller_id:
             return 404, "text/plain", b"there is no controller configuration yet\n"
         return 200, "application/text", controller_id.encode()

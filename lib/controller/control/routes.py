@@ -70,13 +70,13 @@ class Route:
 
 
 def handlers(
-    routes: Iterable[Route], output: Callable[[str], object], loop: asyncio.AbstractEventLoop, status: quorum.Status
+    routes: Iterable[Route], output: Callable[[str], object], loop: asyncio.AbstractEventLoop, status: quorum.AskStatus
 ) -> dict[tuple[str, str], Handler]:
     return {(route.method, route.path): _handler(route, output, loop, status) for route in routes}
 
 
 def _handler(
-    route: Route, output: Callable[[str], object], loop: asyncio.AbstractEventLoop, status: quorum.Status
+    route: Route, output: Callable[[str], object], loop: asyncio.AbstractEventLoop, status: quorum.AskStatus
 ) -> Handler:
     kind = msgspec.defstruct("Body", route.fields, frozen=True, kw_only=True)
 

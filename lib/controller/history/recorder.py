@@ -6,7 +6,7 @@ import functools
 import secrets
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 import msgspec
 
@@ -19,7 +19,7 @@ from controller.transactor import Transactor
 from dbaccessor import decoding, files
 from dbaccessor.database.database import Transaction
 from dbaccessor.state.store import ASIDE
-from dbaccessor.status import Cluster
+from dbaccessor.status import Cluster, Status
 from dbaccessor.text import pem, reader
 from dbaccessor.tls import certfiles
 
@@ -45,7 +45,7 @@ class Recorder(Poller):
     poll_seconds = 0.5
 
     def __init__(
-        self, database: Transactor, state_dir: Path, controller_id: str, code: str, status: Callable[[], dict[str, Any]]
+        self, database: Transactor, state_dir: Path, controller_id: str, code: str, status: Callable[[], Status]
     ) -> None:
         self._database = database
         self._state_dir = state_dir
@@ -90,7 +90,7 @@ class Recorder(Poller):
 
     def _cluster(self) -> ClusterState | None:
         """Return the cluster if this node leads it."""
-        cluster = decoding.convert(self._status()["cluster"] or {}, Cluster)
+        cluster = self._status().cluster or Cluster()
         if cluster.leader != self._controller_id or not cluster.members:
             self._tenure = secrets.token_hex(4)
             return None

@@ -34,10 +34,10 @@ from controller.leases import Manager, is_responsible, responsibility, singular
 from controller.leases.lease import JOB
 from controller.models.model import ALIVE
 from controller.models.service import Models
-from dbaccessor import decoding, errors, naturalorder, ticks
+from dbaccessor import errors, naturalorder, ticks
 from dbaccessor.plaintext import plain
 from dbaccessor.schema.namespaces import CONTROLLER
-from dbaccessor.status import Cluster
+from dbaccessor.status import Cluster, Status
 
 log = logging.getLogger(__name__)
 
@@ -64,7 +64,7 @@ class JobManager:
     """`status` returns the status document. `problem` and `note` are for that document."""
 
     def __init__(
-        self, models: Models, leases: Manager, launcher: Launcher, state_dir: Path, status: Callable[[], dict[str, Any]]
+        self, models: Models, leases: Manager, launcher: Launcher, state_dir: Path, status: Callable[[], Status]
     ) -> None:
         self.databases = databases = models.databases
         self.mirror = Mirror(databases.database(CONTROLLER), lambda: databases.epoch)
@@ -130,7 +130,7 @@ class JobManager:
 
     def controllers(self) -> list[str]:
         """Return the controllers that answer."""
-        members = decoding.convert(self._status()["cluster"] or {}, Cluster).members
+        members = (self._status().cluster or Cluster()).members
         return naturalorder.sort({member.controller_id for member in members if member.answers})
 
     def successor(self, controller: str) -> str | None:

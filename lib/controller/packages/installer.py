@@ -15,7 +15,7 @@ import secrets
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -28,8 +28,8 @@ from controller.packages.rollout import Progress, Release, Rollout
 from controller.packages.store import RolloutStore
 from controller.poller import Poller
 from controller.unitstate import hold
-from dbaccessor import decoding, errors
-from dbaccessor.status import Cluster, Workers
+from dbaccessor import errors
+from dbaccessor.status import Cluster, Status, Workers
 
 log = logging.getLogger(__name__)
 
@@ -61,7 +61,7 @@ class Installer(Poller):
         health: Health,
         state_dir: Path,
         controller_id: str,
-        status: Callable[[], dict[str, Any]],
+        status: Callable[[], Status],
         restart: Callable[[], None],
     ) -> None:
         self._store = store
@@ -132,7 +132,7 @@ class Installer(Poller):
             leases.step_aside(_DEFER_SECONDS)
 
     def _cluster(self) -> Cluster:
-        return decoding.convert(self._status()["cluster"] or {}, Cluster)
+        return self._status().cluster or Cluster()
 
     async def _yield_to(self, rollout: Rollout, now: float) -> None:
         leases, other = self._health.leases, rollout.turn

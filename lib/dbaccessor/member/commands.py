@@ -29,7 +29,7 @@ from dbaccessor.member.monitor import Monitor
 from dbaccessor.member.ownnode import OwnNode
 from dbaccessor.member.peerwatch import PeerWatch
 from dbaccessor.member.roster import Roster
-from dbaccessor.member.waits import Departure, Handover, StatusRecord
+from dbaccessor.member.waits import Departure, StatusRecord
 from dbaccessor.network.dial import Dialer, DialError
 from dbaccessor.network.preamble import MembershipRequest, Outcome
 from dbaccessor.network.presence import Presence
@@ -39,7 +39,7 @@ from dbaccessor.policy.decide import restart_problem
 from dbaccessor.schema.namespaces import Databases
 from dbaccessor.state.identity import Identity, controller_of
 from dbaccessor.state.store import Store
-from dbaccessor.status import Absence
+from dbaccessor.status import Absence, Handover
 
 log = logging.getLogger(__name__)
 

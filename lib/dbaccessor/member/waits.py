@@ -7,7 +7,6 @@ import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
@@ -15,6 +14,7 @@ from dbaccessor import decoding, files
 from dbaccessor.network.listener import CannotListen
 from dbaccessor.policy import actions
 from dbaccessor.state.diskhealth import Fault
+from dbaccessor.status import Handover, Status, Wait
 from dbaccessor.tls.certfiles import BadCredentials
 
 log = logging.getLogger(__name__)
@@ -22,14 +22,6 @@ log = logging.getLogger(__name__)
 # A file in the state directory. A process exits right after it hands over leadership, so the next reports the result.
 LAST_HANDOVER = "last-handover.json"
 _CAUSES = ("listen", "certificate", "disk")
-
-
-class Handover(msgspec.Struct, frozen=True):
-    """How the handover of leadership and vote ended: "done", "kept-vote" (no member could take them) or "too-late"."""
-
-    result: str
-    seconds: float
-    at: str = ""
 
 
 @dataclass
@@ -47,7 +39,7 @@ class StatusRecord:
         self.state = "starting"
         self._reason = "just started"
         self._since = time.time()
-        self._waits: dict[str, dict[str, str]] = {}
+        self._waits: dict[str, Wait] = {}
         self._leader = ""
         self._leader_changes = 0
         self._not_serving_since: float | None = time.monotonic()
@@ -121,20 +113,21 @@ class StatusRecord:
         for topic, reason, remedy in waits:
             before = self._waits.get(topic)
             log.log(logging.INFO if before is None else logging.DEBUG, "waiting (%s): %s", topic, reason)
-            since = before["since"] if before is not None else stamp(time.time())
-            fresh[topic] = {"for": topic, "since": since, "reason": reason, "remedy": remedy}
+            since = before.since if before is not None else stamp(time.time())
+            fresh[topic] = Wait(for_=topic, since=since, reason=reason, remedy=remedy)
         self._waits = fresh
 
-    def section(self) -> dict[str, Any]:
-        return {
-            "state": self.state,
-            "reason": self._reason,
-            "since": stamp(self._since),
-            "waits": list(self._waits.values()),
-            "leader-changes": self._leader_changes,
-            "ready-seconds": None if self._ready_seconds is None else round(self._ready_seconds, 3),
-            "last-handover": None if self._handover is None else msgspec.to_builtins(self._handover),
-        }
+    def section(self) -> Status:
+        """Return a status that has only what is recorded here."""
+        return Status(
+            state=self.state,
+            reason=self._reason,
+            since=stamp(self._since),
+            waits=list(self._waits.values()),
+            leader_changes=self._leader_changes,
+            ready_seconds=None if self._ready_seconds is None else round(self._ready_seconds, 3),
+            last_handover=self._handover,
+        )
 
 
 @dataclass(frozen=True)

@@ -60,7 +60,7 @@ from dbaccessor.state.diskhealth import Disk
 from dbaccessor.state.identity import Identity
 from dbaccessor.state.startpermit import StartPermit
 from dbaccessor.state.store import Store
-from dbaccessor.status import Workers
+from dbaccessor.status import Status, Workers
 from dbaccessor.tls import certfiles
 
 log = logging.getLogger(__name__)
@@ -392,7 +392,7 @@ class Worker:
         """Return whether a call into libdqlite hangs. If so, the program should exit without waiting for it."""
         return self._own.stuck
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> Status:
         """Return the worker's part of the status document (docs/reference/control-socket.md).
 
         Call it on the worker's loop.

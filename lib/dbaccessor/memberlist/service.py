@@ -210,7 +210,7 @@ class _Service:
         deadline = self._loop.time() + _LEADER_SECONDS
         while not (view := await self._worker.survey()).leader or self._worker.state != "serving":
             if self._loop.time() >= deadline:
-                waits = (f"{w['reason']} ({w['remedy']})" for w in self._worker.status()["waits"] if w["remedy"])
+                waits = (f"{w.reason} ({w.remedy})" for w in self._worker.status().waits if w.remedy)
                 reason = "; ".join(waits) or "see dbaccessor status"
                 raise errors.NotReady(f"nothing was changed, because this member has no leader: {reason}")
             await asyncio.sleep(_PAUSE_SECONDS)

@@ -10,7 +10,7 @@ from controller.apiserver.facades import agent, connection, controller, modelman
 __all__ = ["build"]
 
 
-def build(domain: Domain, status: quorum.Status) -> Facades:
+def build(domain: Domain, status: quorum.AskStatus) -> Facades:
     return Facades(
         *connection.facades(),
         *agent.facades(domain),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any
 
 import msgspec
@@ -13,6 +12,7 @@ from controller.apiserver.domain import Domain
 from controller.apiserver.facade import ONLY_SUPERUSERS, Facade, Method, constant
 from controller.apiserver.facades.modelmanager import user_models
 from controller.apiserver.session import Session
+from dbaccessor.status import Status
 
 # A client cannot set these keys: their values follow from how the cluster was set up.
 _DERIVED = ("ca-cert", "controller-uuid", "controller-name")
@@ -24,7 +24,7 @@ class ConfigSet(msgspec.Struct, frozen=True):
     config: dict[str, str | int | bool | None] = {}
 
 
-def facades(domain: Domain, status: quorum.Status) -> tuple[Facade, ...]:
+def facades(domain: Domain, status: quorum.AskStatus) -> tuple[Facade, ...]:
     async def config(_: Session, __: Nothing) -> dict[str, Any]:
         controller = domain.controller
         derived = dict(zip(_DERIVED, (controller.ca_cert(), controller.cluster_uuid, controller.name), strict=True))
@@ -59,7 +59,7 @@ def facades(domain: Domain, status: quorum.Status) -> tuple[Facade, ...]:
         "GetControllerAccess": Method(Entities, access),
     }
 
-    async def show(_: Session, __: Nothing) -> Mapping[str, Any]:
+    async def show(_: Session, __: Nothing) -> Status:
         return await status()
 
     return (

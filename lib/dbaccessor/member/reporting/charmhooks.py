@@ -13,7 +13,6 @@ import math
 import time
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
-from typing import Any
 
 import msgspec
 
@@ -29,7 +28,7 @@ from dbaccessor.policy import headline
 from dbaccessor.state.diskhealth import Disk
 from dbaccessor.state.identity import DbState, Identity, controller_of
 from dbaccessor.state.store import Store
-from dbaccessor.status import Headline, Line
+from dbaccessor.status import Headline, Line, Status
 
 log = logging.getLogger(__name__)
 
@@ -63,7 +62,7 @@ class CharmHooks:
     roster: Roster
     records: MemberRecords
     cluster_view: Callable[[], ClusterView]
-    status: Callable[[], dict[str, Any]]
+    status: Callable[[], Status]
     notify: Callable[[], None]
 
     def __post_init__(self) -> None:

@@ -17,6 +17,7 @@ from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamil
 
 from dbaccessor.database.instruments import Namespace, families
 from dbaccessor.plaintext import plain
+from dbaccessor.status import Cluster, Status
 
 CONTENT_TYPE = CONTENT_TYPE_PLAIN_0_0_4
 
@@ -57,7 +58,7 @@ class Metrics:
     def relieved(self, how: str) -> None:
         self._relieved[how] += 1
 
-    def text(self, status: Mapping[str, Any], more: Iterable[Metric] = ()) -> bytes:
+    def text(self, status: Status, more: Iterable[Metric] = ()) -> bytes:
         """Return the page for Prometheus: the counts, the state that `status` describes, and `more`."""
         refused = dict(self._refused)  # A copy, because the proxy's thread may add a reason.
         relieved = "What was done when a write-ahead log had become too long."
@@ -72,52 +73,54 @@ class Metrics:
         return generate_latest(_Page(lambda: _tidy((*counted, *state_of(status), *more))))
 
 
-def state_of(status: Mapping[str, Any]) -> Iterator[Metric]:
-    """Convert the status document into metrics. Pure. If the document lacks an optional key, omit its metric."""
+def state_of(status: Status) -> Iterator[Metric]:
+    """Convert the status document into metrics. Pure. A value that is None has no metric."""
     version = {
-        key.replace("-", "_"): str(status.get(key, "")) for key in ("controller-id", "version", "dqlite-version")
+        "controller_id": status.controller_id,
+        "version": status.version,
+        "dqlite_version": status.dqlite_version,
     }
     yield InfoMetricFamily("ha_controller", "This controller's id and versions.", version)
-    proven = int(bool(status.get("dqlite-proven")))
+    proven = int(status.dqlite_proven)
     yield gauge("dqlite_proven", "Whether the functional tests passed on this library.", proven)
-    yield _one_of("state", "1 for the state that controllerd is in.", "state", _STATES, status["state"])
-    waits = {wait["for"]: 1.0 for wait in status["waits"]}
+    yield _one_of("state", "1 for the state that controllerd is in.", "state", _STATES, status.state)
+    waits = {wait.for_: 1.0 for wait in status.waits}
     yield gauge("waiting", "1 for each thing that controllerd waits for.", waits, "topic")
-    conf = status["conf"]
-    yield gauge("conf_generation", "Generation of the configuration in use; 0: none yet.", conf["generation"])
-    problem = int(conf["problem"] is not None)
+    conf = status.conf
+    yield gauge("conf_generation", "Generation of the configuration in use; 0: none yet.", conf.generation)
+    problem = int(conf.problem is not None)
     yield gauge("conf_problem", "1 while a newer configuration is refused.", problem)
-    if (free := status.get("disk-free-bytes")) is not None:
+    if (free := status.disk_free_bytes) is not None:
         yield gauge("disk_free_bytes", "Free space on the disk of the database.", free)
-    if (expiry := status.get("certificate-expiry")) is not None:
+    if (expiry := status.certificate_expiry) is not None:
         ends = datetime.datetime.fromisoformat(expiry).timestamp()
         yield gauge("certificate_expiry_timestamp_seconds", "When the certificate expires.", ends)
-    yield from _cluster(status["cluster"])
-    yield counter("db_leader_changes", "How often another node became the leader.", status.get("leader-changes", 0))
-    if (ready := status.get("ready-seconds")) is not None:
+    yield from _cluster(status.cluster)
+    yield counter("db_leader_changes", "How often another node became the leader.", status.leader_changes)
+    if (ready := status.ready_seconds) is not None:
         yield gauge("db_ready_seconds", "How long this controller last needed until it served.", ready)
-    if (frames := status.get("log-frames")) is not None:
+    if (frames := status.log_frames) is not None:
         yield gauge("db_log_frames", "Frames in the longest write-ahead log, while this node leads.", frames)
-    if (handover := status.get("last-handover")) is not None:
-        took = {handover["result"]: handover["seconds"]}
+    if (handover := status.last_handover) is not None:
+        took = {handover.result: handover.seconds}
         yield gauge("db_last_handover_seconds", "How long the last handover took.", took, "result")
 
 
-def _cluster(cluster: Mapping[str, Any] | None) -> Iterator[Metric]:
-    members = cluster["members"] if cluster is not None else []
-    own = next((m["role"] for m in members if m["here"]), "")
-    leader = cluster["leader"] if cluster is not None else None
-    leading = any(m["here"] and m["leader"] for m in members)
-    count = {role: float(sum(m["role"] == role for m in members)) for role in _ROLES}
-    answering = sum(m["answers"] for m in members)
-    margin = cluster["may-lose"] if cluster is not None and leader is not None else -1
-    epoch = cluster["epoch"]["number"] if cluster is not None else 0
-    dropped = len(cluster["dropped"]) if cluster is not None else 0
+def _cluster(cluster: Cluster | None) -> Iterator[Metric]:
+    members = cluster.members if cluster is not None else []
+    own = next((m.role for m in members if m.here), "")
+    leader = cluster.leader if cluster is not None else None
+    leading = any(m.here and m.leader for m in members)
+    count = {role: float(sum(m.role == role for m in members)) for role in _ROLES}
+    answering = sum(m.answers for m in members)
+    margin = cluster.may_lose if cluster is not None and leader is not None else -1
+    epoch = cluster.epoch.number if cluster is not None else 0
+    dropped = len(cluster.dropped) if cluster is not None else 0
     yield _one_of("db_role", "1 for the role of this node.", "role", _ROLES, own)
     yield gauge("db_members", "Members of the cluster, by role.", count, "role")
     yield gauge("db_members_answering", "Members that answer this controller.", answering)
     if leading:
-        answers = {m["controller-id"]: float(m["answers"]) for m in members}
+        answers = {m.controller_id: float(m.answers) for m in members}
         what = "Whether each member answers the leader. Only the leader has this metric."
         yield gauge("db_member_answers", what, answers, "controller_id")
     yield gauge("db_has_leader", "1 while this node is in touch with a leader.", int(leader is not None))

@@ -25,7 +25,7 @@ from dbaccessor.network.dial import AddressBook, Dialer
 from dbaccessor.policy import remedies
 from dbaccessor.state.diskhealth import Disk
 from dbaccessor.state.identity import Identity, Known, controller_of
-from dbaccessor.status import NOT_HA, Cluster, Conf, Health, Workers, without_node_ids
+from dbaccessor.status import NOT_HA, Cluster, Conf, Health, Status, Wait, Workers, without_node_ids
 from dbaccessor.status import Member as ShownMember
 from dbaccessor.text import hostport
 
@@ -41,13 +41,13 @@ class StatusDocument:
     cluster_view: Callable[[], ClusterView]
     workers: Callable[[], Workers] = Workers
 
-    def build(self) -> dict[str, Any]:
+    def build(self) -> Status:
         """Return the worker's part of the status document. Call this on the worker's loop."""
         conf, status_record, view = self.roster.conf, self.status_record.section(), self.cluster_view()
         expiry = self.dialer.keyring.expiry() if self.dialer.keyring is not None else None
         section = None
         if view.identity is not None:
-            verdict = _verdict(view, view.identity, conf, status_record["waits"], running=self.own.running)
+            verdict = _verdict(view, view.identity, conf, status_record.waits, running=self.own.running)
             units = conf.units if conf is not None else {}
             section = _section(view, view.identity, verdict, self.dialer.book, self.roster.known.dropped, units)
         in_force = Conf(problem=self.roster.conf_problem)
@@ -59,23 +59,23 @@ class StatusDocument:
                 db_unresolved=list(conf.db_unresolved),
                 departed=list(conf.departed),
             )
-        return {
-            "controller-id": conf.controller_id if conf is not None else "",
-            **status_record,
-            "log-frames": self.wal.frames,
-            "disk-free-bytes": self.disk.free_bytes,
-            "certificate-expiry": expiry.isoformat() if expiry is not None else None,
-            "conf": msgspec.to_builtins(in_force),
-            "cluster": msgspec.to_builtins(section),
-            "workers": msgspec.to_builtins(self.workers()),
-        }
+        return msgspec.structs.replace(
+            status_record,
+            controller_id=conf.controller_id if conf is not None else "",
+            log_frames=self.wal.frames,
+            disk_free_bytes=self.disk.free_bytes,
+            certificate_expiry=expiry.isoformat() if expiry is not None else None,
+            conf=in_force,
+            cluster=section,
+            workers=self.workers(),
+        )
 
 
 def _verdict(
     view: ClusterView,
     identity: Identity,
     conf: ControllerConf | None,
-    waits: Iterable[Mapping[str, Any]],
+    waits: Iterable[Wait],
     *,
     running: bool,
 ) -> tuple[Health, str, str]:
@@ -87,16 +87,16 @@ def _verdict(
     if identity.state == "joining":
         return "degraded", "", ""
     if not view.leader:
-        if wait := next((w for w in waits if w["remedy"] or w["for"] == "leader"), None):
-            return "no-quorum", wait["reason"], wait["remedy"]
+        if wait := next((w for w in waits if w.remedy or w.for_ == "leader"), None):
+            return "no-quorum", wait.reason, wait.remedy
         if absent and not quorum.has_quorum(members, view.alive):
             missing = [controller_of(m.name) for m in absent]
             return "no-quorum", *remedies.no_quorum(conf, missing, missing, view.absences)
         return "no-quorum", "", ""  # With a quorum, an election needs no help.
     if rivals := naturalorder.sort(view.rivals):
         return "degraded", *remedies.split(conf, rivals)
-    if wait := next((w for w in waits if w["for"] == "cluster"), None):
-        return "degraded", wait["reason"], wait["remedy"]
+    if wait := next((w for w in waits if w.for_ == "cluster"), None):
+        return "degraded", wait.reason, wait.remedy
     ailments = [f"controller {controller_of(m.name)}: {ailing[m.dqlite_id]}" for m in members if m.dqlite_id in ailing]
     if silent := [controller_of(m.name) for m in absent if m.dqlite_id not in ailing]:
         problem, remedy = remedies.silence(conf, silent, view.absences)
@@ -165,27 +165,27 @@ def _section(
     )
 
 
-def engine_report(status: Mapping[str, Any], databases: Mapping[str, Any]) -> dict[str, Any]:
+def engine_report(status: Status, databases: Mapping[str, Any]) -> dict[str, Any]:
     """Return the worker's part of an engine report: a summary of the status, and a section for each database."""
-    section = status["cluster"] or {"members": (), "leader": None, "may-lose": 0, "epoch": None}
-    members = section["members"]
-    leader = next((m for m in members if m["leader"]), None)
-    own = next((m for m in members if m["here"]), None)
+    section = status.cluster or Cluster()
+    members = section.members
+    leader = next((m for m in members if m.leader), None)
+    own = next((m for m in members if m.here), None)
     return {
-        "leader": leader["address"] if leader is not None else "",
-        "leader-id": str(leader["dqlite-id"]) if leader is not None else "",
-        "leader-role": leader["role"] if leader is not None else "",
-        "leader-changes": status["leader-changes"],
-        "state": status["state"],
-        "reason": status["reason"],
-        "role": own["role"] if own is not None else "",
-        "members": {str(role): sum(m["role"] == str(role) for m in members) for role in Role},
+        "leader": leader.address if leader is not None else "",
+        "leader-id": str(leader.dqlite_id) if leader is not None else "",
+        "leader-role": leader.role if leader is not None else "",
+        "leader-changes": status.leader_changes,
+        "state": status.state,
+        "reason": status.reason,
+        "role": own.role if own is not None else "",
+        "members": {str(role): sum(m.role == str(role) for m in members) for role in Role},
         # As in `ha_controller_db_quorum_margin`: -1 if the quorum is lost, 0 if the cluster cannot lose another voter.
-        "quorum-margin": section["may-lose"] if section["leader"] is not None else -1,
-        "ready-seconds": status["ready-seconds"],
-        "last-handover": status["last-handover"],
-        "log-frames": status["log-frames"],
-        "epoch": section["epoch"],
-        "generation": status["conf"]["generation"],
+        "quorum-margin": section.may_lose if section.leader is not None else -1,
+        "ready-seconds": status.ready_seconds,
+        "last-handover": msgspec.to_builtins(status.last_handover),
+        "log-frames": status.log_frames,
+        "epoch": msgspec.to_builtins(section.epoch) if status.cluster else None,
+        "generation": status.conf.generation,
         "databases": dict(databases),
     }

@@ -19,6 +19,7 @@ from controller.api.dial import Pace
 from controller.api.messages import RegisterParams, RPCError
 from controller.api.quorum import NoQuorum
 from fakedomain import UUID
+from statuses import typed
 
 REMEDY = "revive controller 0, 1, or remove the units that are gone for good"
 ELECTION = {"state": "serving", "cluster": {"health": "no-quorum", "advice": "revive controller 0"}}
@@ -35,8 +36,8 @@ async def never() -> None:
 )
 def test_query_waits_according_to_the_quorum_status(status: dict[str, Any], seconds: float, remedy: str | None):
     async def story() -> None:
-        async def told() -> dict[str, Any]:
-            return status
+        async def told():
+            return typed(status)
 
         loop = asyncio.get_running_loop()
         began = loop.time()
@@ -53,8 +54,8 @@ def test_client_without_quorum_gets_the_remedy_quickly(tmp_path: Path):
     async def play() -> None:
         served = Served(tmp_path)
 
-        async def told() -> dict[str, Any]:
-            return LOST
+        async def told():
+            return typed(LOST)
 
         served.fakes.users.user = lambda _: never()  # type: ignore[method-assign, assignment, return-value]
         served.server.logins._status = told

@@ -351,7 +351,7 @@ def test_health_is_public_and_introspection_needs_a_superuser(tmp_path: Path):
             assert (await served.get(path, basic("user-guest:pw")))[0] == 403
             assert (await served.get(path, basic("user-admin:pw")))[0] == 200
         assert (await served.get("/introspection/metrics", basic("user-admin:pw")))[1] == "up 1\n"
-        assert parsed((await served.get("/introspection/cluster", basic("user-admin:pw")))[1]) == {"state": "serving"}
+        assert parsed((await served.get("/introspection/cluster", basic("user-admin:pw")))[1])["state"] == "serving"
         assert (await served.get("/nothing"))[0] == 404
         assert (await served.get("/api"))[0] == 426
 

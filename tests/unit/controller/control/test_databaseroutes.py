@@ -16,6 +16,7 @@ import pytest
 from controller.control import unixhttp
 from controller.control.databaseroutes import DatabaseRoutes
 from dbaccessor import errors
+from statuses import typed
 
 
 class Leaderless:
@@ -37,7 +38,7 @@ class Leaderless:
         raise AssertionError
 
     def status(self) -> dict[str, Any]:
-        return {"state": "waiting"}
+        return typed({"state": "waiting"})
 
     def unlisted(self, _: str) -> Leaderless:
         return self

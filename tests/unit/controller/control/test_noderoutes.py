@@ -14,6 +14,7 @@ import pytest
 from controller.control import noderoutes
 from controller.control.noderoutes import NodeRoutes
 from dbaccessor.member.reporting.charmhooks import CharmHooks
+from statuses import typed
 
 
 @pytest.fixture
@@ -53,7 +54,7 @@ def test_slow_rebuild_is_answered_and_continues(loop: asyncio.AbstractEventLoop,
 
 def test_the_reason_on_the_health_page_is_one_line():
     none: Any = None
-    worker = SimpleNamespace(status=lambda: {"state": "failed", "reason": "no room\nok\x1b[2K"})
+    worker = SimpleNamespace(status=lambda: typed({"state": "failed", "reason": "no room\nok\x1b[2K"}))
 
     assert NodeRoutes(cast(Any, worker), none, {}, none, none, none, none).unwell() == r"failed: no room\nok\x1b[2K"
 

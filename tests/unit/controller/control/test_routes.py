@@ -15,13 +15,16 @@ import pytest
 from controller.control import routes
 from controller.control.routes import Route
 from dbaccessor import decoding
+from statuses import typed
 
-SERVING = {"state": "serving"}
-LOST = {
-    "state": "waiting",
-    "cluster": {"health": "no-quorum"},
-    "waits": [{"for": "a leader", "remedy": "revive controller 1"}],
-}
+SERVING = typed({"state": "serving"})
+LOST = typed(
+    {
+        "state": "waiting",
+        "cluster": {"health": "no-quorum"},
+        "waits": [{"for": "a leader", "remedy": "revive controller 1"}],
+    }
+)
 
 
 class Work:

@@ -21,6 +21,7 @@ from controller.packages.rollout import Progress, Release
 from controller.packages.store import RolloutStore
 from controller.unitstate import hold
 from sqlitedatabase import SqliteDatabase
+from statuses import typed
 
 SCHEMAS = (Path(dbaccessor.__file__).with_name("schema"), Path(controller.__file__).parent / "schema" / "controller")
 PATCHES = [patch for folder in SCHEMAS for patch in sorted(folder.glob("*.sql"))]
@@ -49,8 +50,8 @@ class Controller:
         self.folder.load()
         parts = {"store": self.store, "folder": self.folder, "health": self.health, "state_dir": self.state_dir}
         parts["admission"] = Admission(self.folder, lambda *_: None)
-        cluster = {"leader": "1", "members": self.members}
-        self.installer = Installer(**parts, controller_id="0", status=lambda: {"cluster": cluster}, restart=restart)
+        status = {"state": "serving", "cluster": {"leader": "1", "members": self.members}}
+        self.installer = Installer(**parts, controller_id="0", status=lambda: typed(status), restart=restart)
 
     async def poll(self):
         with contextlib.suppress(Restarted):

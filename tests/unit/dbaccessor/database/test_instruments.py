@@ -17,6 +17,7 @@ from dbaccessor.database import instruments
 from dbaccessor.database.database import Database, Transaction
 from dbaccessor.member.reporting.metrics import Metrics
 from fakenode import FakeNode, failure, healthy_leader
+from statuses import typed
 
 PAGE = Path(__file__).parents[4] / "docs" / "reference" / "metrics.md"
 
@@ -62,7 +63,7 @@ def status(*members: dict[str, Any], leader: str | None = "0", may_lose: int = 1
 
 def page(counted: Metrics, document: dict[str, Any] | None = None) -> dict[tuple[str, ...], float]:
     """Read the page as Prometheus does: (name, label=value, …) -> number."""
-    text = counted.text(document if document is not None else status()).decode()
+    text = counted.text(typed(document if document is not None else status())).decode()
     return {
         (sample.name, *(f"{key}={value}" for key, value in sorted(sample.labels.items()))): sample.value
         for family in text_string_to_metric_families(text)
@@ -202,7 +203,7 @@ def test_database_name_is_escaped_in_its_label():
     with instruments.Request(counted.databases["x\x1b[2K\r\u2028all is well"]):
         pass
 
-    assert all(line.isprintable() for line in counted.text(status()).decode().split("\n"))
+    assert all(line.isprintable() for line in counted.text(typed(status())).decode().split("\n"))
     assert page(counted)["juju_db_success_total", r"namespace=x\x1b[2K\r\u2028all is well"] == 1
 
 

@@ -161,7 +161,7 @@ def test_stop_records_the_handover_of_a_voter_replaced_during_the_announcement(t
 
     asyncio.run(made.stop())
 
-    assert (made.status_record.section()["last-handover"] or {}).get("result") == result
+    assert getattr(made.status_record.section().last_handover, "result", None) == result
 
 
 def test_leave_with_a_stuck_node_succeeds_and_records_a_fatal_failure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):

@@ -85,11 +85,11 @@ def test_too_old_schema_is_a_registry_wait_with_a_remedy(
     status_record = StatusRecord(tmp_path)
     problems = Problems(None, None, None, {}, watched.records.problem)
     status_record.decided(actions.Serve("all is well"), problems, leader=True, running=True, announced=False)
-    (wait,) = status_record.section()["waits"]
-    assert wait["for"] == "registry"
-    assert "refresh this controller" in wait["reason"]
+    (wait,) = status_record.section().waits
+    assert wait.for_ == "registry"
+    assert "refresh this controller" in wait.reason
     assert status_record.state == "starting"
-    assert status_record.section()["reason"] == wait["reason"]
+    assert status_record.section().reason == wait.reason
     told = [record for record in caplog.records if record.name == "dbaccessor.member.records"]
     assert len(told) == 1, "an unchanged problem is logged once"
     assert len(watched.asked_at) <= 31, "the write is retried less often than during a start"

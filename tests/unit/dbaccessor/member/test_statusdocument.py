@@ -21,6 +21,7 @@ from dbaccessor.policy.situation import View
 from dbaccessor.state.identity import Epoch, Known
 from dbaccessor.status import Cluster
 from situations import GOOD, LONELY, ME, NAMED, NAMES, conf, silent
+from statuses import typed
 
 
 def document(**changes: Any) -> dict[str, Any]:
@@ -54,7 +55,7 @@ def document(**changes: Any) -> dict[str, Any]:
 def test_engine_report_has_the_juju_keys_and_our_own():
     databases = {"controller": {"last-ping-attempts": 1}}
 
-    assert statusdocument.engine_report(document(), databases) == {
+    assert statusdocument.engine_report(typed(document()), databases) == {
         "leader": "10.6.6.0:17666",
         # As text: a reader of JSON may have no 64-bit integers.
         "leader-id": "9223372036854775807",
@@ -75,15 +76,15 @@ def test_engine_report_has_the_juju_keys_and_our_own():
 
 
 def test_engine_report_has_the_same_keys_without_cluster_or_leader():
-    alone = statusdocument.engine_report(document(cluster=None), {})
+    alone = statusdocument.engine_report(typed(document(cluster=None)), {})
     leaderless = document()
     leaderless["cluster"]["leader"] = None
     for each in leaderless["cluster"]["members"]:
         each["leader"] = False
 
-    assert alone.keys() == statusdocument.engine_report(document(), {}).keys()
+    assert alone.keys() == statusdocument.engine_report(typed(document()), {}).keys()
     assert (alone["leader"], alone["quorum-margin"], alone["epoch"]) == ("", -1, None)
-    found = statusdocument.engine_report(leaderless, {})
+    found = statusdocument.engine_report(typed(leaderless), {})
     assert (found["leader"], found["leader-id"], found["quorum-margin"]) == ("", "", -1)
 
 
@@ -99,10 +100,10 @@ def section_of(view: Any, dropped: Iterable[str] = (), **more: Any) -> Cluster:
         own=SimpleNamespace(running=True),
         disk=SimpleNamespace(free_bytes=None),
         wal=SimpleNamespace(frames=None),
-        status_record=SimpleNamespace(section=lambda: {"waits": more.get("waits", ())}),
+        status_record=SimpleNamespace(section=lambda: typed({"state": "serving", "waits": more.get("waits", ())})),
         cluster_view=lambda: view,
     )
-    return msgspec.convert(document.build()["cluster"], Cluster)
+    return document.build().cluster
 
 
 def view_of(own, members, answering, leader, changes):

@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from dbaccessor.member.waits import LAST_HANDOVER, Handover, Problems, StatusRecord
+from dbaccessor.member.waits import LAST_HANDOVER, Problems, StatusRecord
 from dbaccessor.network.listener import CannotListen
 from dbaccessor.policy import actions
 from dbaccessor.state.diskhealth import Fault
+from dbaccessor.status import Handover
 
 QUIET = Problems(None, None, None, {})
 
@@ -19,19 +20,19 @@ def test_ready_seconds_is_measured_again_after_each_interruption(tmp_path: Path,
     now = 100.0
     monkeypatch.setattr("dbaccessor.member.waits.time.monotonic", lambda: now)
     status_record = StatusRecord(tmp_path)
-    assert status_record.section()["ready-seconds"] is None
+    assert status_record.section().ready_seconds is None
     now = 102.0
     status_record.set_state("starting", "a beginning")
     now = 103.5
     status_record.set_state("serving", "all is well")
     now = 110.0
     status_record.set_state("serving", "all is still well")
-    assert status_record.section()["ready-seconds"] == 3.5
+    assert status_record.section().ready_seconds == 3.5
 
     status_record.set_state("reconfiguring", "alone")
     now = 111.0
     status_record.set_state("serving", "again")
-    assert status_record.section()["ready-seconds"] == 1.0
+    assert status_record.section().ready_seconds == 1.0
 
 
 def test_leader_changes_ignores_gaps_without_a_leader(tmp_path: Path):
@@ -39,31 +40,31 @@ def test_leader_changes_ignores_gaps_without_a_leader(tmp_path: Path):
     for leader in ("", "a", "a", "", "a", "b", "", "a"):
         status_record.record_leader(leader)
 
-    assert status_record.section()["leader-changes"] == 2
+    assert status_record.section().leader_changes == 2
 
 
 def test_last_handover_survives_a_restart(tmp_path: Path):
     status_record = StatusRecord(tmp_path)
-    assert status_record.section()["last-handover"] is None
+    assert status_record.section().last_handover is None
     status_record.handed_over(Handover("kept-vote", 0.25))
 
-    told = StatusRecord(tmp_path).section()["last-handover"]
-    assert (told["result"], told["seconds"]) == ("kept-vote", 0.25)
-    assert told["at"].endswith("Z")
+    told = StatusRecord(tmp_path).section().last_handover
+    assert (told.result, told.seconds) == ("kept-vote", 0.25)
+    assert told.at.endswith("Z")
 
 
 @pytest.mark.parametrize("content", [b"", b"{", b'{"result": 1}', b'{"result": "\xff"}'])
 def test_damaged_last_handover_file_is_ignored(tmp_path: Path, content: bytes):
     (tmp_path / LAST_HANDOVER).write_bytes(content)
 
-    assert StatusRecord(tmp_path).section()["last-handover"] is None
+    assert StatusRecord(tmp_path).section().last_handover is None
 
 
 def test_last_handover_is_reported_even_if_it_cannot_be_saved(tmp_path: Path):
     status_record = StatusRecord(tmp_path / "not there")
     status_record.handed_over(Handover("done", 0.1))
 
-    assert status_record.section()["last-handover"]["result"] == "done"
+    assert status_record.section().last_handover.result == "done"
 
 
 @pytest.mark.parametrize(
@@ -102,8 +103,8 @@ def test_problems_are_listed_among_the_waits_in_order(tmp_path: Path):
         actions.Wait("address", "no address yet"), problems, leader=False, running=False, announced=False
     )
 
-    waits = status_record.section()["waits"]
-    assert [w["for"] for w in waits] == ["listen", "disk", "address", "restart", "certificate of 2", "registry"]
+    waits = status_record.section().waits
+    assert [w.for_ for w in waits] == ["listen", "disk", "address", "restart", "certificate of 2", "registry"]
 
 
 @pytest.mark.parametrize("unreachable", [True, False])
@@ -116,6 +117,6 @@ def test_unreachable_controller_reports_its_address_instead_of_lost_quorum(tmp_p
         wait, Problems(listen, None, None, {}, unreachable=unreachable), leader=False, running=True, announced=True
     )
 
-    (told,) = status_record.section()["waits"]
-    assert told["reason"] == ("the address 10.6.6.1 is not on this machine" if unreachable else wait.reason)
-    assert status_record.section()["reason"] == told["reason"]
+    (told,) = status_record.section().waits
+    assert told.reason == ("the address 10.6.6.1 is not on this machine" if unreachable else wait.reason)
+    assert status_record.section().reason == told.reason

@@ -67,8 +67,8 @@ def test_disk_error_is_shown_as_a_retry_wait_also_between_steps(tmp_path: Path):
     async def two_steps(worker: Worker) -> None:
         for _ in refusals:
             await worker._step_guarded()
-            (wait,) = worker._status_record.section()["waits"]
-            seen.append((wait["for"], wait["reason"], worker._retry_at))
+            (wait,) = worker._status_record.section().waits
+            seen.append((wait.for_, wait.reason, worker._retry_at))
 
     play(tmp_path, poll, two_steps)
 
@@ -93,8 +93,8 @@ def test_interrupted_disk_change_is_finished_before_a_node_starts(tmp_path: Path
         with monkeypatch.context() as refusing:
             refusing.setattr(worker._store, "clear_journal", refuse)
             await worker._step_guarded()
-        (wait,) = worker._status_record.section()["waits"]
-        said.append(wait["reason"])
+        (wait,) = worker._status_record.section().waits
+        said.append(wait.reason)
         worker._retry_at = 0.0
         await worker._step_guarded()
 
@@ -122,7 +122,7 @@ def test_bootstrap_whose_last_sync_fails_goes_on_to_start(tmp_path: Path, monkey
         with monkeypatch.context() as refusing:
             refusing.setattr(Store, "save_identity", save_and_refuse)
             await worker._step_guarded()
-        assert "Input/output error" in worker._status_record.section()["waits"][0]["reason"]
+        assert "Input/output error" in worker._status_record.section().waits[0].reason
         worker._retry_at, worker._executor.carry_out = 0.0, carry_out  # type: ignore[method-assign]
         await worker._step_guarded()
 
@@ -202,14 +202,14 @@ def test_faulty_node_is_stopped_only_if_it_would_start_again(
         await worker._step()
         if not kept_by:
             await worker._step()
-        waits.extend(worker._status_record.section()["waits"])
+        waits.extend(worker._status_record.section().waits)
         assert stops == ([] if kept_by else ["starting, hurried"])  # Before the worker's own end stops it.
         assert not worker._presence.raft_dialer._closing.is_set()
 
     play(tmp_path, lambda worker: worker._cluster_view(), steps)
 
     assert done == does
-    assert [kept_by in w["reason"] for w in waits if w["for"] == "restart"] == ([True] if kept_by else [])
+    assert [kept_by in w.reason for w in waits if w.for_ == "restart"] == ([True] if kept_by else [])
 
 
 @pytest.mark.parametrize(
@@ -256,8 +256,8 @@ def test_refused_recovery_shows_its_reason_then_ends_the_process(tmp_path: Path,
         for _ in range(2):
             worker._retry_at = 0.0
             await worker._step_guarded()
-            (wait,) = worker._status_record.section()["waits"]
-            said.append(wait["reason"])
+            (wait,) = worker._status_record.section().waits
+            said.append(wait.reason)
         worker._retry_at = worker._executor._ends_at = 0.0
         with pytest.raises(RuntimeError, match="no space left on device; a new process has to try again"):
             await worker._step_guarded()

@@ -8,6 +8,7 @@ import pytest
 
 from dbaccessor.policy import headline
 from dbaccessor.policy.headline import Headline, Line
+from statuses import typed
 
 REVIVE = "revive controller 2, or remove the units that are gone for good"
 UNANSWERED = "controller 2 does not answer"
@@ -36,8 +37,7 @@ def degraded(**changes: Any) -> dict[str, Any]:
 
 def lines(state: str = "serving", **changes: Any) -> Headline:
     """Return the headline of controller 1."""
-    conf = {"problem": None}
-    return headline.of({"state": state, "reason": "", "waits": (), "conf": conf, "cluster": cluster(), **changes})
+    return headline.of(typed({"state": state, "cluster": cluster(), **changes}))
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,12 @@
+"""Makes a `Status` from those keys of the status document that matter to a test."""
+
+from dbaccessor import decoding
+from dbaccessor.status import Status
+
+
+def typed(document):
+    whole = {**document, "waits": [{"since": "", "reason": "", **wait} for wait in document.get("waits", ())]}
+    if cluster := document.get("cluster"):
+        members = [{"controller-id": "", **member} for member in cluster.get("members", ())]
+        whole["cluster"] = {**cluster, "members": members}
+    return decoding.convert(whole, Status)
