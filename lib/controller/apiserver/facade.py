@@ -7,13 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from controller.api import messages
 from controller.api.messages import FacadeVersions, RPCError
-
-if TYPE_CHECKING:
-    from controller.apiserver.session import Session
 
 ONLY_SUPERUSERS = "only a superuser may do this, such as admin, or root on a controller"
 SUPERUSER = "superuser"
@@ -39,14 +36,14 @@ class Identity:
 
 @dataclass(frozen=True)
 class Method:
-    """One method of a facade. `call` gets the request's parameters, decoded as the type `takes`.
+    """One method of a facade. `call` gets the caller's `Session`, and the parameters as the type `takes`.
 
     If `takes` is Request, `call` gets the whole request instead. If `waits` is true, the method has no timeout: a
     watcher's Next may wait for hours.
     """
 
     takes: type[Any]
-    call: Callable[[Session, Any], Awaitable[object]]
+    call: Callable[[Any, Any], Awaitable[object]]
     waits: bool = False
 
 

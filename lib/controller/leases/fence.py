@@ -11,18 +11,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import Protocol, TypeVar
 
 from controller.engine.manifold import Missing
-from controller.leases.lease import Fenced, Token
+from controller.leases.lease import Fenced, Key, Token
 from dbaccessor import errors
 from dbaccessor.database import retry
 from dbaccessor.database.database import Consistency, Database, Transaction
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.results import Rows
-
-if TYPE_CHECKING:
-    from controller.leases.responsible import Responsibility
 
 _T = TypeVar("_T")
 
@@ -37,6 +34,19 @@ _RAISE = (
 _ASK = "SELECT holder, incarnation, epoch, count FROM fence WHERE name = ?"
 
 
+class Holding(Protocol):
+    """What a fence needs of a `Responsibility`."""
+
+    key: Key
+    token: Token
+    holder: str
+    incarnation: str
+
+    def check(self) -> None: ...
+
+    def end(self, why: str) -> None: ...
+
+
 class FencedDatabase:
     """A database that a worker can use only while its controller holds a lease.
 
@@ -48,7 +58,7 @@ class FencedDatabase:
     - Missing after `close`. The engine then stops the worker without an error.
     """
 
-    def __init__(self, database: Database, holding: Responsibility) -> None:
+    def __init__(self, database: Database, holding: Holding) -> None:
         self._database = database
         self._holding = holding
         self._raised = False

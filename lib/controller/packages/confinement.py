@@ -1,19 +1,15 @@
 """The sandbox that systemd puts around controllerd on a unit, and its removal for manifolds, which were promised root.
 
-The charm writes `SANDBOX` into the unit file. Before each start of controllerd, systemd runs this module outside the
-sandbox. If that process will load manifolds, the module adds a drop-in that takes each setting back. So no hook is
-needed. The drop-in only restores systemd's defaults, and does no harm to the unit file of an older charm.
-
-This module delays each start, and so imports little.
+The charm writes `SANDBOX` into the unit file. Before each start of controllerd, `controller.prestart` calls `adjust`.
+If that process will load manifolds, this adds a drop-in that takes each setting back. So no hook is needed. The drop-in
+only restores systemd's defaults, and does no harm to the unit file of an older charm.
 """
 
 from __future__ import annotations
 
-import importlib
 import json
 import os
 import subprocess
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -88,19 +84,7 @@ def _is_confined() -> bool:
     return os.environ.get(_VARIABLE) == "yes"
 
 
-def _compile() -> None:
-    """Let Python store controllerd's byte code. The sandbox forbids that, so each start would be slow."""
-    source = Path(__file__).parents[1] / "daemon.py"
-    stored = source.parent / "__pycache__" / f"daemon.{sys.implementation.cache_tag}.pyc"
-    if not stored.exists() or stored.stat().st_mtime < source.stat().st_mtime:
-        importlib.import_module("controller.daemon")
-
-
-def main(state_dir: Path) -> None:
+def adjust(state_dir: Path) -> None:
+    """Give the next controllerd the sandbox that fits it."""
     if write_drop_in(state_dir) == _is_confined():  # The variable says which settings systemd has loaded.
         subprocess.run(["systemctl", "daemon-reload"], check=True, timeout=_RELOAD_SECONDS)
-    _compile()
-
-
-if __name__ == "__main__":
-    main(Path(sys.argv[1]))

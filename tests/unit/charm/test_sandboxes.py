@@ -127,13 +127,13 @@ def test_a_removed_unit_leaves_no_unit_file_and_no_code_of_jobs(machine: Machine
 
 def test_the_step_before_the_start_stores_the_byte_code_of_controllerd(tmp_path: Path):
     lib = Path(confinement.__file__).parents[2]
-    for name in ("controller/packages/confinement.py", "dbaccessor/files.py"):
-        (tmp_path / name).parent.mkdir(parents=True)
+    for name in ("controller/prestart.py", "controller/packages/confinement.py", "dbaccessor/files.py"):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(lib / name, tmp_path / name)
     for name in ("controller/__init__.py", "dbaccessor/__init__.py"):
         (tmp_path / name).touch()
     (tmp_path / "controller" / "daemon.py").write_text("print('imported')")
-    command = [sys.executable, "-c", "from controller.packages import confinement; confinement._compile()"]
+    command = [sys.executable, "-c", "from controller import prestart; prestart.store_byte_code()"]
 
     def output() -> str:
         return subprocess.run(command, cwd=tmp_path, env={}, capture_output=True, text=True, check=True).stdout
