@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import functools
+import logging
 import sqlite3
 from collections.abc import Callable
 from typing import Any, Final, NoReturn
@@ -11,6 +13,8 @@ from dbaccessor.dbapi import exceptions, rewriting
 from dbaccessor.dqlite import parameters, statements
 from dbaccessor.dqlite.statements import Statement
 from dbaccessor.dqlite.workarounds import widerows
+
+log = logging.getLogger(__name__)
 
 _LIMITS: Final = {
     sqlite3.SQLITE_LIMIT_LENGTH: 64 << 20,
@@ -85,7 +89,7 @@ class Extensions:
         self._tracer = trace_callback
 
     def create_function(self, name: str, narg: int, func: Any, *, deterministic: bool = False) -> None:
-        """Programs define functions by habit. So only a statement that calls one raises NotSupportedError.
+        """Programs define functions by habit. So this logs a warning, and a call raises NotSupportedError.
 
         The member's own `regexp` stands in for one that behaves like `re.search`.
         """
@@ -133,11 +137,23 @@ class Extensions:
     def _define(self, name: str, implementation: object) -> None:
         self._check_open()
         (self._callables.discard if implementation is None else self._callables.add)(name.upper())
+        if implementation is not None:
+            _warn_once(name)
 
     def _refuse_if(self, is_wanted: bool, what: str) -> None:
         self._check_open()
         if is_wanted:
             raise exceptions.NotSupportedError(f"{what} is not possible: {_REMOTE}")
+
+
+@functools.lru_cache(256)
+def _warn_once(name: str) -> None:
+    log.warning(
+        "%s is defined in Python, but %s: a statement that names it raises NotSupportedError, and a view, trigger or"
+        " index cannot use it",
+        name,
+        _REMOTE,
+    )
 
 
 def _is_search(function: Callable[[str, str], object]) -> bool:

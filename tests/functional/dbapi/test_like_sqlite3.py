@@ -124,6 +124,15 @@ def test_timeout_and_busy_timeout_are_the_wait_for_the_write_lock(db, connect):
         assert waiting.result().rowcount == 1
 
 
+def test_function_in_python_is_reported_once_when_it_is_defined(db, connect, caplog):
+    for connection in (db, connect()):
+        connection.create_function("seldom_used", 1, abs)
+        connection.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text)))
+
+    (warning,) = (record.getMessage() for record in caplog.records if record.name.endswith(".extensions"))
+    assert re.match("seldom_used is defined in Python.* raises NotSupportedError", warning)
+
+
 def test_what_cannot_work_says_why(db, connect):
     db.create_function("lower", 1, str.casefold)
     db.create_function("regexp", 2, lambda pattern, text: bool(re.match(pattern, text)))
