@@ -60,7 +60,8 @@ def restore(
             progress(f"{name}: added to the list of databases, because the backup's list has no correct row for it")
         compacted = {name: sqlitefiles.compact(name, path) for name, path in content.databases.items()}
         for name, path in compacted.items():
-            if warning := sizelimit.warning(name, path.stat().st_size):
+            too_large = sizelimit.warning(name, path.stat().st_size)
+            for warning in filter(None, (too_large, *sqlitefiles.collation_warnings(name, path))):
                 warnings.append(warning)
                 progress(warning)
         newlog.write(staging, identity.dqlite_id, identity.name, compacted)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import itertools
 import re
 import secrets
 import shutil
@@ -18,11 +19,13 @@ from dbaccessor.backup import archive
 from dbaccessor.backup.archive import Entry, Manifest
 from dbaccessor.dqlite import statements
 from dbaccessor.dqlite.content import nultext, owntables
-from dbaccessor.dqlite.tokens import quoted
+from dbaccessor.dqlite.tokens import quoted, split
+from dbaccessor.dqlite.workarounds import columntypes
 from dbaccessor.schema import LEDGER_TABLES
 from dbaccessor.schema.namespaces import CREATE_FENCE, FENCE
 
 _WAL_MODE: Final = 18, b"\2\2"  # A place in the header of a SQLite file, and its bytes in WAL mode.
+_COLLATIONS: Final = ("BINARY", "NOCASE", "RTRIM")
 
 
 def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path:
@@ -145,6 +148,23 @@ def _declare_missing_functions(database: sqlite3.Connection) -> None:
         database.create_function(name, -1, fail, deterministic=True)
 
 
+def collation_warnings(name: str, path: Path) -> list[str]:
+    """Return a warning for each custom collation in an unpacked database. A node has only SQLite's own."""
+    users: dict[str, set[str]] = {}
+    # A warning must not stop a restore, whatever the schema says.
+    with suppress(sqlite3.Error, errors.Refused), closing(archive.open_database(path)) as database:
+        query = "SELECT tbl_name, sql FROM sqlite_schema WHERE instr(lower(sql), 'collate')"
+        for table, sql in database.execute(query):
+            for before, token in itertools.pairwise(split(sql)):
+                if before.is_word("COLLATE") and token.text.upper() not in _COLLATIONS:
+                    users.setdefault(token.text.lower(), set()).add(table)
+    return [
+        f"{name}: members lack the collation {collation}, so statements that sort, compare or write with it fail on"
+        f" {', '.join(sorted(tables))}: replace it with NOCASE or BINARY in the file's own program, and import again"
+        for collation, tables in users.items()
+    ]
+
+
 def make_plain(path: Path) -> None:
     """Remove what only this package needs from an unpacked database. The record of schema patches stays, if used."""
     with closing(sqlite3.connect(path, isolation_level=None)) as database:
@@ -158,3 +178,23 @@ def make_plain(path: Path) -> None:
         for name, is_own in tables.items():
             if is_own and not (is_patched and name in ("schema_patch", "schema_needs")):
                 database.execute(f"DROP TABLE {name}")
+        with suppress(sqlite3.Error, errors.Refused):  # Closing rolls back, and the stored types mean the same.
+            _declare_original_types(database)
+
+
+def _declare_original_types(database: sqlite3.Connection) -> None:
+    """Change `DATETIME(0)` back to `DATETIME`. Commit only if SQLite then reads the same columns from the schema."""
+
+    def columns(table: str) -> list[tuple[object, ...]]:
+        found = database.execute("SELECT type, * FROM pragma_table_xinfo(?)", (table,))
+        return [(columntypes.as_declared(row[0]), *row[1:3], *row[4:]) for row in found]
+
+    query = "SELECT rowid, name, sql FROM sqlite_schema WHERE type = 'table' AND rootpage AND instr(sql, '(0)')"
+    tables = database.execute(query).fetchall()
+    before = [columns(name) for _, name, _ in tables]
+    database.execute("BEGIN").execute("PRAGMA writable_schema = ON")
+    for row, _, sql in tables:
+        database.execute("UPDATE sqlite_schema SET sql = ? WHERE rowid = ?", (columntypes.undo(sql, split(sql)), row))
+    database.execute("PRAGMA writable_schema = RESET")
+    if [columns(name) for _, name, _ in tables] == before:
+        database.execute("COMMIT")

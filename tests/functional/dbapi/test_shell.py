@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+import awkwardcontent
 import dbaccessor
 from dbaccessor import dbapi
 from dbaccessor.dqlite.growth import sizelimit
@@ -46,7 +47,7 @@ def directory(alone, empty):
 
 def dump(path):
     with contextlib.closing(sqlite3.connect(path)) as database:
-        return sorted(line.replace("(0)", "") for line in database.iterdump())
+        return sorted(database.iterdump())
 
 
 def test_status_lists_members_or_reports_that_none_runs(run, alone, directory, tmp_path):
@@ -117,6 +118,17 @@ def test_recover_goes_on_with_the_newest_data_and_refuses_beside_a_leader(run, t
 
         assert members.said(0) == "ready"
         assert members.connect().execute("SELECT a FROM t").fetchall() == [("old",), ("new",)]
+
+
+def test_a_file_with_a_custom_collation_is_imported_with_a_warning(run, tmp_path):
+    script = """CREATE TABLE plain (a COLLATE NoCase, b COLLATE "binary", c DEFAULT 'COLLATE text');
+        CREATE TABLE t (a COLLATE own); CREATE TABLE u (a); CREATE INDEX i ON u (a COLLATE [OWN])"""
+    source = awkwardcontent.write(tmp_path / "source", script)
+
+    said = run("import", tmp_path / "0", source, "--member", "127.82.0.1")
+
+    (warning,) = (line for line in said.splitlines() if "collation" in line)
+    assert warning.startswith("main: members lack the collation own,") and " fail on t, u: replace it" in warning
 
 
 def test_a_file_above_the_size_limit_is_imported_with_a_warning(run, tmp_path, monkeypatch):

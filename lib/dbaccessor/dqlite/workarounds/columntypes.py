@@ -52,6 +52,15 @@ def rewrite(sql: str, tokens: Sequence[Token]) -> str:
     return sql
 
 
+def undo(sql: str, tokens: Sequence[Token]) -> str:
+    """Return a CREATE statement with the column types that it had before `rewrite`."""
+    for column in reversed(list(_columns(tokens))):
+        if len(column) > 4 and column[1].is_word(*_SPECIAL) and sql[column[1].end : column[4].end] == _SUFFIX:
+            rest = sql[column[4].end :]
+            sql = sql[: column[1].end] + (" " if rest[:1].isalpha() else "") + rest
+    return sql
+
+
 def as_declared(stored: str) -> str:
     """Return a column's type as it was before `rewrite`."""
     name = stored.removesuffix(_SUFFIX)

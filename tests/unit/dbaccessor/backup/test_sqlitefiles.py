@@ -8,6 +8,7 @@ import pytest
 import awkwardcontent
 from dbaccessor import errors
 from dbaccessor.backup import archive, checking, sqlitefiles
+from dbaccessor.dqlite.workarounds import columntypes
 from dbaccessor.epoch import Epoch
 
 MANIFEST = archive.Manifest(
@@ -128,11 +129,20 @@ def exported(backup, folder):
     return connect(path)
 
 
-def test_names_come_back_as_they_were_imported(tmp_path):
-    create = "CREATE TABLE t (pragma_id INTEGER NOT NULL, c DECIMAL(0), d DEFAULT 'DATE(0)')"
+@pytest.mark.parametrize("encoding", ["UTF-8", "UTF-16le", "UTF-16be"])
+def test_names_and_types_come_back_as_they_were_imported(tmp_path, encoding):
+    create = "CREATE TABLE t (pragma_id DATETIME NOT NULL, b boolean, c DECIMAL(0), d DEFAULT 'DATE(0)')"
 
-    with exported(imported(tmp_path, create), tmp_path) as database:
+    with exported(imported(tmp_path, f"PRAGMA encoding = '{encoding}'; {create}"), tmp_path) as database:
         assert database.execute("SELECT sql FROM sqlite_schema").fetchall() == [(create,)]
+
+
+@pytest.mark.parametrize("wrong", ["CREATE TABLE t (", "CREATE TABLE t (a TEXT)"])
+def test_export_keeps_the_stored_types_if_the_original_ones_would_change_a_table(tmp_path, monkeypatch, wrong):
+    monkeypatch.setattr(columntypes, "undo", lambda *_: wrong)
+
+    with exported(imported(tmp_path, "CREATE TABLE t (a DATE)"), tmp_path) as database:
+        assert database.execute("SELECT sql FROM sqlite_schema").fetchall() == [("CREATE TABLE t (a DATE(0))",)]
 
 
 def test_import_rolls_a_hot_journal_back_in_its_own_copy(tmp_path):
