@@ -161,7 +161,8 @@ class Commands:
                 voters = frozenset(m.name for m in cluster_view.members if m.role == Role.VOTER)
                 plan = forcedrebuild.plan(self.monitor.view(cluster_view, self.executor.damage), voters, force=force)
                 outcome = Outcome(False, plan) if isinstance(plan, str) else await self._go_on_alone(plan, problem)
-        log.warning("rebuild-cluster%s: %s", " with force" if force else "", outcome.reason)
+        level = logging.WARNING if force or outcome.done else logging.INFO
+        log.log(level, "rebuild-cluster%s: %s", " with force" if force else "", outcome.reason)
         self.wake.set()
         return outcome
 
