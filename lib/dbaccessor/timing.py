@@ -1,4 +1,4 @@
-"""All durations of the database layer, in one table that follows from one setting: the network latency.
+"""The durations of elections, handovers and leases, which follow from one setting: the network latency.
 
 Dqlite derives its heartbeat interval (1.5 latencies) and its election timeout (random, 15 to 30 latencies) from that
 setting. Our own durations are constant up to the default latency. Above it, those that `for_latency` sets grow in
