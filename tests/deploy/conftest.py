@@ -28,4 +28,4 @@ def folder():
 
 @pytest.fixture(scope="session")
 def program():
-    return lambda name: shutil.which(name) or pytest.fail(f"{name} is not on the PATH; conda-forge has it")
+    return lambda name: shutil.which(name) or pytest.fail(f"{name} is not on the PATH; Debian or conda-forge has it")

@@ -5,6 +5,7 @@ import itertools
 import json
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -81,6 +82,37 @@ def play(folder, start, probe, shop_environment):
         for pod in pods.values():
             pod.stop(signal.SIGKILL)
         network.close()
+
+
+def test_buildah_builds_the_dockerfile(folder, wheel, program):
+    """No registry is asked: this machine's /usr and a virtual environment stand in for the base image."""
+    context = shutil.copytree(EXAMPLE, folder / "context")
+    shutil.copy(wheel, context)
+    packages = [wheel, "alembic", "fastapi", "sqlalchemy[asyncio]", "uvicorn"]
+    subprocess.run([sys.executable, "-m", "pip", "download", "-q", "-d", folder / "wheels", *packages], check=True)
+    (base := folder / "base").mkdir()
+    for name in ("bin", "lib", "lib64"):
+        (base / name).symlink_to(f"usr/{name}")
+    (folder / "Base").write_text(
+        "FROM scratch\nCOPY base /\nRUN /usr/bin/python3 -m venv /venv\n"
+        "ENV PATH=/venv/bin:/usr/bin PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels\n"
+    )
+    tool = [program("buildah"), f"--root={folder}/images", f"--runroot={folder}/run", "--storage-driver=vfs"]
+    machine = ["--isolation=chroot", "--volume=/usr:/usr:ro", f"--volume={folder}/wheels:/wheels:ro"]
+
+    with contextlib.closing(Namespaces()) as alone:
+
+        def buildah(*words):
+            return subprocess.check_output(alone.inside(*tool, *words), text=True).strip()
+
+        buildah("build", *machine, "--pull-never", "--tag=base", f"--file={folder}/Base", folder)
+        buildah("build", *machine, "--pull-never", "--tag=shop", "--from=base", context)
+        container = buildah("from", "--pull-never", "shop")
+        script = "PATH=/venv/bin:/usr/bin; dbaccessor serve --address 127.0.0.1 --members 127.0.0.1 & member=$!; "
+        script += "timeout 200 sh -c 'until dbaccessor ready; do sleep 0.2; done' >&2; "
+        script += "id -u; dbaccessor sql $DBACCESSOR_DIRECTORY 'SELECT 6 * 7 AS answer'; kill $member; wait $member"
+
+        assert buildah("run", *machine, container, "/bin/sh", "-ec", script).split() == ["10001", "answer", "42"]
 
 
 def test_the_compose_file(folder, image, program):

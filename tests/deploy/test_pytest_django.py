@@ -12,10 +12,8 @@ TESTS = """
 import pytest
 from django.contrib.auth.models import User
 
-@pytest.mark.parametrize("_", range(2))
-@pytest.mark.parametrize("fixture", ["db", "transactional_db"])
-def test_each_test_begins_without_rows(request, fixture, _):
-    request.getfixturevalue(fixture)
+@pytest.mark.parametrize("_", [pytest.param(n, marks=pytest.mark.django_db(transaction=n > 1)) for n in range(4)])
+def test_each_test_begins_without_rows(_):
     User.objects.create(username="tested")
     assert User.objects.count() == 1
 """
