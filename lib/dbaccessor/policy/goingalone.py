@@ -102,7 +102,7 @@ def _configuration_names_others(view: View, conf: ControllerConf) -> Wait | None
     if conf.own_address is None:
         remedy = remedies.no_address(conf)[1]
         return Wait("leader", "no leader, and the configuration gives this controller no address", remedy)
-    named = {*conf.others, *conf.db_unresolved} - {conf.controller_id}
+    named = {*conf.others, *conf.db_unresolved, *_not_known_to_have_left(view, conf)} - {conf.controller_id}
     if not all(witnesses.has_no_entries(view.peer(i), view) for i in named):
         if mixed := owncluster.notice(view):
             return mixed
@@ -124,6 +124,14 @@ def _configuration_names_others(view: View, conf: ControllerConf) -> Wait | None
             remedies.of(conf).newer_conf,
         )
     return None
+
+
+def _not_known_to_have_left(view: View, conf: ControllerConf) -> set[str]:
+    """Return the members that count although the file of `connect` or `serve` may omit them.
+
+    `members` need not name a member that a command has added. So a file that was made anew proves no removal.
+    """
+    return set() if conf.changes is None else set(map(controller_of, view.members)) - set(conf.departed)
 
 
 def _members_not_silent(view: View, others: tuple[str, ...]) -> Wait | None:

@@ -294,3 +294,29 @@ def test_member_of_the_last_release_stops_every_change_but_its_own_removal(tmp_p
             cluster.run("add-member", 1, 3)
             cluster.boot(3)
             cluster.settle(3, *{0, 1, 2, 3} - {old})
+
+
+def grow_into_three(one):
+    """Leave member 0 killed, and a row that only the other two have."""
+    for n in (1, 2):
+        one.run("add-member", 0, n)
+    one.boot(1, 2)
+    for n in range(3):
+        one.settle(n, 0, 1, 2)
+    one.kill(0)
+    one.connect(members=one.addresses[1:3]).executescript("INSERT INTO t VALUES (7)")
+
+
+@pytest.mark.long
+def test_member_that_lists_only_itself_does_not_go_on_alone_without_its_conf(one):
+    grow_into_three(one)
+    one.kill(1, 2)
+    (one.root / "0" / "controller.conf").unlink()
+
+    one.start(0, members=one.first)
+
+    status = one.wait_for_status(0, lambda s: s["state"] == "serving" or "no quorum" in s["reason"])
+    assert status["state"] != "serving"
+    one.boot(1, 2)
+    one.settle(0, 0, 1, 2)
+    assert one.connect().execute("SELECT n FROM t").fetchall() == [(7,)]

@@ -34,6 +34,13 @@ CHANGES = (
         _PLANNING + "test_changes_name_every_node_at_its_present_address",
     ),
     Change(
+        "a member whose controller.conf was deleted goes on without the members that commands have added",
+        "dbaccessor.policy.goingalone:_not_known_to_have_left",
+        "lambda *_: set()",
+        "tests/unit/dbaccessor/policy/test_decide_reconfigure.py"
+        "::test_member_of_connect_goes_on_alone_only_if_all_others_have_departed",
+    ),
+    Change(
         "a restart with the old arguments brings a removed member back",
         "dbaccessor.memberlist.overlay:of",
         "lambda *given: original(*given[:-1], given[-1] or Changes())",

@@ -7,6 +7,7 @@ import dataclasses
 import msgspec
 import pytest
 
+from dbaccessor.conf import Changes
 from dbaccessor.dqlite.raft.disklog import LastEntry
 from dbaccessor.policy.actions import Reconfigure, Serve, Wait
 from dbaccessor.policy.decide import decide
@@ -19,6 +20,13 @@ def test_last_survivor_reconfigures_when_all_conditions_hold():
     assert isinstance(action, Reconfigure)
     assert action.dropping == ("controller-1-101", "controller-2-102")
     assert "names only this controller" in action.reason
+
+
+@pytest.mark.parametrize(("departed", "expected"), [((), Wait), (("1",), Wait), (("1", "2"), Reconfigure)])
+def test_member_of_connect_goes_on_alone_only_if_all_others_have_departed(departed, expected):
+    listed = msgspec.structs.replace(SURVIVOR.conf, application="", changes=Changes(), departed=departed)
+
+    assert isinstance(decide(dataclasses.replace(SURVIVOR, conf=listed)), expected)
 
 
 def test_survivor_reconfigures_when_fresh_units_replace_dead_ones():
