@@ -2,6 +2,8 @@
 
 An empty disk proves nothing, because a member that has lost its disk looks like a new one. So only the member with the
 lowest id ever founds, and only after every other member has answered that it belongs to no cluster either.
+
+A member that lists only itself has no member to ask, but commands may have added some. So it listens for their calls.
 """
 
 from __future__ import annotations
@@ -12,12 +14,18 @@ from collections.abc import Callable
 from pathlib import Path
 
 from dbaccessor import naturalorder, timing
+from dbaccessor.conf import Changes
 from dbaccessor.embedded.settings import Settings
+from dbaccessor.network import listener
 from dbaccessor.network.dial import AddressBook, Caller, Conversation, Dialer, DialError
-from dbaccessor.network.preamble import Answer
+from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcome
+from dbaccessor.network.proxy import Proxy
 from dbaccessor.state.store import Store
+from dbaccessor.text import hostport
 
 _PAUSE_SECONDS = 0.1
+# A running member calls each listed address once in a round.
+_LISTEN_ROUNDS = 2
 
 
 async def may_found(settings: Settings, state_dir: Path, on_wait: Callable[[str], None]) -> bool:
@@ -37,6 +45,54 @@ async def may_found(settings: Settings, state_dir: Path, on_wait: Callable[[str]
             return True
         on_wait(f"this member has no data, and founds the cluster only when all others answer: {'; '.join(problems)}")
         await asyncio.sleep(_PAUSE_SECONDS)
+
+
+async def hear_cluster(settings: Settings, on_wait: Callable[[str], None]) -> Changes | None:
+    """Return the changes of a cluster that calls, and counts this member. None if this member may found one after all.
+
+    Without a secret, all members are on one machine, and have no disks of their own to lose. That start is not delayed.
+    """
+    if len(settings.members) > 1 or settings.secret is None:
+        return None
+    loop, own_id, heard = asyncio.get_running_loop(), settings.own_id, asyncio.Queue[Changes]()
+
+    def on_hello(hello: Hello) -> None:
+        if hello.controller_id and hello.changes is not None and _counts(hello, settings, own_id):
+            loop.call_soon_threadsafe(heard.put_nowait, hello.changes)
+
+    proxy, times = Proxy(_refuse, on_hello), timing.for_latency(settings.network_latency_ms)
+    proxy.keyring = settings.keyring
+    proxy.start()
+    try:
+        await _listen(proxy, settings.listen_address, on_wait)
+        on_wait("this member has no data, and listens for an existing cluster before it founds one")
+        with contextlib.suppress(TimeoutError):
+            return await asyncio.wait_for(heard.get(), _LISTEN_ROUNDS * (times.watch_seconds + times.ask_seconds))
+        return None
+    finally:
+        await proxy.stop()
+
+
+def _counts(hello: Hello, settings: Settings, own_id: str) -> bool:
+    """Return whether the caller's cluster has this member's name, and a member with its id or address."""
+    if hello.cluster_uuid != settings.cluster or hello.changes is None:
+        return False
+    book, members = AddressBook(settings.port), hello.changes.members.items()
+    return any(not c.removed and (i == own_id or book.is_same(c.address, settings.address or "")) for i, c in members)
+
+
+async def _listen(proxy: Proxy, address: str, on_wait: Callable[[str], None]) -> None:
+    while True:
+        try:
+            first, *more = listener.own_ips(address, local_only=False)
+            return await proxy.listen(first, hostport.split(address, 0)[1], *more)
+        except listener.CannotListen as error:
+            on_wait(f"{error} ({error.remedy})")
+        await asyncio.sleep(_PAUSE_SECONDS)
+
+
+async def _refuse(_: MembershipRequest) -> Outcome:
+    return Outcome(False, "this member is in no cluster")
 
 
 async def _ask(dialer: Dialer, member: str, address: str) -> Answer | str:

@@ -158,7 +158,9 @@ class Member:
         self._sign()
         self._listens = True
         found = await founding.may_found(self._settings, self._state_dir, self._record_wait)
-        self._settings.write_conf(self._state_dir, found=found)
+        heard = await founding.hear_cluster(self._settings, self._record_wait) if found else None
+        self._settings.write_conf(self._state_dir, found=found and heard is None, news=heard)
+        self._wait = ""
         process.prepare()
         self._accessor = DbAccessor(self._state_dir, ready_seconds=math.inf)
         async with asyncio.TaskGroup() as group:

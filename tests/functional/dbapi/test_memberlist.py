@@ -320,3 +320,14 @@ def test_member_that_lists_only_itself_does_not_go_on_alone_without_its_conf(one
     one.boot(1, 2)
     one.settle(0, 0, 1, 2)
     assert one.connect().execute("SELECT n FROM t").fetchall() == [(7,)]
+
+
+@pytest.mark.long
+def test_member_that_lists_only_itself_joins_again_without_its_disk(one):
+    grow_into_three(one)
+    shutil.rmtree(one.root / "0")
+
+    one.boot(0)
+
+    assert dbaccessor.connect(one.root / "0", wait_seconds=30).execute("SELECT n FROM t").fetchall() == [(7,)]
+    one.settle(0, 0, 1, 2)

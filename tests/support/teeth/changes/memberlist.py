@@ -53,6 +53,12 @@ CHANGES = (
         _OVERLAY + "test_latest_change_of_the_own_cluster_counts_in_any_order",
     ),
     Change(
+        "a member that has lost its disk founds a cluster beside the members that commands have added",
+        "dbaccessor.embedded.founding:hear_cluster",
+        "lambda _, on_wait: asyncio.sleep(0, on_wait(''))",
+        "tests/unit/dbaccessor/embedded/test_founding.py::test_member_without_data_hears_only_a_cluster_that_counts_it",
+    ),
+    Change(
         "root restores into files that the service cannot read",
         "dbaccessor.shell.backups:_check_user",
         "lambda *_: None",

@@ -1,0 +1,39 @@
+"""A member that lists only itself, and the calls that keep it from founding a cluster."""
+
+import asyncio
+import os
+
+from dbaccessor import authority, timing
+from dbaccessor.conf import Change, Changes
+from dbaccessor.embedded import founding, settings
+from dbaccessor.epoch import Epoch
+from dbaccessor.network.dial import AddressBook, Caller, Dialer
+from dbaccessor.tls import certfiles
+from dbaccessor.tls.handshake import Keyring
+
+ADDRESS = f"127.93.{os.getpid() % 250}.1"
+LATENCY_MS = 2000
+
+
+def test_member_without_data_hears_only_a_cluster_that_counts_it(tmp_path):
+    authority.found(secret := tmp_path / "secret")
+    authority.sign(secret, ADDRESS, tmp_path / "a")
+    authority.sign(secret, "b", tmp_path / "b")
+    given = settings.parse(tmp_path / "a", ADDRESS, None, secret=secret, network_latency_ms=LATENCY_MS)
+    counted = Changes("id", {"laptop": Change(1, f"{ADDRESS}:17666")})
+
+    async def call(cluster, changes):
+        dialer = Dialer(Caller(cluster, Epoch(1, "id"), "b", 2), AddressBook(), timing.for_latency(LATENCY_MS))
+        dialer.keyring, dialer.changes = Keyring(tmp_path / "b" / certfiles.DIRECTORY), changes
+        await asyncio.gather(dialer.ask(ADDRESS), return_exceptions=True)
+
+    async def story():
+        listens = asyncio.Event()
+        hearing = asyncio.create_task(founding.hear_cluster(given, lambda _: listens.set()))
+        await asyncio.wait_for(listens.wait(), 30)
+        await call("another", Changes("id", {ADDRESS: Change(1, ADDRESS)}))
+        await call("embedded", Changes("id", {ADDRESS: Change(2, ADDRESS, removed=True), "b": Change(1, "db2")}))
+        await call("embedded", counted)
+        return await hearing
+
+    assert asyncio.run(story()) == counted
