@@ -104,6 +104,7 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `application` is the charm's name in Juju, "" without a charm. If it is set, our messages recommend Juju's
       commands.
     - `changes` is None unless `dbaccessor.connect` or `serve` has written the file. The other keys include its effect.
+    - `kept` are the members that stay listed although `members` omits them (`dbaccessor.embedded.memberids`).
     - `tls` is "required" or "off". It may be "off" only if every address belongs to this machine, so that no
       unencrypted data leaves it. A name then counts only with its loopback addresses.
     """
@@ -135,6 +136,7 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     listen: str | None = None
     units: dict[str, str] = {}
     changes: Changes | None = None
+    kept: tuple[str, ...] | None = None
     extra: dict[str, Any] = {}
 
     @property

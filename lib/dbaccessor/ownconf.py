@@ -33,6 +33,7 @@ def write(
     failure_domain: str = "",
     listen: str | None = None,
     changes: conf.Changes | None = None,
+    kept: Iterable[str] = (),
 ) -> ControllerConf:
     """Write `controller.conf` with these members, and return its content. An identical file is not rewritten.
 
@@ -44,7 +45,7 @@ def write(
     - `found` lets this controller create the cluster, unless its state directory belongs to a cluster already. Without
       `found`, a controller with an empty disk waits for the others and joins them.
     - `failure_domain` names this controller's zone or rack. The voters spread over the members' domains.
-    - `changes` is only for `dbaccessor.connect` and `serve`.
+    - `changes` and `kept` are only for `dbaccessor.connect` and `serve`.
 
     If a value in `ControllerConf.covered` has changed, the file's `generation` number is raised above every earlier one
     in this state directory.
@@ -91,6 +92,7 @@ def write(
         failure_domain=failure_domain,
         listen=listen,
         changes=changes,
+        kept=tuple(sorted(addresses.keys() & set(kept))) or None,
     )
     if old is None or new.covered() != old.covered() or old.generation < members.generation:
         seen = max(members.generation, members.recorded, new.generation)

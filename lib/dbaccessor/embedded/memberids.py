@@ -26,8 +26,8 @@ def own(state_dir: Path, listed_id: str, members: Mapping[str, str]) -> str:
 
 def assign(
     state_dir: Path, listed_id: str, members: Mapping[str, str], departed: Iterable[str]
-) -> tuple[dict[str, str], list[str]]:
-    """Return `members` and `departed`, with the stored ids in place of addresses."""
+) -> tuple[dict[str, str], list[str], set[str]]:
+    """Return `members` and `departed`, with the stored ids in place of addresses, and `ControllerConf.kept`."""
     own_id, remembered = own(state_dir, listed_id, members), Store(state_dir).members()
     written = _written(state_dir)
     listed = written.db_bind_addresses if written else {}
@@ -45,9 +45,12 @@ def assign(
             guessed[member] = address
     # Each new address may be that of a missing member. The member stays listed until an answer shows where it is.
     missing = {i: a for i, a in known.items() if i not in (*assigned, *gone) and a not in assigned.values()}
-    if len(missing) <= len(guessed):
-        assigned |= missing
-    return assigned, gone
+    # At the next start those addresses are no longer new, and the same arguments must still be accepted.
+    kept = missing.keys() & set(written.kept or () if written else ())
+    if len(missing.keys() - kept) <= len(guessed):
+        kept = set(missing)
+    assigned |= {i: address for i, address in missing.items() if i in kept}
+    return assigned, gone, kept - set(written.changes.members if written and written.changes else ())
 
 
 def _written(state_dir: Path) -> conf.ControllerConf | None:

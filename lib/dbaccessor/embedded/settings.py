@@ -115,7 +115,7 @@ class Settings:
         return DirectoryConnector(self.directory, addresses, first.dqlite_port, first.cluster_uuid or None, keyring)
 
     def write_conf(self, state_dir: Path, *, found: bool, news: conf.Changes | None = None) -> None:
-        addresses, departed = memberids.assign(state_dir, self.listed_id, dict(self.members), self.departed)
+        addresses, departed, kept = memberids.assign(state_dir, self.listed_id, dict(self.members), self.departed)
         listed = overlay.of(state_dir, self.own_id, addresses, departed, news)
         ownconf.write(
             state_dir,
@@ -130,6 +130,7 @@ class Settings:
             failure_domain=self.failure_domain,
             listen=self.listen,
             changes=listed.changes,
+            kept=kept,
         )
 
 

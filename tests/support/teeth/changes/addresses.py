@@ -37,6 +37,13 @@ CHANGES = (
         "tests/unit/dbaccessor/network/test_admission.py::test_each_refusal_has_a_keyword_and_a_matching_reason",
     ),
     Change(
+        "a member with a new address among its members does not start a second time",
+        "dbaccessor.embedded.memberids:assign",
+        "lambda *given: (*original(*given)[:2], set())",
+        "tests/unit/dbaccessor/embedded/test_settings.py"
+        "::test_arguments_that_were_accepted_once_are_accepted_at_every_restart",
+    ),
+    Change(
         "another cluster's member at a new address is taken for this cluster's",
         f"{_WATCH}._is_ours",
         "lambda self, answer: True",

@@ -99,3 +99,13 @@ def test_a_member_stays_listed_while_a_new_address_may_be_its_own(tmp_path):
     with pytest.raises(conf.BadConf, match="add its address, or name it as departed"):
         written(tmp_path, A, [A, D])
     assert written(tmp_path, A, [A, B, D]).db_bind_addresses == {A: A, B: B, C: C, D: D}
+
+
+def test_arguments_that_were_accepted_once_are_accepted_at_every_restart(tmp_path):
+    written(tmp_path, A, [A, B, C])
+    first = written(tmp_path, A, [A, B, D])
+
+    assert written(tmp_path, A, [A, B, D]) == written(tmp_path, A, [A, B, D]) == first
+    with pytest.raises(conf.BadConf, match=f"has controller {B} as a member"):
+        written(tmp_path, A, [A, D])
+    assert written(tmp_path, A, [A, B, D], departed=C).db_bind_addresses.keys() == {A, B, D}
