@@ -77,8 +77,10 @@ def _lay_over(
 
 def remaining(state_dir: Path, members: Mapping[str, str]) -> int:
     """Return how many of `members` have not been removed."""
-    written = _written(state_dir)
-    return len(members.keys() - set(written.departed if written is not None else ()))
+    if (written := _written(state_dir)) is None:
+        return len(members)
+    # `departed` has the real id of a member that `members` lists by a later address.
+    return min(len(members.keys() - set(written.departed)), len(written.db_bind_addresses))
 
 
 def _written(state_dir: Path) -> ControllerConf | None:

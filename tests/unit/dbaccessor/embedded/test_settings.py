@@ -109,3 +109,14 @@ def test_arguments_that_were_accepted_once_are_accepted_at_every_restart(tmp_pat
     with pytest.raises(conf.BadConf, match=f"has controller {B} as a member"):
         written(tmp_path, A, [A, D])
     assert written(tmp_path, A, [A, B, D], departed=C).db_bind_addresses.keys() == {A, B, D}
+
+
+def test_a_member_that_was_removed_after_a_move_is_not_waited_for(tmp_path):
+    written(tmp_path, A, [A, B, C])
+    Store(tmp_path).save_members(Members(moved={C: Move(C, D)}))
+    written(tmp_path, A, [A, B, D])
+    given = settings.parse(tmp_path, A, [A, B, D])
+
+    given.write_conf(tmp_path, found=False, news=conf.Changes("id", {C: conf.Change(1, D, removed=True)}))
+
+    assert given.count_members() == 2
