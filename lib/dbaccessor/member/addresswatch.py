@@ -111,14 +111,19 @@ class AddressWatch:
 
     async def _bar_second_processes(self, answers: Mapping[str, Answer], calls: Mapping[str, Call]) -> None:
         running = {i: answer.process for i, answer in answers.items() if answer.running and self._counts(answer)}
+        # The member has answered after such a process began to call. So both have existed at the same time. Decide
+        # before any await, because `peers` may then have the time of a newer answer than the one in `answers`.
+        second = [
+            process
+            for process, call in calls.items()
+            if call.has_node
+            and running.get(call.controller_id, process) != process
+            and call.controller_id not in self.peers.asked_before(call.first_at)
+        ]
         for member in running:
             await self._accept(answers[member])
-        for process, call in calls.items():
-            member = call.controller_id
-            # The member has answered after this process began to call. So both have existed at the same time.
-            is_second = running.get(member, process) != process and member not in self.peers.asked_before(call.first_at)
-            if is_second and call.has_node:
-                await self.presence.bar(process)
+        for process in second:
+            await self.presence.bar(process)
 
     def _counts(self, answer: Answer) -> bool:
         """Return whether the process is of this node's epoch. No other may be the reason to bar a member."""

@@ -125,6 +125,26 @@ def test_a_copy_that_calls_while_the_member_answers_is_barred(play):
     play(story)
 
 
+def test_a_member_that_restarts_while_a_process_is_being_barred_is_not_taken_for_a_copy(play):
+    async def story(scene):
+        bar = scene.presence.bar
+
+        async def bar_slowly(process):
+            scene.says[B] = answer("b", "b2")
+            await scene.peers.round()
+            await bar(process)
+
+        scene.says[C] = answer("c", "c2")
+        await scene.peers.round()
+        scene.call("b", "b2", B)
+        scene.presence.bar = bar_slowly
+        await scene.watch.round()
+
+        assert scene.presence.dialer.barred == ("c1",)
+
+    play(story)
+
+
 def test_a_process_without_the_epoch_does_not_displace_the_member(play):
     async def story(scene):
         scene.says[B] = answer("b", "other", cluster_uuid="", epoch=None)
