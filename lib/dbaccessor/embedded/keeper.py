@@ -161,7 +161,7 @@ class Keeper:
         if ending is not None:
             if failure := ending.failure():
                 self._record_end(str(failure), failure)
-        elif (words := launching.last_words(self._state_dir)) and not has_spoken:
+        elif (words := launching.last_words(self._state_dir)) and not has_spoken and self._member_pid is not None:
             self._record_end(words, errors.Refused(f"the member cannot start: {words}"))
         elif has_spoken or self._member_pid is not None:
             self._record_end(words or "it was killed, perhaps for lack of memory", None)

@@ -34,6 +34,8 @@ _PORT_SECONDS = 2.0
 _PORT_REMEDY = "give an address of this machine, and a `port` that no other cluster or program uses there"
 _RENEWAL_SECONDS = 24 * 3600.0
 _STOP_SECONDS = 40.0
+# A first user that is frozen, as in a debugger, must not keep the directory from the other programs.
+_HELLO_SECONDS = 5.0
 
 
 def run_for_users(
@@ -43,7 +45,10 @@ def run_for_users(
 
     async def run() -> NoReturn:
         reader, writer = await asyncio.open_unix_connection(sock=first_user)
-        if not isinstance(hello := messages.decode(await reader.readline()), Hello):
+        hello = None
+        with contextlib.suppress(TimeoutError):
+            hello = messages.decode(await asyncio.wait_for(reader.readline(), _HELLO_SECONDS))
+        if not isinstance(hello, Hello):
             os._exit(1)
         member = Member(messages.unpack(hello.settings), state_dir, hello)
         await member.run(lock, users_socket, hello.functions, lambda: member.users.serve(reader, writer, hello))

@@ -7,6 +7,7 @@ import os
 import select
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -18,7 +19,7 @@ import pytest
 import dbaccessor
 import memberprocesses
 from dbaccessor import dbapi
-from dbaccessor.embedded import keeper
+from dbaccessor.embedded import keeper, launching, settings
 from dbaccessor.member.reporting import statussocket
 from dbaccessor.shell import commands
 from embeddedmembers import Members
@@ -185,6 +186,29 @@ def test_a_crashed_member_starts_again_and_the_program_learns_why(directory, cap
         dbaccessor.connect(directory, ADDRESS, wait_seconds=0.5).execute("SELECT 1")
     (directory / "controller.conf").unlink()
     assert db.execute("SELECT * FROM t").scalar() == 7
+
+
+def test_a_crash_during_another_programs_connect_is_no_failure_to_start(directory):
+    dbaccessor.connect(directory, ADDRESS)
+    os.kill(member := memberprocesses.only(directory), signal.SIGSTOP)
+    until(lambda: "State:\tT" in Path(f"/proc/{member}/status").read_text())
+    other, failures = keeper.Keeper(settings.parse(directory, ADDRESS, None), directory), set()
+
+    os.kill(member, signal.SIGABRT)
+    os.kill(member, signal.SIGCONT)
+
+    until(lambda: failures.add(other.failure) or other.is_prepared())
+    other.leave("stop")
+    assert failures == {None}
+
+
+@pytest.mark.long
+def test_a_program_that_freezes_while_it_starts_the_member_does_not_block_the_directory(directory):
+    frozen, its = socket.socketpair()
+    with frozen, its:
+        assert launching.launch(settings.parse(directory, ADDRESS, None), directory, its, contextlib.nullcontext())
+
+        assert dbaccessor.connect(directory, ADDRESS, start_seconds=30).execute("SELECT 7").scalar() == 7
 
 
 def test_new_arguments_apply_when_the_last_program_with_the_old_ones_has_gone(start, directory):
