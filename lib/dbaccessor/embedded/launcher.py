@@ -38,7 +38,7 @@ def _main(state_dir: Path) -> None:
             owner.become(state_dir, needed)
             state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
             lock.enter_context(directorylock.sole_owner(state_dir, sockets.LOCK))
-            listener = sockets.listen(state_dir)
+            listener = sockets.listen(state_dir, lock)
             if pid := os.fork():
                 os.write(1, b"%d" % pid)
                 os._exit(0)

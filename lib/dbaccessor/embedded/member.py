@@ -115,7 +115,6 @@ class Member:
             ending = self._report(errors.unwrap_group(error))
         await asyncio.sleep(0)  # Let the last lines of the log pass.
         self.users.end(ending)
-        sockets.remove(self._state_dir)
         if not ending.error:  # After a failure, the node may still run. The lock then ends with the process.
             lock.close()
         logging.shutdown()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
@@ -13,7 +12,7 @@ from typing import Final, Literal
 import msgspec
 
 from dbaccessor import decoding, errors
-from dbaccessor.member.reporting import statussocket
+from dbaccessor.state import unixsockets
 
 FILE_NAME: Final = "commands.socket"
 _REQUEST_SECONDS: Final = 5.0
@@ -47,17 +46,11 @@ async def serving(state_dir: Path, carry_out: Callable[[Request], Awaitable[str]
             line = await asyncio.wait_for(reader.readline(), _REQUEST_SECONDS)
             writer.write(msgspec.json.encode(await _reply(line, carry_out)))
 
-    with statussocket.short_path(state_dir, FILE_NAME) as path, socket.socket(socket.AF_UNIX) as listener:
-        (state_dir / FILE_NAME).unlink(missing_ok=True)
-        os.fchmod(listener.fileno(), 0o600)
-        listener.bind(path)
-        server = await asyncio.start_unix_server(answer, sock=listener)
-        try:
-            yield
-        finally:
-            server.close()
-            with contextlib.suppress(OSError):
-                Path(path).unlink()
+    with (
+        unixsockets.listening(state_dir, FILE_NAME) as listener,
+        contextlib.closing(await asyncio.start_unix_server(answer, sock=listener)),
+    ):
+        yield
 
 
 async def _reply(line: bytes, carry_out: Callable[[Request], Awaitable[str]]) -> _Reply:
@@ -71,9 +64,8 @@ async def _reply(line: bytes, carry_out: Callable[[Request], Awaitable[str]]) ->
 
 def ask(state_dir: Path, request: Request) -> str:
     """Return what the member has done. Raises Refused, NotReady, Indefinite, and OSError if no member listens."""
-    with statussocket.short_path(state_dir, FILE_NAME) as path, socket.socket(socket.AF_UNIX) as stream:
-        stream.settimeout(_REPLY_SECONDS)
-        stream.connect(path)
+    with socket.socket(socket.AF_UNIX) as stream:
+        unixsockets.connect(stream, state_dir, FILE_NAME, _REPLY_SECONDS)
         try:
             stream.sendall(msgspec.json.encode(request) + b"\n")
             with stream.makefile("rb") as answer:

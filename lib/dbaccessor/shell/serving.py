@@ -163,7 +163,7 @@ async def _run(parsed: Settings, directory: Path, locks: contextlib.ExitStack, d
             group.create_task(_create(member, parsed, databases))
             group.create_task(_tell_systemd(member))
 
-    await member.run(locks, sockets.listen(directory), sqlfunctions.installed(), beside)
+    await member.run(locks, sockets.listen(directory, locks), sqlfunctions.installed(), beside)
 
 
 async def _create(member: Member, parsed: Settings, names: list[str]) -> None:
