@@ -305,12 +305,12 @@ def ask_for_hook(charm_dir: Path, unit: str) -> None:
 def code_digest(charm_dir: Path, settings: str = "") -> str:
     """Return a digest of what controllerd starts with: Python, libraries, modules, service template and `settings`."""
     digest = hashlib.sha256(sys.version.encode() + settings.encode())
-    for file in sorted(_modules(charm_dir)):
+    for file in sorted(_code_files(charm_dir)):
         digest.update(str(file.relative_to(charm_dir)).encode())
         digest.update(file.read_bytes())
-    for folder in (Path(sysconfig.get_paths()["purelib"]), *_library_folders(charm_dir)):
-        for name in sorted(p.name for p in folder.glob("*") if p.suffix == ".dist-info" or ".so" in p.name):
-            digest.update(name.encode())
+    # A Python package has its version in this name. A shared library keeps its name from version to version.
+    for package in sorted(Path(sysconfig.get_paths()["purelib"]).glob("*.dist-info")):
+        digest.update(package.name.encode())
     return digest.hexdigest()[:16]
 
 
@@ -326,10 +326,12 @@ def _library_folders(charm_dir: Path) -> list[Path]:
     return sorted({library.parent for library in charm_dir.glob("usr/lib/*/libdqlite.so*")})
 
 
-def _modules(charm_dir: Path) -> Iterator[Path]:
+def _code_files(charm_dir: Path) -> Iterator[Path]:
     for pattern in ("**/*.py", "**/*.sql"):
         yield from (charm_dir / "lib").glob(pattern)
     yield from (charm_dir / "src" / "templates").glob("ha-controller.service.j2")
+    for folder in _library_folders(charm_dir):
+        yield from filter(Path.is_file, folder.glob("*.so*"))
 
 
 def _rendered(template: str, **values: object) -> str:

@@ -174,6 +174,21 @@ def test_changed_service_code_requires_a_restart(machine: Machine, change: str):
     assert workload.install(machine.charm_dir, UNIT, Options())
 
 
+@pytest.mark.parametrize("name", ["libdqlite.so.0", "libuv.so.1"])
+def test_a_library_with_the_same_name_and_other_content_requires_a_restart(machine: Machine, name: str):
+    folder = machine.charm_dir / "usr" / "lib" / "x86_64-linux-gnu"
+    folder.mkdir(parents=True)
+    for library in ("libdqlite.so.0", "libuv.so.1"):
+        (folder / f"{library}.0.0").write_text("old")
+        (folder / library).symlink_to(f"{library}.0.0")
+    workload.install(machine.charm_dir, UNIT, Options())
+    assert not workload.install(machine.charm_dir, UNIT, Options())
+
+    (folder / name).write_text("new")
+
+    assert workload.install(machine.charm_dir, UNIT, Options())
+
+
 def test_change_outside_the_service_code_requires_no_restart(machine: Machine):
     workload.install(machine.charm_dir, UNIT, Options())
     (machine.charm_dir / "README.md").write_text("new")

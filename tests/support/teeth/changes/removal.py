@@ -1,4 +1,4 @@
-"""Deliberate bugs in the removal of units."""
+"""Deliberate bugs in the removal and the refresh of units."""
 
 from teeth.change import Change
 
@@ -20,5 +20,11 @@ CHANGES = (
         "storage:adopt",
         "lambda model: Path('/var/lib/juju/storage/data').exists() and original(model)",
         "tests/unit/charm/test_storage.py::test_a_new_unit_keeps_its_state_directory_in_its_storage",
+    ),
+    Change(
+        "controllerd keeps its old libdqlite after a refresh",
+        "workload:_code_files",
+        "lambda charm_dir: (file for file in original(charm_dir) if '.so' not in file.name)",
+        "tests/unit/charm/test_workload.py::test_a_library_with_the_same_name_and_other_content_requires_a_restart",
     ),
 )
