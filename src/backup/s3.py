@@ -13,7 +13,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import boto3
-from boto3.s3.transfer import TransferConfig
+from boto3.s3.transfer import S3Transfer, TransferConfig
 from botocore.config import Config
 from botocore.exceptions import ClientError
 from botocore.utils import conditionally_calculate_md5
@@ -66,7 +66,10 @@ class Bucket:
         for operation in ("PutObject", "UploadPart"):
             client.meta.events.register(f"before-call.s3.{operation}", conditionally_calculate_md5)
         members = client.meta.service_model.operation_model("PutObject").input_shape.members
-        known = {shape.serialization.get("name", "").lower(): name for name, shape in members.items()}
+        # `upload_file` refuses some headers of PutObject, such as If-None-Match. A checksum would fit only one file.
+        allowed = {name for name in S3Transfer.ALLOWED_UPLOAD_ARGS if not name.startswith("Checksum")}
+        allowed = (allowed | {"ChecksumAlgorithm"}) & members.keys()
+        known = {members[name].serialization.get("name", "").lower(): name for name in allowed}
         self._upload: dict[str, Any] = {}
         for header, value in access.headers.items():
             if header.startswith("x-amz-meta-"):
@@ -74,7 +77,7 @@ class Bucket:
             elif header in known:
                 self._upload[known[header]] = value
             else:
-                raise Failure(f"`attributes` has {header}, which is no header of an upload")
+                raise Failure(f"`attributes` has {header}, which an upload cannot have: remove it")
         self._download = {name: value for name, value in self._upload.items() if name.startswith("SSECustomer")}
 
     def put(self, name: str, file: Path) -> None:

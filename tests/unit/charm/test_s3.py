@@ -194,7 +194,13 @@ def test_upload_applies_attributes_retries_and_verifies(tmp_path: Path):
     sent = [server.uploads[1][f"x-amz-{name}"] for name in ("server-side-encryption", "meta-owner", "storage-class")]
     assert (len(server.uploads), sent) == (3, ["aws:kms", "ops", "STANDARD_IA"])
     assert server.uploads[1]["Content-MD5"]
-    with pytest.raises(Failure, match="`attributes` has colour"), s3.opened(parse(attributes="colour=blue")):
+
+
+@pytest.mark.parametrize("header", ["colour", "If-None-Match", "If-Match", "Content-MD5", "x-amz-checksum-sha256"])
+def test_an_attribute_that_an_upload_cannot_have_is_refused_before_any_request(header: str):
+    access = parse(endpoint="http://127.0.0.1:9", attributes=f"{header}=*")
+
+    with pytest.raises(Failure, match=f"`attributes` has {header.lower()}, .*: remove it"), s3.opened(access):
         pass
 
 
