@@ -166,11 +166,8 @@ def show_controller(
 
 
 def is_current() -> bool:
-    """Return whether the user's client store names a current controller. False if the store cannot be read."""
-    try:
-        return bool(Store().controllers().current)
-    except StoreError:
-        return False
+    """Return whether the user's client store names a current controller. Raises StoreError."""
+    return bool(Store().controllers().current)
 
 
 def ask_status(name: str) -> dict[str, Any]:

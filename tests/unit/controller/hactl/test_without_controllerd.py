@@ -79,6 +79,17 @@ def test_on_a_machine_without_a_controller_a_verb_says_where_to_run_it(place: Pa
     assert (REGISTER in done.stderr) == (words == "status")
 
 
+@pytest.mark.parametrize("words", ["status", "status --watch"])
+@pytest.mark.parametrize("content", [b"controllers: [", b"controllers: 7", b"\xff\xfe\0"])
+def test_away_from_a_controller_status_names_a_store_that_is_not_valid(place: Path, words: str, content: bytes):
+    (place / "data").mkdir()
+    (place / "data" / "controllers.yaml").write_bytes(content)
+
+    done = hactl(place / "none", words)
+
+    assert (done.exit_code, f"{place}/data/controllers.yaml" in done.stderr) == (1, True), done.stderr
+
+
 @pytest.mark.parametrize("words", [*ON_A_CONTROLLER, "status"])
 def test_where_controllerd_is_stopped_a_verb_names_the_service(place: Path, words: str):
     (place / "controller.conf").touch()
