@@ -72,7 +72,9 @@ class Credentials:
             problem = f"{CERTIFICATE} is not valid before {begins:%Y-%m-%d %H:%M} UTC"
             raise BadCredentials(problem, "set this machine's clock")
         if moment > ends:
-            raise BadCredentials(f"{CERTIFICATE} expired at {ends:%Y-%m-%d %H:%M} UTC", _ASK_AGAIN)
+            # Only the clock's date: each change of this text is logged, and restarts the wait in the status.
+            problem = f"{CERTIFICATE} expired at {ends:%Y-%m-%d %H:%M} UTC, and the clock here shows {moment:%Y-%m-%d}"
+            raise BadCredentials(problem, f"if that date is wrong, set this machine's clock; otherwise {_ASK_AGAIN}")
 
     def holds(self, moment: datetime.datetime) -> bool:
         begins, ends = self._validity

@@ -199,6 +199,14 @@ class TestTime:
         with pytest.raises(BadCredentials, match=sentence):
             ring.current()
 
+    def test_a_clock_that_is_years_ahead_is_named_with_its_date(self, authority, tmp_path):
+        ring = Keyring(authority.write(tmp_path, "0"), "0", now=lambda: NOW + 5 * YEAR)
+
+        problem = ring.problem()
+
+        assert f"the clock here shows {NOW + 5 * YEAR:%Y-%m-%d}" in str(problem)
+        assert "set this machine's clock" in problem.remedy
+
     def test_expiry_and_renewal_are_noticed_without_a_restart(self, authority, tmp_path):
         now = [NOW]
         ring = Keyring(authority.write(tmp_path, "0"), "0", now=lambda: now[0])
