@@ -10,7 +10,6 @@ import os
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -19,7 +18,7 @@ import cffi
 
 from bench.cluster import ROOT, BenchError
 from dbaccessor import errors, timing
-from dbaccessor.blocking.link import Link
+from dbaccessor.blocking.link import Link, finish
 from dbaccessor.dqlite import native, wire
 from dbaccessor.dqlite.wire import Request, RequestType, Role
 
@@ -50,12 +49,13 @@ def running(folder: Path) -> Iterator[Link]:
         stream = socket.create_connection((hosts[1], _PORT), _START_SECONDS)
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         link = started.enter_context(contextlib.closing(Link(stream, hosts[1], None, lambda: hosts[1])))
-        deadline = time.monotonic() + _START_SECONDS
         try:
             for number in (2, 3):
-                link.ask(Request(RequestType.ADD, (number, f"{hosts[number]}:{_PORT}")), wire.Empty, deadline)
-                link.ask(Request(RequestType.ASSIGN, (number, int(Role.VOTER))), wire.Empty, deadline)
-            link.ask(Request(RequestType.OPEN, ("bench", 0, "")), wire.Empty, deadline)
+                finish(
+                    link.ask(Request(RequestType.ADD, (number, f"{hosts[number]}:{_PORT}")), wire.Empty, _START_SECONDS)
+                )
+                finish(link.ask(Request(RequestType.ASSIGN, (number, int(Role.VOTER))), wire.Empty, _START_SECONDS))
+            finish(link.ask(Request(RequestType.OPEN, ("bench", 0, "")), wire.Empty, _START_SECONDS))
             yield link
         except errors.DbAccessorError as error:
             raise BenchError(f"the bare nodes: {error}") from error

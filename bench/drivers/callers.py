@@ -13,7 +13,7 @@ import psycopg
 import sqlalchemy
 
 import dbaccessor
-from dbaccessor.blocking.link import Link
+from dbaccessor.blocking.link import Link, finish
 from dbaccessor.dqlite import wire
 from dbaccessor.dqlite.wire import Request, RequestType
 
@@ -77,11 +77,13 @@ def alchemy(url: str, **arguments: Any) -> Iterator[Caller]:
 
 def bare(link: Link) -> Caller:
     def execute(sql: str, *values: int) -> None:
-        link.ask(Request(RequestType.EXEC_SQL, (0, sql), values), wire.Result, time.monotonic() + _STATEMENT_SECONDS)
+        finish(link.ask(Request(RequestType.EXEC_SQL, (0, sql), values), wire.Result, _STATEMENT_SECONDS))
 
     for statement in SCHEMA:
         execute(statement)
-    return _blocking(lambda: link.query(_READ, (1,), time.monotonic() + _STATEMENT_SECONDS), lambda: execute(_WRITE, 1))
+    return _blocking(
+        lambda: finish(link.query(_READ, (1,), deadline_seconds=_STATEMENT_SECONDS)), lambda: execute(_WRITE, 1)
+    )
 
 
 def _blocking(read: Callable[[], object], commit: Callable[[], object]) -> Caller:

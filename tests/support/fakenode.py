@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from dbaccessor import errors
 from dbaccessor.database.database import Database
 from dbaccessor.dqlite.connection import Connection
+from dbaccessor.dqlite.content import marks
 from dbaccessor.network.raftterms import TermReport
 
 
@@ -69,6 +70,7 @@ def rows(*values: int, done: bool = True) -> bytes:
     return message(7, body + (b"\xff" if done else b"\xee") * 8)
 
 
+_ANCHOR = message(7, words(3) + text("n") * 3 + words(0x111, 1, 1, 1) + b"\xff" * 8)
 DATABASE = message(4, words(0))
 EMPTY = message(8, words(0))
 
@@ -185,6 +187,11 @@ class FakeNode:
                 if asked.text == "PRAGMA cache_spill = OFF":  # Part of opening a connection, and no test's subject.
                     writer.write(result())
                     continue
+                if asked.text in (marks.NEWEST, marks.FIND):  # There is an anchor, which is gone when it is needed.
+                    writer.write(_ANCHOR if asked.text == marks.NEWEST else rows())
+                    continue
+                if asked.text.startswith(f"INSERT INTO {marks.MARKS}"):
+                    asked = Request(kind, "COMMIT")
                 self.asked.append(asked)
                 answer = self.script(asked)
                 if inspect.iscoroutine(answer):

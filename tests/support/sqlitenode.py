@@ -66,13 +66,10 @@ class SqliteConnection:
     def close(self) -> None:
         self.usable = False
 
-    async def open_database(self, name: str, *, deadline_seconds: float | None = None) -> None:
-        pass
-
-    async def allow_interrupts(self, *, writes: bool = False, deadline_seconds: float | None = None) -> None:
+    async def prepare(self, name: str, *, writes: bool, deadline_seconds: float) -> None:
         self.interruptible = not writes
 
-    async def allow_partial_rollback(self, *, deadline_seconds: float | None = None) -> None:
+    async def set_foreign_keys(self, wanted: bool, *, deadline_seconds: float | None = None) -> None:
         pass
 
     async def is_in_transaction(self, *, deadline_seconds: float | None = None) -> bool:
@@ -93,10 +90,10 @@ class SqliteConnection:
 
     async def answer_as_leader(
         self, question: Question, sent: Callable[[], None], *, deadline_seconds: float | None = None
-    ) -> tuple[Rows | errors.Refused, tuple[Member, ...]]:
+    ) -> tuple[Result | errors.Refused, tuple[Member, ...]]:
         sent()
         try:
-            return await self.answer(question), await self.cluster()
+            return Result(None, 0, await self.answer(question)), await self.cluster()
         except errors.Refused as error:
             return error, await self.cluster()
 

@@ -166,6 +166,7 @@ class _Connection:
                     request = None
                     break
                 request = None
+                tx.replay_if_lost()
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout_at(deadline):
                         request = await self._receive()

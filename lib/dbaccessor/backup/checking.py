@@ -59,7 +59,7 @@ def unpack(path: Path, folder: Path) -> Content:
 
 
 def _count_rows(path: Path) -> dict[str, int]:
-    """Return the number of rows in each table, except the log of watches. A virtual table has its rows in others."""
+    """Return the number of rows in each table, except our two logs. A virtual table has its rows in others."""
     if not path.stat().st_size:
         return {}
     counts = {}
@@ -67,7 +67,7 @@ def _count_rows(path: Path) -> dict[str, int]:
         for name, sql in database.execute(
             "SELECT name, sql FROM sqlite_schema WHERE type = 'table' AND rootpage AND name NOT GLOB 'sqlite_*'"
         ).fetchall():
-            if name == owntables.WATCH_LOG and owntables.is_own(sql):
+            if name in (owntables.WATCH_LOG, owntables.MARKS) and owntables.is_own(sql):
                 continue
             with suppress(sqlite3.OperationalError):  # Its primary key needs a collation that this process lacks.
                 (counts[name],) = database.execute(f"SELECT count(*) FROM {quoted(name)} NOT INDEXED").fetchone()

@@ -7,7 +7,6 @@ search for the leader, and a confirmation that did not succeed beside the read.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
 import threading
 import time
@@ -18,16 +17,14 @@ from typing import TypeVar
 
 from dbaccessor import errors
 from dbaccessor.blocking import dialing, loopthread
-from dbaccessor.blocking.link import Link
-from dbaccessor.blocking.voters import Voters
+from dbaccessor.blocking.link import Link, finish
+from dbaccessor.blocking.voters import BlockingProof, Voters
 from dbaccessor.database import confirm, pool
 from dbaccessor.database.connectors import OutsideConnector
 from dbaccessor.database.instruments import Namespace
 from dbaccessor.database.transaction import PULSE_SECONDS
-from dbaccessor.dqlite import connection, wire
-from dbaccessor.dqlite.results import Result
-from dbaccessor.dqlite.statements import Statement
-from dbaccessor.dqlite.wire import Request, RequestType, Value
+from dbaccessor.dqlite.exchange import Exchange
+from dbaccessor.dqlite.wire import Member
 from dbaccessor.dqlite.workarounds import interrupts
 from dbaccessor.network.dial import DialError
 from dbaccessor.schema.namespaces import Databases
@@ -95,16 +92,8 @@ class Client:
                 if link.dialled_as == self.connector.identity:
                     return link
                 link.close()
-        link, token = self._dial(database, deadline)
-        try:
-            link.ask(Request(RequestType.OPEN, (database, 0, "")), wire.Empty, deadline)
-            if writes:
-                link.ask(connection.KEEP_PAGES, wire.Result, deadline)
-            with contextlib.suppress(errors.Refused):  # A node of an earlier version lacks the function.
-                link.query(interrupts.query(writes=writes), (token,), deadline)
-        except BaseException:
-            link.close()
-            raise
+        link = self._dial(database, deadline)
+        finish(link.prepare(database, writes=writes, deadline_seconds=deadline - time.monotonic()))
         return link
 
     def take_recent(self, database: str, seconds: float) -> Link | None:
@@ -137,42 +126,13 @@ class Client:
         """Close the idle links to a node that has failed on another link."""
         self._close_idle(lambda link: link.name == leader)
 
-    def run_confirmed(
-        self,
-        link: Link,
-        statement: Statement,
-        values: tuple[Value, ...],
-        deadline: float,
-        confirm_seconds: float,
-        *,
-        commits: bool = False,
-    ) -> Result:
-        """Do `Link.run`, and let a majority confirm that the node led. An error of the statement is confirmed too."""
-        poll = self._voters.poll(link, self._confirmer.known)
-        outcome: Result | errors.Refused
-        try:
-            outcome = link.run(statement, values, deadline, poll.ask, commits=commits)
-        except errors.Refused as error:
-            if link.members is None or not link.usable:
-                raise
-            outcome = error
-        finally:
-            confirmed_by = poll.confirmed_by()
-        members = link.members or ()
-        if not confirm.is_majority(link.name, confirmed_by, members) or link.dialled_as != self.connector.identity:
-            deadline = time.monotonic() + confirm_seconds
-            try:
-                self.call(lambda: self._confirmer.ask_voters(link, members, deadline))
-                link.ask(connection.STILL_LEADS, wire.Result, deadline)
-            except BaseException as error:
-                link.close()
-                if commits and isinstance(outcome, Result) and isinstance(error, errors.DbAccessorError):
-                    # A commit that has changed no page needed no majority. One that has is durable.
-                    raise errors.Indefinite(f"the statement may have been committed: {error}") from error
-                raise
-        if isinstance(outcome, errors.Refused):
-            raise outcome
-        return outcome
+    def proof(self) -> BlockingProof:
+        """Return what confirms the reads of one session."""
+
+        def ask_afterwards(link: Exchange, members: tuple[Member, ...], deadline: float) -> None:
+            self.call(lambda: self._confirmer.ask_voters(link, members, deadline))
+
+        return BlockingProof(self.connector, self._voters, self._confirmer, ask_afterwards)
 
     def close(self) -> None:
         """End the threads, and close the idle links. A transaction that is open can still end."""
@@ -194,7 +154,7 @@ class Client:
         self._close_idle(lambda _: True)
         self._voters.close()
 
-    def _dial(self, database: str, deadline: float) -> tuple[Link, int]:
+    def _dial(self, database: str, deadline: float) -> Link:
         try:
             name = self.call(lambda: self.connector.find_leader(deadline=deadline))
         except errors.NotReady as error:
@@ -206,9 +166,8 @@ class Client:
         dialer, token = self.connector.dialer, interrupts.new_token()
         caller = dialer.caller
         try:
-            return Link(
-                dialing.open_socket(dialer, caller, name, "client", token), name, caller, self._find_leader
-            ), token
+            stream = dialing.open_socket(dialer, caller, name, "client", token)
+            return Link(stream, name, caller, self._find_leader, token)
         except DialError as error:
             raise errors.NotReady(f"no leader could be reached: {error}") from error
 

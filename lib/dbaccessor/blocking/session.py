@@ -7,25 +7,22 @@ committed only by a majority.
 
 from __future__ import annotations
 
-import contextlib
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
 from dbaccessor import errors
 from dbaccessor.blocking.client import Client
-from dbaccessor.blocking.link import Link
+from dbaccessor.blocking.link import Link, finish
 from dbaccessor.database import retry
-from dbaccessor.dqlite import wire
+from dbaccessor.database.failover.journal import Outcome
+from dbaccessor.database.failover.replay import NO_LOCK, Failover
+from dbaccessor.dqlite.exchange import Call
 from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.statements import Kind, Statement
-from dbaccessor.dqlite.wire import Request, RequestType, Value
+from dbaccessor.dqlite.wire import Value
 
-_BEGIN = Request(RequestType.EXEC_SQL, (0, "BEGIN IMMEDIATE"), mark=wire.LOCKS)
-_COMMIT = Request(RequestType.EXEC_SQL, (0, "COMMIT"), mark=wire.UNLOCKS)
-_ROLLBACK = Request(RequestType.EXEC_SQL, (0, "ROLLBACK"), mark=wire.UNLOCKS)
 _ROLLBACK_SECONDS = 1.0
-_NO_LOCK = "the write lock was not granted"
 # A write takes one round trip only if the leader has just answered. Otherwise the leader may have died unnoticed, and a
 # BEGIN of its own finds that out without leaving the write in doubt.
 _RECENT_SECONDS = 0.1
@@ -36,6 +33,39 @@ class Limits:
     wait_seconds: float  # For a leader, for the write lock, and for a commit.
     statement_seconds: float
     idle_seconds: float  # Between two statements of a transaction.
+
+
+class _Route:
+    """The `failover.route.Route` of a session. Its coroutines block."""
+
+    def __init__(self, client: Client, database: str, limits: Limits) -> None:
+        self.proof = client.proof()
+        self._client = client
+        self._database = database
+        self._limits = limits
+
+    def wait_deadline(self) -> float:
+        return time.monotonic() + self._limits.wait_seconds
+
+    def statement_deadline(self) -> float:
+        return time.monotonic() + self._limits.statement_seconds
+
+    def is_closed(self) -> bool:
+        return False  # A closed client raises Refused.
+
+    async def pause(self, seconds: float) -> None:
+        time.sleep(seconds)  # noqa: ASYNC251
+
+    async def take(self, deadline: float) -> Link:
+        return self._client.take(self._database, True, deadline)
+
+    def hold(self, link: Link) -> None:
+        self._client.keep_alive(link, self._limits.idle_seconds)
+
+    def give_back(self, link: Link) -> None:
+        if link.has_failed:
+            self._client.distrust(link.name)
+        self._client.give_back(link, self._database, True)
 
 
 class Session:
@@ -50,9 +80,9 @@ class Session:
         self._client = client
         self._database = database
         self._limits = limits
-        self._link: Link | None = None  # None until the transaction's first statement.
+        self._route = _Route(client, database, limits)
+        self._work: Failover[Link] | None = None  # None until the transaction's first statement.
         self._failure: BaseException | None = None  # What has ended the transaction before `commit` or `roll_back`.
-        self._wrote = self._temporary = False
 
     def begin(self) -> None:
         if self.in_transaction:
@@ -61,30 +91,37 @@ class Session:
 
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         """Run a statement in the transaction. Without a transaction, a write is committed at once."""
+        call = Call(statement, values)
         if self.in_transaction:
-            return self._run_in_transaction(statement, values)
-        if statement.kind is Kind.READ:
-            return self._retry(lambda deadline: self._read(statement, values, deadline))
-        if statement.embeddable and (result := self._write_at_once(statement, values)) is not None:
-            return result
-        return self._retry(lambda deadline: self._write(statement, values, deadline))
+            outcome = self._run_in_transaction(call)
+        elif statement.kind is Kind.READ:
+            outcome = self._retry(lambda deadline: self._read(call, deadline))
+        else:
+            # The caller has seen nothing yet, so a lost statement is not replayed, but simply run again.
+            work = Failover(self._route, replays=False, foreign_keys=self.foreign_keys)
+            outcome = self._write_at_once(work, call) or self._retry(
+                lambda deadline: self._write(work, call, deadline), lambda: work.is_hopeless
+            )
+        if isinstance(outcome, errors.Refused):
+            raise outcome
+        return outcome
 
     def commit(self) -> None:
         """End the transaction, if there is one. Only Indefinite leaves it open whether it was committed."""
         try:
             self._check_alive()
-            if self._link is not None:
-                self._link.ask(_COMMIT, wire.Result, self._after(self._limits.wait_seconds), changes=self._wrote)
-                self._release()
+            if self._work is not None:
+                finish(self._work.commit())
+                self._work.release()
         finally:
             self.roll_back()
 
     def roll_back(self) -> None:
         """End the transaction, if there is one. Never fails: the node also rolls back when the link closes."""
         try:
-            if self._link is not None and self._link.usable:
-                self._link.ask(_ROLLBACK, wire.Result, self._after(_ROLLBACK_SECONDS))
-                self._release()
+            if self._work is not None and self._work.link is not None and self._work.link.usable:
+                finish(self._work.link.execute("ROLLBACK", deadline_seconds=_ROLLBACK_SECONDS))
+                self._work.release()
         except errors.DbAccessorError:
             pass
         finally:
@@ -95,10 +132,12 @@ class Session:
         self._drop_link()
         self.in_transaction, self._failure = False, None
 
-    def _read(self, statement: Statement, values: tuple[Value, ...], deadline: float) -> Result:
+    def _read(self, call: Call, deadline: float) -> Outcome:
         link = self._client.take(self._database, False, deadline)
         try:
-            return self._run_confirmed(link, statement, values)
+            return finish(
+                self._route.proof.run(link, call, self._route.statement_deadline(), self._limits.wait_seconds)
+            )
         except (errors.NotReady, errors.NotLeader):
             link.close()
             self._client.distrust(link.name)
@@ -106,119 +145,68 @@ class Session:
         finally:
             self._client.give_back(link, self._database, False)
 
-    def _write_at_once(self, statement: Statement, values: tuple[Value, ...]) -> Result | None:
-        """Try to commit the statement in one round trip. None means that nothing was done."""
-        if (link := self._client.take_recent(self._database, _RECENT_SECONDS)) is None:
+    def _write_at_once(self, work: Failover[Link], call: Call) -> Result | None:
+        if not call.statement.embeddable or (link := self._client.take_recent(self._database, _RECENT_SECONDS)) is None:
             return None
         try:
-            if link.foreign_keys == self.foreign_keys and not link.begins_apart:
-                return self._run_confirmed(link, statement, values, commits=True)
-        except errors.Indefinite:
-            link.close()
-            raise
-        except errors.DbAccessorError as error:
-            link.begins_apart = error.code == errors.RANGE
-            with contextlib.suppress(errors.DbAccessorError):
-                link.ask(_ROLLBACK, wire.Result, self._after(_ROLLBACK_SECONDS))
-        except BaseException:
-            link.close()
-            raise
+            result = finish(work.commit_at_once(link, call))
+            work.release()
+            return result
         finally:
-            self._client.give_back(link, self._database, True)
-        return None
+            work.release(close=True)
 
-    def _write(self, statement: Statement, values: tuple[Value, ...], deadline: float) -> Result:
-        self.begin()
+    def _write(self, work: Failover[Link], call: Call, deadline: float) -> Outcome:
         try:
-            result = self._run_first(statement, values, deadline)
-        except BaseException:
+            if isinstance(outcome := self._run_first(work, call, deadline), Result):
+                self.commit()
+            return outcome
+        finally:
             self.roll_back()
-            raise
-        self.commit()
-        return result
 
-    def _run_in_transaction(self, statement: Statement, values: tuple[Value, ...]) -> Result:
+    def _run_in_transaction(self, call: Call) -> Outcome:
         self._check_alive()
         try:
-            if self._link is None:
-                return self._retry(lambda deadline: self._run_first(statement, values, deadline))
-            self._note(statement)
-            return self._link.run(statement, values, self._after(self._limits.statement_seconds))
+            if self._work is not None:
+                return finish(self._work.run(call))
+            work = Failover(self._route, replays=True, foreign_keys=self.foreign_keys)
+            outcome = self._retry(lambda deadline: self._run_first(work, call, deadline))
+            if isinstance(outcome, errors.Refused) and not finish(work.persist(self._is_in_transaction)):
+                raise outcome
+            return outcome
         except BaseException as error:
-            if self._link is None:
-                raise  # Nothing has happened yet.
-            self._failure = error
-            if isinstance(error, errors.Refused) and self._link.is_in_transaction(
-                self._after(self._limits.wait_seconds)
-            ):
-                self._failure = None
-            else:
+            if self._work is not None:  # Otherwise nothing has happened yet.
+                self._failure = error
                 self._drop_link()
             raise
 
-    def _run_first(self, statement: Statement, values: tuple[Value, ...], deadline: float) -> Result:
-        """Take the write lock, and run the statement. Afterwards, a link is kept only if the result is confirmed."""
-        link = self._take_write_lock(deadline)
-        self._note(statement)
+    async def _is_in_transaction(self, link: Link) -> bool:
+        return await link.is_in_transaction(deadline_seconds=self._limits.wait_seconds)
+
+    def _run_first(self, work: Failover[Link], call: Call, deadline: float) -> Outcome:
+        """Take the write lock, and run the statement. Afterwards, a link is kept only if the outcome is confirmed."""
+        self._work = work
         try:
-            return self._run_confirmed(link, statement, values)
-        except BaseException as error:
-            if not isinstance(error, errors.Refused) or link.members is None or not link.usable:
-                self._drop_link()
+            return finish(work.run_first(finish(work.begin(deadline)), call, self._limits.wait_seconds))
+        except BaseException:
+            self._drop_link()
             raise
-
-    def _take_write_lock(self, deadline: float) -> Link:
-        link = self._client.take(self._database, True, deadline)
-        try:
-            if link.foreign_keys != self.foreign_keys:
-                pragma = f"PRAGMA foreign_keys = {self.foreign_keys:d}"
-                link.ask(Request(RequestType.EXEC_SQL, (0, pragma)), wire.Result, deadline)
-                link.foreign_keys = self.foreign_keys
-            link.ask(_BEGIN, wire.Result, deadline)
-        except errors.DbAccessorError as error:
-            if error.code & 0xFF != errors.BUSY:
-                link.close()
-                self._client.distrust(link.name)
-            self._client.give_back(link, self._database, True)
-            raise type(error)(f"{_NO_LOCK}: {error}", code=error.code) from error
-        self._link, self._wrote, self._temporary = link, False, False
-        self._client.keep_alive(link, self._limits.idle_seconds)
-        return link
-
-    def _run_confirmed(
-        self, link: Link, statement: Statement, values: tuple[Value, ...], *, commits: bool = False
-    ) -> Result:
-        deadline = self._after(self._limits.statement_seconds)
-        return self._client.run_confirmed(link, statement, values, deadline, self._limits.wait_seconds, commits=commits)
-
-    def _note(self, statement: Statement) -> None:
-        self._wrote |= statement.kind is Kind.WRITE
-        self._temporary |= statement.temporary
 
     def _check_alive(self) -> None:
         """Raise NotReady if the transaction is lost. A later statement must not begin a new one unnoticed."""
-        if self._link is not None and not self._link.usable:
-            idle = time.monotonic() - self._link.used_at > self._limits.idle_seconds
-            reason = f"it was idle for {self._limits.idle_seconds:g} s" if idle else "the leader ended the connection"
-            self._failure = errors.NotReady(reason)
+        link = None if self._work is None else self._work.link
+        if link is not None and not link.usable and time.monotonic() - link.used_at > self._limits.idle_seconds:
+            self._failure = errors.NotReady(f"it was idle for {self._limits.idle_seconds:g} s")
             self._drop_link()
         if self._failure is not None:
             reason = str(self._failure) or type(self._failure).__name__
             raise errors.NotReady(f"the transaction was rolled back, so call rollback() and repeat it: {reason}")
 
-    def _release(self) -> None:
-        link, self._link = self._link, None
-        if link is not None:
-            if self._temporary:
-                link.close()
-            self._client.give_back(link, self._database, True)
-
     def _drop_link(self) -> None:
-        if self._link is not None:
-            self._link.close()
-            self._release()
+        work, self._work = self._work, None
+        if work is not None:
+            work.release(close=True)
 
-    def _retry(self, attempt: Callable[[float], Result]) -> Result:
+    def _retry(self, attempt: Callable[[float], Outcome], given_up: Callable[[], bool] = bool) -> Outcome:
         """Call `attempt` with the deadline, and again after each error that says that nothing was done."""
         deadline, pauses = self._after(self._limits.wait_seconds), None
         lock_deadline = self._after(self._limits.wait_seconds if self.lock_seconds is None else self.lock_seconds)
@@ -227,8 +215,9 @@ class Session:
                 return attempt(deadline)
             except errors.LATER as error:
                 pauses = pauses or retry.pauses()
-                is_locked = error.code == errors.BUSY and _NO_LOCK in str(error)
-                if time.monotonic() + (pause := next(pauses)) >= (lock_deadline if is_locked else deadline):
+                is_locked = error.code == errors.BUSY and NO_LOCK in str(error)
+                pause = next(pauses)
+                if given_up() or time.monotonic() + pause >= (lock_deadline if is_locked else deadline):
                     raise
                 if is_locked:  # The leader has answered.
                     deadline = self._after(self._limits.wait_seconds)

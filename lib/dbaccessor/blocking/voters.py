@@ -1,4 +1,4 @@
-"""Confirms reads beside the read, over blocking sockets. `dbaccessor.database.confirm` has the rules."""
+"""Confirms reads beside the read, over blocking sockets. `dbaccessor.database.readproof` has the rules."""
 
 from __future__ import annotations
 
@@ -7,12 +7,16 @@ import random
 import socket
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from dbaccessor import errors
 from dbaccessor.blocking import dialing
-from dbaccessor.blocking.link import Link
-from dbaccessor.database import confirm
+from dbaccessor.database import confirm, readproof
+from dbaccessor.database.connectors import Connector
+from dbaccessor.dqlite.exchange import Call, Exchange
+from dbaccessor.dqlite.results import Result
+from dbaccessor.dqlite.wire import Member
 from dbaccessor.network import raftterms
 from dbaccessor.network.dial import Dialer, DialError
 from dbaccessor.network.raftterms import TermReport
@@ -37,28 +41,33 @@ class Poll:
         self._give_back = give_back
         self._asked = False
 
-    def ask(self) -> None:
+    def begin(self) -> None:
         self._asked = True
         for voter in self._voters:
             with contextlib.suppress(OSError):  # `confirmed_by` notices it.
                 voter.stream.send(raftterms.QUESTION)
 
     def confirmed_by(self) -> set[str]:
-        """Return the voters that have seen no later term. Call this exactly once, even if `ask` was not called."""
-        confirmed = set()
-        for voter in self._voters:
+        """Return the voters that have seen no later term. Call this or `close`."""
+        confirmed, voters, self._voters = set(), self._voters, []
+        for voter in voters:
             try:
                 if self._asked:
                     report = TermReport(
                         *raftterms.ANSWER.unpack(dialing.read_exactly(voter.stream, raftterms.ANSWER.size))
                     )
-                    if report.newest <= self._term:
+                    if readproof.confirms(report, self._term):
                         confirmed.add(voter.name)
             except (OSError, EOFError):
                 voter.stream.close()  # Its late answer must never count for another read.
             else:
                 self._give_back.append(voter)
         return confirmed
+
+    def close(self) -> None:
+        """Give up the voters whose answers were not read."""
+        while self._voters:
+            self._voters.pop().stream.close()
 
 
 class Voters:
@@ -71,11 +80,10 @@ class Voters:
         self._dial_from = 0.0
         self._closed = False
 
-    def poll(self, link: Link, known: confirm.Known) -> Poll:
+    def poll(self, link: Exchange, known: readproof.Known) -> Poll:
         """Return a Poll for a read on `link`. It asks no voter if nothing is known about the link's leader."""
-        identity, leader, term, voters = known
-        applies = term and (identity, leader) == (link.dialled_as, link.name)
-        needed = confirm.voters_needed(voters, leader) if applies else 0
+        leader, term, voters = known.leader, known.term_for(link), known.voters
+        needed = readproof.voters_needed(voters, leader) if term else 0
         taken: dict[str, _Voter] = {}
         with self._lock:
             for voter in self._idle[::-1]:
@@ -104,9 +112,48 @@ class Voters:
         caller, pause = self._dialer.caller, _PAUSE_AFTER_FAILURE_SECONDS
         with contextlib.suppress(DialError):
             stream = dialing.open_socket(self._dialer, caller, name, "terms")
-            stream.settimeout(confirm.BESIDE_SECONDS)
+            stream.settimeout(readproof.BESIDE_SECONDS)
             self._idle.append(_Voter(name, caller, stream))
             pause = _DIAL_PAUSE_SECONDS
             if self._closed:
                 self.close()
         self._dial_from = time.monotonic() + pause
+
+
+class BlockingProof(readproof.ReadProof[Poll]):
+    """Confirms the reads of one thread. `ask_afterwards` does `Confirmer.ask_voters` on the confirmer's event loop."""
+
+    def __init__(
+        self,
+        connector: Connector,
+        voters: Voters,
+        confirmer: confirm.Confirmer,
+        ask_afterwards: Callable[[Exchange, tuple[Member, ...], float], None],
+    ) -> None:
+        super().__init__(connector)
+        self._voters = voters
+        self._confirmer = confirmer
+        self._ask_afterwards = ask_afterwards
+        self._poll: Poll | None = None
+
+    def now(self) -> float:
+        return time.monotonic()
+
+    def ask_beside(self, connection: Exchange) -> Poll:
+        self._poll = self._voters.poll(connection, self._confirmer.known)
+        return self._poll
+
+    async def collect(self, round_: Poll, voters: frozenset[str]) -> set[str]:
+        return round_.confirmed_by()
+
+    async def ask_voters(self, connection: Exchange, members: tuple[Member, ...], deadline: float) -> None:
+        self._ask_afterwards(connection, members, deadline)
+
+    async def run(
+        self, connection: Exchange, call: Call, deadline: float, wait_seconds: float
+    ) -> Result | errors.Refused:
+        try:
+            return await super().run(connection, call, deadline, wait_seconds)
+        finally:
+            if self._poll is not None:
+                self._poll.close()

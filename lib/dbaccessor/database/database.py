@@ -1,8 +1,8 @@
 """Transactions and reads on one namespace (a Dqlite database), carried out by the leader.
 
 Any controller can run a transaction: this module finds the leader. If an attempt has certainly changed nothing, it is
-repeated until the deadline (`dbaccessor.database.retry`). If a write may have happened, the call raises Indefinite:
-look at the data before you try again. Without a leader or a quorum, every call raises NotReady at its deadline.
+repeated until the deadline (`dbaccessor.database.retry`). If no leader says in time whether a write has happened, the
+call raises Indefinite. Without a leader or a quorum, every call raises NotReady at its deadline.
 
 Reads are linearizable: each returned value was current at some moment after the call began. Other voters confirm each
 read (`dbaccessor.database.confirm`). `consistency="leader"` skips this confirmation, and saves one round of questions.
@@ -23,10 +23,11 @@ from dbaccessor.database import pool, retry
 from dbaccessor.database.budget import ConnectionBudget
 from dbaccessor.database.confirm import Confirmer
 from dbaccessor.database.connectors import Connector
+from dbaccessor.database.failover.replay import Failover
 from dbaccessor.database.groupcommit import Batch, GroupCommit
 from dbaccessor.database.instruments import Namespace, Request
 from dbaccessor.database.spool import Spool
-from dbaccessor.database.transaction import Transaction, before_commit
+from dbaccessor.database.transaction import PoolRoute, Transaction
 from dbaccessor.database.watch import Watch
 from dbaccessor.dqlite.connection import Connection, Question
 from dbaccessor.dqlite.parameters import Parameters
@@ -90,6 +91,8 @@ class Database:
     async def transaction(self, *, read_only: bool = False, deadline_seconds: float = 10) -> AsyncIterator[Transaction]:
         """Run the block as one transaction on the leader. Commit when the block ends, and roll back when it raises.
 
+        After a change of leader, the statements are replayed, and the block goes on if their results are the same.
+
         BEGIN is retried until the deadline. If the block still runs at the deadline, the transaction is rolled back at
         once. The next statement or the end of the block then raises NotReady.
 
@@ -98,34 +101,39 @@ class Database:
         block. Raises
 
         - NotReady or NotLeader if nothing was done, or if the reads could not be confirmed;
-        - Indefinite if COMMIT was not answered, or if the node lost leadership during COMMIT;
+        - Indefinite if COMMIT was not answered, and no leader tells its outcome by the deadline;
         - Refused if a statement failed.
         """
         deadline = self._writers.deadline(deadline_seconds)
         with Request(self._measured) as request:
             try:
-                async with self._transact(read_only, deadline, request) as transaction:
+                route = self._route(read_only, deadline)
+                work = Failover(route, replays=True, read_only=read_only)
+                async with self._transact(work, route, request, read_only) as transaction:
                     yield transaction
             except errors.Refused as error:
                 await self._name_patch(error)
                 raise
 
+    def _route(self, read_only: bool, deadline: float) -> PoolRoute:
+        if read_only:
+            return PoolRoute(self._readers, self._confirmer, deadline, str)
+        return PoolRoute(self._writers, self._confirmer, deadline, lambda: self._connector.own_name)
+
     @contextlib.asynccontextmanager
     async def _transact(
-        self, read_only: bool, deadline: float, request: Request, foreign_keys: bool = True
+        self, work: Failover[Connection], route: PoolRoute, request: Request, read_only: bool, foreign_keys: bool = True
     ) -> AsyncIterator[Transaction]:
-        connections = self._readers if read_only else self._writers
-        # IMMEDIATE takes the write lock, so no later statement finds the database busy.
-        begin = "BEGIN" if read_only else "BEGIN IMMEDIATE"
-        await connections.enter(deadline)
+        async def begin() -> None:
+            request.attempt()
+            await work.begin(route.deadline)
+            request.answered()
+
+        await route.pool.enter(route.deadline)
         try:
-            with ownwriters.writing() as writer:
-                connection = await self._begin(connections, begin, deadline, request, foreign_keys)
-                if connection.name == self._connector.own_name and not read_only:
-                    writer.descriptor = connection.descriptor
-                transaction = Transaction(
-                    connection, self._confirmer, deadline, writer, read_only=read_only, foreign_keys=foreign_keys
-                )
+            with ownwriters.writing() as route.writer:
+                await retry.until_done(begin, route.deadline, self._is_closed)
+                transaction = Transaction(work, route, read_only=read_only, foreign_keys=foreign_keys)
                 try:
                     yield transaction
                     await transaction.commit()
@@ -134,12 +142,8 @@ class Database:
                     raise
                 finally:
                     transaction.end()
-                    if foreign_keys:
-                        connections.give_back(connection)
-                    else:
-                        connection.close()
         finally:
-            connections.leave()
+            route.pool.leave()
 
     async def run(
         self,
@@ -152,21 +156,24 @@ class Database:
         """Run `fn` in a transaction. Return the result of `fn` when the transaction is committed and confirmed.
 
         If an attempt has certainly changed nothing, the whole transaction is repeated. So `fn` may be called several
-        times, and must change nothing outside its transaction. Indefinite is raised at once, without a retry.
+        times, and must change nothing outside its transaction. After Indefinite, there is no retry.
 
         With `foreign_keys=False`, SQLite ignores foreign keys: if a row is deleted, the rows that refer to it stay as
         they are. So a table can be dropped and created again, although other tables refer to it. All references are
         checked before COMMIT. If one refers to a missing row, Refused is raised.
         """
         deadline = self._writers.deadline(deadline_seconds)
+        route = self._route(read_only, deadline)
+        work = Failover(route, replays=False, read_only=read_only, foreign_keys=foreign_keys)
 
         async def attempt() -> _T:
-            async with self._transact(read_only, deadline, request, foreign_keys) as transaction:
+            work.replays = False
+            async with self._transact(work, route, request, read_only, foreign_keys) as transaction:
                 return await fn(transaction)
 
         with Request(self._measured) as request:
             try:
-                return await retry.until_done(attempt, deadline, self._is_closed)
+                return await retry.until_done(attempt, deadline, lambda: self._is_closed() or work.is_hopeless)
             except errors.Refused as error:
                 await self._name_patch(error)
                 raise
@@ -235,7 +242,10 @@ class Database:
             if consistency == "leader":
                 rows = await connection.answer(question, deadline_seconds=retry.left(deadline))
             else:
-                rows = await self._answer_confirmed(connection, question, deadline)
+                said = await self._confirmer.run(connection, question, deadline, deadline_seconds)
+                if isinstance(said, errors.Refused):
+                    raise said
+                rows = said.returned
             request.answered()
             return rows
 
@@ -250,17 +260,6 @@ class Database:
             except errors.Refused as error:
                 await self._name_patch(error)
                 raise
-
-    async def _answer_confirmed(self, connection: Connection, question: Question, deadline: float) -> Rows:
-        beside = self._confirmer.ask_beside(connection)
-        said, members = await connection.answer_as_leader(
-            question, beside.begin if beside is not None else lambda: None, deadline_seconds=retry.left(deadline)
-        )
-        if not await self._confirmer.is_confirmed(beside, connection, members):
-            await self._confirmer.confirm_read(connection, members, deadline=deadline)
-        if isinstance(said, errors.Refused):
-            raise said  # Only after the confirmation: an error like "no such table" can come from stale data too.
-        return said
 
     async def _name_patch(self, error: errors.Refused) -> None:
         """If a postponed schema patch has run by now, it may have caused `error`: raise a Refused that names it."""
@@ -303,28 +302,3 @@ class Database:
 
     def _is_closed(self) -> bool:
         return self._writers.closed
-
-    async def _begin(
-        self, connections: pool.Pool, begin: str, deadline: float, request: Request, foreign_keys: bool
-    ) -> Connection:
-        """Return a connection on which `begin` has succeeded."""
-
-        async def attempt() -> Connection:
-            request.attempt()
-            connection = await connections.take(deadline)
-            try:
-                if not foreign_keys:
-                    await connection.disable_foreign_keys(deadline_seconds=retry.left(deadline))
-                await connection.execute(begin, deadline_seconds=retry.left(deadline))
-                request.answered()
-                return connection
-            except BaseException as error:
-                # Keep the connection only after NotReady (usually a busy write lock), and only with foreign keys on.
-                if not isinstance(error, errors.NotReady) or not foreign_keys:
-                    connection.close()
-                connections.give_back(connection)
-                if isinstance(error, errors.Indefinite):
-                    raise before_commit(error) from error
-                raise
-
-        return await retry.until_done(attempt, deadline, self._is_closed)

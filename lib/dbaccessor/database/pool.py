@@ -26,12 +26,19 @@ IDLE_SECONDS = 5.0
 # These are the pause between two questions, and the time limit for one.
 _ASK_PAUSE_SECONDS = 0.1
 _ASK_SECONDS = 0.5
+# A statement may run for minutes. But its node must keep saying that it leads, or it is frozen or cut off.
+_LEADERLESS_SECONDS = 10.0
 
 _T = TypeVar("_T")
 
 # The pool calls this function before it opens a connection, and passes the deadline. The function raises an error if
 # the database must not be opened.
 Gate = Callable[[float], Awaitable[None]]
+
+
+def is_lost(other_leader: str, unconfirmed_seconds: float) -> bool:
+    """Return whether to give up on a node that does not answer, and was last reported as the leader so long ago."""
+    return bool(other_leader) or unconfirmed_seconds > _LEADERLESS_SECONDS
 
 
 class Pool:
@@ -122,14 +129,7 @@ class Pool:
             await self._gate(deadline)
         connection = await self._budget.dial(self._connector, deadline)
         connection.on_slow = lambda: self._suspect(connection)
-        try:
-            await connection.open_database(self._name, deadline_seconds=retry.left(deadline))
-            if not self._read_only:
-                await connection.allow_partial_rollback(deadline_seconds=retry.left(deadline))
-            await connection.allow_interrupts(writes=not self._read_only, deadline_seconds=retry.left(deadline))
-        except BaseException:
-            connection.close()
-            raise
+        await connection.prepare(self._name, writes=not self._read_only, deadline_seconds=retry.left(deadline))
         self._connector.silent_nodes.discard(connection.name)
         self.measured.connections += 1
         return connection
@@ -205,9 +205,13 @@ class Pool:
         then on, the pools do not use their idle connections to this node: it would not answer on these connections
         either.
         """
+        loop = asyncio.get_running_loop()
+        led_at = loop.time()
         while connection.waiting:
-            leads = await self._connector.leader_name(deadline=asyncio.get_running_loop().time() + _ASK_SECONDS)
-            if leads and leads != connection.name:
+            leads = await self._connector.leader_name(deadline=loop.time() + _ASK_SECONDS)
+            if leads == connection.name:
+                led_at = loop.time()
+            elif is_lost(leads, loop.time() - led_at):
                 self._connector.silent_nodes.add(connection.name)
                 connection.close()
                 return

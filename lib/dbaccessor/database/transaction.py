@@ -2,7 +2,7 @@
 
 Before COMMIT, other voters confirm that the node still leads (`dbaccessor.database.confirm`). Otherwise the transaction
 may have read old data from a leader that was paused and replaced. Writers need this too: a COMMIT that changes no page
-succeeds without a quorum.
+succeeds without a quorum. `dbaccessor.database.failover` carries the transaction across a change of leader.
 """
 
 from __future__ import annotations
@@ -13,26 +13,58 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 
 from dbaccessor import errors
 from dbaccessor.database import confirm, retry
+from dbaccessor.database.failover.replay import Failover
+from dbaccessor.database.pool import Pool
 from dbaccessor.dqlite import statements
 from dbaccessor.dqlite.connection import Connection
+from dbaccessor.dqlite.exchange import Call
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.results import Result, Rows
 from dbaccessor.dqlite.statements import Kind
 from dbaccessor.network.ownwriters import OwnWriter
 
 _ROLLBACK_SECONDS = 1.0
-# A COMMIT takes milliseconds. If it took this long and leadership was lost, the transaction may have been too large.
-_SLOW_COMMIT_SECONDS = 0.2
-_TOO_LARGE = (
-    "if the transaction changed many megabytes, they did not reach the other members within 15 times"
-    " network-latency-ms: write less at a time, or raise that option"
-)
 _TOO_LATE = "nothing was committed: the transaction was rolled back at its deadline"
 # An open transaction sends the leader a heartbeat at this interval. If other clients wait to write, the leader ends a
 # transaction that sends nothing for three such intervals (`dbaccessor.network.revocation`).
 PULSE_SECONDS = 0.2
 # If the event loop was blocked for longer than this, the leader may have missed heartbeats and ended the transaction.
 _PAUSE_SECONDS = 2 * PULSE_SECONDS
+
+
+class PoolRoute:
+    """The `failover.route.Route` of one call, whose waits end at `deadline`. `own_name` names the local node."""
+
+    def __init__(self, pool: Pool, proof: confirm.Confirmer, deadline: float, own_name: Callable[[], str]) -> None:
+        self.pool = pool
+        self.proof = proof
+        self.deadline = deadline
+        self.writer = OwnWriter()
+        self._own_name = own_name
+
+    def wait_deadline(self) -> float:
+        return self.deadline
+
+    def statement_deadline(self) -> float:
+        return self.deadline
+
+    def is_closed(self) -> bool:
+        return self.pool.closed
+
+    async def pause(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    async def take(self, deadline: float) -> Connection:
+        return await self.pool.take(deadline)
+
+    def hold(self, link: Connection) -> None:
+        self.writer.beat()
+        if link.name == self._own_name():
+            self.writer.descriptor = link.descriptor
+
+    def give_back(self, link: Connection) -> None:
+        self.writer.descriptor = None
+        self.pool.give_back(link)
 
 
 class Transaction:
@@ -46,26 +78,22 @@ class Transaction:
 
     def __init__(
         self,
-        connection: Connection,
-        confirmer: confirm.Confirmer,
-        deadline: float,
-        writer: OwnWriter,
+        work: Failover[Connection],
+        route: PoolRoute,
         *,
         read_only: bool = False,
         foreign_keys: bool = True,
     ) -> None:
-        self._connection = connection
-        self._confirmer = confirmer
-        self._deadline = deadline
-        self._writer = writer
+        self._work = work
+        self._confirmer = route.proof
+        self._deadline = route.deadline
+        self._writer = route.writer
         self._read_only = read_only
         self._foreign_keys = foreign_keys
         self._failure: errors.DbAccessorError | None = None
         self._over = False
         self._late = False
         self._asked = False  # Whether a statement was sent. If so, its result must be confirmed by the voters.
-        self._wrote = False  # Whether a statement was sent that may have changed something.
-        self._temporary = False  # Whether the connection may have temporary tables.
         # No statement may be sent between another one's error and the check that the transaction still exists.
         self._turn = asyncio.Lock()
         self._still_seconds = 0.0  # The longest time for which the event loop was blocked.
@@ -81,11 +109,18 @@ class Transaction:
                 raise errors.Refused(f"run {statement.verb} with query()")
             if self._read_only and statement.kind is Kind.WRITE:
                 raise errors.Refused(f"{statement.verb} is not possible in a read-only transaction")
-            run = self._connection.execute_returning if statement.returning else self._connection.execute
-            async with self._statement():
-                self._wrote |= statement.kind is Kind.WRITE
-                self._temporary |= statement.temporary
-                return await run(sql, params, deadline_seconds=self._left())
+            return await self._run(Call(statement, statement.bind(params)))
+
+    async def _run(self, call: Call) -> Result:
+        async with self._statement():
+            outcome = await self._work.run(call)
+        if isinstance(outcome, errors.Refused):
+            raise outcome
+        return outcome
+
+    def replay_if_lost(self) -> None:
+        """From now on, replay the statements after a change of leader, as a block does: `fn` cannot be called again."""
+        self._work.replays = True
 
     async def executemany(self, sql: str, many: Iterable[Parameters]) -> Result:
         """Run one statement once for each set of values. The result has the sum of the affected rows."""
@@ -106,13 +141,12 @@ class Transaction:
             statement = self._check(sql, params)
             if statement.kind is not Kind.READ:
                 raise errors.Refused(f"run {statement.verb} with execute()")
-            async with self._statement():
-                return await self._connection.query(sql, params, deadline_seconds=self._left())
+            return (await self._run(Call(statement, statement.bind(params)))).returned
 
     async def confirm(self) -> None:
         """Confirm now that the node leads, so that the caller may act on what it reads in this transaction."""
         async with self._turn, self._statement():
-            await self._confirmer.confirm_read(self._connection, deadline=self._deadline)
+            await self._work.persist(lambda link: self._confirmer.confirm_read(link, deadline=self._deadline))
 
     @contextlib.asynccontextmanager
     async def savepoint(self) -> AsyncIterator[None]:
@@ -132,7 +166,7 @@ class Transaction:
         try:
             await self.execute("ROLLBACK TO block")
         except BaseException:
-            self._connection.close()  # What the block wrote must not be committed.
+            self._close()  # What the block wrote must not be committed.
             raise
         await self.execute("RELEASE block")
 
@@ -153,17 +187,17 @@ class Transaction:
     @contextlib.asynccontextmanager
     async def _statement(self) -> AsyncIterator[None]:
         self._asked = True
+        self._beat()
         try:
             yield
         except errors.Refused as error:
             self._failure = error
-            with contextlib.suppress(errors.DbAccessorError):
-                if await self._connection.is_in_transaction(deadline_seconds=self._left()):
-                    self._failure = None
+            raise
+        except asyncio.CancelledError:
+            self._close()  # The statement may have run, and the journal lacks it.
             raise
         except errors.DbAccessorError as error:
-            if isinstance(error, errors.Indefinite):
-                self._connection.close()
+            self._close()
             # Nothing was committed: when a connection closes, the node rolls back its open transaction.
             self._failure = before_commit(error, self._still_seconds)
             if self._late:
@@ -171,6 +205,12 @@ class Transaction:
             if self._failure is error:
                 raise
             raise self._failure from error
+
+    def _close(self) -> None:
+        """End the transaction for good."""
+        self._work.replays = False
+        if self._work.link is not None:
+            self._work.link.close()
 
     def _left(self) -> float:
         return retry.left(self._deadline)
@@ -182,19 +222,23 @@ class Transaction:
         """Send the leader a heartbeat. At the deadline, end the transaction instead, as it blocks other writers."""
         if self._left() > 0:
             self._beat()
-            if not self._connection.waiting:  # A pending request already serves as a heartbeat.
-                self._question = self._loop.create_task(self._ask())
+            link = self._work.link
+            if link is not None and not link.waiting:  # A pending request already serves as a heartbeat.
+                self._question = self._loop.create_task(self._ask(link))
             self._set_timer()
         elif not self._over:
             self._late = True
-            self._connection.close()
+            self._close()
 
-    async def _ask(self) -> None:
+    async def _ask(self, link: Connection) -> None:
         with contextlib.suppress(errors.DbAccessorError):
-            await self._connection.leader(deadline_seconds=self._left())
+            await link.leader(deadline_seconds=self._left())
 
     def _beat(self) -> None:
-        self._still_seconds = max(self._still_seconds, self._writer.beat())
+        if self._work.link is not None:
+            self._still_seconds = max(self._still_seconds, self._writer.beat())
+        if self._still_seconds > _PAUSE_SECONDS:
+            self._work.replays = False  # The error must tell the program that it blocks other writers.
 
     async def commit(self) -> None:
         """Confirm what the transaction has read, if anything, and commit."""
@@ -210,21 +254,12 @@ class Transaction:
             # The leader may have closed the connection during the pause. Check first, so that the caller gets NotReady
             # and can retry. A failed COMMIT would raise Indefinite.
             async with self._statement():
-                await self._connection.still_leads(deadline_seconds=self._left())
+                await self._work.persist(lambda link: link.still_leads(deadline_seconds=self._left()))
         if not self._foreign_keys:
-            await check_references(self._connection.query)
+            await self._work.persist(lambda link: check_references(link.query))
         if self._asked:
-            await self._confirmer.confirm(self._connection, deadline=self._deadline)
-        began = self._loop.time()
-        try:
-            # If COMMIT succeeds, the node has led since BEGIN: a node that loses leadership closes the database.
-            await self._connection.execute("COMMIT", deadline_seconds=self._left())
-        except errors.Indefinite as error:
-            if not self._wrote:
-                raise before_commit(error) from error
-            if self._loop.time() - began < _SLOW_COMMIT_SECONDS:
-                raise
-            raise errors.Indefinite(f"{error}; {_TOO_LARGE}", code=error.code) from error
+            await self._work.persist(lambda link: self._confirmer.confirm(link, deadline=self._deadline))
+        await self._work.commit()
 
     async def roll_back(self, error: BaseException) -> None:
         """Roll the transaction back, because the block or `commit` has raised `error`.
@@ -233,8 +268,10 @@ class Transaction:
         confirm the reads first. If that fails, raise NotReady instead. If ROLLBACK succeeds, the connection stays open.
         """
         self._over = True
+        if (link := self._work.link) is None:
+            return
         if isinstance(error, asyncio.CancelledError):
-            self._connection.close()  # The node then rolls back by itself, and the cancelled caller need not wait.
+            self._close()  # The node then rolls back by itself, and the cancelled caller need not wait.
             return
         may_follow = isinstance(error, Exception) and not isinstance(
             error, (errors.NotReady, errors.NotLeader, errors.Indefinite)
@@ -243,26 +280,25 @@ class Transaction:
             may_follow = False  # The library causes it, not old data. As NotReady, it would be retried in vain.
         try:
             if self._asked and may_follow:
-                await self._confirmer.confirm_read(self._connection, deadline=self._deadline)
+                await self._confirmer.confirm_read(link, deadline=self._deadline)
         except (errors.NotReady, errors.NotLeader) as unconfirmed:
             raise errors.NotReady(
                 f"nothing was committed; what the transaction read is not confirmed: {unconfirmed}",
                 code=unconfirmed.code,
             ) from error
         finally:
-            if self._connection.usable:
+            if link.usable:
                 try:
                     seconds = min(_ROLLBACK_SECONDS, max(0.05, self._left()))
-                    await self._connection.execute("ROLLBACK", deadline_seconds=seconds)
+                    await link.execute("ROLLBACK", deadline_seconds=seconds)
                 except errors.DbAccessorError:
-                    self._connection.close()
+                    self._close()
 
     def end(self) -> None:
         """Stop the timer. `Database` calls this when the connection can go to the next user."""
         self._over = True
         self._timer.cancel()
-        if self._temporary:
-            self._connection.close()
+        self._work.release(close=not self._foreign_keys)
 
 
 async def check_references(query: Callable[[str], Awaitable[Rows]]) -> None:

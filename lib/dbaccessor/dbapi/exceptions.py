@@ -43,7 +43,7 @@ class Unavailable(OperationalError):
 
 
 class CommitInDoubt(DatabaseError):
-    """The transaction may have been committed. Look at the data before you repeat it.
+    """No leader has told in time whether the transaction was committed. Look at the data before you repeat it.
 
     This is not an OperationalError, because programs commonly retry after those.
     """

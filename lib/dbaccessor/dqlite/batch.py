@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import contextlib
+from typing import TYPE_CHECKING
 
 from dbaccessor import errors
 from dbaccessor.dqlite import wire
-from dbaccessor.dqlite.channel import Channel, encode
-from dbaccessor.dqlite.results import Result, Rows, read_rows
+from dbaccessor.dqlite.results import Result, Rows
 from dbaccessor.dqlite.wire import RequestType
+
+if TYPE_CHECKING:
+    from dbaccessor.dqlite.exchange import Exchange
 
 _BEGIN, _COMMIT, _ROLLBACK = (
     wire.encode(wire.Request(RequestType.EXEC_SQL, (0, sql))) for sql in ("BEGIN IMMEDIATE", "COMMIT", "ROLLBACK")
@@ -16,7 +19,7 @@ _BEGIN, _COMMIT, _ROLLBACK = (
 
 
 async def commit(
-    channel: Channel, write: str, ask: str, argument: str, deadline_seconds: float | None
+    channel: Exchange, write: str, ask: str, argument: str, deadline_seconds: float | None
 ) -> tuple[Result, Rows]:
     """Run BEGIN IMMEDIATE, `write`, `ask` and COMMIT in one round trip. Return the results of `write` and `ask`.
 
@@ -26,24 +29,24 @@ async def commit(
     BEGIN and `write` are one request. The node stops a request at its first error, so `write` never runs without a
     transaction. libdqlite 1.18.1 refuses parameters in such a request, so with that version BEGIN is sent separately.
     """
-    following = encode(wire.Request(RequestType.QUERY_SQL, (0, ask), (argument,))) + _COMMIT
+    following = wire.encode(wire.Request(RequestType.QUERY_SQL, (0, ask), (argument,))) + _COMMIT
     async with channel.conversation(True, deadline_seconds):
         if not channel.begins_apart:
             begun = wire.Request(RequestType.EXEC_SQL, (0, f"BEGIN IMMEDIATE; {write}"), (argument,))
             try:
-                return await _carry_out(channel, encode(begun) + following)
+                return await _carry_out(channel, wire.encode(begun) + following)
             except errors.Refused as error:
                 if error.code != errors.RANGE or not channel.usable:
                     raise
         channel.send(_BEGIN)
         channel.expect(await channel.receive(), wire.Result, changes=False)
         after = wire.Request(RequestType.EXEC_SQL, (0, write), (argument,))
-        committed = await _carry_out(channel, encode(after) + following)
+        committed = await _carry_out(channel, wire.encode(after) + following)
         channel.begins_apart = True
         return committed
 
 
-async def _carry_out(channel: Channel, requests: bytes) -> tuple[Result, Rows]:
+async def _carry_out(channel: Exchange, requests: bytes) -> tuple[Result, Rows]:
     channel.send(requests)
     # The query `ask` is sent, and may run even after the deadline. `querying` makes the channel drain the answer when
     # it closes. Otherwise the node would keep the write lock for ever.
@@ -55,7 +58,7 @@ async def _carry_out(channel: Channel, requests: bytes) -> tuple[Result, Rows]:
         channel.expect(written, wire.Result, changes=True)
     rows: Rows | errors.DbAccessorError
     try:
-        rows = await read_rows(channel)
+        rows = await channel.read_rows()
     except errors.DbAccessorError as error:
         rows = error
         if not channel.usable:
@@ -74,11 +77,11 @@ async def _carry_out(channel: Channel, requests: bytes) -> tuple[Result, Rows]:
     return Result(result.last_insert_id, result.rows_affected), rows
 
 
-async def _pass_over_the_rest(channel: Channel) -> None:
+async def _pass_over_the_rest(channel: Exchange) -> None:
     """Read the responses to `ask` and COMMIT after `write` failed. Close the channel if they do not arrive."""
     try:
         with contextlib.suppress(errors.DbAccessorError):
-            await read_rows(channel)
+            await channel.read_rows()
         if not channel.usable:
             return
         ended = await channel.receive()
@@ -91,7 +94,7 @@ async def _pass_over_the_rest(channel: Channel) -> None:
         channel.close()
 
 
-async def _end_open(channel: Channel, refusal: wire.Failure) -> None:
+async def _end_open(channel: Exchange, refusal: wire.Failure) -> None:
     """Roll back the transaction after a failed COMMIT. Close the channel unless the rollback certainly succeeded."""
     if refusal.code == errors.TOO_LARGE:
         return  # The node has rolled back already.

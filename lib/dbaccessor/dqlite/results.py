@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from dbaccessor import errors
 from dbaccessor.dqlite import wire
-from dbaccessor.dqlite.channel import Channel
 from dbaccessor.dqlite.rows import Rows as Rows
 from dbaccessor.dqlite.statements import Statement
 from dbaccessor.dqlite.wire import Value
@@ -41,31 +39,3 @@ class Result:
 
 # Takes the rows of one part.
 Sink = Callable[[tuple[tuple[Value, ...], ...]], None]
-
-
-async def read_rows(channel: Channel, sink: Sink | None = None) -> Rows:
-    """Return all rows of the query that was sent in the current `Channel.conversation`.
-
-    With `sink`, pass the rows to it instead, however many they are. Raises what `Channel.receive` and `expect` raise,
-    and Refused if the result or its column names are too long.
-    """
-    channel.querying = True
-    rows: list[tuple[Value, ...]] = []
-    while True:
-        answer = await channel.receive()
-        if isinstance(answer, wire.Failure) and answer.message == NO_COLUMNS:
-            channel.querying = False
-            return NO_ROWS
-        channel.querying = isinstance(answer, wire.RowsPart) and not answer.done
-        part = channel.expect(answer, wire.RowsPart, changes=False)
-        (sink or rows.extend)(part.rows)
-        if part.done:
-            return Rows(part.columns, tuple(rows))
-        if not part.rows:
-            # If the column names do not fit into a page, the node repeats this empty part for ever.
-            channel.querying = False
-            channel.close()
-            raise errors.Refused("the names of the columns are too long: together they must fit 4 KiB")
-        if sink is None and channel.received > MAX_RESULT_BYTES:
-            channel.close()
-            raise errors.Refused(f"the result is larger than {MAX_RESULT_BYTES} bytes; ask for less, or stream it")

@@ -14,7 +14,8 @@ from hypothesis import strategies as st
 import dbaccessor
 import libraryversion
 from dbaccessor import dbapi
-from dbaccessor.blocking import link, session
+from dbaccessor.blocking import session
+from dbaccessor.database import pool
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT UNIQUE)"
 INSERT = "INSERT INTO t (name) VALUES (?)"
@@ -141,7 +142,7 @@ def test_a_query_ends_at_its_limit(empty):
 
 
 def test_a_query_does_not_wait_for_minutes_on_a_frozen_leader(alone, empty, monkeypatch):
-    monkeypatch.setattr(link, "_LEADERLESS_SECONDS", 0.1)
+    monkeypatch.setattr(pool, "_LEADERLESS_SECONDS", 0.1)
     dbaccessor.connect(**empty).execute("SELECT 1")
     alone.freeze(0)
     try:

@@ -122,17 +122,17 @@ def test_a_watch_misses_no_change_while_leaders_die(members):
     assert asyncio.run(story()) == [(0,), (1,), (2,)]
 
 
-def test_a_commit_that_a_frozen_leader_does_not_answer_is_in_doubt(members):
+def test_a_commit_that_a_frozen_leader_does_not_answer_is_replayed_once(members):
     members.form()
     db = members.connect()
     db.executescript("CREATE TABLE t (key)")
     db.execute("INSERT INTO t VALUES ('doubt')")
 
-    members.freeze(members.leader())
+    members.freeze(leader := members.leader())
+    db.commit()
+    members.thaw(leader)
 
-    with pytest.raises(dbapi.CommitInDoubt):
-        db.commit()
-    assert db.execute("SELECT count(*) FROM t").scalar() == 0
+    assert db.execute("SELECT count(*) FROM t").scalar() == 1
 
 
 def test_a_leader_without_its_voters_answers_no_read(members, monkeypatch):

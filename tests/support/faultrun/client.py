@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import logging
 import os
 import random
 import signal
@@ -47,6 +48,7 @@ _SCHEMA = {
     ),
     "registers": ("CREATE TABLE IF NOT EXISTS register (name TEXT NOT NULL PRIMARY KEY, value TEXT NOT NULL)",),
     "bank": (
+        "CREATE TABLE IF NOT EXISTS transfers (client TEXT NOT NULL PRIMARY KEY, count INTEGER NOT NULL)",
         "CREATE TABLE IF NOT EXISTS account (id INTEGER NOT NULL PRIMARY KEY, balance INTEGER NOT NULL)",
         f"INSERT OR IGNORE INTO account (id, balance) VALUES {', '.join(f'({i}, {BALANCE})' for i in range(ACCOUNTS))}",
     ),
@@ -54,6 +56,8 @@ _SCHEMA = {
 
 _READ_ENTRIES = "SELECT writer, number, ticket FROM entry ORDER BY ticket"
 _READ_REGISTERS = "SELECT name, value FROM register ORDER BY name"
+_READ_TRANSFERS = "SELECT client, count FROM transfers"
+_COUNT_TRANSFER = "INSERT INTO transfers VALUES (?, 1) ON CONFLICT (client) DO UPDATE SET count = count + 1"
 _READ_ACCOUNTS = "SELECT id, balance FROM account ORDER BY id"
 
 
@@ -175,8 +179,8 @@ class DbApi(Append):
     async def ask(self) -> None:
         self._number += 1
         row = {"writer": self.name, "number": self._number}
-        ways = (self._writer.by_itself, self._writer.after_rollback, self._writer.with_ballast)
-        (way,) = self.rng.choices(ways, (47, 2, 1))
+        ways = (self._writer.by_itself, self._writer.after_rollback, self._writer.with_ballast, self._writer.slowly)
+        (way,) = self.rng.choices(ways, (32, 2, 1, 15))
 
         async def append() -> dict[str, Any]:
             return {"ticket": await asyncio.to_thread(way, row)}
@@ -304,9 +308,14 @@ class Bank(Client):
             self._halfway()
             if taken.rows_affected:
                 await tx.execute("UPDATE account SET balance = balance + ? WHERE id = ?", (amount, target))
+            await tx.execute(_COUNT_TRANSFER, (self.name,))
             return {"moved": bool(taken.rows_affected)}
 
-        await self.record("transfer", lambda: self.write(transfer))
+        async def in_a_block() -> dict[str, Any]:
+            async with self.database.transaction(deadline_seconds=_OP_SECONDS) as tx:
+                return await transfer(tx)
+
+        await self.record("transfer", self.rng.choice((in_a_block, lambda: self.write(transfer))))
 
     def _halfway(self) -> None:
         """Called in the middle of each transfer."""
@@ -342,8 +351,9 @@ KINDS: dict[str, type[Client]] = {
 async def read_everything(to: Callable[[str], Database]) -> None:
     """Write down what there is at the end. Raises DbAccessorError when it cannot be read in time."""
     found = {}
-    for name, sql in (("entries", _READ_ENTRIES), ("registers", _READ_REGISTERS), ("bank", _READ_ACCOUNTS)):
-        database = to(name)
+    queries = {"entries": _READ_ENTRIES, "registers": _READ_REGISTERS, "bank": _READ_ACCOUNTS}
+    for name, sql in {**queries, "transfers": _READ_TRANSFERS}.items():
+        database = to(name if name in queries else "bank")
 
         # A write first: whoever answers then leads, and has everything.
         async def poll(tx: Transaction, sql: str = sql) -> list[tuple[Any, ...]]:
@@ -367,7 +377,17 @@ def record_event(event: str, **facts: Any) -> None:
     os.write(1, history.line(event, **facts))
 
 
+class _Failovers(logging.Handler):
+    """Writes down what the client did for each transaction that was lost."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        record_event("failover", what=record.getMessage().partition(":")[0], reason=record.getMessage())
+
+
 async def _main(name: str, seed: int, wanted: dict[str, int]) -> None:
+    failovers = logging.getLogger("dbaccessor.database.failover")
+    failovers.setLevel(logging.DEBUG)
+    failovers.addHandler(_Failovers())
     commands = asyncio.StreamReader()
     loop = asyncio.get_running_loop()
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(commands), sys.stdin)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import time
 
 from dbaccessor import dbapi, errors
 from dbaccessor.blocking.client import Client
@@ -39,6 +40,14 @@ class Writer:
         with contextlib.suppress(dbapi.Unavailable):
             return self._db.execute(_TICKET, row).fetchone()[0]
         return None
+
+    def slowly(self, row: dict[str, object]) -> int:
+        """Compute the ticket here, so that a replay without the comparison gives one twice. Faults hit the pause."""
+        with _untranslated(), self._db.transaction():
+            ticket = self._db.execute("SELECT coalesce(max(ticket), 0) FROM entry").scalar() + 1
+            time.sleep(0.1)
+            self._db.execute("INSERT INTO entry VALUES (:writer, :number, :ticket)", {**row, "ticket": ticket})
+        return ticket
 
     def after_rollback(self, row: dict[str, object]) -> int:
         """Commit the row after a constraint error has taken several MB back, and a row that must never appear."""

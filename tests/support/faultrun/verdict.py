@@ -83,6 +83,9 @@ def judge(events: Sequence[Mapping[str, Any]], balance: int) -> Verdict:
         counts[one.op][one.outcome] += 1
         if way := one.facts.get("way"):
             counts[f"DB-API {way}"][one.outcome] += 1
+    for event in events:
+        if event["event"] == "failover":
+            counts["lost transactions"][event["what"]] += 1
     last = next((e for e in reversed(events) if e["event"] == "last"), None)
     if last is None:
         return Verdict(("what was there at the end could not be read",), counts)
@@ -92,6 +95,7 @@ def judge(events: Sequence[Mapping[str, Any]], balance: int) -> Verdict:
         *counted(made),
         *registers(made, dict(last["registers"])),
         *bank(made, [money for _, money in last["bank"]], balance),
+        *transfers(made, dict(last["transfers"])),
     ]
     return Verdict(tuple(problems), counts)
 
@@ -176,6 +180,16 @@ def _operation(one: Operation) -> Op:
         return Op("swap", facts["new"], one.outcome, one.sent, one.done, facts["expected"], one.client)
     kind = "write" if one.op == "write" else "read"
     return Op(kind, facts.get("value"), one.outcome, one.sent, one.done, client=one.client)
+
+
+def transfers(made: Sequence[Operation], at_the_end: Mapping[str, int]) -> list[str]:
+    """Each transfer raises its client's counter, so none is applied twice or lost."""
+    problems = []
+    for client in sorted({d.client for d in made if d.op == "transfer"}):
+        outcomes = Counter(d.outcome for d in made if d.op == "transfer" and d.client == client)
+        if not 0 <= at_the_end.get(client, 0) - outcomes["acknowledged"] <= outcomes["indefinite"]:
+            problems.append(f"{at_the_end.get(client, 0)} transfers of {client} are applied, of {dict(outcomes)}")
+    return problems
 
 
 def bank(made: Sequence[Operation], at_the_end: Sequence[int], balance: int) -> list[str]:

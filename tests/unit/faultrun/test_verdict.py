@@ -8,7 +8,13 @@ import pytest
 
 from faultrun import verdict
 
-LAST = {"event": "last", "entries": [["w", 1, 1], ["w", 2, 2]], "registers": [["a", "v2"]], "bank": [[0, 60], [1, 40]]}
+LAST = {
+    "event": "last",
+    "entries": [["w", 1, 1], ["w", 2, 2]],
+    "registers": [["a", "v2"]],
+    "transfers": [["w", 1]],
+    "bank": [[0, 60], [1, 40]],
+}
 
 
 class Story:
@@ -73,6 +79,11 @@ def test_an_indefinite_row_may_be_there_or_not():
 
 def test_a_row_that_was_applied_twice_is_found():
     assert "applied more than once: [2]" in good().problems(entries=[*LAST["entries"], ["w", 2, 3]])
+
+
+@pytest.mark.parametrize("applied", [0, 2])
+def test_a_transfer_that_was_lost_or_applied_twice_is_found(applied: int):
+    assert f"{applied} transfers of x" in good().op("transfer", client="x").problems(transfers=[["x", applied]])
 
 
 def test_operation_without_a_result_is_indefinite():

@@ -13,9 +13,10 @@ from dbaccessor import errors
 from dbaccessor.dqlite.tokens import Token
 
 FENCE: Final = "schema_incarnation"
+MARKS: Final = "schema_commit_mark"
 WATCH_LOG: Final = "schema_change"
-# Every database has these from its beginning. The log of watches comes with the first watch, if its name is free.
-RESERVED: Final = (FENCE, "schema_patch", "schema_needs")
+# Every database has these from its first write on. The log of watches comes with the first watch, if its name is free.
+RESERVED: Final = (FENCE, "schema_patch", "schema_needs", MARKS)
 # Yields the name and the definition of everything that has one of our names.
 QUERY: Final = (
     f"SELECT name, sql FROM sqlite_schema WHERE type != 'trigger' AND lower(name) IN {(*RESERVED, WATCH_LOG)}"
@@ -27,6 +28,7 @@ _TABLE: Final = re.compile(
     r"schema_incarnation \(incarnation TEXT NOT NULL PRIMARY KEY\)"
     r"|[a-z]+_patch \(number INTEGER NOT NULL PRIMARY KEY, name TEXT NOT NULL(\)|, digest TEXT)"
     r"|[a-z]+_needs \(number INTEGER NOT NULL PRIMARY KEY, version INTEGER NOT NULL\)"
+    r"|schema_commit_mark \(mark_number INTEGER PRIMARY KEY, mark_id INTEGER NOT NULL,"
     r"|schema_change \(seq INTEGER PRIMARY KEY, tag TEXT NOT NULL DEFAULT \(hex\(randomblob\(6\)\)\)"
     r")"
 )

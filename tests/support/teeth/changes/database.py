@@ -11,7 +11,7 @@ CHANGES = (
     ),
     Change(
         "a read is believed though no other voter confirms it",
-        "dbaccessor.database.confirm:Confirmer.confirm",
+        "dbaccessor.database.readproof:ReadProof.confirm",
         """
 async def changed(self, connection, members=None, *, deadline):
     return None
@@ -20,7 +20,7 @@ async def changed(self, connection, members=None, *, deadline):
     ),
     Change(
         "a read is believed though the voters asked beside it say nothing",
-        "dbaccessor.database.confirm:Confirmer.is_confirmed",
+        "dbaccessor.database.readproof:ReadProof.is_confirmed",
         """
 async def changed(self, round_, connection, members):
     return True
@@ -30,13 +30,16 @@ async def changed(self, round_, connection, members):
     Change(
         "a blocking read is believed though the voters say nothing",
         "dbaccessor.blocking.voters:Poll.confirmed_by",
-        "lambda self: original(self) | {voter.name for voter in self._voters}",
+        "lambda self: {voter.name for voter in self._voters} | original(self)",
         "tests/unit/dbaccessor/blocking/test_voters.py::test_late_answer_does_not_confirm_the_next_read",
     ),
     Change(
         "after SQLite has rolled back, the next statements commit one by one",
-        "dbaccessor.blocking.link:Link.is_in_transaction",
-        "lambda self, deadline: True",
+        "dbaccessor.dqlite.exchange:Exchange.is_in_transaction",
+        """
+async def changed(self, **options):
+    return True
+""",
         "tests/functional/dbapi/test_connection.py::test_after_sqlite_has_rolled_back_nothing_runs_until_rollback",
     ),
     Change(
@@ -96,7 +99,7 @@ async def changed(dialer, member, address):
     ),
     Change(
         "queries that their callers have given up run on, until the node has no thread left",
-        "dbaccessor.dqlite.connection:Connection.allow_interrupts",
+        "dbaccessor.dqlite.exchange:Exchange.allow_interrupts",
         """
 async def changed(self, **options):
     return None

@@ -32,7 +32,7 @@ CHANGES = (
     ),
     Change(
         "a group commit asks for wide rows without a guard",
-        "dbaccessor.dqlite.connection:Connection.group",
+        "dbaccessor.dqlite.exchange:Exchange.group",
         "lambda self, *request, deadline_seconds: batch.commit(self, *request, deadline_seconds)",
         f"{_LIMITS}::test_a_batch_may_ask_for_wide_rows",
     ),

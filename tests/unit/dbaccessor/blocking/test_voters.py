@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from dbaccessor.blocking import voters
-from dbaccessor.database.confirm import Known
+from dbaccessor.database.readproof import Known
 from dbaccessor.network import raftterms
 
 LINK = SimpleNamespace(name="leader", dialled_as="epoch 1")
@@ -29,7 +29,7 @@ def pool(monkeypatch):
 
 def confirmed_by(pool, newest, known=KNOWN, link=LINK):
     poll = pool.poll(link, known)
-    poll.ask()
+    poll.begin()
     if newest is not None:
         with contextlib.suppress(BrokenPipeError):
             pool.far.send(raftterms.ANSWER.pack(newest, 0, 0))

@@ -14,7 +14,6 @@ from dbaccessor.database import voterpoll
 from dbaccessor.database.confirm import Confirmer
 from dbaccessor.database.database import Database
 from dbaccessor.database.voterpoll import Round
-from dbaccessor.dqlite.channel import Channel
 from dbaccessor.dqlite.connection import Connection, Member, Question, Role
 from dbaccessor.dqlite.results import Rows
 from dbaccessor.network.raftterms import TermReport
@@ -465,8 +464,8 @@ def test_a_read_is_sent_before_its_voters_are_asked(monkeypatch: pytest.MonkeyPa
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
         order: list[str] = []
-        send = Channel.send
-        monkeypatch.setattr(Channel, "send", lambda channel, data: order.append("sent") or send(channel, data))
+        send = Connection.send
+        monkeypatch.setattr(Connection, "send", lambda channel, data: order.append("sent") or send(channel, data))
         for other in rest:
             other.report = lambda: order.append("asked") or TermReport(1, 7, 1)  # type: ignore[func-returns-value]
         await database.read(SQL)
@@ -532,7 +531,7 @@ def test_epoch_change_during_a_round_leaves_the_read_unconfirmed():
         connection = await node.connect()
         round_ = await asked(confirmer, connection)
         said, told = await connection.answer_as_leader(Question(SQL), lambda: None)
-        assert isinstance(said, Rows)
+        assert isinstance(said.returned, Rows)
         assert await confirmer.is_confirmed(round_, connection, told)
         round_ = await asked(confirmer, connection)
         node.identity = "epoch 2"

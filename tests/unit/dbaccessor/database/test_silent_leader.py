@@ -10,7 +10,6 @@ import fakenode
 from dbaccessor import errors
 from dbaccessor.database import pool
 from dbaccessor.database.database import Database, Transaction
-from dbaccessor.dqlite import channel
 from dbaccessor.dqlite.connection import Connection
 from dbaccessor.dqlite.results import Rows
 from fakenode import SILENCE, FakeNode, PlayDatabase, hold_database, members
@@ -59,7 +58,7 @@ def play_with_a_frozen_leader(silent_at: str, play: PlayDatabase) -> None:
 def test_silent_leader_is_abandoned_for_its_successor_before_the_deadline(
     silent_at: str, monkeypatch: pytest.MonkeyPatch
 ):
-    monkeypatch.setattr(channel, "SLOW_SECONDS", 0.05)
+    monkeypatch.setattr("dbaccessor.dqlite.connection.SLOW_SECONDS", 0.05)
 
     async def play(successor: FakeNode, database: Database) -> None:
         async with asyncio.timeout(20):
@@ -72,7 +71,7 @@ def test_silent_leader_is_abandoned_for_its_successor_before_the_deadline(
 def test_commit_on_a_frozen_leader_is_indefinite_once_another_leads(
     monkeypatch: pytest.MonkeyPatch,
 ):
-    monkeypatch.setattr(channel, "SLOW_SECONDS", 0.05)
+    monkeypatch.setattr("dbaccessor.dqlite.connection.SLOW_SECONDS", 0.05)
 
     async def play(successor: FakeNode, database: Database) -> None:
         async with asyncio.timeout(20):
@@ -85,7 +84,7 @@ def test_commit_on_a_frozen_leader_is_indefinite_once_another_leads(
 
 def test_read_tries_only_one_pooled_connection_to_a_silent_leader(monkeypatch: pytest.MonkeyPatch):
     """Trying each pooled connection in turn would use up the deadline."""
-    monkeypatch.setattr(channel, "SLOW_SECONDS", 0.05)
+    monkeypatch.setattr("dbaccessor.dqlite.connection.SLOW_SECONDS", 0.05)
 
     async def run() -> None:
         async with FakeNode() as successor:
@@ -109,7 +108,7 @@ def test_read_tries_only_one_pooled_connection_to_a_silent_leader(monkeypatch: p
 
 
 def test_silent_leader_found_by_one_database_is_skipped_by_others(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(channel, "SLOW_SECONDS", 0.05)
+    monkeypatch.setattr("dbaccessor.dqlite.connection.SLOW_SECONDS", 0.05)
 
     async def play(successor: FakeNode, database: Database) -> None:
         frozen = database._connector
@@ -154,7 +153,7 @@ def test_repeatedly_slow_connection_has_one_suspicion_task(monkeypatch: pytest.M
 
 
 def test_a_leader_that_is_only_slow_is_waited_for(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(channel, "SLOW_SECONDS", 0.02)
+    monkeypatch.setattr("dbaccessor.dqlite.connection.SLOW_SECONDS", 0.02)
     monkeypatch.setattr(pool, "_ASK_PAUSE_SECONDS", 0.02)
 
     async def play(node: FakeNode, database: Database) -> None:

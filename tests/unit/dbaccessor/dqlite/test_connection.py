@@ -244,7 +244,7 @@ def test_row_larger_than_a_message_is_refused():
 
 def test_empty_unfinished_part_is_refused_as_long_column_names():
     async def play(node: FakeNode, connection: Connection) -> None:
-        with pytest.raises(errors.Refused, match="names of the columns"):
+        with pytest.raises(errors.Refused, match="column names"):
             await connection.query("SELECT n FROM t")
         assert not connection.usable
 

@@ -25,11 +25,11 @@ class Leader:
         self.silent_nodes: set[str] = set()
 
     async def to_leader(self, *, deadline: float) -> Any:
-        async def open_database(name: str, *, deadline_seconds: float) -> None:
+        async def prepare(name: str, *, writes: bool, deadline_seconds: float) -> None:
             self.opened.append(name)
             raise errors.Refused("not today")
 
-        return SimpleNamespace(open_database=open_database, close=lambda: None)
+        return SimpleNamespace(prepare=prepare, close=lambda: None)
 
 
 @pytest.mark.parametrize(("kind", "first"), [("database", "controller"), ("permanent", "leases")])

@@ -8,7 +8,7 @@ import socket
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.dqlite.channel import Inbox
+from dbaccessor.dqlite.connection import Inbox
 from fakenode import FakeNode
 
 

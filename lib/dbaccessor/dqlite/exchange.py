@@ -1,0 +1,406 @@
+"""Every request to a node, and the meaning of every answer. No I/O: a driver carries the bytes.
+
+The requests are coroutines that wait only in the driver's methods. The driver for asyncio is
+`dbaccessor.dqlite.connection`. `dbaccessor.blocking.link` blocks instead, so there they need no event loop.
+
+A passed deadline, a lost connection, an invalid response or a cancelled caller leaves the connection in an unknown
+state. It then closes for good. The caller gets NotReady if the request could not have changed anything, and Indefinite
+if it could. Only `dbaccessor.member.leader.changegate` changes members and roles.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator, Callable
+from typing import TypeVar
+
+from dbaccessor import errors
+from dbaccessor.dqlite import batch, statements, wire
+from dbaccessor.dqlite.content.marks import Anchor
+from dbaccessor.dqlite.parameters import Parameters
+from dbaccessor.dqlite.results import NO_COLUMNS, NO_ROWS, Result, Rows, Sink
+from dbaccessor.dqlite.statements import Kind, Statement
+from dbaccessor.dqlite.wire import Member, RequestType, Value
+from dbaccessor.dqlite.workarounds import interrupts, widerows
+from dbaccessor.dqlite.workarounds.widerows import Width
+
+LEADER = wire.Request(RequestType.LEADER, (0,))
+MEMBERS = wire.Request(RequestType.CLUSTER, (1,))
+# An empty statement that tests leadership: it needs an open database, and a node that steps down closes its databases.
+STILL_LEADS = wire.Request(RequestType.EXEC_SQL, (0, ""))
+KEEP_PAGES = wire.Request(RequestType.EXEC_SQL, (0, "PRAGMA cache_spill = OFF"))
+# The protocol does not say whether a transaction is open. But if one is, BEGIN fails with these words.
+PROBE_TRANSACTION = wire.Request(RequestType.EXEC_SQL, (0, "BEGIN"))
+IN_TRANSACTION = "within a transaction"
+# Some pragmas answer from the connection's cached schema, which lacks what other connections have created.
+READ_SCHEMA = "SELECT 1 FROM sqlite_schema LIMIT 1"
+_MARKS = {"BEGIN IMMEDIATE": wire.LOCKS, "COMMIT": wire.UNLOCKS, "ROLLBACK": wire.UNLOCKS}
+
+_MEMBERS, _COUNTS = wire.encode(MEMBERS), wire.encode(STILL_LEADS)
+# libdqlite's error for a write with RETURNING that was sent as EXEC_SQL. After this error the connection still holds
+# the write lock, so `expect` closes it.
+_ROWS_YIELDED = "rows yielded"
+
+_R = TypeVar("_R", bound=wire.Response)
+
+
+class Call:
+    """A statement with its values, which is encoded once, and can be sent any number of times. Raises Refused."""
+
+    def __init__(self, statement: Statement, values: tuple[Value, ...]) -> None:
+        self.statement = statement
+        self.params = values
+        self.sql = statement.sql
+        if statement.kind is Kind.READ:
+            self.request = _encode_query(self.sql, values)
+        elif statement.returning:
+            # It goes as a query, because as EXEC_SQL it would abort the node. An empty statement reports the counts.
+            self.request = _encode_query(self.sql, values) + _COUNTS
+        else:
+            self.request = encode(wire.Request(RequestType.EXEC_SQL, (0, self.sql), values, _MARKS.get(self.sql, 0)))
+
+
+class Question(Call):
+    """A query. Raises Refused if the statement could change anything."""
+
+    def __init__(self, sql: str, params: Parameters = ()) -> None:
+        statement = statements.read(sql)
+        if statement.kind is not Kind.READ:
+            raise errors.Refused(f"{statement.verb} is not a query: run it with execute()")
+        super().__init__(statement, statement.bind(params))
+
+
+class Exchange:
+    """One connection to the node `name`. `dialled_as` is the caller's cluster and epoch at the time of connecting.
+
+    `token` is the one in the connection's Hello (`dbaccessor.dqlite.workarounds.interrupts`), or 0. Call `send`,
+    `receive`, `expect` and `read_rows` inside a `conversation`.
+    """
+
+    def __init__(self, name: str, dialled_as: object, token: int) -> None:
+        self.name = name
+        self.dialled_as = dialled_as
+        self.usable = True  # Once it is False, it stays False.
+        self.is_late = False  # Whether a request's deadline has closed the connection.
+        self.querying = False  # Whether the node may still have to send parts of a response.
+        self.begins_apart = False  # libdqlite 1.18.1 refuses parameters in a request with several statements.
+        self.foreign_keys = True
+        self.anchor: Anchor | None = None  # The newest mark at the time `anchored_at`.
+        self.anchored_at = 0.0
+        self._token = token
+        self._is_enlarged = False
+
+    # A driver has the next five methods, and may replace the two after them.
+
+    async def reserve(self, changes: bool, deadline_seconds: float | None) -> None:
+        """Wait until no other request is pending, and start the deadline. Close a connection that has ended."""
+        raise NotImplementedError
+
+    def release(self) -> None:
+        raise NotImplementedError
+
+    def send(self, data: bytes) -> None:
+        raise NotImplementedError
+
+    async def receive(self) -> wire.Response:
+        """Return the next response. Raises EOFError, OSError and ProtocolError."""
+        raise NotImplementedError
+
+    def close(self) -> None:
+        """Close the connection without waiting. The node rolls an open transaction back."""
+        raise NotImplementedError
+
+    def explain(self, error: Exception) -> str:
+        return str(error) or type(error).__name__
+
+    def check_result_size(self) -> None:
+        """Raise Refused if the rows that have arrived are too many to keep in memory."""
+
+    @contextlib.asynccontextmanager
+    async def conversation(self, changes: bool, deadline_seconds: float | None) -> AsyncIterator[None]:
+        """Reserve the connection for one request and its whole response. Set `changes` if it may commit something."""
+        await self.reserve(changes, deadline_seconds)
+        try:
+            if not self.usable:
+                raise errors.NotReady("the connection is closed")
+            yield
+        except errors.DbAccessorError:
+            if self.querying:
+                self.close()  # The caller stops reading, but the rest of the response is still to come.
+            raise
+        except (OSError, EOFError, wire.ProtocolError) as error:
+            self.close()
+            if isinstance(error, wire.TooLarge) and not changes:
+                raise errors.Refused(str(error)) from error
+            raise (errors.Indefinite if changes else errors.NotReady)(self.explain(error)) from error
+        except BaseException:
+            self.close()
+            raise
+        finally:
+            self.release()
+
+    async def ask(
+        self, request: wire.Request, expected: type[_R], deadline_seconds: float | None, *, changes: bool = False
+    ) -> _R:
+        """Reserve the connection, send one request and return its response. Raises DbAccessorError."""
+        data = encode(request)
+        async with self.conversation(changes, deadline_seconds):
+            self.send(data)
+            return self.expect(await self.receive(), expected, changes=changes)
+
+    def expect(self, response: wire.Response, expected: type[_R], *, changes: bool) -> _R:
+        """Return the response if it is of the `expected` type. Otherwise raises the node's error, or ProtocolError.
+
+        Closes the connection if the error leaves the connection in an unknown state.
+        """
+        if isinstance(response, expected):
+            return response
+        if not isinstance(response, wire.Failure):
+            raise wire.ProtocolError(f"{type(response).__name__} came instead of {expected.__name__}")
+        error = errors.from_failure(response.code, response.message, changes=changes)
+        if errors.spoils_connection(response.code) or _ROWS_YIELDED in response.message:
+            self.close()
+        raise error
+
+    async def read_rows(self, sink: Sink | None = None) -> Rows:
+        """Return all rows of the query that was sent. With `sink`, pass them to it instead, however many they are."""
+        self.querying = True
+        rows: list[tuple[Value, ...]] = []
+        while True:
+            answer = await self.receive()
+            if isinstance(answer, wire.Failure) and answer.message == NO_COLUMNS:
+                self.querying = False
+                return NO_ROWS
+            self.querying = isinstance(answer, wire.RowsPart) and not answer.done
+            part = self.expect(answer, wire.RowsPart, changes=False)
+            (sink or rows.extend)(part.rows)
+            if part.done:
+                return Rows(part.columns, tuple(rows))
+            if not part.rows:
+                # If the column names do not fit into a page, the node repeats this empty part for ever.
+                self.querying = False
+                self.close()
+                raise widerows.too_long()
+            if sink is None:
+                try:
+                    self.check_result_size()
+                except errors.Refused:
+                    self.close()
+                    raise
+
+    async def prepare(self, database: str, *, writes: bool, deadline_seconds: float) -> None:
+        """Open the database for a client's statements. After any error, the connection is closed."""
+        try:
+            await self.open_database(database, deadline_seconds=deadline_seconds)
+            if writes:
+                await self.allow_partial_rollback(deadline_seconds=deadline_seconds)
+            await self.allow_interrupts(writes=writes, deadline_seconds=deadline_seconds)
+        except BaseException:
+            self.close()
+            raise
+
+    async def allow_interrupts(self, *, writes: bool = False, deadline_seconds: float | None = None) -> None:
+        """Let the node interrupt a running statement when this connection ends. Without `writes`, never write on it.
+
+        With `writes`, the node also ends a transaction that grows too large. `allow_partial_rollback` would undo that.
+        """
+        if self._token:
+            with contextlib.suppress(errors.Refused):  # A node of an earlier version lacks the function.
+                await self._rows(_encode_query(interrupts.query(writes=writes), (self._token,)), deadline_seconds)
+
+    async def allow_partial_rollback(self, *, deadline_seconds: float | None = None) -> None:
+        """Make it safe to go on after ROLLBACK TO or a failed statement, also on a node without `sqlitehooks`."""
+        await self.ask(KEEP_PAGES, wire.Result, deadline_seconds)
+
+    async def leader(self, *, deadline_seconds: float | None = None) -> tuple[int, str] | None:
+        """Return the id and name of the leader that this node knows, or None. Only voters know the leader."""
+        answer = await self.ask(LEADER, wire.Server, deadline_seconds)
+        return (answer.dqlite_id, answer.name) if answer.dqlite_id and answer.name else None
+
+    async def cluster(self, *, deadline_seconds: float | None = None) -> tuple[Member, ...]:
+        """Return the members in this node's log. A node that does not lead may be behind."""
+        return (await self.ask(MEMBERS, wire.Members, deadline_seconds)).members
+
+    async def leader_and_members(self) -> tuple[tuple[int, str] | None, tuple[Member, ...]]:
+        async with self.conversation(False, None):
+            self.send(encode(LEADER) + encode(MEMBERS))
+            first, second = await self.receive(), await self.receive()
+            leader = self.expect(first, wire.Server, changes=False)
+            members = self.expect(second, wire.Members, changes=False).members
+            return (leader.dqlite_id, leader.name) if leader.dqlite_id and leader.name else None, members
+
+    async def transfer(self, dqlite_id: int, *, deadline_seconds: float | None = None) -> None:
+        """Hand leadership over to another voter. Only the leader can do this."""
+        await self.ask(wire.Request(RequestType.TRANSFER, (dqlite_id,)), wire.Empty, deadline_seconds, changes=True)
+
+    async def open_database(self, name: str, *, deadline_seconds: float | None = None) -> None:
+        """Open a database, and create it if it is missing. A connection can open only one database.
+
+        Only the leader can do this. With libdqlite 1.18.1, other nodes report success, but refuse the first statement.
+        """
+        if not statements.is_database_name(name):
+            raise errors.Refused(
+                f"{name!r} is no name for a database: up to 128 letters, digits, '.', '_' and '-',"
+                " and no -journal, -shm or -wal at the end"
+            )
+        await self.ask(wire.Request(RequestType.OPEN, (name, 0, "")), wire.Empty, deadline_seconds)
+
+    async def execute(self, sql: str, params: Parameters = (), *, deadline_seconds: float | None = None) -> Result:
+        """Run one statement that yields no rows. Raises Refused, before anything is sent, for any other statement."""
+        statement = statements.read(sql)
+        if statement.kind is Kind.READ or statement.returning:
+            raise errors.Refused(f"{statement.verb} yields rows: run it with query(), not execute()")
+        call = Call(statement, statement.bind(params))
+        async with self.conversation(True, deadline_seconds):
+            self.send(call.request)
+            return Result.of(statement, self.expect(await self.receive(), wire.Result, changes=True))
+
+    async def run(self, call: Call, *, deadline_seconds: float | None = None) -> Result:
+        """Run a query, or a write within a transaction. The rows are in `Result.returned`."""
+        request, columns = await self._request_for(call, deadline_seconds)
+        async with self.conversation(False, deadline_seconds):
+            self.send(request)
+            return await self._read_result(call.statement, columns)
+
+    async def _read_result(self, statement: Statement, columns: tuple[str, ...] | None) -> Result:
+        rows = NO_ROWS
+        if statement.kind is Kind.READ or statement.returning:
+            try:
+                rows = await self.read_rows()
+            except errors.DbAccessorError:
+                if statement.returning and self.usable:
+                    await self.receive()
+                raise
+        if statement.kind is Kind.READ:
+            return Result(None, 0, rows if columns is None else Rows(columns, rows.rows))
+        return Result.of(statement, self.expect(await self.receive(), wire.Result, changes=False), rows)
+
+    async def commit_and_query(
+        self, commit: wire.Request, sql: str, values: tuple[Value, ...], deadline_seconds: float
+    ) -> Rows:
+        """Send a request that commits, and one of our own short queries behind it. Return the query's rows."""
+        data = encode(commit) + _encode_query(sql, values)
+        async with self.conversation(True, deadline_seconds):
+            self.send(data)
+            committed = await self.receive()
+            if isinstance(committed, wire.Failure):
+                await self.receive()
+            self.expect(committed, wire.Result, changes=True)
+            try:
+                return await self.read_rows()
+            except errors.DbAccessorError as error:
+                raise errors.Indefinite(f"the result of a commit did not arrive: {error}", code=error.code) from error
+
+    async def is_in_transaction(self, *, deadline_seconds: float | None = None) -> bool:
+        """Return whether SQLite has kept the transaction after an error. If not, this begins an empty one."""
+        try:
+            await self.ask(PROBE_TRANSACTION, wire.Result, deadline_seconds)
+        except errors.Refused as error:
+            return self.usable and IN_TRANSACTION in str(error)
+        return False
+
+    async def set_foreign_keys(self, wanted: bool, *, deadline_seconds: float | None = None) -> None:
+        """Switch foreign keys on or off. Call this outside a transaction, because SQLite ignores it inside one."""
+        if wanted != self.foreign_keys:
+            request = wire.Request(RequestType.EXEC_SQL, (0, f"PRAGMA foreign_keys = {wanted:d}"))
+            await self.ask(request, wire.Result, deadline_seconds)
+            self.foreign_keys = wanted
+
+    async def set_application_id(self, number: int, *, deadline_seconds: float | None = None) -> None:
+        """Write `number` into the application id field of the database's header. SQLite itself ignores this field."""
+        request = wire.Request(RequestType.EXEC_SQL, (0, f"PRAGMA application_id = {number:d}"))
+        await self.ask(request, wire.Result, deadline_seconds, changes=True)
+
+    async def query(self, sql: str, params: Parameters = (), *, deadline_seconds: float | None = None) -> Rows:
+        """Run one statement that only reads. Return its rows once all of them have arrived."""
+        return await self.answer(Question(sql, params), deadline_seconds=deadline_seconds)
+
+    async def answer(self, question: Question, *, deadline_seconds: float | None = None) -> Rows:
+        """Send a prepared question, and return its rows as `query` does."""
+        request, columns = await self._request_for(question, deadline_seconds)
+        rows = await self._rows(request, deadline_seconds)
+        return rows if columns is None else Rows(columns, rows.rows)
+
+    async def stream(self, question: Question, sink: Sink, *, deadline_seconds: float) -> tuple[str, ...]:
+        """Pass the rows to `sink` as they arrive, and return the column names. Until then, the query can fail."""
+        request, columns = await self._request_for(question, deadline_seconds)
+        rows = await self._rows(request, deadline_seconds, sink)
+        return columns or rows.columns
+
+    async def _rows(self, request: bytes, deadline_seconds: float | None, sink: Sink | None = None) -> Rows:
+        async with self.conversation(False, deadline_seconds):
+            self.send(request)
+            return await self.read_rows(sink)
+
+    async def _request_for(self, question: Call, seconds: float | None) -> tuple[bytes, tuple[str, ...] | None]:
+        if question.statement.verb == "PRAGMA":
+            await self._rows(_encode_query(READ_SCHEMA, ()), seconds)
+        sql, columns = await self._narrow(question.statement, seconds)
+        return question.request if columns is None else _encode_query(sql, question.params), columns
+
+    async def _narrow(self, statement: Statement, seconds: float | None) -> tuple[str, tuple[str, ...] | None]:
+        """Return what `widerows.narrow` returns. Send only those requests of `widerows` that the statement needs."""
+        if statement.width is not Width.FITS and not self._is_enlarged:
+            await self._rows(_encode_query(widerows.ENLARGE, ()), seconds)
+            self._is_enlarged = True
+        if statement.width in (Width.FITS, Width.MANY):
+            return statement.sql, None
+        try:
+            described = (await self._rows(_encode_query(widerows.QUERY, (statement.sql,)), seconds)).scalar()
+        except errors.Refused as error:  # A node of an earlier version lacks the function.
+            if statement.width is Width.EXCEEDS:
+                raise widerows.too_long() from error
+            return statement.sql, None
+        return widerows.narrow(statement.sql, described, is_query=not statement.returning)
+
+    async def answer_as_leader(
+        self, question: Call, sent: Callable[[], None], *, deadline_seconds: float | None = None
+    ) -> tuple[Result | errors.Refused, tuple[Member, ...]]:
+        """Return what `run` returns, and the members. Both were read while this node led.
+
+        This takes one round trip. `sent` is called as soon as the requests are sent. If the node refuses the statement,
+        return the Refused error in place of the rows. Raises what `still_leads` raises.
+        """
+        request, columns = await self._request_for(question, deadline_seconds)
+        async with self.conversation(False, deadline_seconds):
+            # The node lists the members first, and then runs the query, which fails if the node has stepped down.
+            self.send(_MEMBERS + request)
+            sent()
+            self.querying = question.statement.kind is Kind.READ or question.statement.returning
+            members = await self.receive()
+            if not isinstance(members, wire.Members):
+                self.close()
+            told = self.expect(members, wire.Members, changes=False).members
+            try:
+                return await self._read_result(question.statement, columns), told
+            except errors.Refused as refused:
+                if not self.usable:
+                    raise
+                return refused, told
+
+    async def still_leads(self, *, deadline_seconds: float | None = None) -> None:
+        """Raise NotReady or NotLeader unless this node has led without a break since `open_database`.
+
+        This is only the node's own view: a node that was paused or cut off may not know yet that another node leads.
+        """
+        await self.ask(STILL_LEADS, wire.Result, deadline_seconds)
+
+    async def group(
+        self, write: str, ask: str, argument: str, *, deadline_seconds: float | None = None
+    ) -> tuple[Result, Rows]:
+        """Commit `write` and the query `ask` in one transaction. Return the results of both. See `batch.commit`."""
+        _encode_query(max(write, ask, key=len), (argument,))  # Refuses what the protocol cannot carry.
+        ask, _ = await self._narrow(statements.read(ask), deadline_seconds)
+        return await batch.commit(self, write, ask, argument, deadline_seconds)
+
+
+def _encode_query(sql: str, values: tuple[Value, ...]) -> bytes:
+    return encode(wire.Request(RequestType.QUERY_SQL, (0, sql), values))
+
+
+def encode(request: wire.Request) -> bytes:
+    """Return the bytes of a request. Raises Refused if the protocol cannot carry it."""
+    try:
+        return wire.encode(request)
+    except wire.ProtocolError as error:
+        raise errors.Refused(str(error)) from error

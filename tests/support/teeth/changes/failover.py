@@ -1,0 +1,32 @@
+"""Deliberate bugs in what makes a transaction commit exactly once."""
+
+from teeth.change import Change
+
+_TESTS = "tests/functional/dbapi/test_failover.py"
+
+CHANGES = (
+    Change(
+        "a replay goes on without comparing the results",
+        "dbaccessor.database.failover.journal:digest",
+        'lambda outcome: b""',
+        f"{_TESTS}::test_a_replay_with_another_result_commits_nothing",
+    ),
+    Change(
+        "a missing mark is believed, though its transaction can still commit",
+        "dbaccessor.database.failover.marking:_make_void",
+        """
+async def changed(route, link, mark, deadline):
+    return None
+""",
+        f"{_TESTS}::test_a_request_that_arrives_after_the_question_never_commits",
+    ),
+    Change(
+        "a transaction is replayed without asking whether it has committed",
+        "dbaccessor.database.failover.marking:_ask",
+        """
+async def changed(route, mark, dialled_as, deadline):
+    return None
+""",
+        f"{_TESTS}::test_a_pruned_mark_leaves_the_commit_in_doubt",
+    ),
+)
