@@ -77,7 +77,7 @@ class Client:
         """Do what `submit` does, and wait for the result."""
         future = self.submit(work)
         try:
-            return future.result()
+            return loopthread.result(future)
         except CancelledError:
             raise errors.Refused(_CLOSED) from None
         finally:
@@ -148,7 +148,7 @@ class Client:
         with self._lock:
             closing = self.submit(close)
             self._closed.set()
-        closing.result()
+        loopthread.result(closing)
         self._loop_thread.stop()
         self._heartbeat.join()
         self._close_idle(lambda _: True)

@@ -11,21 +11,24 @@ import os
 import sys
 import threading
 from concurrent.futures import Future
+from typing import TypeVar
+
+_T = TypeVar("_T")
 
 
 class LoopThread:
     def __init__(self, name: str) -> None:
         made: Future[asyncio.AbstractEventLoop] = Future()
         self._ended: Future[None] = Future()
-        if (monkey := sys.modules.get("gevent.monkey")) and monkey.is_module_patched("threading"):
-            monkey.get_original("_thread", "start_new_thread")(self._run, (made,))
+        if _is_under_gevent():
+            sys.modules["gevent.monkey"].get_original("_thread", "start_new_thread")(self._run, (made,))
         else:
             threading.Thread(target=self._run, args=(made,), name=name, daemon=True).start()
-        self.loop = made.result()
+        self.loop = result(made)
 
     def stop(self) -> None:
         self.loop.call_soon_threadsafe(self.loop.stop)
-        self._ended.result()
+        result(self._ended)
 
     def _run(self, made: Future[asyncio.AbstractEventLoop]) -> None:
         try:
@@ -39,6 +42,22 @@ class LoopThread:
             loop.close()
         finally:
             self._ended.set_result(None)
+
+
+def result(future: Future[_T]) -> _T:
+    """Wait for a future that a loop's thread completes. Without a running timer, gevent takes this for a deadlock."""
+    if not _is_under_gevent():
+        return future.result()
+    with sys.modules["gevent"].get_hub().loop.timer(1, 1) as timer:
+        timer.start(lambda: None)
+        try:
+            return future.result()
+        finally:
+            timer.stop()
+
+
+def _is_under_gevent() -> bool:
+    return bool((monkey := sys.modules.get("gevent.monkey")) and monkey.is_module_patched("threading"))
 
 
 def stay_in(pid: int) -> None:

@@ -296,6 +296,21 @@ print(*(row[0] for row in holder.execute("SELECT a FROM t")))
     assert finish(start(code, first=first, under=memberprocesses.SHELL)) == "1 2 3"
 
 
+def test_under_gevent_a_program_that_has_nothing_else_to_do_waits_for_a_slow_thread(start):
+    """gevent raises LoopExit when no greenlet can go on, although a thread would wake one."""
+    code = """
+import asyncio, gevent.monkey
+from dbaccessor.blocking import loopthread
+pause, new = gevent.monkey.get_original("time", "sleep"), asyncio.new_event_loop
+asyncio.new_event_loop = lambda: pause(0.2) or new()
+thread = loopthread.LoopThread("slow")
+thread.loop.call_soon_threadsafe(pause, 0.2)
+thread.stop()
+print(thread.loop.is_closed())
+"""
+    assert finish(start(code, first="import gevent.monkey; gevent.monkey.patch_all()\n")) == "True"
+
+
 @as_root
 def test_a_user_without_root_runs_a_member_before_and_after_root_has_used_its_directory(start):
     def service(code):
