@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 
 from dbaccessor import decoding
+from dbaccessor.embedded import keeper
 from dbaccessor.member.reporting import statussocket
 from dbaccessor.plaintext import plain
 from dbaccessor.shell import statusview, table
@@ -51,5 +52,8 @@ def watch(directory: Path, *, as_json: bool, verbose: bool) -> int:
 def why_no_answer(directory: Path, error: Exception) -> str:
     if isinstance(error, PermissionError):
         return f"run this as the user that owns {directory}"
-    reason = "it does not run, or it waits for the others to found the cluster; see the service's log"
+    if not directory.exists():
+        return f"no member answers in {directory}, which does not exist: give the member's state directory"
+    state = keeper.ask(directory)  # A member has no status document before it knows its cluster.
+    reason = state.waits_for if state and state.waits_for else "it does not run; start the service"
     return f"no member answers in {directory}: {reason}"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
+import difflib
 import logging
 import os
 import signal
@@ -36,6 +37,7 @@ from dbaccessor.status import Status
 log = logging.getLogger(__name__)
 
 COMMANDS: Final = ("serve", "ready")
+_PREFIX: Final = "DBACCESSOR_"
 _PAUSE_SECONDS: Final = 0.1
 _REPLACE_SECONDS: Final = 1.0
 _LEVELS: Final = ("debug", "info", "warning", "error")
@@ -84,9 +86,18 @@ def carry_out(options: argparse.Namespace) -> int:
 
 
 def _variable(name: str) -> str | None:
-    value = os.environ.get(f"DBACCESSOR_{name.upper()}")
+    value = os.environ.get(_PREFIX + name.upper())
     # Kubernetes sets DBACCESSOR_PORT to a URL if a Service has the name dbaccessor.
     return None if not value or (name == "port" and value.startswith("tcp://")) else value
+
+
+def _refuse_misspelt_variables() -> None:
+    """A member without its `members` would found a cluster of its own. Kubernetes sets other DBACCESSOR_… variables."""
+    known = [name.upper() for name in (*_OPTIONS, "directory", "database", "log_level")]
+    for name in (name.removeprefix(_PREFIX) for name in os.environ if name.startswith(_PREFIX)):
+        for meant in difflib.get_close_matches(name.upper(), known, 1, 0.8):
+            if _PREFIX + meant not in os.environ:
+                raise errors.Refused(f"{_PREFIX}{name} is no setting: rename it to {_PREFIX}{meant}, or unset it")
 
 
 def _level(text: str) -> str:
@@ -112,6 +123,7 @@ def _serve(options: argparse.Namespace) -> NoReturn:
         raise errors.Refused("give this member's address with --address, or set DBACCESSOR_ADDRESS")
     parsed = settings.parse(options.directory, given.pop("address"), given.pop("members", ()), **given)
     assert parsed.directory is not None
+    _refuse_misspelt_variables()
     databases = [name.strip() for name in options.database.split(",")]
     for name in databases:
         namespaces.check_name(name)

@@ -50,6 +50,7 @@ def test_a_member_from_variables_tells_systemd_serves_clients_and_stops_quietly(
         systemd.bind(str(tmp_path / "notify"))
         systemd.settimeout(60)
         variables = {"DBACCESSOR_DIRECTORY": str(tmp_path / "a"), "DBACCESSOR_ADDRESS": NETWORK + "1"}
+        variables |= {"DBACCESSOR_SERVICE_PORT": "1", "DBACCESSOR_PORT_1_TCP": "tcp://a:1"}  # As Kubernetes sets them.
         member = serve(**variables, DBACCESSOR_PORT="17700", NOTIFY_SOCKET=str(tmp_path / "notify"))
 
         until(lambda: b"READY=1" in systemd.recv(4096))
@@ -77,6 +78,7 @@ def test_ready_needs_a_quorum_and_sigterm_hands_leadership_over(serve, tmp_path,
 
     members = [start(0)]
     until(lambda: says(0, "founds the cluster only when all others answer"))
+    assert commands.main(["status", str(tmp_path / "0")]) == 5 and "all others answer" in capsys.readouterr().err
     members += [start(1), start(2)]
     until(lambda: all(is_ready(tmp_path / str(n)) for n in range(3)))
     dbaccessor.connect(tmp_path / "1").executescript("CREATE TABLE t AS SELECT 7")
@@ -111,6 +113,7 @@ def test_serve_replaces_the_member_of_a_program_and_outlives_that_program(serve,
         ([], {}, 1, "set DBACCESSOR_DIRECTORY"),
         (["DIR"], {}, 1, "set DBACCESSOR_ADDRESS"),
         (["DIR"], {"DBACCESSOR_PORT": "many"}, 2, "--port: invalid int value: 'many'"),
+        (["DIR", "--address", NETWORK + "1"], {"DBACCESSOR_MEMBER": "a,b"}, 1, "rename it to DBACCESSOR_MEMBERS"),
         (["DIR", "--address", NETWORK + "1", "--database", "a b"], {}, 1, "no name for a database"),
         (["DIR", "--address", NETWORK + "1"], {"HA_CONTROLLER_LIBDQLITE": "/none"}, 1, "/none cannot be loaded"),
     ],
