@@ -29,6 +29,7 @@ from dbaccessor.epoch import Epoch
 
 SCHEMA = 1
 PAGE_BYTES = 4096  # libdqlite knows no other size.
+_IS_WHEEL = Path(statements.__file__).with_name("libdqlite.so.0").exists()
 _MANIFEST = "manifest.json"
 _CHECKSUM = "manifest.json.sha256"
 _FOLDER = "databases/"
@@ -165,7 +166,7 @@ def check_database(name: str, path: Path) -> None:
     if path.stat().st_size == 0:
         return
     try:
-        with closing(sqlite3.connect(path, isolation_level=None)) as database:
+        with closing(connect(path)) as database:
             found = pagecheck.damage(lambda sql: (database.execute(sql).fetchone() or (None,))[0])
             (page_bytes,) = database.execute("PRAGMA page_size").fetchone()
     except (sqlite3.Error, UnicodeError) as error:
@@ -181,5 +182,20 @@ def open_database(path: Path) -> sqlite3.Connection:
 
     The file is in WAL mode, but an archive has no write-ahead log. With `immutable`, SQLite does not look for one.
     """
+    return connect(path, "mode=ro&immutable=1")
+
+
+def connect(path: Path, options: str = "") -> sqlite3.Connection:
+    """Open a node's database with Python's SQLite. In the wheel, skip the tables and views that it cannot parse.
+
+    The wheel's nodes have a SQLite of their own, which accepts newer syntax, such as `group_concat(a ORDER BY b)`.
+    """
     # as_uri() quotes '#' and '?'. Otherwise SQLite would end the file's name there, and open another file.
-    return sqlite3.connect(f"{path.resolve().as_uri()}?mode=ro&immutable=1", uri=True, isolation_level=None)
+    database = sqlite3.connect(f"{path.resolve().as_uri()}?{options}", uri=True, isolation_level=None)
+    if _IS_WHEEL:
+        try:
+            database.execute("SELECT 1 FROM sqlite_schema WHERE 0")
+        except (sqlite3.DatabaseError, UnicodeError) as error:  # The caller's first statement repeats any other error.
+            if str(error).startswith("malformed database schema"):
+                database.execute("PRAGMA writable_schema = ON")
+    return database

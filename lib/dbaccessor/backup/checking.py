@@ -79,7 +79,7 @@ def _take_members(files: Mapping[str, Path], rows: Mapping[str, Mapping[str, int
     if "controller_node" not in rows.get(CONTROLLER, ()):
         return ()
     found = members(files[CONTROLLER])
-    with closing(sqlite3.connect(files[CONTROLLER], isolation_level=None)) as database:
+    with closing(archive.connect(files[CONTROLLER])) as database:
         database.execute("DELETE FROM controller_node")
         database.execute("DELETE FROM controller_dropped")
     return found

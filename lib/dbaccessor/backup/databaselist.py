@@ -40,7 +40,7 @@ def complete(files: Mapping[str, Path], new: Path) -> tuple[dict[str, Path], tup
             return databases, ()
         if CONTROLLER not in files or not files[CONTROLLER].stat().st_size:
             databases = {CONTROLLER: new, **{name: path for name, path in files.items() if name != CONTROLLER}}
-        with closing(sqlite3.connect(databases[CONTROLLER], isolation_level=None)) as controller:
+        with closing(archive.connect(databases[CONTROLLER])) as controller:
             return databases, _enter(controller, wanted)
     except sqlite3.Error as error:
         raise errors.Refused(

@@ -167,7 +167,7 @@ def collation_warnings(name: str, path: Path) -> list[str]:
 
 def make_plain(path: Path) -> None:
     """Remove what only this package needs from an unpacked database. The record of schema patches stays, if used."""
-    with closing(sqlite3.connect(path, isolation_level=None)) as database:
+    with closing(archive.connect(path)) as database:
         database.execute("PRAGMA journal_mode = DELETE")
         tables = {name.lower(): owntables.is_own(sql) for name, sql in database.execute(owntables.QUERY)}
         if tables.get(owntables.WATCH_LOG, True):

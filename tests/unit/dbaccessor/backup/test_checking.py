@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import awkwardcontent
-from dbaccessor.backup import archive, checking, restoring
+from dbaccessor.backup import archive, checking, restoring, sqlitefiles
 from dbaccessor.backup.archive import BadArchive, Entry, Manifest
 from dbaccessor.epoch import Epoch
 from dbaccessor.recover import newcluster
@@ -49,7 +49,11 @@ def test_no_content_fails_the_check_or_the_restore(tmp_path: Path):
 
 
 @pytest.mark.parametrize("damage", awkwardcontent.DAMAGES)
-def test_damaged_page_fails_the_check_and_the_restore(tmp_path: Path, damage: str):
+@pytest.mark.parametrize("is_wheel", [False, True])
+def test_damaged_page_fails_the_check_and_the_restore(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, damage: str, is_wheel: bool
+):
+    monkeypatch.setattr(archive, "_IS_WHEEL", is_wheel)
     backup = pack(tmp_path / "a.tar", {"bad": awkwardcontent.write_damaged(tmp_path / "bad", damage)})
 
     for step in (checking.check, restore):
@@ -80,3 +84,30 @@ def test_check_database_leaves_the_file_unchanged(tmp_path: Path):
     archive.check_database("sound", tmp_path / "sound")
 
     assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == {"sound": before}
+
+
+@pytest.mark.parametrize("name", ["main", "controller"])
+def test_in_the_wheel_a_schema_in_newer_sql_than_python_s_passes_the_check_and_loses_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+):
+    with closing(sqlite3.connect(tmp_path / name)) as database:
+        database.executescript(
+            "CREATE TABLE newer (a UNIQUE); CREATE VIEW v AS SELECT 1; CREATE TABLE t AS SELECT 1 AS a;"
+            "INSERT INTO newer VALUES ('a row to keep'); PRAGMA writable_schema = ON;"
+            "UPDATE sqlite_schema SET sql = sql || ' WORDS OF TOMORROW' WHERE name IN ('newer', 'v')"
+        )
+    backup = pack(tmp_path / "a.tar", {name: tmp_path / name})
+    monkeypatch.setattr(archive, "_IS_WHEEL", False)
+    with pytest.raises(BadArchive, match="malformed database schema"):
+        checking.check(backup)
+
+    monkeypatch.setattr(archive, "_IS_WHEEL", True)
+    (tmp_path / "unpacked").mkdir()
+    content = checking.unpack(backup, tmp_path / "unpacked")
+    compacted = sqlitefiles.compact(name, content.databases[name]).read_bytes()
+
+    assert (b"a row to keep" in compacted, compacted.count(b"WORDS OF TOMORROW")) == (True, 2)
+    assert content.rows[name]["t"] == 1
+    # The node has the last word, and this one knows the words no better. tests/packing restores on one that does.
+    with pytest.raises(newcluster.CannotRecover, match="nothing was changed"):
+        restore(backup)
