@@ -135,6 +135,7 @@ def row(change: Change, found: Verdict, seconds: float) -> str:
 
 def try_all(changes: Sequence[Change], folder: Path) -> dict[Change, Verdict]:
     """Try the changes, two at a time, and print a row for each as soon as it is known."""
+    folder.chmod(0o755)  # A test that runs the product as another user is skipped if that user cannot read it.
     tree = copy_tree(folder / "0")
     unchanged, _ = run_tests(tree, sorted({change.test for change in changes}), "-n", str(AT_ONCE))
     if unchanged.returncode != 0:
