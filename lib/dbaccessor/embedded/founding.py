@@ -39,12 +39,17 @@ async def may_found(settings: Settings, state_dir: Path, on_wait: Callable[[str]
     dialer.keyring = settings.keyring
     while True:
         answers = await asyncio.gather(*(_ask(dialer, member, address) for member, address in members.items()))
-        if any(isinstance(answer, Answer) and (answer.cluster_uuid or answer.holds_data) for answer in answers):
+        if any(isinstance(answer, Answer) and _knows_a_cluster(answer) for answer in answers):
             return False
         if not (problems := [answer for answer in answers if isinstance(answer, str)]):
             return True
         on_wait(f"this member has no data, and founds the cluster only when all others answer: {'; '.join(problems)}")
         await asyncio.sleep(_PAUSE_SECONDS)
+
+
+def _knows_a_cluster(answer: Answer) -> bool:
+    """A member without data may have heard of members that commands have added, and that this one does not list."""
+    return bool(answer.cluster_uuid or answer.holds_data or (answer.changes and answer.changes.members))
 
 
 async def hear_cluster(settings: Settings, on_wait: Callable[[str], None]) -> Changes | None:

@@ -1,13 +1,17 @@
-"""A member that lists only itself, and the calls that keep it from founding a cluster."""
+"""The calls and answers that keep a member without data from founding a cluster."""
 
 import asyncio
 import os
+
+import pytest
 
 from dbaccessor import authority, timing
 from dbaccessor.conf import Change, Changes
 from dbaccessor.embedded import founding, settings
 from dbaccessor.epoch import Epoch
 from dbaccessor.network.dial import AddressBook, Caller, Dialer
+from dbaccessor.network.preamble import Answer
+from dbaccessor.network.proxy import Proxy
 from dbaccessor.tls import certfiles
 from dbaccessor.tls.handshake import Keyring
 
@@ -37,3 +41,20 @@ def test_member_without_data_hears_only_a_cluster_that_counts_it(tmp_path):
         return await hearing
 
     assert asyncio.run(story()) == counted
+
+
+@pytest.mark.parametrize(("members", "founds"), [({}, True), ({"c": Change(1, "db3")}, False)])
+def test_member_founds_nothing_beside_an_empty_one_that_knows_of_added_members(tmp_path, members, founds):
+    given = settings.parse(tmp_path, ADDRESS, f"a={ADDRESS},b={ADDRESS}:17667")
+
+    async def story():
+        other = Proxy(None, lambda _: None)
+        other.facts = Answer(accepted=True, controller_id="b", changes=Changes("id", members))
+        other.start()
+        try:
+            await other.listen(ADDRESS, 17667)
+            return await asyncio.wait_for(founding.may_found(given, tmp_path, lambda _: None), 30)
+        finally:
+            await other.stop()
+
+    assert asyncio.run(story()) is founds
