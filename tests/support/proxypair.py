@@ -59,7 +59,7 @@ class Controller:
         self.answers: list[Answer] = []
         caller = Caller("u", EPOCH, controller_id, self.dqlite_id)
         self.dialer = Dialer(caller, AddressBook(), timing.for_latency(50), self.answers.append)
-        self.raft_dialer = RaftDialer(self.dialer, self.proxy.thread, lambda _: None)
+        self.raft_dialer = RaftDialer(self.dialer, self.proxy.thread, lambda: lambda _: None)
         self.use(keyring)
         self.node = socket.socket(socket.AF_UNIX)
         self.node.bind("\0" + localnode.bind_address(self.dqlite_id)[1:])

@@ -48,6 +48,7 @@ class OwnNode:
         # The monotonic time at which the node first named its present leader, or first named none.
         self.leader_since = -math.inf
         self.terms: Terms | None = None
+        self.identity: Identity | None = None  # That of the latest start.
         self._name = ""
         self._latency_ms = timing.LATENCY_DEFAULT_MS
         # The whole worker shares this object, because finding the write-ahead logs takes a system call per descriptor.
@@ -92,6 +93,7 @@ class OwnNode:
         )
         # Create `Terms` before the node listens, because it has to see every raft message to the node.
         terms = self.terms = Terms(identity.dqlite_id)
+        self.identity = identity
         call = self._call(node, node.start)
         try:
             await asyncio.wait({call})
@@ -139,6 +141,8 @@ class OwnNode:
         node, self._node = self._node, None
         if self.local is not None:
             self.local.close()
+        if self.terms is not None:
+            self.terms.end()
         self.local, self.probe, self.terms = None, None, None
         self.raft.record_stop()
         if node is None or self.stuck:

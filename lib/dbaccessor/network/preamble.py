@@ -10,6 +10,7 @@ connection (`dbaccessor.tls.handshake`). The controller id in the Hello must be 
 | identity | another Hello, or nothing. Every controller may ask, even if it is no longer a member |
 | raft, client | Dqlite's wire protocol, if the cluster UUID, the epoch and the dialled name agree |
 | terms | questions of one byte, and an answer to each (`dbaccessor.network.raftterms`), under the same conditions |
+| read-index | the same, with the answers of `dbaccessor.dqlite.raft.readindex` |
 | copy | the node's snapshot and log (`dbaccessor.dqlite.workarounds.datacopy`), under the same conditions |
 | membership | one Outcome, when the MembershipRequest in the Hello is done |
 
@@ -40,8 +41,9 @@ HANDSHAKE = b"\x16"
 # The largest frame accepted, in bytes. Ours stay below it: with a hundred members, an Answer has about 10 kB.
 MAX_FRAME = 256 * 1024
 
-Purpose = Literal["identity", "raft", "client", "terms", "copy", "membership"]
+Purpose = Literal["identity", "raft", "client", "terms", "read-index", "copy", "membership"]
 PURPOSES: Final = frozenset(get_args(Purpose))
+CLIENT_PURPOSES: Final = ("client", "terms", "read-index")
 
 
 class BadFrame(ConnectionError):

@@ -7,6 +7,7 @@ proxy's `facts`, and the dialer's `caller` and `book`, are always replaced as a 
 from __future__ import annotations
 
 import asyncio
+import functools
 import logging
 import secrets
 import time
@@ -91,13 +92,13 @@ class Presence:
         self.proxy = Proxy(
             on_request, self._hello, terms=terms, data_dir=data_dir, on_refused=on_refused, succession=early
         )
-        self.raft_dialer = RaftDialer(self.dialer, self.proxy.thread, self._sent)
+        self.raft_dialer = RaftDialer(self.dialer, self.proxy.thread, lambda: functools.partial(self._sent, terms()))
         self.proxy.thread.background.append(lambda: newterm.catch_up(self._asked, lambda: self.dialer.timing))
         if early is not None:
             self.proxy.thread.background.append(lambda: early.watch(terms))
         self._listens_for = ""
         self._terms = terms
-        self._is_changing = is_changing
+        self._is_changing = self.proxy.is_changing = is_changing
         self._credentials = credentials
         self._conf: ControllerConf | None = None
         self._on_member = on_member
@@ -284,13 +285,17 @@ class Presence:
         terms = self._terms()
         return (terms.dqlite_id, terms.asked_in) if terms is not None and terms.asked_in else None
 
-    def _sent(self, message: Message) -> None:
-        """Take note of a raft message from the node before it is forwarded. An OSError ends its connection instead."""
+    def _sent(self, terms: Terms | None, message: Message) -> None:
+        """Take note of a raft message from the node before it is forwarded. An OSError ends its connection instead.
+
+        `terms` are those of the run that has opened the connection: a late message must not count for the next run.
+        """
         if message.kind == REQUEST_VOTE and self._is_changing():
             raise ConnectionAbortedError("the node must not win an election during its change of members")
-        if (terms := self._terms()) is not None:
+        if terms is not None:
             terms.progress.record_sent(message)
             terms.following.record_sent(message)
+            terms.indexes.record_sent(message)
 
     def _on_answer(self, answer: Answer) -> None:
         """Take note of the epoch in another controller's answer. Any thread may call this."""

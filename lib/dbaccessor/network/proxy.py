@@ -8,6 +8,7 @@ changes, the proxy replaces only its listener, and the node keeps running.
 from __future__ import annotations
 
 import asyncio
+import functools
 import logging
 import math
 import socket
@@ -28,10 +29,10 @@ from dbaccessor.dqlite.workarounds.raftaliases import Aliases
 from dbaccessor.network import admission, listener, peeruser, preamble, succession
 from dbaccessor.network.admission import Refusal
 from dbaccessor.network.dial import prepare
-from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcome
+from dbaccessor.network.preamble import CLIENT_PURPOSES, Answer, Hello, MembershipRequest, Outcome
 from dbaccessor.network.proxythread import ProxyThread
 from dbaccessor.network.pump import Filter, Pump
-from dbaccessor.network.raftterms import Listener, Terms, TermServer
+from dbaccessor.network.raftterms import Listener, TermReport, Terms, TermServer
 from dbaccessor.network.revocation import Accepted, Admitted
 from dbaccessor.network.succession import Succession
 from dbaccessor.network.tlsstream import Stream, accept
@@ -47,7 +48,7 @@ _QUESTION_SECONDS = 15.0
 _PROBE_SECONDS = 0.2
 # Members hold a few connections to each other. A connection beyond this limit is closed at once, not queued.
 _MAX_CONNECTIONS = 512
-# At most this many connections may be for clients (purposes "client" and "terms"). The rest are for controllers.
+# At most this many connections may be for clients (`CLIENT_PURPOSES`). The rest are for controllers.
 _MAX_CLIENTS = 384
 # At most this many connections may still be in the TLS handshake or the preamble. If one more arrives, close the
 # oldest: a controller finishes these steps at once, so the oldest caller is probably not a controller.
@@ -72,6 +73,7 @@ class Proxy:
     - `facts`: what this node answers about itself
     - `departed`: the ids of controllers that left for good
     - `keyring`: the certificates; None switches TLS off
+    - `is_changing`: returns whether the node is changing the members
     """
 
     def __init__(
@@ -87,6 +89,7 @@ class Proxy:
         self.facts = Answer(accepted=True)
         self.departed: frozenset[str] = frozenset()
         self.keyring: handshake.Keyring | None = None
+        self.is_changing: Callable[[], bool] = lambda: True
         self.listening: tuple[str, int] | None = None
         self._terms, self._data_dir, self._succession = terms, data_dir, succession
         self._on_refused = on_refused
@@ -231,9 +234,10 @@ class Proxy:
             await stream.write(preamble.encode(outcome))
             await stream.close_gracefully()
             return
-        if hello.purpose == "terms":
+        if hello.purpose in ("terms", "read-index"):
             if (terms := self._terms_of(dqlite_id)) is not None:
-                await TermServer(stream, terms, self._terms).run()
+                encode = None if hello.purpose == "terms" else functools.partial(self._encode_read_index, terms)
+                await TermServer(stream, terms, self._terms, encode).run()
             return
         if hello.purpose == "copy":
             await datacopy.send(stream.write, self._data_dir)
@@ -251,12 +255,17 @@ class Proxy:
         guest.pump = Pump(
             stream, inner, node=True, listener=hearing, stale_seconds=stale_seconds, owed=owed, arriving=arriving
         )
+        if hearing is not None:
+            hearing.is_taken = guest.pump.is_taken
         try:
             await guest.pump.run()
         finally:
             interrupts.abandon(hello.token, self.thread.loop)
         if terms is not None and hearing is not None and hearing.end() and self._succession is not None:
             await self._succession.arrange(terms)
+
+    def _encode_read_index(self, terms: Terms, report: TermReport) -> bytes:
+        return terms.indexes.report(report.newest, self.is_changing).encode()
 
     def _mending(self, terms: Terms) -> Filter:
         """Return the workarounds that change the messages of one raft connection before the node gets them."""
@@ -310,7 +319,7 @@ class Proxy:
         own, hello, peer = await self._current_facts(), guest.hello, guest.peer
         own = msgspec.structs.replace(own, barred=self.facts.barred)  # A process may have been barred meanwhile.
         refusal = admission.refusal(hello, own, peer, self.departed)
-        if refusal is None and hello.purpose in ("client", "terms") and self.admitted.count_clients() >= _MAX_CLIENTS:
+        if refusal is None and hello.purpose in CLIENT_PURPOSES and self.admitted.count_clients() >= _MAX_CLIENTS:
             refusal = Refusal("crowded", f"this node has {_MAX_CLIENTS} clients, and takes no more of them")
         if refusal is None and hello.purpose not in ("identity", "membership"):
             self.admitted.add(_this_task(), guest)

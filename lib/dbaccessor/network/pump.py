@@ -8,9 +8,14 @@ side is not read, so at most 64 KiB are in memory for each direction.
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import fcntl
+import functools
 import math
+import select
 import socket
 import ssl
+import termios
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
 
@@ -72,6 +77,15 @@ class Pump:
         since = self._ways[1].blocked_since
         return 0.0 if since is None else self._loop.time() - since
 
+    def is_taken(self) -> bool:
+        """Return whether the local side has read all that has arrived. False if that is unknown."""
+        way = self._ways[0]
+        if way.pending or way.stopped or not _counts_unread() or _has_unread(self.inner):
+            return False
+        closed = select.poll()  # Closing discards what is unread. So look for that afterwards.
+        closed.register(self.inner, select.POLLRDHUP)
+        return not closed.poll(0)
+
     def idle_seconds(self) -> float:
         """Return how long a client has been silent with no request pending. 0 if the other side is not a client.
 
@@ -112,6 +126,20 @@ class Pump:
     def _end(self, *, inside: bool) -> None:
         if not self._over.done():
             self._over.set_result(inside)
+
+
+def _has_unread(stream: socket.socket) -> bool:
+    return any(fcntl.ioctl(stream, termios.TIOCOUTQ, bytes(4)))
+
+
+@functools.cache
+def _counts_unread() -> bool:
+    """Return whether `_has_unread` works. A sandbox's kernel may always report 0."""
+    with contextlib.suppress(OSError), contextlib.ExitStack() as opened:
+        ours, _theirs = map(opened.enter_context, socket.socketpair())
+        ours.send(b"?")
+        return _has_unread(ours)
+    return False
 
 
 @dataclass(eq=False)

@@ -39,12 +39,12 @@ _REPEAT_PAUSE: Final = 1 / 4
 class RaftDialer:
     """Opens raft connections with the addresses, identity and certificates of `dialer`. Create before `thread` runs.
 
-    `on_message` gets each message that the node sends, on that thread.
+    `watch` is called for each new connection. Its result gets each message that the node sends on it, on that thread.
     """
 
-    def __init__(self, dialer: Dialer, thread: ProxyThread, on_message: Callable[[Message], None]) -> None:
+    def __init__(self, dialer: Dialer, thread: ProxyThread, watch: Callable[[], Callable[[Message], None]]) -> None:
         self.dialer = dialer
-        self._on_message = on_message
+        self._watch = watch
         self._thread = thread
         self._closing = threading.Event()
         self.dead_links = DeadLinks()
@@ -96,7 +96,7 @@ class RaftDialer:
 
     async def _open(self, name: str, address: str) -> socket.socket:
         """Return a blocking socket that leads to the node `name`. Runs on the proxy's thread."""
-        dialer, peer = self.dialer, None
+        dialer, peer, on_message = self.dialer, None, self._watch()
         contexts = dialer.keyring.current() if dialer.keyring is not None else None
         connected, endpoint = await dialer.connect(address, dialer.timing.reach_seconds)
         stream = Stream(connected)
@@ -119,7 +119,7 @@ class RaftDialer:
             raise
         dialer.saw(controller_of(name))
         ours, theirs = localnode.socket_pair()
-        repeats = Repeats(_REPEAT_PAUSE * dialer.timing.election_seconds, on_message=self._on_message)
+        repeats = Repeats(_REPEAT_PAUSE * dialer.timing.election_seconds, on_message=on_message)
         # The other controller's proxy sets the aliases too, unless it runs an earlier version, as during a refresh.
         aliases = Aliases()
         pump = Pump(stream, ours, node=False, passing=lambda data: aliases.rewrite(repeats.without(data)))

@@ -26,6 +26,7 @@ from dbaccessor import transports
 from dbaccessor.dqlite.raft.following import Following
 from dbaccessor.dqlite.raft.progress import Progress
 from dbaccessor.dqlite.raft.protocol import LogEnd, Message, Traffic, UnknownMessage
+from dbaccessor.dqlite.raft.readindex import Indexes
 from dbaccessor.network.tlsstream import NOT_NOW, Stream, forget_failure
 
 log = logging.getLogger(__name__)
@@ -70,6 +71,8 @@ class Terms:
         self.leading: Listener | None = None
         self.progress = Progress()
         self.following = Following()
+        self.indexes = Indexes()
+        self._on_report: Callable[[TermReport | None], None] = lambda _: None
         self._lock = threading.Lock()
 
     def begin(self, stored: int | None) -> None:
@@ -80,9 +83,25 @@ class Terms:
                 self._heard = None
             else:
                 self._heard = self._heard._replace(newest=max(stored, self._heard.newest))
-            self.report = self._heard
+            self._publish()
         if stored is None:
             log.warning("the node's files do not show its raft term; reads that ask this node need three round trips")
+
+    def end(self) -> None:
+        """Make `report` None for good."""
+        with self._lock:
+            self._heard = None
+            self._publish()
+
+    def watch(self, on_report: Callable[[TermReport | None], None]) -> None:
+        """Pass `report` to this function instead of the last one: now, and before the node learns of each change."""
+        with self._lock:
+            self._on_report = on_report
+            on_report(self.report)
+
+    def _publish(self) -> None:
+        self.report = self._heard
+        self._on_report(self.report)
 
     def _record_term(self, sender: int, term: int, leads: bool) -> None:
         report = self._heard
@@ -93,7 +112,7 @@ class Terms:
                 led = (sender, term) if leads and term > report.led else (report.leader, report.led)
                 self._heard = TermReport(max(term, report.newest), *led)
                 if self._begun:
-                    self.report = self._heard
+                    self._publish()
 
     def _record_follower(self, term: int) -> None:
         if term > self._followed_in:
@@ -112,6 +131,8 @@ class Listener:
         # The monotonic time at which data last arrived. If that is too long ago, `network.succession` sets `silent`.
         self.heard_at = 0.0
         self.silent = False
+        # Returns whether the node has read all that this object was given.
+        self.is_taken: Callable[[], bool] = lambda: False
         self._sender = sender
         self._terms = terms
         self._traffic = Traffic(self._record_message, self._record_stored, terms._record_candidate, self._record_any)
@@ -129,8 +150,7 @@ class Listener:
             self._traffic.feed(data)
         except UnknownMessage as error:
             log.warning("cannot parse raft messages: %s; reads are confirmed in three round trips", error)
-            with self._terms._lock:
-                self._terms._heard = self._terms.report = None
+            self._terms.end()
 
     def end(self) -> bool:
         """Record that the connection has ended. Return whether it was the connection from the node's leader."""
@@ -140,6 +160,7 @@ class Listener:
     def _record_any(self, message: Message) -> None:
         self._terms.following.record_received(message)
         self._terms.progress.record_received(self._sender, message)
+        self._terms.indexes.record_received(self._sender, message, self.is_taken)
 
     def _record_stored(self, term: int, last_index: int) -> None:
         self._terms._record_follower(term)
@@ -157,11 +178,15 @@ class Listener:
 
 @dataclass(eq=False)
 class TermServer:
-    """Answers one client's questions about `terms`, on the proxy's loop. Ends when the node stops or restarts."""
+    """Answers one client's questions about `terms`, on the proxy's loop. Ends when the node stops or restarts.
+
+    `encode` makes another answer than the TermReport.
+    """
 
     stream: Stream
     terms: Terms
     current: Callable[[], Terms | None]
+    encode: Callable[[TermReport], bytes] | None = None
 
     def __post_init__(self) -> None:
         self._over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -199,7 +224,7 @@ class TermServer:
         report = self.terms.report
         if not times or report is None or self.current() is not self.terms:
             return False
-        answers = ANSWER.pack(*report) * times
+        answers = (ANSWER.pack(*report) if self.encode is None else self.encode(report)) * times
         try:
             # If the answers do not fit into the socket's buffer, the client has stopped reading: disconnect it.
             return self.stream.socket.send(answers) == len(answers)

@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 
 from dbaccessor import ticks
 from dbaccessor.network import admission, ownwriters
-from dbaccessor.network.preamble import Answer, Hello
+from dbaccessor.network.preamble import CLIENT_PURPOSES, Answer, Hello
 from dbaccessor.network.pump import Pump
 from dbaccessor.tls import handshake
 
@@ -68,7 +68,7 @@ class Admitted:
         task.add_done_callback(lambda done: self.guests.pop(done, None))
 
     def count_clients(self) -> int:
-        return sum(guest.hello.purpose in ("client", "terms") for guest in self.guests.values())
+        return sum(guest.hello.purpose in CLIENT_PURPOSES for guest in self.guests.values())
 
     async def watch(self) -> None:
         """Close the connections of departed controllers, and of stuck or idle clients. Runs until cancelled."""

@@ -26,6 +26,11 @@ def voters(directory: Path) -> tuple[str, ...]:
     return tuple(name for name, role in _roles(directory).items() if role == _VOTER)
 
 
+def voters_in(members: bytes) -> frozenset[str]:
+    """Return the raft names of the voters in an entry that changes the members, or in a snapshot's description."""
+    return frozenset(name for name, role in _decode(members).items() if role == _VOTER)
+
+
 def _roles(directory: Path) -> dict[str, int]:
     last, listing = disklog.last_entry_on_disk(directory), Listing.of(directory)
     if last is None:

@@ -30,7 +30,9 @@ def dial_raft() -> Iterator[Callable[..., RaftDialer]]:
     def make(port: int, **seconds: float) -> RaftDialer:
         pace = dataclasses.replace(timing.for_latency(), **seconds)
         return RaftDialer(
-            Dialer(Caller("u", EPOCH, "0", 100), AddressBook(port, {"1": "127.0.0.1"}), pace), thread, lambda _: None
+            Dialer(Caller("u", EPOCH, "0", 100), AddressBook(port, {"1": "127.0.0.1"}), pace),
+            thread,
+            lambda: lambda _: None,
         )
 
     thread.start()

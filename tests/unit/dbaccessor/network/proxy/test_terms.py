@@ -8,6 +8,9 @@ import time
 
 import pytest
 
+from dbaccessor.blocking import dialing
+from dbaccessor.dqlite.raft import protocol, readindex
+from dbaccessor.dqlite.raft.readindex import ReadIndex
 from dbaccessor.network.raftterms import RemoteTerms, TermReport
 from proxypair import Controller, connect, wait_for_log
 from rafttalk import append_entries, append_entries_result, opening
@@ -116,3 +119,25 @@ def test_remote_terms_closes_after_a_missed_deadline(pair):
         assert not remote.ask(answer.set_result, deadline_seconds=0.05), "the connection is closed"
 
     asyncio.run(play())
+
+
+def test_an_acknowledgement_counts_only_once_the_node_has_read_it(start):
+    zero, one = start("0", tls=False), start("1", tls=False)
+    zero.meet(one)
+    one.meet(zero)
+    one.proxy.is_changing = bool
+    one.terms.indexes.record_sent(protocol.Message(protocol.APPEND_ENTRIES, (3, 11, 3, 9, 0), 0))
+    near, far = connect(zero, one)
+    message = opening(zero.dqlite_id) + append_entries_result(3)
+    with near, far, dialing.open_socket(zero.dialer, zero.dialer.caller, one.name, "read-index") as asked:
+
+        def ask() -> ReadIndex:
+            asked.send(b"?")
+            return ReadIndex.decode(dialing.read_exactly(asked, readindex.ANSWER.size))
+
+        near.sendall(message)
+        tell_other_than(TermReport(1), zero, one)
+        dialing.read_exactly(far, len(message) - 1)
+        assert ask() == ReadIndex(3, needed=11, commit=9, changed=11)
+        far.recv(1)
+        assert ask().followers == (zero.dqlite_id,)
