@@ -30,6 +30,7 @@ if TYPE_CHECKING:
         Overloaded,
         Refused,
     )
+    from dbaccessor.localreads.levels import one_proof
     from dbaccessor.tls.handshake import Keyring
 
 __version__ = "0.4.0"
@@ -54,6 +55,7 @@ __all__ = [
     "close_all",
     "connect",
     "connect_async",
+    "one_proof",
 ]
 
 # The module that defines each exported name. Names that are missing here are in `dbaccessor.errors`.
@@ -69,6 +71,7 @@ _HOMES = {
     "close_all": "dbaccessor.embedded.clusters",
     "connect": "dbaccessor.dbapi.connecting",
     "connect_async": "dbaccessor.dbapi.connecting",
+    "one_proof": "dbaccessor.localreads.levels",
 }
 
 

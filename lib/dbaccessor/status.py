@@ -120,6 +120,14 @@ class Handover(msgspec.Struct, frozen=True):
     at: str = ""
 
 
+class LocalReads(msgspec.Struct, frozen=True):
+    """Whether queries run on this member's copy, and else why not. `lasting`: waiting does not change that."""
+
+    on: bool
+    reason: str = ""
+    lasting: bool = False
+
+
 class Line(msgspec.Struct, frozen=True):
     """One line in `juju status`. `level` is Juju's status name. If "blocked", `text` says what to do."""
 
@@ -155,6 +163,7 @@ class Status(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     cluster: Cluster | None = None
     workers: Workers = Workers()
     headline: Headline | None = None  # None if an earlier version has sent the document.
+    local_reads: LocalReads | None = None  # Only from a member of `connect` or `serve`.
     address_notes: Sequence[str] = []
     api_addresses: Sequence[str] = []  # Where other machines can connect to this controller.
 

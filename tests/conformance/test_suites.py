@@ -34,7 +34,8 @@ def django_tests():
 @pytest.mark.parametrize("driver", ["dbaccessor", "dbaccessor+async"])
 def test_sqlalchemy(follower, driver):
     sa = pytest.importorskip("sqlalchemy")
-    url = sa.URL.create(driver, database="main", query={"directory": follower["directory"]})
+    query = {name: follower[name] for name in follower.keys() & {"directory", "local_reads"}}
+    url = sa.URL.create(driver, database="main", query=query)
     options = ["-q", "--tb=short", "-p", "no:cacheprovider", "-c", "test.cfg", "--dburi", str(url), "suite.py"]
 
     assert subprocess.run([sys.executable, "-m", "pytest", *options], cwd=HERE / "alchemy").returncode == 0

@@ -42,6 +42,8 @@ class Served:
 
     def arguments(self, n):
         place = {"directory": str(self.root / str(n)), "address": self.addresses[n], "members": self.outside["members"]}
+        if local_reads := os.environ.get("HA_CONTROLLER_LOCAL_READS"):
+            place["local_reads"] = local_reads
         return {**place, "secret": str(self.root / "authority" / authority.FILE_NAME)}
 
     def start(self, n):

@@ -150,7 +150,7 @@ def test_localjuju_imports_neither_charm_nor_libraries():
 
 # Each folder of lib/dbaccessor imports only modules on top and folders before it in this list.
 FOLDERS = ["dqlite", "state", "tls", "policy", "network", "database", "schema", "recover", "backup", "member"]
-FOLDERS += ["blocking", "accessor", "authority", "ownconf", "process", "memberlist"]
+FOLDERS += ["blocking", "accessor", "localreads", "authority", "ownconf", "process", "memberlist"]
 FOLDERS += ["embedded", "dbapi", "frameworks", "shell"]
 # On top: what every folder may import. The other modules on top are what programs import, and import the folders.
 FOUNDATION = ["errors", "epoch", "status", "decoding", "timing", "ticks"]

@@ -13,7 +13,7 @@ import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO, Final
+from typing import IO, Final, TypeVar
 
 from dbaccessor import errors
 from dbaccessor.dqlite import values
@@ -30,6 +30,9 @@ _PAGES: Final = struct.Struct("<IH2x")
 _PAGE_COUNT: Final = slice(28, 32)
 _APPLICATION_ID: Final = slice(68, 72)
 _PART_BYTES: Final = 1 << 20
+_MAX_HEAD_BYTES: Final = 4096  # Enough for any name that SQLite opens.
+
+_Bytes = TypeVar("_Bytes", bytes, memoryview)
 
 
 @dataclass(frozen=True)
@@ -48,13 +51,13 @@ def write_marked(directory: Path, into: Path, mark: int) -> Content:
     """
     listing = Listing.of(directory)
     _, snapshot_index, _, snapshot = listing.snapshot
-    databases = _write_snapshot(directory / snapshot, into) if snapshot else {}
+    databases = write_snapshot(directory / snapshot, into) if snapshot else {}
     with contextlib.ExitStack() as held:
         opened = {name: held.enter_context(path.open("r+b")) for name, path in databases.items()}
         for index, entry in _transactions(directory, listing):
             if index <= snapshot_index:
                 continue
-            name, pages = _decode(entry)
+            name, pages = decode(entry)
             if name not in opened:
                 databases[name] = into / f"{len(databases)}.sqlite"
                 opened[name] = held.enter_context(databases[name].open("w+b"))
@@ -68,7 +71,8 @@ def write_marked(directory: Path, into: Path, mark: int) -> Content:
     raise errors.NotReady("the copied log ends too early, because too much was written meanwhile: try again")
 
 
-def _write_snapshot(path: Path, into: Path) -> dict[str, Path]:
+def write_snapshot(path: Path, into: Path) -> dict[str, Path]:
+    """Write the snapshot's databases into a folder, and return their files by name. Raises OSError and ValueError."""
     state = _Reader(snapshotfile.decompressed(path))
     databases = {}
     _version, count = state.words(2)
@@ -120,14 +124,18 @@ def _transactions(directory: Path, listing: Listing) -> Iterator[tuple[int, byte
         with (directory / name).open("rb", buffering=0) as file:
             for batch in fileformat.batches(file.fileno()):
                 for _, kind, size, offset in batch.entries:
-                    if kind == _COMMAND and (entry := os.pread(file.fileno(), size, offset))[1] == _FRAMES:
+                    if is_transaction(kind, entry := os.pread(file.fileno(), size, offset)):
                         yield index, entry
                     index += 1
 
 
-def _decode(entry: bytes) -> tuple[str, list[tuple[int, bytes]]]:
+def is_transaction(kind: int, entry: bytes | memoryview) -> bool:
+    return kind == _COMMAND and entry[1] == _FRAMES
+
+
+def decode(entry: _Bytes) -> tuple[str, list[tuple[int, _Bytes]]]:
     """Return the name of the database, and the number and the content of each changed page."""
-    name, offset = values.text_at(entry, WORD.size)
+    name, offset = values.text_at(bytes(entry[:_MAX_HEAD_BYTES]), WORD.size)
     offset += 2 * WORD.size
     count, size = _PAGES.unpack_from(entry, offset)
     numbers = struct.unpack_from(f"<{count}Q", entry, offset + _PAGES.size)

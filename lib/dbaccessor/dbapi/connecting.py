@@ -16,6 +16,9 @@ from dbaccessor.dbapi import exceptions
 from dbaccessor.dbapi.connection import LEGACY_TRANSACTION_CONTROL, WAIT_SECONDS, Connection
 from dbaccessor.embedded import clusters, settings
 from dbaccessor.embedded.settings import Location, Members, Options
+from dbaccessor.localreads import levels
+from dbaccessor.localreads.database import LocalDatabase
+from dbaccessor.localreads.session import LocalSession
 
 DEFAULT_DATABASE = "main"
 START_SECONDS = 60
@@ -33,6 +36,7 @@ def connect(
     wait_seconds: float = WAIT_SECONDS,
     statement_seconds: float = 300,
     idle_seconds: float = 60,
+    stale_seconds: float = 0,
     timeout: float | None = None,
     isolation_level: str | EllipsisType | None = ...,
     detect_types: int = 0,
@@ -54,12 +58,16 @@ def connect(
         raise exceptions.NotSupportedError("`factory` would open a file: derive it from dbaccessor.dbapi.Connection")
     lock_seconds = wait_seconds if timeout is None else max(0.0, timeout)
     try:
+        levels.check_staleness(stale_seconds)
         cluster = clusters.get(settings.parse(directory, address, members, **options))
         cluster.prepare(database, start_seconds)
     except errors.DbAccessorError as error:
         raise exceptions.translate(error) from error
     limits = Limits(wait_seconds, statement_seconds, idle_seconds)
-    session = Session(cluster.client, database, limits, foreign_keys=foreign_keys)
+    if cluster.reader is None:
+        session = Session(cluster.client, database, limits, foreign_keys=foreign_keys)
+    else:
+        session = LocalSession(cluster.reader, database, limits, stale_seconds, foreign_keys=foreign_keys)
     session.lock_seconds = lock_seconds
     connection = factory(
         session,
@@ -86,12 +94,16 @@ async def connect_async(
     *,
     database: str = DEFAULT_DATABASE,
     start_seconds: float = START_SECONDS,
+    stale_seconds: float = 0,
     **options: Unpack[Options],
 ) -> Database:
     """Do what `connect` does, but return a `Database` for this event loop. It raises the errors of `dbaccessor`."""
+    levels.check_staleness(stale_seconds)
     cluster = await asyncio.to_thread(clusters.get, settings.parse(directory, address, members, **options))
     await asyncio.to_thread(cluster.prepare, database, start_seconds)
     gate = functools.partial(_require, cluster, database)
+    if cluster.reader is not None:
+        return LocalDatabase(cluster.settings.connector(), database, gate, cluster.reader, stale_seconds)
     return Database(cluster.settings.connector(), database, gate=gate)
 
 

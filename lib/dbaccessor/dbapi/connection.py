@@ -16,7 +16,7 @@ from dbaccessor.dbapi import conversion, dumps, exceptions, pragmas, rewriting
 from dbaccessor.dbapi.batching import Batch
 from dbaccessor.dbapi.cursor import Cursor
 from dbaccessor.dbapi.extensions import Extensions
-from dbaccessor.dbapi.transactions import Session, Transactions
+from dbaccessor.dbapi.transactions import LocalQueries, Session, Transactions
 from dbaccessor.dqlite import statements, tokens
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.results import Result, Rows
@@ -58,6 +58,7 @@ class Connection(Extensions):
         self.row_factory: Callable[[Any, tuple[Any, ...]], object] | None = None
         self.text_factory: Callable[[bytes], object] = str
         self._session = session
+        self._local = session if isinstance(session, LocalQueries) else None
         self._transactions = Transactions(session)
         self._detect_types = detect_types
         self._thread = threading.get_ident() if check_same_thread else None
@@ -211,7 +212,10 @@ class Connection(Extensions):
             if statement.kind is Kind.CONTROL:
                 self._transactions.control(statement.verb, sql)
                 return _NOTHING, False
-            result = self._transactions.run(statement, values)
+            if name := self._python_callee(statement):
+                result = self._run_with_python(name, statement, values, is_alone=not self.in_transaction)
+            else:
+                result = self._transactions.run(statement, values)
             if edits:
                 columns = tuple(rewriting.original_name(name, sql, edits) for name in result.returned.columns)
                 result = dataclasses.replace(result, returned=Rows(columns, result.returned.rows))

@@ -1,4 +1,4 @@
-"""The cursor of PEP 249. It holds the whole result of its last statement."""
+"""The cursor of PEP 249. It holds the whole result of its last statement, unless a local copy streams it."""
 
 from __future__ import annotations
 
@@ -8,11 +8,13 @@ import sqlite3
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
+from dbaccessor import errors
 from dbaccessor.dbapi import conversion
-from dbaccessor.dbapi.exceptions import ProgrammingError
+from dbaccessor.dbapi.exceptions import ProgrammingError, translate
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.rows import Row, Rows
 from dbaccessor.dqlite.values import InvalidText
+from dbaccessor.localreads.queries import PartWithInvalidText, Streamed
 
 if TYPE_CHECKING:
     from dbaccessor.dbapi.connection import Connection
@@ -22,6 +24,8 @@ Description = tuple[tuple[str, None, None, None, None, None, None], ...]
 
 class Cursor:
     """Use a cursor in one thread at a time. Its attributes are those of sqlite3's cursor."""
+
+    _streams = True
 
     def __init__(self, connection: Connection) -> None:
         if not hasattr(connection, "_run"):
@@ -108,14 +112,21 @@ class Cursor:
         detect, count = self.connection._detect_types, len(rows.columns)
         self._columns, self._converters = rows.columns, [None] * count
         if detect and count:
-            declared = self.connection._declared_types(sql) if detect & sqlite3.PARSE_DECLTYPES and rows else []
+            has_rows = isinstance(rows, Streamed) or bool(rows)
+            declared = self.connection._declared_types(sql) if detect & sqlite3.PARSE_DECLTYPES and has_rows else []
             names = rows.columns if detect & sqlite3.PARSE_COLNAMES else [""] * count
             self._converters = list(map(conversion.find_converter, names, [*declared, *[""] * count]))
             if detect & sqlite3.PARSE_COLNAMES:
                 self._columns = tuple(map(conversion.plain_name, rows.columns))
-        self._must_convert = any(self._converters) or InvalidText in map(type, itertools.chain.from_iterable(rows.rows))
         self.description = tuple([(name, None, None, None, None, None, None) for name in self._columns]) or None
-        self._rows = iter(rows.rows)
+        if isinstance(rows, Streamed) and self._streams and not detect:
+            self._must_convert, self._rows = False, itertools.chain.from_iterable(_parts(rows, self.connection))
+            return
+        try:
+            self._rows = iter(rows.rows)
+        except errors.DbAccessorError as error:
+            raise translate(error) from error
+        self._must_convert = any(self._converters) or InvalidText in map(type, itertools.chain.from_iterable(rows.rows))
 
     def _fetching(self) -> Iterator[Any]:
         """Return the remaining rows, as the factories make them now."""
@@ -134,3 +145,16 @@ class Cursor:
 
     def _convert(self, row: tuple[Any, ...]) -> tuple[Any, ...]:
         return conversion.convert(row, self._columns, self._converters, self.connection.text_factory)
+
+
+def _parts(rows: Streamed, connection: Connection) -> Iterator[Iterable[tuple[Any, ...]]]:
+    """This must not refer to its cursor: a cursor that is dropped ends its query at once."""
+    no_converters = [None] * len(rows.columns)
+    try:
+        for part in rows.parts:
+            if connection.text_factory is str and isinstance(part, PartWithInvalidText):
+                yield (conversion.convert(row, rows.columns, no_converters, str) for row in part)
+            else:
+                yield part
+    except errors.DbAccessorError as error:
+        raise translate(error) from error

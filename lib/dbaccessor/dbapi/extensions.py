@@ -5,13 +5,17 @@ from __future__ import annotations
 import contextlib
 import functools
 import logging
+import operator
 import sqlite3
 from collections.abc import Callable
 from typing import Any, Final, NoReturn
 
 from dbaccessor.dbapi import exceptions, rewriting
+from dbaccessor.dbapi.transactions import LocalQueries
 from dbaccessor.dqlite import parameters, statements
-from dbaccessor.dqlite.statements import Statement
+from dbaccessor.dqlite.results import Result
+from dbaccessor.dqlite.statements import Kind, Statement
+from dbaccessor.dqlite.values import Value
 from dbaccessor.dqlite.workarounds import widerows
 
 log = logging.getLogger(__name__)
@@ -67,6 +71,8 @@ class Extensions:
     def __init__(self) -> None:
         self._limits = dict(_LIMITS)
         self._callables: set[str] = set()
+        self._local: LocalQueries | None = None
+        self._defined: dict[tuple[str, str, tuple[int, ...]], Callable[[sqlite3.Connection], object]] = {}
         self._tracer: Callable[[str], object] | None = None
 
     def getlimit(self, category: int, /) -> int:
@@ -89,20 +95,21 @@ class Extensions:
         self._tracer = trace_callback
 
     def create_function(self, name: str, narg: int, func: Any, *, deterministic: bool = False) -> None:
-        """Programs define functions by habit. So this logs a warning, and a call raises NotSupportedError.
+        """Only a local read can call the function. Programs define functions by habit, so only a call raises.
 
         The member's own `regexp` stands in for one that behaves like `re.search`.
         """
-        self._define(name, None if (name.lower(), narg) == ("regexp", 2) and _is_search(func) else func)
+        func = None if (name.lower(), narg) == ("regexp", 2) and _is_search(func) else func
+        self._define("create_function", name, func, narg, deterministic=deterministic)
 
     def create_aggregate(self, name: str, n_arg: int, aggregate_class: object) -> None:
-        self._define(name, aggregate_class)
+        self._define("create_aggregate", name, aggregate_class, n_arg)
 
     def create_window_function(self, name: str, num_params: int, aggregate_class: object, /) -> None:
-        self._define(name, aggregate_class)
+        self._define("create_window_function", name, aggregate_class, num_params)
 
     def create_collation(self, name: str, callback: object, /) -> None:
-        self._define(name, callback)
+        self._define("create_collation", name, callback)
 
     def set_authorizer(self, authorizer_callback: object) -> None:
         self._refuse_if(authorizer_callback is not None, "an authorizer")
@@ -126,19 +133,34 @@ class Extensions:
     def _check_statement(self, statement: Statement) -> None:
         if len(statement.parameters) > self._limits[sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER]:
             raise exceptions.OperationalError("too many SQL variables")
-        if name := rewriting.called(statement.sql, self._callables):
+        if (name := self._python_callee(statement)) and (self._local is None or statement.kind is not Kind.READ):
             raise exceptions.NotSupportedError(f"{name} is defined in Python, but {_REMOTE}: compute it in the program")
+
+    def _python_callee(self, statement: Statement) -> str | None:
+        return rewriting.called(statement.sql, self._callables) if self._callables else None
+
+    def _run_with_python(self, name: str, statement: Statement, values: tuple[Value, ...], *, is_alone: bool) -> Result:
+        """Run a query that calls `name`. `is_alone` is false if it belongs to a transaction."""
+        assert self._local is not None
+        definitions = tuple(self._defined.values())
+        outcome = self._local.run_here(statement, values, definitions) if is_alone else "this is a transaction"
+        if isinstance(outcome, str):
+            raise exceptions.NotSupportedError(f"{name} is defined in Python, and needs a local read, but {outcome}")
+        return outcome
 
     def _trace(self, sql: str) -> None:
         if self._tracer is not None:
             with contextlib.suppress(Exception):  # As in sqlite3.
                 self._tracer(sql)
 
-    def _define(self, name: str, implementation: object) -> None:
+    def _define(self, method: str, name: str, implementation: object, *count: int, **options: bool) -> None:
         self._check_open()
+        self._defined.pop(key := (method, name.upper(), count), None)
         (self._callables.discard if implementation is None else self._callables.add)(name.upper())
         if implementation is not None:
-            _warn_once(name)
+            self._defined[key] = operator.methodcaller(method, name, *count, implementation, **options)
+            if self._local is None:
+                _warn_once(name)
 
     def _refuse_if(self, is_wanted: bool, what: str) -> None:
         self._check_open()

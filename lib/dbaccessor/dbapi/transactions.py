@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, Protocol
+from typing import Final, Protocol, runtime_checkable
 
 from dbaccessor import errors
 from dbaccessor.dbapi import pragmas
@@ -12,6 +12,7 @@ from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.rows import Rows
 from dbaccessor.dqlite.statements import Kind, Statement
 from dbaccessor.dqlite.values import Value
+from dbaccessor.localreads.queries import Definitions
 
 _READONLY: Final = 8
 _CHANGED_BY_DROP: Final = (
@@ -33,6 +34,13 @@ class Session(Protocol):
     def commit(self) -> None: ...
     def roll_back(self) -> None: ...
     def abandon(self) -> None: ...
+
+
+@runtime_checkable
+class LocalQueries(Protocol):
+    """A session with local reads. `dbaccessor.localreads.session.LocalSession` describes the method."""
+
+    def run_here(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result | str: ...
 
 
 class Transactions:

@@ -23,6 +23,8 @@ class Functions:
         self._defined: dict[tuple[str, int], tuple[int, Any, Any, Any]] = {}
         # The aggregates that are being computed, by the address of their context in SQLite.
         self._running: dict[int, Any] = {}
+        # The same definitions, each as a call that takes a connection of sqlite3.
+        self.for_sqlite3: list[Callable[[Any], object]] = []
 
     def load(self, declare: Callable[..., Any]) -> None:
         """Look SQLite's functions up. `declare` takes a name, a result type, and the types after the first pointer."""
@@ -55,6 +57,7 @@ class Functions:
 
         flags = _UTF8 | (_DETERMINISTIC if deterministic else 0)
         self._defined.setdefault((name, count), (flags, _CALL(call), None, None))
+        self.for_sqlite3.insert(0, lambda db: db.create_function(name, count, fn, deterministic=deterministic))
 
     def create_aggregate(self, name: str, count: int, make: Callable[[], Any]) -> None:
         """Define an aggregate. `make` returns an object with the methods `step` and `finalize`."""
@@ -73,6 +76,7 @@ class Functions:
             self._answer(name, context, lambda: None if aggregate is None else aggregate.finalize())
 
         self._defined.setdefault((name, count), (_UTF8, None, _CALL(step), _FINISH(finish)))
+        self.for_sqlite3.insert(0, lambda db: db.create_aggregate(name, count, make))
 
     def _arguments(self, count: int, values: Any) -> list[object]:
         return [self._value(values[n]) for n in range(count)]

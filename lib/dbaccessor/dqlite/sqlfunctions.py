@@ -5,7 +5,10 @@ from __future__ import annotations
 import importlib
 import importlib.util
 import logging
+import sqlite3
 from typing import Final
+
+from dbaccessor.dqlite.functions import FUNCTIONS
 
 log = logging.getLogger(__name__)
 
@@ -29,6 +32,14 @@ def load_for_own_node() -> None:
     _has_own_node = True
     for framework in wanted():
         load(framework)
+
+
+def define_on(connection: sqlite3.Connection) -> None:
+    """Give a connection to a local copy the functions that this program wants of its member."""
+    for framework in wanted():
+        load(framework)
+    for define in tuple(FUNCTIONS.for_sqlite3):
+        define(connection)
 
 
 def wanted() -> tuple[str, ...]:

@@ -15,6 +15,7 @@ from dbaccessor.embedded import creation, exiting
 from dbaccessor.embedded.keeper import Keeper
 from dbaccessor.embedded.messages import Afterwards
 from dbaccessor.embedded.settings import Settings, check_database
+from dbaccessor.localreads.reader import LocalReader
 
 _PAUSE_SECONDS = 0.05
 
@@ -25,6 +26,8 @@ class Cluster:
         self.settings = settings
         self.keeper = keeper = Keeper(settings, settings.directory) if settings.directory and settings.address else None
         self.client = Client(connector, lambda: keeper.trouble if keeper else "")
+        directory = settings.directory if settings.local_reads else None
+        self.reader = None if directory is None else LocalReader(directory, self.client)
         self._created: set[str] = set()
 
     def prepare(self, database: str, wait_seconds: float) -> None:
@@ -66,6 +69,8 @@ class Cluster:
                 return
             del own.clusters[self.settings]
         self.client.close()
+        if self.reader is not None:
+            self.reader.close()
         if self.keeper is not None:
             self.keeper.leave(afterwards)
 

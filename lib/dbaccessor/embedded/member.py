@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import math
 import os
 import signal
 import socket
@@ -22,6 +21,7 @@ from dbaccessor.embedded import founding, messages, sockets
 from dbaccessor.embedded.messages import Ending, Hello, State
 from dbaccessor.embedded.settings import Settings
 from dbaccessor.embedded.users import LogSender, Users
+from dbaccessor.localreads.upkeep import CopyingAccessor
 from dbaccessor.memberlist import service
 from dbaccessor.network import listener
 from dbaccessor.text import hostport
@@ -166,9 +166,10 @@ class Member:
         self._settings.write_conf(self._state_dir, found=found and heard is None, news=heard)
         self._wait = ""
         process.prepare()
-        self._accessor = DbAccessor(self._state_dir, ready_seconds=math.inf)
+        self._accessor = CopyingAccessor(self._state_dir, self._settings.local_reads)
         async with asyncio.TaskGroup() as group:
             group.create_task(service.run(self._accessor, self._state_dir, self._settings.departed, self._save_changes))
+            group.create_task(self._accessor.keep_copy())
             await self._serve(self._accessor)
 
     def _save_changes(self, changes: Changes) -> None:

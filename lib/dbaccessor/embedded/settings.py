@@ -27,6 +27,7 @@ Location = str | os.PathLike[str]
 Members = str | Iterable[str] | Mapping[str, str] | None
 
 DEFAULT_CLUSTER = "embedded"
+_SWITCH = ("false", "true", "0", "1", "off", "on")
 _MAKE_SECRET = "make one with `python -m dbaccessor.authority found DIR`, and copy DIR/authority.json to every member"
 _MAKE_CLIENT = "make a client's files with `python -m dbaccessor.authority client`"
 
@@ -42,6 +43,7 @@ class Options(TypedDict, total=False):
     departed: str | Iterable[str] | None
     failure_domain: str | None
     network_latency_ms: int | str | None
+    local_reads: bool | str | None
 
 
 @dataclass(frozen=True)
@@ -62,6 +64,7 @@ class Settings:
     failure_domain: str = ""
     network_latency_ms: int = timing.LATENCY_DEFAULT_MS
     listen: str | None = None
+    local_reads: bool = False
 
     @property
     def listed_id(self) -> str:
@@ -158,6 +161,7 @@ def parse(directory: Location | None, address: str | None, members: Members, **o
             "network_latency_ms", options.get("network_latency_ms"), Settings.network_latency_ms, 10_000
         ),
         listen=None if listen in (None, "") else str(_address("listen", listen)),
+        local_reads=_switch("local_reads", options.get("local_reads"), Settings.local_reads),
     )
     if problem := _problem(settings):
         raise errors.Refused(problem)
@@ -242,6 +246,14 @@ def _number(argument: str, given: object, default: int, highest: int) -> int:
     if not (text.isascii() and text.isdigit() and len(text) < 10 and 1 <= int(text) <= highest):
         raise errors.Refused(f"`{argument}` is {repr(given)[:60]}: give a whole number from 1 to {highest}")
     return int(text)
+
+
+def _switch(argument: str, given: object, default: bool) -> bool:
+    if given is None or given == "":
+        return default
+    if (text := str(given).strip().lower()) not in _SWITCH:
+        raise errors.Refused(f"`{argument}` is {repr(given)[:60]}: give true or false")
+    return bool(_SWITCH.index(text) % 2)
 
 
 def _address(argument: str, given: object) -> hostport.HostPort:

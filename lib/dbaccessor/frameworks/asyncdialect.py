@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import functools
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
@@ -46,7 +47,8 @@ class _Connection(AdaptedConnection):
             super().__setattr__(name, value)
 
     def call(self, fn: Callable[..., _T], *arguments: object) -> _T:
-        return await_only(asyncio.get_running_loop().run_in_executor(self._thread, fn, *arguments))
+        in_context = contextvars.copy_context().run  # It has the block of `one_proof`.
+        return await_only(asyncio.get_running_loop().run_in_executor(self._thread, lambda: in_context(fn, *arguments)))
 
     def cursor(self) -> _Cursor:
         return _Cursor(self)
@@ -65,6 +67,8 @@ class _Connection(AdaptedConnection):
 
 
 class _Cursor(dbapi.Cursor):
+    _streams = False  # The event loop fetches the rows, and must not run the query.
+
     def __init__(self, adapted: _Connection) -> None:
         super().__init__(adapted.blocking)
         self._call = adapted.call

@@ -30,7 +30,8 @@ _ARGUMENTS: Final[dict[str, Callable[[str], object]]] = {
     "listen": str,
     **dict.fromkeys(("port", "network_latency_ms", "detect_types", "cached_statements"), int),
     **dict.fromkeys(("start_seconds", "wait_seconds", "statement_seconds", "idle_seconds", "timeout"), float),
-    **dict.fromkeys(("foreign_keys", "check_same_thread"), _boolean),
+    "stale_seconds": float,
+    **dict.fromkeys(("foreign_keys", "check_same_thread", "local_reads"), _boolean),
 }
 
 

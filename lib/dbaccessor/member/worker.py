@@ -53,6 +53,7 @@ from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure, Problems, StatusRecord
 from dbaccessor.network.preamble import Hello, MembershipRequest, Outcome
 from dbaccessor.network.presence import Presence
+from dbaccessor.network.raftterms import Terms
 from dbaccessor.policy import actions, decide
 from dbaccessor.schema.namespaces import CONTROLLER, Databases
 from dbaccessor.state import directorylock
@@ -391,6 +392,11 @@ class Worker:
     def stuck(self) -> bool:
         """Return whether a call into libdqlite hangs. If so, the program should exit without waiting for it."""
         return self._own.stuck
+
+    def running_node(self) -> tuple[Identity, Terms] | None:
+        """Return the identity that the node has started with, and its terms. None while it does not run."""
+        own = self._own
+        return (own.identity, own.terms) if own.running and own.identity and own.terms else None
 
     def status(self) -> Status:
         """Return the worker's part of the status document (docs/reference/control-socket.md).

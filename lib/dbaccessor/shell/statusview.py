@@ -153,6 +153,8 @@ def _details(status: Status, now: datetime.datetime, verbose: bool, words: Words
         yield Line("no configuration yet")
     elif verbose:
         yield Line(f"configuration generation {generation}")
+    if (reads := status.local_reads) is not None:
+        yield Line("reads are local" if reads.on else f"reads go to the leader: {reads.reason}")
     if cluster is not None and verbose:
         yield Line(f"cluster {cluster.uuid}, epoch {cluster.epoch.number} ({cluster.epoch.tag})")
     if cluster is not None and cluster.log_ended_at:

@@ -1,0 +1,150 @@
+"""A program's hold on one Offer of the copy, with its connections to the leader and to the voters that confirm it."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import random
+import select
+import socket
+import threading
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from dbaccessor import decoding
+from dbaccessor.blocking import dialing
+from dbaccessor.dqlite.raft import readindex
+from dbaccessor.dqlite.raft.readindex import ReadIndex
+from dbaccessor.localreads import board, levels, proof
+from dbaccessor.localreads.board import Board, Offer
+from dbaccessor.network import raftterms
+from dbaccessor.network.dial import Dialer, DialError
+from dbaccessor.state import unixsockets
+
+# A keeper that takes longer is adding a large transaction. The leader then answers sooner.
+_KEEPER_SECONDS: Final = 0.2
+
+
+class Attachment:
+    """Thread-safe. After any error, it is closed for good, because a late answer must never count for another read."""
+
+    def __init__(self, state_dir: Path, dialer: Dialer) -> None:
+        """Take the keeper's Offer. Raises OSError."""
+        self.is_closed = False
+        self._dialer = dialer
+        self._caller = dialer.caller
+        self._lock = threading.Lock()
+        self._leader: socket.socket
+        self._leader_name = ""
+        self._witnesses: dict[str, socket.socket] = {}
+        self._fresh_at = -math.inf  # The copy has all that was committed before this moment.
+        with contextlib.ExitStack() as opened:
+            self._keeper = opened.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET))
+            unixsockets.connect(self._keeper, state_dir / board.FOLDER, board.SOCKET, _KEEPER_SECONDS)
+            self._offer, self._board = _receive_offer(self._keeper)
+            self._opened = opened.pop_all()
+        self.folder = state_dir / board.FOLDER / self._offer.folder
+        self._keeper_ends = select.poll()
+        self._keeper_ends.register(self._keeper, select.POLLIN)
+
+    def dial(self, leader: str) -> None:
+        """Connect to the leader, and to enough voters. Call this once. Raises OSError."""
+        offer, self._caller = self._offer, self._dialer.caller
+        if (self._caller.cluster_uuid, self._caller.epoch) != (offer.cluster_uuid, offer.epoch):
+            raise DialError(f"the copy is of epoch {offer.epoch}, and the leader is in epoch {self._caller.epoch}")
+        self._leader, self._leader_name = self._open(leader, is_leader=True), leader
+        others = sorted(offer.voters - {leader, offer.name})
+        for name in random.sample(others, len(others)):
+            if self._has_majority():
+                return
+            with contextlib.suppress(DialError):
+                self._witnesses[name] = self._open(name, is_leader=False)
+        if not self._has_majority():
+            raise DialError("no majority of at least three voters can be reached")
+
+    def close(self) -> None:
+        with self._lock:
+            self._close()
+
+    def is_offered(self) -> bool:
+        """Return whether the keeper still feeds this copy."""
+        with self._lock:
+            return not self.is_closed and not self._keeper_ends.poll(0)
+
+    def is_fresh(self, since: float) -> bool:
+        """Return whether the copy has all that was committed before the moment `since`. Asks if necessary."""
+        if self._fresh_at <= since and self._lock.acquire(timeout=self._dialer.timing.ask_seconds):
+            try:
+                # The threads that have waited share the next question.
+                if self._fresh_at <= since and not self.is_closed:
+                    self._prove()
+            except (OSError, EOFError):
+                self._close()
+            except BaseException:
+                self._close()
+                raise
+            finally:
+                self._lock.release()
+        return self._fresh_at > since and self._dialer.caller == self._caller
+
+    def has_files(self, database: str) -> bool:
+        """Return whether the names of this database's files have led to the keeper's until now."""
+        with self._lock, contextlib.ExitStack() as failure, contextlib.suppress(OSError, EOFError):
+            failure.callback(self._close)
+            is_yes = self._ask_keeper(board.CHECK_MARK + database.encode())
+            failure.pop_all()
+            return is_yes
+        return False
+
+    def _prove(self) -> None:
+        began, offer = levels.now(), self._offer
+        self._leader.send(raftterms.QUESTION)
+        for witness in self._witnesses.values():
+            witness.send(raftterms.QUESTION)
+        own_term = self._board.newest_term
+        # The term counts only if the member's process still ran afterwards: another process would not update it.
+        if own_term < 0 or self._keeper_ends.poll(0):
+            raise EOFError("the copy is withdrawn")
+        answer = ReadIndex.decode(dialing.read_exactly(self._leader, readindex.ANSWER.size))
+        terms = {self._leader_name: answer.term, offer.name: own_term}
+        for name, witness in self._witnesses.items():
+            terms[name] = raftterms.ANSWER.unpack(dialing.read_exactly(witness, raftterms.ANSWER.size))[0]
+        if not answer.term or not proof.is_confirmed(answer.term, terms, offer.voters):
+            raise EOFError("there is a newer leader")
+        position = self._board.position
+        if 0 < position < answer.needed <= proof.applied(answer, offer.voters, position):
+            self._ask_keeper(board.ADVANCE.pack(board.ADVANCE_MARK, answer.term, answer.needed))
+            position = self._board.position
+        if position >= answer.needed:
+            self._fresh_at = began
+
+    def _ask_keeper(self, request: bytes) -> bool:
+        self._keeper.send(request, socket.MSG_NOSIGNAL)
+        return dialing.read_exactly(self._keeper, 1) == board.YES
+
+    def _has_majority(self) -> bool:
+        asked = (self._leader_name, self._offer.name, *self._witnesses)
+        return proof.is_confirmed(0, dict.fromkeys(asked, 0), self._offer.voters)
+
+    def _open(self, name: str, *, is_leader: bool) -> socket.socket:
+        stream = dialing.open_socket(self._dialer, self._caller, name, "read-index" if is_leader else "terms")
+        stream.settimeout(self._dialer.timing.ask_seconds)
+        return self._opened.enter_context(stream)
+
+    def _close(self) -> None:
+        self.is_closed = True
+        self._opened.close()
+
+
+def _receive_offer(keeper: socket.socket) -> tuple[Offer, Board]:
+    message, descriptors, _, _ = socket.recv_fds(keeper, board.MAX_MESSAGE_BYTES, 1)
+    try:
+        return decoding.from_json(message, Offer), Board(descriptors[0])
+    except (msgspec.DecodeError, IndexError):
+        raise ConnectionAbortedError("the copy is withdrawn") from None
+    finally:
+        for descriptor in descriptors:
+            os.close(descriptor)

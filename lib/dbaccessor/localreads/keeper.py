@@ -1,0 +1,192 @@
+"""The thread that keeps the copy for one run of the member's node, and offers it to the programs of this machine."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+import secrets
+import selectors
+import shutil
+import socket
+import sqlite3
+import threading
+import time
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from dbaccessor.dqlite.raft import snapshotfile
+from dbaccessor.dqlite.raft.fileformat import Listing
+from dbaccessor.localreads import board
+from dbaccessor.localreads.board import Board, Offer
+from dbaccessor.localreads.logtail import Gap
+from dbaccessor.localreads.replica import Replica
+from dbaccessor.network.raftterms import Terms
+from dbaccessor.state import store, unixsockets
+from dbaccessor.state.identity import Identity
+
+log = logging.getLogger(__name__)
+
+BUILDING: Final = "the copy is being built"
+# Without readers, the copy follows at this interval. So a page that changes all the time is written only once in it.
+_TICK_SECONDS: Final = 0.2
+# The copy leaves the node this much room, and as much as the databases take, for its next snapshot.
+MIN_FREE_BYTES: Final = 256 << 20
+# A cursor that stays open keeps a write-ahead log from being emptied. Beyond this size, the cursor keeps the old copy.
+MAX_LOG_BYTES: Final = 512 << 20
+_MIN_PAUSE_SECONDS: Final = 1.0
+_PAUSE_FACTOR: Final = 5  # A copy that fails again and again takes at most a fifth of the time.
+
+
+class _Obstacle(Exception):
+    """The copy must be given up for now. The message is the reason."""
+
+
+class CopyKeeper:
+    """Runs from now until `stop`. `reason` says why no copy is offered, and is "" while one is."""
+
+    def __init__(self, state_dir: Path, identity: Identity, terms: Terms) -> None:
+        self.reason = BUILDING
+        self.terms = terms
+        self._identity = identity
+        self._log, self._home = state_dir / store.DATA, state_dir / board.FOLDER
+        self._size_bytes = 0
+        self._build_seconds = 0.0
+        self._stopping = threading.Event()
+        self._thread = threading.Thread(target=self._run, name="dbaccessor-copy", daemon=True)
+        self._thread.start()
+
+    def stop(self, seconds: float) -> bool:
+        """Return whether the thread has ended in time, and has deleted the copy."""
+        self._stopping.set()
+        self._thread.join(seconds)
+        return not self._thread.is_alive()
+
+    def _run(self) -> None:
+        while not self._stopping.is_set():
+            replica, began = Replica(self._log, self._home / secrets.token_hex(8), self._check), time.monotonic()
+            self._build_seconds = 0.0
+            try:
+                self._build(replica)
+                self._build_seconds = time.monotonic() - began
+                while True:
+                    self._offer(replica)
+            except Gap:
+                self.reason = BUILDING
+            except _Obstacle as obstacle:
+                self.reason = str(obstacle)
+            except Exception as error:  # The member must go on without its copy.
+                before, self.reason = self.reason, f"the copy in {self._home} has failed: {error}"
+                is_foreseen = isinstance(error, OSError | ValueError | sqlite3.Error)
+                if self.reason != before:
+                    log.log(logging.INFO if is_foreseen else logging.ERROR, "%s", self.reason, exc_info=not is_foreseen)
+            finally:
+                replica.discard()
+                shutil.rmtree(self._home, ignore_errors=True)
+            spent = self._build_seconds or time.monotonic() - began
+            self._stopping.wait(max(_MIN_PAUSE_SECONDS, _PAUSE_FACTOR * spent - (time.monotonic() - began)))
+
+    def _build(self, replica: Replica) -> None:
+        shutil.rmtree(self._home, ignore_errors=True)
+        snapshot = Listing.of(self._log).snapshot[3]
+        self._size_bytes = max(self._size_bytes, snapshotfile.state_bytes(self._log / snapshot) if snapshot else 0)
+        self._check(2 * self._size_bytes + MIN_FREE_BYTES // 4)
+        self._home.mkdir(0o700, exist_ok=True)
+        replica.load_snapshot()
+        while True:
+            term, commit = self.terms.indexes.committed
+            replica.advance(term, commit)
+            if replica.position >= commit > 0:
+                return
+            self._stopping.wait(_TICK_SECONDS)
+
+    def _check(self, size_bytes: int | None = None) -> None:
+        # Once the node has stopped, its directory may get the log of another epoch.
+        if self._stopping.is_set() or self.terms.report is None:
+            raise _Obstacle("the node has stopped, or its Raft messages cannot be read")
+        needed = MIN_FREE_BYTES + (self._size_bytes if size_bytes is None else size_bytes)
+        if shutil.disk_usage(self._log).free < needed:
+            raise _Obstacle(f"the disk of {self._home.parent} has less than {needed >> 20} MiB free")
+
+    def _offer(self, replica: Replica) -> None:
+        """Serve the readers until the members change."""
+        identity, changed = self._identity, replica.changed
+        offer = Offer(replica.folder.name, identity.cluster_uuid, identity.epoch, identity.name, replica.voters)
+        with contextlib.closing(_Desk(self._home, offer)) as desk:
+            self.terms.watch(desk.board.show_term)
+            desk.board.position, self.reason, tick_at = replica.position, "", 0.0
+            while True:
+                caller, request = desk.receive(tick_at - time.monotonic())
+                if request[:1] == board.CHECK_MARK:
+                    file = replica.files.get(request[1:].decode(errors="replace"))
+                    desk.answer(caller, file is not None and file.is_in_place())
+                    continue
+                if len(request) == board.ADVANCE.size:
+                    replica.advance(*board.ADVANCE.unpack(request)[1:])
+                if time.monotonic() >= tick_at:
+                    self._tick(replica)
+                    tick_at = time.monotonic() + _TICK_SECONDS
+                if replica.changed != changed:
+                    return
+                desk.board.position = replica.position
+                desk.answer(caller, True)
+                replica.checkpoint()
+
+    def _tick(self, replica: Replica) -> None:
+        self._size_bytes = replica.size_bytes
+        replica.advance(*self.terms.indexes.committed)
+        files = replica.files.values()
+        if not (self._home / board.SOCKET).exists() or not all(file.is_in_place() for file in files):
+            raise _Obstacle(BUILDING)
+        replica.checkpoint()
+        if any(file.log_bytes > max(MAX_LOG_BYTES, 2 * self._size_bytes) for file in files):
+            raise _Obstacle(BUILDING)
+
+
+class _Desk:
+    """The socket and the Board of one Offer."""
+
+    def __init__(self, home: Path, offer: Offer) -> None:
+        self._offer = msgspec.json.encode(offer)
+        with contextlib.ExitStack() as opened:
+            self._descriptor = board.new_descriptor()
+            opened.callback(os.close, self._descriptor)
+            self.board = Board(self._descriptor)
+            self._listener = opened.enter_context(unixsockets.listening(home, board.SOCKET, socket.SOCK_SEQPACKET))
+            self._listener.setblocking(False)
+            self._events = opened.enter_context(selectors.DefaultSelector())
+            self._events.register(self._listener, selectors.EVENT_READ, self._listener)
+            self._opened = opened.pop_all()
+        self._ready: list[socket.socket] = []
+
+    def close(self) -> None:
+        self.board.position = 0
+        for key in self._events.get_map().values():
+            key.data.close()
+        self._opened.close()
+
+    def receive(self, seconds: float) -> tuple[socket.socket | None, bytes]:
+        """Return the next request with its sender, or (None, b"") at the latest after so many seconds."""
+        self._ready = self._ready or [key.data for key, _ in self._events.select(seconds)]
+        if not self._ready:
+            return None, b""
+        if (caller := self._ready.pop()) is self._listener:
+            caller, _ = self._listener.accept()
+            caller.setblocking(False)
+            self._events.register(caller, selectors.EVENT_READ, caller)
+            with contextlib.suppress(OSError):
+                socket.send_fds(caller, [self._offer], [self._descriptor], socket.MSG_NOSIGNAL)
+            return None, b""
+        with contextlib.suppress(OSError):
+            if request := caller.recv(board.MAX_MESSAGE_BYTES):
+                return caller, request
+        self._events.unregister(caller)
+        caller.close()
+        return None, b""
+
+    def answer(self, caller: socket.socket | None, is_yes: bool) -> None:
+        if caller is not None:
+            with contextlib.suppress(OSError):
+                caller.send(board.YES if is_yes else board.NO, socket.MSG_NOSIGNAL)

@@ -1,0 +1,222 @@
+"""Runs a query on the copy with Python's sqlite3: never writes, never attaches, and always ends at its deadline.
+
+A query whose outcome might differ from the leader's raises sqlite3.Error, like one that fails.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import itertools
+import re
+import sqlite3
+import time
+from collections.abc import Callable, Generator, Iterator, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from dbaccessor import errors
+from dbaccessor.dqlite import sqlfunctions
+from dbaccessor.dqlite.rows import Rows
+from dbaccessor.dqlite.statements import Statement
+from dbaccessor.dqlite.values import InvalidText, Value
+from dbaccessor.dqlite.workarounds import widerows
+
+Part = Sequence[tuple[Any, ...]]
+# Each defines one function, aggregate or collation of the program.
+Definitions = tuple[Callable[[sqlite3.Connection], object], ...]
+
+PART_ROWS: Final = 1000
+_PROGRESS_STEPS: Final = 50_000  # About a millisecond.
+# A transaction would keep its state for later queries.
+_NEVER: Final = (sqlite3.SQLITE_ATTACH, sqlite3.SQLITE_TRANSACTION, sqlite3.SQLITE_SAVEPOINT)
+# The functions and tables that describe a connection, a file or a build of SQLite, and so only the leader's count.
+_OF_THE_LEADER: Final = re.compile(
+    r"sqlite_(version|source_id|compileoption_\w+|offset|log|stmt|dbpage|memstat)|fts5_source_id|load_extension"
+    r"|(total_)?changes|last_insert_rowid|dbstat|bytecode|tables_used|pragma_\w+"
+)
+# libdqlite changes the values of such columns (`dbaccessor.dqlite.workarounds.columntypes`).
+_SPECIAL_COLUMN: Final = (
+    "SELECT 1 FROM sqlite_schema AS s, pragma_table_xinfo(s.name) AS c WHERE s.type = 'table' AND s.rootpage"
+    " AND upper(c.type) IN ('BOOLEAN', 'DATE', 'DATETIME', 'TIMESTAMP') LIMIT 1"
+)
+# Its result shows where builds and versions of SQLite are known to compute different values.
+BEHAVIOUR: Final = (
+    "SELECT sqlite_version(), x'61' LIKE 'a', 'a' LIKE 'A', 'ä' LIKE 'Ä', upper('ä'), CAST(0.1 + 0.2 AS TEXT),"
+    " CAST(1e100 AS TEXT), round(2.675, 2), sqlite_compileoption_used('ENABLE_FTS3_PARENTHESIS')"
+)
+
+
+class PartWithInvalidText(list[tuple[Any, ...]]):
+    """No other part has an InvalidText."""
+
+
+class Streamed(Rows):
+    """A result that is still being read. Take either `parts` or `rows`. Both may raise DbAccessorError."""
+
+    parts: Iterator[Part]
+
+    def __init__(self, columns: tuple[str, ...], parts: Iterator[Part]) -> None:
+        vars(self).update(columns=columns, parts=parts)
+
+    @functools.cached_property
+    def rows(self) -> tuple[tuple[Any, ...], ...]:
+        return tuple(itertools.chain.from_iterable(self.parts))
+
+
+class CopyConnection:
+    """One connection to a database's copy, for one query at a time. The constructor raises sqlite3.Error."""
+
+    def __init__(self, path: Path, definitions: Definitions) -> None:
+        self._guard = guard = _Guard()
+        self.is_open = True
+        self._schema_version = None
+        self._is_like_the_leader = False
+        self._sqlite = db = sqlite3.connect(f"{path.as_uri()}?mode=ro", 0.1, uri=True, check_same_thread=False)
+        try:
+            db.execute("PRAGMA query_only = ON")
+            db.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 0)
+            sqlfunctions.define_on(db)
+            for define in definitions:
+                define(db)
+            self._check_schema()  # This opens the write-ahead log.
+        except BaseException:
+            db.close()
+            raise
+        db.set_authorizer(guard.authorize)
+        watch = guard.watch()
+        next(watch)
+        db.set_progress_handler(watch.__next__, _PROGRESS_STEPS)
+
+    def close(self) -> None:
+        self._sqlite.close()
+        self.is_open = False
+
+    def run(
+        self,
+        statement: Statement,
+        values: tuple[Value, ...],
+        seconds: float,
+        is_given_up: Callable[[], bool],
+        done: Callable[[], None],
+    ) -> Rows:
+        """Return the result. Call `done` when this connection is free again, also after an error.
+
+        `seconds` counts only the time in SQLite. Raises NotReady after it, and sqlite3.Error.
+        """
+        guard, cursor = self._guard, None
+        guard.deadline, guard.is_given_up = time.monotonic() + seconds, is_given_up
+        try:
+            cursor = self._sqlite.execute(statement.sql, statement.as_given(values))
+            first = self._fetch(cursor)
+            columns = tuple([column[0] for column in cursor.description])
+            if guard.has_compiled:
+                self._check_schema()
+            if not self._is_like_the_leader or len(columns) > widerows.MAX_COLUMNS:
+                raise sqlite3.NotSupportedError("only the leader gives this query's result")
+        except BaseException:
+            with contextlib.ExitStack() as ending:
+                ending.callback(done)
+                if cursor is not None:
+                    ending.callback(cursor.close)
+                guard.raise_cause()
+            raise
+        if len(first) < PART_ROWS:
+            done()
+            return Rows(columns, tuple(first))
+        parts = self._stream(cursor, first, guard.deadline - time.monotonic(), done)
+        next(parts)  # From now on, the generator cleans up even if it is dropped.
+        return Streamed(columns, parts)
+
+    def _stream(self, cursor: sqlite3.Cursor, part: Part, seconds: float, done: Callable[[], None]) -> Iterator[Part]:
+        try:
+            yield ()
+            while len(part) == PART_ROWS:
+                yield part
+                self._guard.deadline = time.monotonic() + seconds
+                part = self._fetch(cursor)
+                seconds = self._guard.deadline - time.monotonic()
+        except sqlite3.Error as error:
+            self._guard.raise_cause()
+            raise translate(error) from error
+        finally:
+            cursor.close()
+            done()
+        yield part
+
+    def _fetch(self, cursor: sqlite3.Cursor) -> Part:
+        rows: list[tuple[Any, ...]] = []
+        try:
+            rows.extend(itertools.islice(cursor, PART_ROWS))
+        except sqlite3.OperationalError as error:
+            if not str(error).startswith("Could not decode to UTF-8"):
+                raise
+            rows = PartWithInvalidText(rows)
+            self._sqlite.text_factory = _decode  # The cursor is still at that row.
+            try:
+                rows.extend(itertools.islice(cursor, PART_ROWS - len(rows)))
+            finally:
+                self._sqlite.text_factory = str
+        return rows
+
+    def _check_schema(self) -> None:
+        """Call this after SQLite has compiled a statement, which it does again after each change of the schema."""
+        self._guard.allows_all = True
+        try:
+            (version,) = self._sqlite.execute("PRAGMA schema_version").fetchall()
+            if version != self._schema_version:
+                self._is_like_the_leader = not self._sqlite.execute(_SPECIAL_COLUMN).fetchall()
+            self._schema_version, self._guard.has_compiled = version, False
+        finally:
+            self._guard.allows_all = False
+
+
+class _Guard:
+    """The callbacks of one connection. They do not refer to it, so that it closes as soon as it is dropped."""
+
+    def __init__(self) -> None:
+        self.deadline = 0.0
+        self.is_given_up: Callable[[], bool] = bool
+        self.allows_all = self.has_compiled = False
+        self._cause: BaseException | None = None
+
+    def authorize(self, action: int, first: str | None, second: str | None, *_: object) -> int:
+        """Writes need no rule here: the file is open for reading only. Virtual tables compile some in advance."""
+        self.has_compiled = True
+        name = {sqlite3.SQLITE_READ: first, sqlite3.SQLITE_FUNCTION: second}.get(action) or ""
+        is_pragma = action == sqlite3.SQLITE_PRAGMA and (first not in ("data_version", "page_size") or second)
+        is_denied = is_pragma or action in _NEVER or _OF_THE_LEADER.fullmatch(name.lower())
+        return sqlite3.SQLITE_DENY if is_denied and not self.allows_all else sqlite3.SQLITE_OK
+
+    def watch(self) -> Generator[bool]:
+        """Yield whether to end the query. sqlite3 drops a callback's exception, and with it Ctrl-C.
+
+        A function would get that exception before its first line. A generator gets it within `try`.
+        """
+        while True:
+            try:
+                yield self._cause is not None
+                while time.monotonic() < self.deadline and not self.is_given_up():
+                    yield False
+                self._cause = errors.NotReady("the query did not end in time")
+            except GeneratorExit:
+                return
+            except BaseException as error:  # noqa: BLE001
+                self._cause = error
+
+    def raise_cause(self) -> None:
+        cause, self._cause = self._cause, None
+        if cause is not None:
+            raise cause from None
+
+
+def translate(error: sqlite3.Error) -> errors.DbAccessorError:
+    """Return the error that the leader would have given."""
+    return errors.from_failure(getattr(error, "sqlite_errorcode", errors.ERROR), str(error), changes=False)
+
+
+def _decode(data: bytes) -> str | InvalidText:
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        return InvalidText(data)

@@ -1,0 +1,229 @@
+"""What the threads of one process share to read the copy. A read never waits for a connection: it asks the leader."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sqlite3
+import threading
+import time
+import weakref
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import msgspec
+
+from dbaccessor import decoding, errors
+from dbaccessor.blocking import loopthread
+from dbaccessor.blocking.client import Client
+from dbaccessor.blocking.session import Limits, Session
+from dbaccessor.dqlite import sqlfunctions, statements
+from dbaccessor.dqlite.rows import Rows
+from dbaccessor.dqlite.statements import Statement
+from dbaccessor.dqlite.values import Value
+from dbaccessor.localreads import board, queries
+from dbaccessor.localreads.attachment import Attachment
+from dbaccessor.localreads.queries import CopyConnection, Definitions
+from dbaccessor.member.reporting import statussocket
+from dbaccessor.schema.namespaces import CONTROLLER
+from dbaccessor.status import LocalReads, Status
+
+VERBS: Final = ("SELECT", "VALUES")
+_PAUSE_SECONDS: Final = 0.1
+_LOOK_SECONDS: Final = 1.0
+_LEADER_LIMITS: Final = Limits(1.0, 1.0, 1.0)
+_MAX_IDLE: Final = 16
+_MAX_ACCEPTED: Final = 4096
+_STARTING: Final = LocalReads(False, "this process is not connected to the copy yet")
+_FORKED: Final = LocalReads(False, "this process was forked during a local read", lasting=True)
+
+
+class _Idle(NamedTuple):
+    key: tuple[Attachment, str, Definitions, tuple[str, ...]]
+    connection: CopyConnection
+
+
+class LocalReader:
+    """Thread-safe. `state` says whether this process reads locally."""
+
+    def __init__(self, state_dir: Path, client: Client) -> None:
+        self.state = _STARTING
+        self._state_dir = state_dir
+        self.client = client
+        self._pid = os.getpid()
+        self._attachment: Attachment | None = None
+        # If the leader's SQLite has another version, the statements that it has accepted. Otherwise None.
+        self._accepted: set[int] | None = None
+        self._idle: list[_Idle] = []
+        self._lock = threading.RLock()  # The garbage collector may end a result while this thread holds it.
+        self._is_wanted, self._closed = threading.Event(), threading.Event()
+        self._is_wanted.set()
+        self._thread = threading.Thread(target=self._attend, name="dbaccessor-reader", daemon=True)
+        self._thread.start()
+        _forks.readers.add(self)
+
+    def read(
+        self,
+        database: str,
+        statement: Statement,
+        values: tuple[Value, ...],
+        since: float,
+        seconds: float,
+        definitions: Definitions = (),
+        is_given_up: Callable[[], bool] = bool,
+    ) -> Rows | None:
+        """Return a result with all that was committed before `since`, or None if the leader must answer.
+
+        Raises NotReady after `seconds`, or once `is_given_up`. With `definitions`, which the leader lacks, it raises
+        the query's error too.
+        """
+        attachment, accepted = self._attachment, self._accepted
+        if attachment is None or attachment.is_closed:
+            self._is_wanted.set()
+            return None
+        if statement.verb not in VERBS or database == CONTROLLER:
+            return None
+        if not definitions and (_is_adapted(values) or (accepted is not None and hash(statement.sql) not in accepted)):
+            return None
+        if not attachment.is_fresh(since):
+            return None
+        try:
+            if (idle := self._take(attachment, database, definitions)) is None:
+                return None
+            return idle.connection.run(statement, values, seconds, is_given_up, lambda: self._give_back(idle))
+        except sqlite3.Error as error:
+            if definitions:
+                raise queries.translate(error) from error
+            return None
+
+    def note_accepted(self, statement: Statement) -> None:
+        """Note that the leader has run this query. A newer SQLite must not accept what the leader would refuse."""
+        if (accepted := self._accepted) is not None:
+            if len(accepted) >= _MAX_ACCEPTED:
+                accepted.clear()
+            accepted.add(hash(statement.sql))
+
+    def close(self) -> None:
+        self._closed.set()
+        self._is_wanted.set()
+        self._thread.join()
+
+    def close_idle(self) -> None:
+        with self._lock:
+            while self._idle:
+                self._idle.pop().connection.close()
+
+    def _take(self, attachment: Attachment, database: str, definitions: Definitions) -> _Idle | None:
+        key = attachment, database, definitions, sqlfunctions.wanted()
+        with self._lock:
+            for idle in self._idle:
+                if idle.key == key:
+                    self._idle.remove(idle)
+                    return idle
+        with _forks.opening():
+            connection = CopyConnection(board.file_of(attachment.folder, database), definitions)
+            _forks.connections.add(connection)
+        with contextlib.ExitStack() as failure:
+            failure.callback(connection.close)
+            if not attachment.has_files(database):
+                return None
+            failure.pop_all()
+        return _Idle(key, connection)
+
+    def _give_back(self, idle: _Idle) -> None:
+        with self._lock:
+            self._idle.insert(0, idle)
+            if idle.key[0].is_closed or len(self._idle) > _MAX_IDLE:
+                self._idle.pop(0 if idle.key[0].is_closed else -1).connection.close()
+
+    def _attend(self) -> None:
+        """Attach when a read has missed the copy. Let go of a withdrawn copy, whose files still take their room."""
+        while not self._closed.is_set():
+            is_wanted = self._is_wanted.wait(_LOOK_SECONDS)
+            loopthread.stay_in(self._pid)
+            if self._attachment is not None and not self._attachment.is_offered():
+                self._detach()
+            if is_wanted and self._attachment is None and not self._closed.is_set():
+                self.state = _FORKED if _forks.has_inherited else self._attach()
+                self._closed.wait(_LOOK_SECONDS if self.state.lasting else _PAUSE_SECONDS)
+                loopthread.stay_in(self._pid)
+            self._is_wanted.clear()
+        self._detach()
+
+    def _detach(self) -> None:
+        attachment, self._attachment, self.state = self._attachment, None, _STARTING
+        if attachment is not None:
+            attachment.close()
+        self.close_idle()
+
+    def _attach(self) -> LocalReads:
+        client = self.client
+        try:
+            attachment = Attachment(self._state_dir, client.connector.dialer)
+        except OSError as error:
+            return self._ask_member(error)
+        with contextlib.ExitStack() as failure:
+            failure.callback(attachment.close)
+            try:
+                if difference := self._compare_sqlite():
+                    return LocalReads(False, difference, lasting=True)
+                deadline = time.monotonic() + _LOOK_SECONDS
+                attachment.dial(client.call(lambda: client.connector.find_leader(deadline=deadline)))
+            except (errors.DbAccessorError, OSError) as error:
+                return LocalReads(False, str(error))
+            failure.pop_all()
+        self._attachment = attachment
+        return LocalReads(True)
+
+    def _compare_sqlite(self) -> str | None:
+        session = Session(self.client, CONTROLLER, _LEADER_LIMITS, foreign_keys=False)
+        theirs = session.run(statements.read(queries.BEHAVIOUR), ()).returned.rows[0]
+        with contextlib.closing(sqlite3.connect(":memory:")) as local:
+            ours = local.execute(queries.BEHAVIOUR).fetchone()
+        self._accepted = None if ours[0] == theirs[0] else set()
+        if ours[1:] == theirs[1:]:
+            return None
+        return f"this Python's SQLite ({ours[0]}) is built to compute other values than the leader's ({theirs[0]})"
+
+    def _ask_member(self, error: OSError) -> LocalReads:
+        with contextlib.suppress(OSError, msgspec.DecodeError):
+            said = decoding.from_json(statussocket.ask(self._state_dir), Status).local_reads
+            if said is None or not said.on:
+                return said or LocalReads(False, f"the member in {self._state_dir} keeps no copy", lasting=True)
+        return LocalReads(False, f"the copy in {self._state_dir} cannot be reached: {error}")
+
+
+def _is_adapted(values: tuple[Value, ...]) -> bool:
+    """Return whether sqlite3 would apply an adapter to a value that has passed the adapters already."""
+    return any((type(value), sqlite3.PrepareProtocol) in sqlite3.adapters for value in values)
+
+
+class _Forks:
+    """A child does not inherit the locks of an open connection, but its SQLite believes so for all later ones."""
+
+    def __init__(self) -> None:
+        self.has_inherited = False
+        self.readers: weakref.WeakSet[LocalReader] = weakref.WeakSet()
+        self.connections: weakref.WeakSet[CopyConnection] = weakref.WeakSet()
+        self._opening: list[None] = []
+        os.register_at_fork(before=self._close_idle, after_in_child=self._look)
+
+    @contextlib.contextmanager
+    def opening(self) -> Iterator[None]:
+        self._opening.append(None)
+        try:
+            yield
+        finally:
+            self._opening.pop()
+
+    def _close_idle(self) -> None:
+        for reader in list(self.readers):
+            reader.close_idle()
+
+    def _look(self) -> None:
+        self.has_inherited |= bool(self._opening) or any(each.is_open for each in self.connections)
+        self.readers.clear()
+
+
+_forks = _Forks()

@@ -1,0 +1,85 @@
+"""Starts and stops the keeper as the member's node and its cluster change, and says whether reads are local."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import platform
+import shutil
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from dbaccessor.accessor import DbAccessor
+from dbaccessor.database.readproof import MIN_VOTERS
+from dbaccessor.dqlite import native
+from dbaccessor.localreads import board
+from dbaccessor.localreads.keeper import BUILDING, CopyKeeper
+from dbaccessor.status import Cluster, LocalReads, Status
+
+OFF: Final = "`local_reads` is off"
+_WITHOUT_READ_INDEX: Final = ("0.1.", "0.2.", "0.3.")
+_LOOK_SECONDS: Final = 0.25
+_STOP_SECONDS: Final = 5.0
+
+
+def lasting_obstacle(is_wanted: bool, cluster: Cluster | None) -> str | None:
+    """Return why this member keeps no copy, until its arguments or the members change."""
+    if not is_wanted:
+        return OFF
+    if platform.machine() != "x86_64":
+        return f"they are not proven on the processor {platform.machine()}"
+    if not native.load().proven:
+        return f"they are not proven with libdqlite {native.load().version}"
+    members = cluster.members if cluster is not None else ()
+    if 0 < (voters := sum(member.role == "voter" for member in members)) < MIN_VOTERS:
+        return f"they need {MIN_VOTERS} voters, and the cluster has {voters}"
+    if any(member.here and member.role == "spare" for member in members):
+        return "this member is a spare, which has no data"
+    return None
+
+
+class CopyingAccessor(DbAccessor):
+    """The accessor of a member's process. Run `keep_copy` beside its block."""
+
+    def __init__(self, state_dir: Path, is_wanted: bool) -> None:
+        super().__init__(state_dir, ready_seconds=math.inf)
+        self._is_wanted = is_wanted
+        self._keeper: CopyKeeper | None = None
+
+    def describe(self) -> Status:
+        status = super().describe()
+        return msgspec.structs.replace(status, local_reads=self._describe_reads(status.cluster))
+
+    async def keep_copy(self) -> None:
+        """Run until cancelled."""
+        await asyncio.to_thread(shutil.rmtree, self._state_dir / board.FOLDER, ignore_errors=True)
+        try:
+            while self._is_wanted:
+                node = self._worker.running_node() if self._worker is not None else None
+                if node is None or lasting_obstacle(True, super().describe().cluster):
+                    await self._stop_keeper()
+                elif self._keeper is None:
+                    self._keeper = CopyKeeper(self._state_dir, *node)
+                elif self._keeper.terms is not node[1]:
+                    await self._stop_keeper()
+                await asyncio.sleep(_LOOK_SECONDS)
+        finally:
+            await self._stop_keeper()
+
+    def _describe_reads(self, cluster: Cluster | None) -> LocalReads:
+        if obstacle := lasting_obstacle(self._is_wanted, cluster):
+            return LocalReads(False, obstacle, lasting=True)
+        if self._running.running_node() is None:
+            return LocalReads(False, "the node does not run")
+        if cluster is None or cluster.leader is None:
+            return LocalReads(False, "no leader is known")
+        if any(member.leader and member.version.startswith(_WITHOUT_READ_INDEX) for member in cluster.members):
+            return LocalReads(False, "the leader runs a version before 0.4.0")
+        reason = BUILDING if self._keeper is None else self._keeper.reason
+        return LocalReads(not reason, reason)
+
+    async def _stop_keeper(self) -> None:
+        if self._keeper is not None and await asyncio.to_thread(self._keeper.stop, _STOP_SECONDS):
+            self._keeper = None

@@ -1,0 +1,384 @@
+"""Queries on the copy of a follower among three members under TLS. tests/cluster has the fault runs."""
+
+import asyncio
+import contextlib
+import functools
+import itertools
+import json
+import os
+import secrets
+import shutil
+import subprocess
+import sys
+import time
+
+import pytest
+import sqlalchemy
+
+import dbaccessor
+import randomsql
+from dbaccessor import dbapi
+from dbaccessor.localreads import board
+from dbaccessor.localreads.attachment import Attachment
+from dbaccessor.localreads.queries import CopyConnection
+from embeddedmembers import Members
+
+NUMBERS = "WITH RECURSIVE n (i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n WHERE i < 2500) "
+SEEDS = [int(seed) for seed in os.environ.get("HA_CONTROLLER_SEEDS", "").split()]
+SECONDS = float(os.environ.get("HA_CONTROLLER_CONTENT_SECONDS", "60"))
+
+
+@pytest.fixture(scope="module")
+def three(tmp_path_factory):
+    with Members(tmp_path_factory.mktemp("three"), block=83) as members:
+        members.form(local_reads=True, imports=["dbaccessor.frameworks.django.base", "dbaccessor.frameworks.dialect"])
+        members.follower = (members.leader() + 1) % 3
+        members.directory = members.root / str(members.follower)
+        yield members
+
+
+@pytest.fixture
+def answers(monkeypatch):
+    """The queries that the copy has answered."""
+    answered, run = [], CopyConnection.run
+
+    def counted(self, statement, *more):
+        rows = run(self, statement, *more)
+        answered.append(statement.sql)
+        return rows
+
+    monkeypatch.setattr(CopyConnection, "run", counted)
+    return answered
+
+
+@pytest.fixture
+def questions(monkeypatch):
+    asked, prove = [], Attachment._prove
+    monkeypatch.setattr(Attachment, "_prove", lambda self: (asked.append(self), prove(self)))
+    return asked
+
+
+class Pair:
+    """A new database, with a connection that reads locally, and one that uses only the leader."""
+
+    def __init__(self, members, answers):
+        self.name = f"db-{secrets.token_hex(4)}"
+        self.arguments = {"directory": str(members.directory), "database": self.name, "local_reads": True}
+        self.remote = members.connect(database=self.name, autocommit=True)
+        client = self.remote._session._client
+        client.call(lambda: client.databases.create(self.name))
+        self.remote.execute("CREATE TABLE t AS SELECT 0 AS a")
+        self._answers = answers
+        self.local = self.connect()
+
+    def connect(self, **options):
+        db = dbaccessor.connect(**self.arguments, autocommit=True, **options)
+        self.until_local(lambda: db.execute("SELECT a FROM t").fetchall())
+        return db
+
+    def until_local(self, call):
+        """Repeat the call until the copy answers it, and return that result."""
+        deadline = time.monotonic() + 60
+        while True:
+            self._answers.clear()
+            result = call()
+            if self._answers:
+                return result
+            assert time.monotonic() < deadline, "no read is local"
+            time.sleep(0.02)
+
+    def value(self, db=None):
+        return (db or self.local).execute("SELECT a FROM t").scalar()
+
+
+@pytest.fixture
+def pair(three, answers):
+    return Pair(three, answers)
+
+
+def test_a_local_read_sees_each_write_of_another_machine(three, pair, answers):
+    answers.clear()
+    for n in itertools.takewhile(lambda n: n < 10 or (len(answers) < 10 and n < 500), itertools.count(1)):
+        pair.remote.execute("UPDATE t SET a = ?", (n,))
+        assert [pair.value(), pair.value()] == [n, n]
+
+    assert len(answers) >= 10
+    assert three.status(three.follower)["local-reads"] == {"on": True, "reason": "", "lasting": False}
+
+
+def test_a_transaction_reads_on_the_leader(pair, answers):
+    answers.clear()
+    with pair.local.transaction():
+        pair.local.execute("UPDATE t SET a = 1")
+        assert pair.value() == 1
+
+    assert not answers
+
+
+def test_the_cheaper_levels_ask_once_and_read_the_writes_of_their_process(pair, questions):
+    bounded, other = pair.connect(stale_seconds=3600), pair.connect()
+    with dbaccessor.one_proof():
+        pair.until_local(pair.value)
+        questions.clear()
+        assert [pair.value(), pair.value(), pair.value(bounded)] == [0, 0, 0]
+        assert not questions
+        other.execute("UPDATE t SET a = 1")
+        assert pair.value() == 1
+    with other.transaction():
+        other.execute("UPDATE t SET a = 2")
+
+    assert pair.value(bounded) == 2
+
+
+def test_a_new_block_and_the_end_of_the_bound_ask_again(pair):
+    bounded = pair.connect(stale_seconds=0.001)
+    for n in range(1, 4):
+        with dbaccessor.one_proof():
+            assert pair.until_local(pair.value) == n - 1
+        pair.remote.execute("UPDATE t SET a = ?", (n,))
+    pair.until_local(lambda: pair.value(bounded))
+    pair.remote.execute("UPDATE t SET a = 9")
+    ends = time.monotonic() + 0.001
+    while time.monotonic() <= ends:
+        pass
+
+    assert pair.value(bounded) == 9
+
+
+def outcome(db, sql, values=()):
+    try:
+        cursor = db.execute(sql, values)
+        return cursor.description, repr(cursor.fetchall())
+    except dbapi.Error as error:
+        return type(error), str(error), error.sqlite_errorcode
+
+
+@pytest.mark.parametrize("text_factory", [str, bytes])
+def test_values_and_errors_are_those_of_the_leader(pair, text_factory):
+    pair.local.text_factory = pair.remote.text_factory = text_factory
+    pair.remote.executescript("CREATE TABLE d (b BOOLEAN, t DATETIME); INSERT INTO d VALUES (NULL, 1.5), (2, NULL)")
+    local = [
+        ("SELECT ?, ?, ?, ?, ?, ?, typeof(?3)", (True, 2**63 - 1, b"", "", -0.0, float("inf"))),
+        ("SELECT :a, @a, $b", {"a": 1, "b": None}),
+        ('SELECT *, rowid, 1 AS "x [y]" FROM d', ()),
+        ("SELECT 'a', CAST(x'ff' AS TEXT)", ()),
+        (f"{NUMBERS} SELECT iif(i = 1700, CAST(x'ff' AS TEXT), i) FROM n", ()),
+        (f"{NUMBERS} SELECT i FROM n LIMIT 2000", ()),
+        (f"{NUMBERS} SELECT abs(-9223372036854775807 - (i = 1700)) FROM n", ()),
+        ("SELECT value FROM json_each('[1, \"ä\"]')", ()),
+    ]
+    for sql, values in local:
+        assert pair.until_local(functools.partial(outcome, pair.local, sql, values)) == outcome(
+            pair.remote, sql, values
+        )
+    for sql in ("SELECT * FROM missing", "SELECT json('{')", "SELECT (", f"SELECT {', '.join('1' * 501)}"):
+        assert outcome(pair.local, sql) == outcome(pair.remote, sql)
+    with pytest.raises(dbapi.Unavailable):
+        pair.connect(statement_seconds=0.5).execute(f"{NUMBERS} SELECT count(*) FROM n, n AS b, n AS c, n AS d")
+
+
+def play(pair, seed, statements):
+    script = randomsql.Script(seed)
+
+    def rows(db, sql):
+        with contextlib.suppress(dbapi.Error):
+            return list(map(tuple, db.execute(sql).fetchall()))
+        return None
+
+    def compared(sql):
+        assert outcome(pair.local, sql) == outcome(pair.remote, sql), f"seed {seed}: {sql}"
+        return rows(pair.local, sql)
+
+    for _ in range(3):
+        for sql, values in script.take(statements):
+            outcome(pair.remote, sql, values)
+        pair.until_local(pair.value)
+        randomsql.describe(compared)
+
+
+def test_random_content_reads_as_on_the_leader(pair, answers):
+    play(pair, 1, 25)
+
+    assert len(answers) > 5
+
+
+@pytest.mark.long
+@pytest.mark.timeout(SECONDS + 900)
+def test_random_content_with_fresh_seeds(three, answers):
+    ends, first = time.monotonic() + SECONDS, secrets.randbelow(10**9)
+    for seed in SEEDS or itertools.takewhile(lambda _: time.monotonic() < ends, itertools.count(first)):
+        play(Pair(three, answers), seed, 100)
+        print(f"HA_CONTROLLER_SEEDS={seed}: {len(answers)} local answers in the last round", flush=True)
+
+
+def test_a_streamed_result_keeps_its_state_while_later_reads_see_new_writes(pair):
+    endless = "WITH RECURSIVE n (i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n) SELECT i, a FROM n CROSS JOIN t"
+    pair.local.create_function("here", 0, lambda: 1)  # With it, the query waits for the copy.
+    cursor = pair.local.execute(f"{endless} WHERE here()")
+    pair.local.execute("UPDATE t SET a = 1")
+
+    assert pair.local.execute("SELECT a * here() FROM t").scalar() == 1
+    assert cursor.fetchmany(5000)[-1] == (5000, 0)
+
+
+def test_a_query_calls_the_programs_functions_outside_a_transaction(pair):
+    class Product:
+        value = 1
+
+        def step(self, value):
+            self.value *= value
+
+        def finalize(self):
+            return self.value
+
+    db = pair.local
+    db.create_function("inverse", 1, lambda value: 1 / value)
+    db.create_aggregate("product", 1, Product)
+    db.create_collation("backwards", lambda a, b: (a < b) - (a > b))
+
+    assert db.execute("SELECT product(inverse(column1)) FROM (VALUES (2), (4))").scalar() == 1 / 8
+    assert db.execute("SELECT 'a' < 'b' COLLATE backwards").scalar() == 0
+    with pytest.raises(dbapi.OperationalError, match="user-defined function raised"):
+        db.execute("SELECT inverse(a) FROM t")
+    with pytest.raises(dbapi.NotSupportedError):
+        db.execute("UPDATE t SET a = inverse(2)")
+    with pytest.raises(dbapi.NotSupportedError, match="this is a transaction"), db.transaction():
+        db.execute("SELECT inverse(2)")
+    with pytest.raises(dbapi.OperationalError, match="no such function"):
+        pair.connect().execute("SELECT inverse(2)")
+
+
+def test_a_sqlite_of_another_version_runs_only_what_the_leader_has_accepted(pair, answers, monkeypatch):
+    monkeypatch.setattr(pair.local._session.reader, "_accepted", set())
+    answers.clear()
+
+    assert pair.value() == 0
+    assert not answers
+    assert pair.until_local(pair.value) == 0
+
+
+def test_connect_async_reads_and_streams_locally(pair, answers):
+    with asyncio.Runner() as loop:
+        db = loop.run(dbaccessor.connect_async(**pair.arguments, stale_seconds=3600))
+
+        async def stream():
+            return [row["i"] async for row in db.stream(f"{NUMBERS} SELECT i FROM n")]
+
+        assert pair.until_local(lambda: loop.run(stream())) == list(range(1, 2501))
+        loop.run(db.execute("UPDATE t SET a = 1"))
+        assert loop.run(db.scalar("SELECT a FROM t")) == 1
+        assert len(pair.until_local(lambda: loop.run(db.read(f"{NUMBERS} SELECT i FROM n")))) == 2500
+        with pytest.raises(dbaccessor.NotReady):
+            loop.run(db.read(f"{NUMBERS} SELECT count(*) FROM n, n AS b, n AS c, n AS d", deadline_seconds=0.1))
+        with pytest.raises(dbaccessor.Refused, match="not a query"):
+            loop.run(db.read("DELETE FROM t"))
+        loop.run(db.__aexit__())
+
+
+def test_sqlalchemy_reads_locally_with_its_regexp(pair):
+    query = {"directory": pair.arguments["directory"], "local_reads": "true", "stale_seconds": "0"}
+    engine = sqlalchemy.create_engine(sqlalchemy.URL.create("dbaccessor", database=pair.name, query=query))
+    with engine.connect() as db:
+        assert pair.until_local(lambda: db.exec_driver_sql("SELECT 'abc' REGEXP 'b', a FROM t").one()) == (1, 0)
+    engine.dispose()
+
+
+DJANGO = """
+import json, os, sys, time, django
+from django.conf import settings
+options = json.loads(sys.argv[1])
+default = {"ENGINE": "dbaccessor.frameworks.django", "NAME": options["database"], "OPTIONS": options}
+settings.configure(DATABASES={"default": default})
+django.setup()
+from django.db import connection
+from dbaccessor.frameworks.django.middleware import one_proof
+
+def view(request):
+    cursor, moments = connection.cursor(), set()
+    session = connection.connection._session
+    for _ in range(3):
+        assert cursor.execute("SELECT django_date_extract('year', '2001-02-03'), a FROM t").fetchone() == (2001, 0)
+        moments.add((session._left_leader_at, session.reader._attachment and session.reader._attachment._fresh_at))
+    return len(moments) == 1
+
+def until_one_proof():
+    deadline = time.monotonic() + 60
+    while not one_proof(view)(None):
+        assert time.monotonic() < deadline
+    assert not view(None)
+
+until_one_proof()
+if not (child := os.fork()):
+    until_one_proof()
+    os._exit(0)
+assert os.waitpid(child, 0)[1] == 0
+rows = connection.cursor().execute("SELECT * FROM json_each(%s)", [json.dumps([0] * 5000)])
+if connection.connection._session.reader._idle == [] and not os.fork():
+    view(None)
+    while not connection.connection._session.reader.state.lasting:
+        view(None)
+    print(connection.connection._session.reader.state.reason, flush=True)
+    os._exit(0)
+os.wait()
+"""
+
+
+def test_django_shares_one_proof_for_a_request_also_after_a_fork(pair):
+    line = [sys.executable, "-c", DJANGO, json.dumps(pair.arguments)]
+
+    assert subprocess.run(line, stdout=subprocess.PIPE, timeout=100, check=True).stdout.startswith(b"this process was")
+
+
+@pytest.mark.parametrize("pattern", [pytest.param("*", marks=pytest.mark.long), "*/*.sqlite-*"])
+def test_a_deleted_copy_gives_no_old_answer_and_is_built_again(three, pair, pattern):
+    pair.remote.execute("UPDATE t SET a = 1")
+    pair.until_local(pair.value)
+    home, reader = three.directory / board.FOLDER, pair.local._session.reader
+    old = reader._attachment.folder
+    reader.close_idle()
+
+    for path in list(home.glob(pattern)):
+        (shutil.rmtree if path.is_dir() else os.unlink)(path)
+
+    assert pair.value() == 1
+    three.wait_for_status(three.follower, lambda _: not old.exists())
+    assert pair.until_local(lambda: (reader.close_idle(), pair.value())[1]) == 1
+
+
+@pytest.mark.long
+def test_one_member_says_why_its_reads_go_to_the_leader(tmp_path):
+    arguments = {"directory": tmp_path, "address": f"127.84.{os.getpid() % 250}.1", "local_reads": True}
+    with contextlib.ExitStack() as ending:
+        ending.callback(dbaccessor.close_all)
+        db = dbaccessor.connect(**arguments)
+        db.create_function("here", 0, lambda: 1)
+
+        assert db.execute("SELECT 1").scalar() == 1
+        with pytest.raises(dbapi.NotSupportedError, match="they need 3 voters, and the cluster has 1"):
+            db.execute("SELECT here()")
+
+
+@pytest.mark.long
+def test_an_upgrade_reads_locally_once_the_leader_is_new(tmp_path, released, answers):
+    with Members(tmp_path / "members", block=85) as members:
+        members.start(0, 1, library=released)
+        members.start(2, local_reads=True)
+        assert [members.said(n) for n in range(3)] == ["ready"] * 3
+        members.directory = members.root / "2"
+        if (old := members.leader()) != 2:
+            members.wait_for_status(2, lambda status: "before 0.4.0" in status["local-reads"]["reason"])
+            assert dbaccessor.connect(members.directory, local_reads=True).execute("SELECT 1").scalar() == 1
+            assert not answers
+        for _ in range(20):
+            if old == 2:
+                break
+            members.kill(old)
+            members.leader()
+            members.start(old, library=released)
+            assert members.said(old) == "ready"
+            members.wait_for_status(2, lambda status: status["cluster"]["health"] == "healthy")
+            old = members.leader()
+
+        pair = Pair(members, answers)  # A member of 0.3.0 is the witness.
+        pair.remote.execute("UPDATE t SET a = 1")
+        assert pair.value() == pair.until_local(pair.value) == 1

@@ -1,0 +1,61 @@
+"""Deliberate bugs in what keeps a local read fresh, committed and harmless."""
+
+from teeth.change import Change
+
+_UNIT = "tests/unit/dbaccessor/localreads"
+_REAL = "tests/functional/dbapi/test_local_reads.py"
+
+CHANGES = (
+    Change(
+        "a local read runs without its proof",
+        "dbaccessor.localreads.attachment:Attachment.is_fresh",
+        "lambda self, since: True",
+        f"{_REAL}::test_a_local_read_sees_each_write_of_another_machine",
+    ),
+    Change(
+        "a local read believes a deposed leader",
+        "dbaccessor.localreads.proof:is_confirmed",
+        "lambda term, newest_terms, voters: original(0, dict.fromkeys(newest_terms, 0), voters)",
+        f"{_UNIT}/test_attachment.py::test_a_witness_in_a_newer_term_forbids_the_read",
+    ),
+    Change(
+        "a local read shows an entry that only one follower has stored",
+        "dbaccessor.localreads.proof:applied",
+        "lambda answer, voters, position: answer.needed if answer.followers else answer.commit",
+        f"{_UNIT}/test_local_proof.py::test_local_and_leader_reads_see_all_that_was_acknowledged_or_shown",
+    ),
+    Change(
+        "a local read shows an entry before the leader's node knows that it is committed",
+        "dbaccessor.network.pump:Pump.is_taken",
+        "lambda self: True",
+        "tests/unit/dbaccessor/network/proxy/test_terms.py::test_an_acknowledgement_counts_only_once_the_node_has_read_it",
+    ),
+    Change(
+        "the copy for local reads takes a deposed leader's entries",
+        "dbaccessor.localreads.logtail:LogTail.read",
+        """
+def changed(self, term, last):
+    self._agrees_with = term
+    return original(self, term, last)
+""",
+        f"{_UNIT}/test_logtail.py::test_a_deposed_leaders_entries_are_never_read",
+    ),
+    Change(
+        "a local read at a cheaper level misses a write of its own process",
+        "dbaccessor.localreads.levels:note_write",
+        "lambda: None",
+        f"{_REAL}::test_the_cheaper_levels_ask_once_and_read_the_writes_of_their_process",
+    ),
+    Change(
+        "a local read opens a copy whose write-ahead log was deleted",
+        "dbaccessor.localreads.walfile:WalFile.is_in_place",
+        "lambda self: True",
+        f"{_UNIT}/test_walfile.py::test_a_replaced_file_is_not_in_place",
+    ),
+    Change(
+        "a local read can change its connection",
+        "dbaccessor.localreads.queries:_Guard.authorize",
+        "lambda self, *_: sqlite3.SQLITE_OK",
+        f"{_UNIT}/test_queries.py::test_what_writes_attaches_or_describes_the_copy_raises",
+    ),
+)

@@ -1,0 +1,88 @@
+"""The proof of local reads, checked on a randomised model of raft with reads on the leader beside them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+import pytest
+
+from copymodel import CopyWorld, read_locally
+from raftmodel import Entry, read
+
+
+def verdicts(seeds: Iterable[int], leaves_out: str = "") -> Iterator[tuple[str, bool]]:
+    """Yield for each read its kind, and whether it saw all that was acknowledged or shown before it began."""
+    for seed in seeds:
+        world = CopyWorld(seed, leaves_out=leaves_out)
+        readers: list[tuple[str, Iterator[bool | None]]] = []
+        for _ in range(600):
+            world.happen()
+            if (leaders := [member for member in world.members if member.state == "leader"]) and len(readers) < 12:
+                leader, own = world.random.choice(leaders), world.random.choice(world.members)
+                is_local = sum(kind == "local" for kind, _ in readers) < 8
+                readers.append(
+                    ("local", read_locally(world, own, leader)) if is_local else ("leader", read(world, leader))
+                )
+            for kind, reader in readers[:]:
+                if (said := next(reader, "over")) == "over":
+                    readers.remove((kind, reader))
+                elif said is not None:
+                    yield kind, bool(said)
+
+
+def is_sound(seed: int, leaves_out: str) -> bool:
+    return all(is_fresh for _, is_fresh in verdicts([seed], leaves_out))
+
+
+@pytest.mark.properties
+def test_local_and_leader_reads_see_all_that_was_acknowledged_or_shown(tries: int):
+    found = list(verdicts(range(tries)))
+
+    assert {kind for kind, _ in found} == {"local", "leader"}
+    assert len(found) > 10 * tries
+    assert all(is_fresh for _, is_fresh in found)
+
+
+# A step of the proof, and the first world in which a read without it is too old, or shows what a later one lacks.
+STEPS = {
+    "waiting for the copy": 0,
+    "the acknowledgements": 0,
+    "the entries of earlier terms": 105,
+    "the voters' terms": 16,
+    "asking again": 103,
+    "the member's own term": 262,
+    "three voters": 28,
+    "the withdrawal": 14,
+    "a majority of followers": 16,
+    "log matching": 0,
+    "matching before reading": 18,
+}
+
+
+@pytest.mark.parametrize("leaves_out", STEPS)
+def test_model_finds_a_stale_read_without_each_step(leaves_out: str):
+    assert not is_sound(STEPS[leaves_out], leaves_out), "after a change of the model, the next test finds the seed"
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("leaves_out", STEPS)
+def test_each_step_lists_the_first_seed_that_needs_it(leaves_out: str):
+    assert next(seed for seed in range(5000) if not is_sound(seed, leaves_out)) == STEPS[leaves_out]
+
+
+@pytest.mark.parametrize(("leaves_out", "is_stale"), [("", False), ("that the node has read them", True)])
+def test_the_leader_shows_no_less_than_a_local_read_has_shown(leaves_out: str, is_stale: bool):
+    """Both followers have stored a write, but their acknowledgements still wait in the leader's sockets."""
+    world = CopyWorld(0, voters=3, leaves_out=leaves_out)
+    leader, own, other, *_ = world.members
+    leader.state, leader.term = "leader", 2
+    world.replicate(leader, Entry(2), own, other)
+    world.take_all(leader)
+    world.replicate(leader, Entry(2, write=1), own, other)
+    list(world.advance(own, 2, leader.commit))
+
+    list(read_locally(world, own, leader))
+
+    on_the_leader = {entry.write for entry in leader.log[: leader.commit]}
+    assert (not world.acknowledged <= on_the_leader) == is_stale

@@ -1,0 +1,101 @@
+"""The guards of a query on the copy. They hold even for a statement that the check of statements would refuse."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import signal
+import sqlite3
+from pathlib import Path
+
+import pytest
+
+from dbaccessor import errors
+from dbaccessor.dqlite import statements
+from dbaccessor.localreads.queries import PART_ROWS, CopyConnection, Streamed
+
+NUMBERS = "WITH RECURSIVE n (i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n) "
+
+
+@pytest.fixture
+def writer(tmp_path: Path):
+    with contextlib.closing(sqlite3.connect(tmp_path / "copy", isolation_level=None)) as db:
+        db.executescript("PRAGMA journal_mode = WAL; CREATE TABLE t (a); INSERT INTO t VALUES (1)")
+        yield db
+
+
+@pytest.fixture
+def run(writer, tmp_path: Path):
+    def run(sql: str, seconds: float = 30):
+        statement = dataclasses.replace(statements.read("SELECT 1"), sql=sql)
+        return connection.run(statement, (), seconds, bool, lambda: run.ended.append(sql))
+
+    run.ended = []
+    with contextlib.closing(CopyConnection(tmp_path / "copy", ())) as connection:
+        yield run
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "DELETE FROM t",
+        "WITH x AS (SELECT 1) INSERT INTO t SELECT * FROM x RETURNING a",
+        "CREATE TEMP TABLE u (a)",
+        "ATTACH '{folder}/other' AS other",
+        "VACUUM INTO '{folder}/other'",
+        "PRAGMA query_only = OFF",
+        "PRAGMA wal_checkpoint(TRUNCATE)",
+        "BEGIN",
+        "SELECT load_extension('{folder}/other')",
+        "SELECT sqlite_version()",
+        "SELECT file FROM pragma_database_list",
+        f"SELECT {', '.join('1' * 501)}",
+    ],
+    ids=lambda sql: sql[:40],
+)
+def test_what_writes_attaches_or_describes_the_copy_raises(run, writer, tmp_path: Path, sql: str):
+    with pytest.raises(sqlite3.Error):
+        run(sql.format(folder=tmp_path))
+
+    assert run("SELECT a FROM t").rows == ((1,),)
+    assert not (tmp_path / "other").exists()
+
+
+def test_a_column_whose_values_libdqlite_changes_leaves_the_database_to_the_leader(run, writer):
+    assert run("SELECT a FROM t").rows
+    writer.execute("ALTER TABLE t ADD b BOOLEAN")
+
+    for _ in range(2):
+        with pytest.raises(sqlite3.NotSupportedError):
+            run("SELECT a FROM t")
+
+
+def test_an_endless_query_ends_at_its_deadline_also_while_it_streams(run):
+    with pytest.raises(errors.NotReady, match="did not end in time"):
+        run(f"{NUMBERS} SELECT count(*) FROM n", 0.01)
+    rows = run(f"{NUMBERS} SELECT i FROM n WHERE i < 1500", 0.3)
+    with pytest.raises(errors.NotReady, match="did not end in time"):
+        list(rows.parts)
+
+    assert len(run.ended) == 2
+    assert run("SELECT a FROM t").rows
+
+
+def test_an_exception_of_a_signal_handler_is_not_lost(run):
+    before = signal.signal(signal.SIGVTALRM, signal.default_int_handler)
+    try:
+        signal.setitimer(signal.ITIMER_VIRTUAL, 0.05)
+        with pytest.raises(KeyboardInterrupt):
+            run(f"{NUMBERS} SELECT count(*) FROM n")
+    finally:
+        signal.signal(signal.SIGVTALRM, before)
+
+
+def test_a_large_result_comes_in_parts_and_frees_its_connection_when_dropped(run):
+    rows = run(f"{NUMBERS} SELECT i FROM n")
+
+    assert isinstance(rows, Streamed)
+    assert [next(rows.parts)[0], next(rows.parts)[0]] == [(1,), (PART_ROWS + 1,)]
+    assert not run.ended
+    del rows
+    assert len(run.ended) == 1
