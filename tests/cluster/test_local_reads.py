@@ -1,0 +1,25 @@
+"""Members are killed, paused and cut off while a program on each reads its copy at every level."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import preloaded
+
+SEEDS = [int(seed) for seed in os.environ.get("HA_CONTROLLER_SEEDS", "1").split()]
+SECONDS = float(os.environ.get("HA_CONTROLLER_FAULT_SECONDS", "90"))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(SECONDS + 900)
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("members", [3, 5], ids=["three", "five"])
+def test_no_local_read_is_torn_uncommitted_or_staler_than_promised(tmp_path: Path, members: int, seed: int):
+    words = [sys.executable, "-m", "faultrun.onlocalreads", *map(str, (tmp_path, members, SECONDS, seed))]
+
+    assert subprocess.run(["unshare", "--net", *words], env=preloaded.environment(), check=False).returncode == 0
