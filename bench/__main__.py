@@ -19,7 +19,7 @@ from rich.console import Console
 
 from bench import busyprogram, cutoff, etcd, growth, promises, scale, steal, table, wakeups
 from bench.cluster import BenchError, Cluster
-from bench.drivers import comparison
+from bench.drivers import application, comparison
 from bench.numbers import ratio, spread
 
 # Without markup, an error is one plain line, and the command in it can be copied.
@@ -102,6 +102,10 @@ class Bench:
 
     def drivers(self, cluster: Cluster, folder: Path) -> None:
         self.skipped |= comparison.measure(self.note, cluster, folder, self._rounds + 2, self._seconds / 5)
+
+    def application(self) -> None:
+        with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name:
+            application.measure(self.note, Path(name), self._rounds + 2, self._seconds / 5)
 
     def busy_program(self) -> None:
         with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name:
@@ -218,7 +222,7 @@ class Bench:
             )
             if before and during:
                 compared[f"one {whom} peer, p50 while / before"] = ratio(during, before)
-        compared |= busyprogram.ratios(self.values)
+        compared |= busyprogram.ratios(self.values) | application.ratios(self.values)
         return {
             "schema": 1,
             "machine": {"cpus": os.cpu_count(), "python": platform.python_version(), "kernel": platform.release()},
@@ -324,6 +328,7 @@ def _measure_growth(bench: Bench) -> None:
 def _measure_drivers(bench: Bench) -> None:
     with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name, Cluster(Path(name)) as cluster:
         bench.drivers(cluster, Path(name))
+    bench.application()
 
 
 def _measure_scale(bench: Bench, models: int, agents: int, agents_per_model: int) -> None:

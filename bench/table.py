@@ -11,7 +11,7 @@ from typing import Any, Final
 from rich.table import Table
 
 from bench import busyprogram
-from bench.drivers import comparison
+from bench.drivers import application, comparison
 from bench.promises import LARGE_MB, SMALL_MB, Promise, Verdict
 
 HEADINGS: Final[Mapping[str, Mapping[str, str]]] = {
@@ -61,6 +61,12 @@ HEADINGS: Final[Mapping[str, Mapping[str, str]]] = {
             **{f"{work}, {ours} / {theirs}": f"{ours} / {theirs}" for ours, theirs in comparison.PAIRS},
         }
         for work in comparison.WORK
+    },
+    **{
+        f"{driver.capitalize()} {setting}, {unit}": {name(setting, work, driver): work for work in application.WORK}
+        for setting in application.SETTINGS
+        for unit, name in (("per s", application.name), ("/ psycopg", application.ratio_name))
+        for driver in (application.THEIRS, application.REMOTE, application.LOCAL)
     },
     "Group commit, and etcd": {
         "group commit, 64 callers on three controllers, per s": "64 callers, per s",

@@ -13,6 +13,7 @@ from pathlib import Path
 import psycopg
 
 from bench.cluster import ROOT, BenchError
+from dbaccessor.tls import certfiles
 
 _START_SECONDS = 30
 _QUORUM = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'"
@@ -40,8 +41,8 @@ def available() -> str | None:
 
 
 @contextlib.contextmanager
-def running(folder: Path) -> Iterator[str]:
-    """Yield the primary's URL once both standbys are synchronous."""
+def running(folder: Path, tls: Path | None = None) -> Iterator[str]:
+    """Yield the primary's URL once both standbys are synchronous. `tls` is the folder of a member's certificate."""
     programs, hosts = _programs(), [f"127.88.{os.getpid() % 250}.{10 + n}" for n in range(3)]
     assert programs is not None
     url, directories = f"postgresql://bench@{hosts[0]}/postgres", [folder / f"postgres-{n}" for n in range(3)]
@@ -53,6 +54,9 @@ def running(folder: Path) -> Iterator[str]:
                 _run(programs / "pg_basebackup", "-d", url, "-D", directory, "--write-recovery-conf", "-c", "fast")
             settings = [f"--listen_addresses={host}", "--unix_socket_directories=", "--jit=off"]
             settings.append("--synchronous_standby_names=ANY 1 (*)")
+            if tls is not None:  # Clients and standbys prefer TLS.
+                certificate, key = tls / certfiles.CERTIFICATE, tls / certfiles.KEY
+                settings += ["--ssl=on", f"--ssl_cert_file={certificate}", f"--ssl_key_file={key}"]
             with directory.with_suffix(".log").open("wb") as log:
                 words = [*_NOT_ROOT, str(programs / "postgres"), "-D", str(directory), *settings]
                 server = started.enter_context(subprocess.Popen(words, stdout=log, stderr=log, env=_environment()))

@@ -3,7 +3,7 @@
 import pytest
 from bench import busyprogram
 from bench.cluster import Cluster
-from bench.drivers import comparison
+from bench.drivers import application, comparison
 
 
 @pytest.mark.long
@@ -16,6 +16,17 @@ def test_each_driver_reads_and_commits(tmp_path):
     drivers = [driver for driver in comparison.DRIVERS if not (skipped and "psycopg" in driver)]
     assert found.keys() == {comparison.name(work, driver) for work in comparison.WORK for driver in drivers}
     assert all(ratio["median"] > 0 for ratio in comparison.ratios(found).values())
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_an_application_is_timed_with_local_reads(tmp_path):
+    found = {}
+
+    application.measure(lambda name, rate: found.setdefault(name, [rate]), tmp_path, 1, 0.1)
+
+    wanted = [application.name(s, work, application.LOCAL) for s in application.SETTINGS for work in application.WORK]
+    assert all(found[name][0] > 0 for name in wanted)
 
 
 @pytest.mark.long

@@ -1,0 +1,74 @@
+"""A page of a blog that takes 20 queries through Django's models. Importing this module sets Django up."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+import django
+from django.conf import settings
+from django.db import connections, models, utils
+from psycopg import conninfo
+
+import dbaccessor
+
+if not settings.configured:
+    settings.configure(USE_TZ=False)
+    django.setup()
+
+
+class _Model(models.Model):  # type: ignore[misc]
+    id = models.IntegerField(primary_key=True)
+
+    class Meta:
+        abstract = True
+
+
+class Author(_Model):
+    name = models.TextField()
+    visits = models.IntegerField()
+
+    class Meta:
+        app_label, db_table = "bench", "author"
+
+
+class Post(_Model):
+    author = models.ForeignKey(Author, models.CASCADE)
+    title = models.TextField()
+    body = models.TextField()
+
+    class Meta:
+        app_label, db_table = "bench", "post"
+
+
+class Remark(_Model):
+    post = models.ForeignKey(Post, models.CASCADE)
+    text = models.TextField()
+    score = models.FloatField()
+    flags = models.IntegerField()
+
+    class Meta:
+        app_label, db_table = "bench", "remark"
+
+
+@contextlib.contextmanager
+def showing(arguments: Mapping[str, Any]) -> Iterator[Callable[[], object]]:
+    """Yield a function that makes the page. `arguments` are those of psycopg's `connect`, or of ours."""
+    database: dict[str, Any] = {"ENGINE": "dbaccessor.frameworks.django", "NAME": "main", "OPTIONS": dict(arguments)}
+    if "conninfo" in arguments:
+        options = conninfo.conninfo_to_dict(arguments["conninfo"])
+        database = {"ENGINE": "django.db.backends.postgresql", "NAME": options.pop("dbname"), "OPTIONS": options}
+    wrapper = utils.ConnectionHandler({"default": database})["default"]
+
+    def show() -> object:
+        connections["default"], first = wrapper, random.randrange(1, 990)
+        with dbaccessor.one_proof():
+            head = Author.objects.get(id=7).name, Post.objects.count()
+            posts = Post.objects.filter(id__gte=first).order_by("id")[:8]
+            teasers = [(post.title, post.author.name, Remark.objects.filter(post=post).count()) for post in posts]
+            return head, teasers, [remark.text for remark in Remark.objects.filter(post_id=first)]
+
+    with contextlib.closing(wrapper):
+        yield show
