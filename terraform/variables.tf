@@ -28,6 +28,29 @@ variable "constraints" {
   default     = null
 }
 
+variable "endpoint_bindings" {
+  description = "Spaces of the endpoints, such as `[{ endpoint = \"db-cluster\", space = \"internal\" }]`. An entry without an endpoint sets the default."
+  type        = set(object({ endpoint = optional(string), space = string }))
+  default     = null
+}
+
+variable "expose" {
+  description = "Opens the API's port in the cloud's firewall: `{}` for all, or comma-separated `cidrs`, `endpoints` and `spaces`."
+  type        = object({ cidrs = optional(string), endpoints = optional(string), spaces = optional(string) })
+  default     = null
+}
+
+variable "machines" {
+  description = "Ids of existing machines, one for each unit. With these, `units` has no effect."
+  type        = set(string)
+  default     = null
+
+  validation {
+    condition     = var.machines == null ? true : length(var.machines) > 0
+    error_message = "Without a machine, the provider deletes every unit with its data. Name at least one, or set machines to null."
+  }
+}
+
 variable "model_uuid" {
   description = "UUID of the model to deploy to."
   type        = string
@@ -50,4 +73,11 @@ variable "units" {
   description = "Number of units. Three survive the loss of any one."
   type        = number
   default     = 3
+  # For null, the provider would shrink the cluster to one unit.
+  nullable = false
+
+  validation {
+    condition     = var.units >= 1
+    error_message = "With no unit left, the provider deletes all data. Set units to 1 or more."
+  }
 }

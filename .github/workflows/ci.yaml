@@ -118,6 +118,7 @@ jobs:
         with:
           persist-credentials: false
       - run: sudo snap install terraform --classic
-      - run: terraform fmt -check
+      - run: terraform fmt -check -recursive
       - run: terraform init -backend=false
       - run: terraform validate
+      - run: terraform test
