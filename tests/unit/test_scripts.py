@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -47,3 +48,36 @@ def test_demo_and_setup_refuse_what_they_do_not_know():
             [ROOT / "scripts" / script, "--no-such-option"], capture_output=True, timeout=60, check=False
         )
         assert done.returncode == 2
+
+
+def pack_on_ubuntu(tmp_path: Path, charmcraft: str) -> subprocess.CompletedProcess[str]:
+    """Run a copy of scripts/pack with this shell text as charmcraft. `tox -e charmcraft` runs the real one."""
+    for folder in ("scripts", "build", "bin"):
+        (tmp_path / folder).mkdir()
+    shutil.copy(ROOT / "scripts" / "pack", tmp_path / "scripts")
+    for old in ("ha-controller_amd64.charm", "build/ha-controller_amd64.charm"):
+        (tmp_path / old).write_text("old")
+    (tmp_path / "os-release").write_text("ID=ubuntu\n")
+    for name, text in {"dpkg": "echo amd64", "charmcraft": f'[ "$1" = pack ] || exit 0; {charmcraft}'}.items():
+        (tmp_path / "bin" / name).write_text(f"#!/bin/sh\n{text}\n")
+        (tmp_path / "bin" / name).chmod(0o755)
+    inside = 'mount --bind os-release /etc/os-release && PATH="$PWD/bin:$PATH" scripts/pack'
+    command = ["unshare", "--mount", "sh", "-c", inside]
+    return subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount")
+def test_pack_prints_the_file_that_charmcraft_has_just_made(tmp_path: Path):
+    done = pack_on_ubuntu(tmp_path, "echo new >ha-controller_amd64.charm")
+
+    assert (done.returncode, done.stdout) == (0, f"{tmp_path}/build/ha-controller_amd64.charm\n")
+    assert Path(done.stdout.strip()).read_text() == "new\n"
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount")
+@pytest.mark.parametrize("charmcraft", ["true", "exit 1"])
+def test_pack_fails_without_a_new_file_and_prints_no_old_one(tmp_path: Path, charmcraft: str):
+    done = pack_on_ubuntu(tmp_path, charmcraft)
+
+    assert (done.returncode, done.stdout) == (1, "")
+    assert "packing with" in done.stderr
