@@ -32,6 +32,10 @@ _VERB: Final = re.compile(r"\s*[A-Za-z]")
 _TYPES: Final = dataclasses.replace(statements.read("SELECT ?, 1"), sql=widerows.TYPES_QUERY)
 _SCHEMA_WITH_LIKE: Final = "SELECT name, sql FROM sqlite_schema WHERE instr(lower(sql), 'like')"
 _STORED_LIKE: Final = "PRAGMA case_sensitive_like cannot apply to the LIKE in {}, which all connections share: use GLOB"
+_INTERRUPTED: Final = (
+    "this call has interrupted another one on the same connection, and nothing was done: in a signal handler, only set"
+    " a flag, or raise an exception"
+)
 
 
 class Connection(Extensions):
@@ -174,9 +178,9 @@ class Connection(Extensions):
         if not self.is_inherited:  # A thread that the fork has left behind may hold the lock.
             self._check_thread()
             with self._lock:
-                if not self._closed:
-                    self._session.roll_back()
-                self._closed = True
+                was_closed, self._closed = self._closed, True
+                if not was_closed and not self._transactions.is_waiting:  # Otherwise `_using` rolls back.
+                    self._transactions.wait_for(self._session.roll_back)
 
     def __enter__(self) -> Connection:
         self._check_open()
@@ -251,7 +255,7 @@ class Connection(Extensions):
             if pragmas.parse(sql) or (statement := statements.read(sql)).verb in ("PRAGMA", "EXPLAIN"):
                 return []
             try:
-                found = session.run(_TYPES, (statement.sql,)).returned.scalar()
+                found = self._transactions.wait_for(session.run, _TYPES, (statement.sql,)).returned.scalar()
             except errors.Refused as error:
                 raise exceptions.NotSupportedError(
                     f"PARSE_DECLTYPES needs a leader of 0.4.0 or later: {error}"
@@ -338,9 +342,14 @@ class Connection(Extensions):
     def _using(self) -> Iterator[Session]:
         self._check_open()
         with self._lock:
+            if self._transactions.is_waiting:  # Each call would take the other's answer, even for a COMMIT.
+                raise exceptions.ProgrammingError(_INTERRUPTED)
             try:
                 if self._batch is not None:  # The iterator of an `executemany` uses the connection.
                     self._batch.flush()
                 yield self._session
             except errors.DbAccessorError as error:
                 raise exceptions.translate(error) from error
+            finally:
+                if self._closed:
+                    self._session.abandon()

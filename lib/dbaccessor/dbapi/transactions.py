@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, Protocol, runtime_checkable
+from typing import Final, Protocol, TypeVar, runtime_checkable
 
 from dbaccessor import errors
 from dbaccessor.dbapi import pragmas
@@ -20,6 +20,8 @@ _CHANGED_BY_DROP: Final = (
     """ AND f."table" = ?1 COLLATE NOCASE AND s.name <> ?1 COLLATE NOCASE"""
     " AND f.on_delete NOT IN ('NO ACTION', 'RESTRICT')"
 )
+
+_T = TypeVar("_T")
 
 
 class Session(Protocol):
@@ -46,6 +48,9 @@ class LocalQueries(Protocol):
 class Transactions:
     """Not thread-safe. Raises the errors of `dbaccessor.errors`."""
 
+    is_waiting = False
+    """Whether a call of the session has not returned. Its thread may run a signal handler or a finalizer meanwhile."""
+
     def __init__(self, session: Session) -> None:
         self.settings = pragmas.Settings()
         self.total_changes = 0
@@ -59,7 +64,15 @@ class Transactions:
         if self._session.in_transaction:
             self.settings.end_transaction()
             self._savepoints.clear()
-        how()
+        self.wait_for(how)
+
+    def wait_for(self, request: Callable[..., _T], *arguments: object) -> _T:
+        """Call a method of the session that sends something."""
+        try:
+            self.is_waiting = True
+            return request(*arguments)
+        finally:
+            self.is_waiting = False
 
     def control(self, verb: str, sql: str) -> None:
         if verb != "BEGIN":
@@ -96,9 +109,10 @@ class Transactions:
     def _send(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         if self._session.in_transaction:
             for name, value in self.settings.unsent().items():
-                self._session.run(statements.read(f"PRAGMA {name} = {('OFF', 'ON', 'FAST')[int(value)]}"), ())
+                pragma = statements.read(f"PRAGMA {name} = {('OFF', 'ON', 'FAST')[int(value)]}")
+                self.wait_for(self._session.run, pragma, ())
                 self.settings.note_sent(name)
-        return self._session.run(statement, values)
+        return self.wait_for(self._session.run, statement, values)
 
     def _roll_back_if_fails(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         try:

@@ -4,6 +4,7 @@ import contextlib
 import datetime
 import enum
 import re
+import signal
 import sqlite3
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -13,6 +14,7 @@ import pytest
 import dbaccessor
 from dbaccessor import dbapi
 from dbaccessor.blocking import session
+from dbaccessor.blocking.link import Link
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT UNIQUE)"
 INSERT = "INSERT INTO t (name) VALUES (?)"
@@ -178,12 +180,54 @@ def test_executemany_leaves_the_rows_that_sqlite3_leaves(same, sql):
 
 
 def test_executemany_sends_many_rows_in_one_statement(db, sent):
-    cursor = db.executemany("INSERT INTO t VALUES (:id, :name)", ({"name": f"n{n}", "id": n} for n in range(1001)))
+    cursor = db.executemany("INSERT INTO t VALUES (:id, :name)", [{"name": f"n{n}", "id": n} for n in range(1001)])
 
     assert (cursor.rowcount, len(sent) < 20) == (1001, True)
     assert db.execute("SELECT count(*) FROM t WHERE name = 'n' || id").scalar() == 1001
     with pytest.raises(dbapi.IntegrityError):
         db.executemany("INSERT OR ROLLBACK INTO t (name) VALUES (?)", [("a",)] * 9)
+
+
+@pytest.fixture
+def interrupt(monkeypatch):
+    """Run `handler` as a signal handler while the next answer of the leader is awaited."""
+
+    def arrange(handler):
+        async def receive(link, receive=Link.receive):
+            monkeypatch.setattr(Link, "receive", receive)
+            signal.raise_signal(signal.SIGUSR1)
+            return await receive(link)
+
+        signal.signal(signal.SIGUSR1, lambda *_: handler())
+        monkeypatch.setattr(Link, "receive", receive)
+
+    before = signal.getsignal(signal.SIGUSR1)
+    yield arrange
+    signal.signal(signal.SIGUSR1, before)
+
+
+@pytest.mark.parametrize("sql", ["COMMIT", "ROLLBACK", "DELETE FROM t"])
+def test_a_signal_handler_never_gets_the_answer_to_the_statement_that_it_interrupts(db, interrupt, sql):
+    def handler():
+        with pytest.raises(dbapi.ProgrammingError, match="signal handler"):
+            db.execute(sql)
+
+    db.execute("CREATE TABLE child (t REFERENCES t DEFERRABLE INITIALLY DEFERRED)")
+    db.executescript("PRAGMA foreign_keys = ON; BEGIN; INSERT INTO child VALUES (7)")
+    interrupt(handler)
+
+    assert db.execute("INSERT INTO t VALUES (6, 'a'), (7, 'b')").rowcount == 2
+    db.commit()
+    assert db.execute("SELECT name FROM t JOIN child ON t = id").fetchall() == [("b",)]
+
+
+def test_close_in_a_signal_handler_rolls_back_after_the_statement(db, connect, interrupt):
+    db.executescript("BEGIN; INSERT INTO t VALUES (1, 'a')")
+    interrupt(db.close)
+
+    assert db.execute("SELECT name FROM t").connection is db
+
+    assert connect(timeout=0).execute("DELETE FROM t").rowcount == 0
 
 
 def test_pragmas_that_only_tune_never_reach_the_node(db, sent):

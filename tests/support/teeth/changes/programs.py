@@ -23,4 +23,10 @@ CHANGES = (
         "lambda statement: original(statement) or (statement.sql.partition('(?')[0], '')",
         f"{_TESTS}::test_executemany_leaves_the_rows_that_sqlite3_leaves",
     ),
+    Change(
+        "a signal handler's COMMIT takes the answer to the statement that it has interrupted",
+        "dbaccessor.dbapi.transactions:Transactions.wait_for",
+        "lambda self, request, *arguments: request(*arguments)",
+        f"{_TESTS}::test_a_signal_handler_never_gets_the_answer_to_the_statement_that_it_interrupts",
+    ),
 )
