@@ -67,6 +67,11 @@ class Batch:
         return result is not None
 
 
+def can_read_ahead(many: object) -> bool:
+    """Return False for an iterator. After an error, a program may go on with it, and would miss the rows of a batch."""
+    return isinstance(many, list | tuple)
+
+
 @functools.lru_cache(maxsize=32)
 def _around_row(statement: Statement) -> tuple[str, str] | None:
     """Return the text before and after the row, if the statement inserts one row that has only its parameters."""

@@ -12,8 +12,7 @@ from types import EllipsisType
 from typing import Any, Final
 
 from dbaccessor import errors
-from dbaccessor.dbapi import conversion, dumps, exceptions, pragmas, rewriting
-from dbaccessor.dbapi.batching import Batch
+from dbaccessor.dbapi import batching, conversion, dumps, exceptions, pragmas, rewriting
 from dbaccessor.dbapi.cursor import Cursor
 from dbaccessor.dbapi.extensions import Extensions
 from dbaccessor.dbapi.transactions import LocalQueries, Session, Transactions
@@ -69,7 +68,6 @@ class Connection(Extensions):
         self._lock = threading.RLock()
         self._pid = os.getpid()
         self._closed = self._in_script = False
-        self._batch: Batch | None = None
         self._level: str | EllipsisType | None = ...
         self.autocommit = autocommit
         if isolation_level is not ...:
@@ -302,15 +300,15 @@ class Connection(Extensions):
             self._session.begin()
 
     def _run_batches(self, statement: Statement, many: Iterable[Parameters]) -> int:
-        outer, batch = self._batch, Batch(statement, self._transactions.run)
-        self._batch = batch
+        batch = batching.Batch(statement, self._transactions.run)
         try:
             for parameters in many:
                 values = conversion.bind(statement, parameters)
                 self._begin_for(statement)
                 batch.add(values)
+                if not batching.can_read_ahead(many):
+                    batch.flush()
         finally:
-            self._batch = outer
             batch.flush()
         return batch.rows_affected
 
@@ -345,8 +343,6 @@ class Connection(Extensions):
             if self._transactions.is_waiting:  # Each call would take the other's answer, even for a COMMIT.
                 raise exceptions.ProgrammingError(_INTERRUPTED)
             try:
-                if self._batch is not None:  # The iterator of an `executemany` uses the connection.
-                    self._batch.flush()
                 yield self._session
             except errors.DbAccessorError as error:
                 raise exceptions.translate(error) from error

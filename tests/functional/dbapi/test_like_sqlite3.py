@@ -179,6 +179,31 @@ def test_executemany_leaves_the_rows_that_sqlite3_leaves(same, sql):
     same(story, isolation_level="")
 
 
+def test_executemany_takes_no_row_from_an_iterator_behind_one_that_fails(same):
+    def story(db):
+        db.execute(TABLE)
+        rows = ((n,) for n in (1, 2, 1, 3, 4, 3, 5, 6))
+        for _ in range(3):
+            yield outcome(db.executemany, INSERT, rows)
+        yield db.execute("SELECT * FROM t ORDER BY id").fetchall()
+
+    same(story, isolation_level="")
+
+
+def test_executemany_never_raises_its_error_inside_its_iterator(same):
+    def story(db):
+        def rows():
+            for name in "aab":
+                with contextlib.suppress(sqlite3.IntegrityError):
+                    db.execute(INSERT, ("parent",))
+                yield (name,)
+
+        db.execute(TABLE)
+        yield outcome(db.executemany, INSERT, rows())
+
+    same(story, isolation_level="")
+
+
 def test_executemany_sends_many_rows_in_one_statement(db, sent):
     cursor = db.executemany("INSERT INTO t VALUES (:id, :name)", [{"name": f"n{n}", "id": n} for n in range(1001)])
 

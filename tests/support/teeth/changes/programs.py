@@ -29,4 +29,10 @@ CHANGES = (
         "lambda self, request, *arguments: request(*arguments)",
         f"{_TESTS}::test_a_signal_handler_never_gets_the_answer_to_the_statement_that_it_interrupts",
     ),
+    Change(
+        "executemany takes rows from an iterator that it never inserts",
+        "dbaccessor.dbapi.batching:can_read_ahead",
+        "lambda many: True",
+        f"{_TESTS}::test_executemany_takes_no_row_from_an_iterator_behind_one_that_fails",
+    ),
 )
