@@ -68,6 +68,7 @@ class Connection(Extensions):
         self._lock = threading.RLock()
         self._pid = os.getpid()
         self._closed = self._in_script = False
+        self._has_only_ddl = False  # Whether sqlite3 would have begun no transaction for the statements so far.
         self._level: str | EllipsisType | None = ...
         self.autocommit = autocommit
         if isolation_level is not ...:
@@ -292,12 +293,15 @@ class Connection(Extensions):
         return statements.read(rewriting.apply(sql, edits)) if edits else statement, edits
 
     def _begin_for(self, statement: Statement) -> None:
+        is_ddl = statement.kind is Kind.WRITE and not statement.counts_rows
+        self._has_only_ddl &= self.in_transaction and (is_ddl or statement.kind is Kind.READ)
         if self.in_transaction or self._in_script or self.commits_each_write or statement.kind is Kind.CONTROL:
             return
         only_for_rows = self._autocommit == LEGACY_TRANSACTION_CONTROL and self._level is not ...
         if self.serializable or (statement.counts_rows if only_for_rows else statement.kind is not Kind.READ):
             self._trace(f"BEGIN {self.isolation_level or ''}")
             self._session.begin()
+            self._has_only_ddl = is_ddl and self._autocommit == LEGACY_TRANSACTION_CONTROL and not self.serializable
 
     def _run_batches(self, statement: Statement, many: Iterable[Parameters]) -> int:
         batch = batching.Batch(statement, self._transactions.run)
@@ -320,6 +324,10 @@ class Connection(Extensions):
         rows = settings.apply(pragma)
         if pragma.name == "foreign_keys" and not self.in_transaction:  # SQLite too ignores it within a transaction.
             session.foreign_keys = bool(settings.values["foreign_keys"])
+        elif self._has_only_ddl and session.foreign_keys != bool(settings.values["foreign_keys"]):
+            # sqlite3 has committed the DDL, and obeys. Ignoring the pragma would let rows lose their parents.
+            session.foreign_keys = not session.foreign_keys
+            self.commit()
         elif pragma.name == "busy_timeout" and pragma.value is not None:
             session.lock_seconds = int(settings.values["busy_timeout"]) / 1000
         elif settings.values["case_sensitive_like"] and not was_case_sensitive:

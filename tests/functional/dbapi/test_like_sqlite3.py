@@ -255,6 +255,22 @@ def test_close_in_a_signal_handler_rolls_back_after_the_statement(db, connect, i
     assert connect(timeout=0).execute("DELETE FROM t").rowcount == 0
 
 
+@pytest.mark.parametrize(
+    "before", ["PRAGMA user_version = 1", "ANALYZE; SAVEPOINT a", "ANALYZE; DELETE FROM t", "BEGIN"]
+)
+def test_foreign_keys_are_switched_after_ddl_as_in_sqlite3(same, before):
+    def story(db):
+        db.executescript(TABLE)
+        for sql in before.split(";"):
+            db.execute(sql)
+        db.execute("CREATE TABLE child (t REFERENCES t)")
+        db.execute("PRAGMA foreign_keys = ON")
+        yield outcome(db.execute, "INSERT INTO child VALUES (1)")
+        db.rollback()
+
+    same(story)
+
+
 def test_pragmas_that_only_tune_never_reach_the_node(db, sent):
     for pragma in (
         *("journal_mode = DELETE", "main.synchronous = 'off'", "cache_size = -64000", "page_size(512)", "optimize"),
