@@ -73,6 +73,7 @@ FULL: Final = 13
 CONSTRAINT: Final = 19
 RANGE: Final = 25
 ROW: Final = 100
+CORRUPT_VTAB: Final = 11 | 1 << 8
 CORRUPT_INDEX: Final = 11 | 3 << 8
 TOO_LARGE: Final = CONSTRAINT | 2 << 8  # SQLITE_CONSTRAINT_COMMITHOOK, see `dqlite.workarounds.commitlimit`.
 RUNAWAY: Final = IOERR | 100 << 8  # Ours: TOO_LARGE before the COMMIT, see `dqlite.growth.runaway`.
@@ -88,7 +89,11 @@ _TOO_LARGE = (
     " 2 MiB more for each ms of network-latency-ms above 60, up to 480 MiB, or 2 GiB for a single member; write less"
     " at a time"
 )
-_BAD_INDEX = "an index does not match its table, so run REINDEX, or drop the index"
+INCONSISTENT: Final = {
+    CORRUPT_INDEX: "an index does not match its table, so run REINDEX, or drop the index",
+    CORRUPT_VTAB: "a virtual table does not match the tables that store it, so rebuild it; to load one, use the output"
+    " of sqlite3's .dump, or `dbaccessor import`",
+}
 _FULL = (
     "a database has at most 5 GiB: delete rows, or move tables to another database; if it is smaller, make room in the"
     " leader's temporary directory"
@@ -131,8 +136,8 @@ def from_failure(code: int, text: str, *, changes: bool) -> DbAccessorError:
         return Refused(_TOO_LARGE, code=TOO_LARGE)
     if code == FULL:
         return Refused(f"{message}; {_FULL}", code=code)
-    if code == CORRUPT_INDEX:  # The statement ended before any commit, and the connection is closed.
-        return Refused(f"{message}; the transaction was rolled back: {_BAD_INDEX}", code=code)
+    if code in INCONSISTENT:  # The statement ended before any commit, and the connection is closed.
+        return Refused(f"{message}; the transaction was rolled back: {INCONSISTENT[code]}", code=code)
     if code == ROW and not changes:  # libdqlite 1.18.1 has run the statement, but the connection is closed.
         return Refused(_NO_RETURNING, code=code)
     if code & 0xFF == CONSTRAINT:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import logging
 import os
 import re
 import threading
@@ -22,6 +23,8 @@ from dbaccessor.dqlite.results import Result, Rows
 from dbaccessor.dqlite.statements import Kind, Statement
 from dbaccessor.dqlite.workarounds import widerows
 
+log = logging.getLogger(__name__)
+
 LEGACY_TRANSACTION_CONTROL: Final = -1
 WAIT_SECONDS: Final = 10
 
@@ -31,6 +34,10 @@ _VERB: Final = re.compile(r"\s*[A-Za-z]")
 _TYPES: Final = dataclasses.replace(statements.read("SELECT ?, 1"), sql=widerows.TYPES_QUERY)
 _SCHEMA_WITH_LIKE: Final = "SELECT name, sql FROM sqlite_schema WHERE instr(lower(sql), 'like')"
 _STORED_LIKE: Final = "PRAGMA case_sensitive_like cannot apply to the LIKE in {}, which all connections share: use GLOB"
+_LOST_DDL: Final = (
+    "a connection has ended without commit(), so its changes are rolled back. DDL had begun their transaction, which it"
+    ' does not in sqlite3: call commit(), or connect with isolation_level=""'
+)
 _INTERRUPTED: Final = (
     "this call has interrupted another one on the same connection, and nothing was done: in a signal handler, only set"
     " a flag, or raise an exception"
@@ -69,6 +76,7 @@ class Connection(Extensions):
         self._pid = os.getpid()
         self._closed = self._in_script = False
         self._has_only_ddl = False  # Whether sqlite3 would have begun no transaction for the statements so far.
+        self._began_unlike_sqlite3 = False  # Whether it would have begun none for the first of them.
         self._level: str | EllipsisType | None = ...
         self.autocommit = autocommit
         if isolation_level is not ...:
@@ -179,6 +187,7 @@ class Connection(Extensions):
             with self._lock:
                 was_closed, self._closed = self._closed, True
                 if not was_closed and not self._transactions.is_waiting:  # Otherwise `_using` rolls back.
+                    self._warn_of_lost_ddl()
                     self._transactions.wait_for(self._session.roll_back)
 
     def __enter__(self) -> Connection:
@@ -191,6 +200,7 @@ class Connection(Extensions):
 
     def __del__(self) -> None:
         if self._pid == os.getpid():
+            self._warn_of_lost_ddl()
             self._session.abandon()
 
     # The methods for `Cursor`.
@@ -199,7 +209,7 @@ class Connection(Extensions):
         """Return the statement's result, and whether this has a count of rows."""
         with self._using():
             self._check_length(sql)
-            if not _VERB.match(sql) and not tokens.split(sql):
+            if (not _VERB.match(sql) and not tokens.split(sql)) or dumps.is_sample(sql):
                 return _NOTHING, False
             if pragma := pragmas.parse(sql):
                 self._trace(sql)
@@ -294,6 +304,9 @@ class Connection(Extensions):
 
     def _begin_for(self, statement: Statement) -> None:
         is_ddl = statement.kind is Kind.WRITE and not statement.counts_rows
+        if self._has_only_ddl and statement.verb == "BEGIN":  # sqlite3 has committed the DDL.
+            self.commit()
+        self._began_unlike_sqlite3 &= self.in_transaction
         self._has_only_ddl &= self.in_transaction and (is_ddl or statement.kind is Kind.READ)
         if self.in_transaction or self._in_script or self.commits_each_write or statement.kind is Kind.CONTROL:
             return
@@ -301,7 +314,12 @@ class Connection(Extensions):
         if self.serializable or (statement.counts_rows if only_for_rows else statement.kind is not Kind.READ):
             self._trace(f"BEGIN {self.isolation_level or ''}")
             self._session.begin()
-            self._has_only_ddl = is_ddl and self._autocommit == LEGACY_TRANSACTION_CONTROL and not self.serializable
+            is_default = self._autocommit == LEGACY_TRANSACTION_CONTROL and not self.serializable
+            self._has_only_ddl = self._began_unlike_sqlite3 = is_ddl and is_default
+
+    def _warn_of_lost_ddl(self) -> None:
+        if self._began_unlike_sqlite3 and self.in_transaction:
+            log.warning(_LOST_DDL)
 
     def _run_batches(self, statement: Statement, many: Iterable[Parameters]) -> int:
         batch = batching.Batch(statement, self._transactions.run)

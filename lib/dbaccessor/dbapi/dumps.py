@@ -27,6 +27,7 @@ _SHADOWS: Final = (
     *("config", "content", "data", "docsize", "idx", "node", "parent", "rowid", "segdir", "segments", "stat"),
 )
 _TABLES: Final = "SELECT name FROM sqlite_schema WHERE type = 'table'"
+_SAMPLES: Final = re.compile(r'\s*INSERT INTO "?sqlite_stat[34]"? VALUES')
 _ESCAPE: Final = re.compile(r"\\(?:\\|u([0-9a-fA-F]{4}))")
 
 
@@ -43,6 +44,11 @@ def load(sql: str, run: Callable[[str], Rows]) -> bool:
     else:
         return False
     return True
+
+
+def is_sample(sql: str) -> bool:
+    """Return whether a statement loads the samples of ANALYZE. Few builds of SQLite have them, and they only tune."""
+    return _SAMPLES.match(sql) is not None
 
 
 def without_unistr(sql: str) -> Iterator[Edit]:

@@ -7,7 +7,9 @@ from typing import Final, Protocol, TypeVar, runtime_checkable
 
 from dbaccessor import errors
 from dbaccessor.dbapi import pragmas
+from dbaccessor.dbapi.exceptions import NotSupportedError
 from dbaccessor.dqlite import statements, tokens
+from dbaccessor.dqlite.content import owntables
 from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.rows import Rows
 from dbaccessor.dqlite.statements import Kind, Statement
@@ -15,6 +17,8 @@ from dbaccessor.dqlite.values import Value
 from dbaccessor.localreads.queries import Definitions
 
 _READONLY: Final = 8
+_TEMPORARY: Final = "a temporary table, view or trigger lasts only until its transaction ends"
+_NAMED: Final = "SELECT 1 FROM main.sqlite_schema WHERE type IN ('table', 'view') AND name = ? COLLATE NOCASE"
 _CHANGED_BY_DROP: Final = (
     "SELECT DISTINCT s.name FROM sqlite_schema AS s, pragma_foreign_key_list(s.name) AS f WHERE s.type = 'table'"
     """ AND f."table" = ?1 COLLATE NOCASE AND s.name <> ?1 COLLATE NOCASE"""
@@ -86,6 +90,8 @@ class Transactions:
         """Run a statement in the open transaction, or else by itself."""
         if statement.kind is Kind.WRITE and self.settings.values["query_only"]:
             raise errors.Refused("attempt to write a readonly database: PRAGMA query_only is on", code=_READONLY)
+        if statement.verb == "CREATE" and statement.temporary:
+            self._check_temporary(statement)
         if statement.verb == "DROP" and self._session.foreign_keys:
             self._protect_children(statements.dropped_table(statement.sql))
         if statement.kind is Kind.SAVEPOINT and (self._savepoints or not self._session.in_transaction):
@@ -139,6 +145,14 @@ class Transactions:
             if not self._savepoints:
                 self.end(self._session.commit)
         return result
+
+    def _check_temporary(self, statement: Statement) -> None:
+        """Refuse a temporary object whose end, with its transaction, the program would not notice."""
+        if not self._session.in_transaction:
+            raise NotSupportedError(f"{_TEMPORARY}, and none is open: send BEGIN first")
+        name = owntables.new_name(tokens.split(statement.sql))
+        if name is not None and self.query(_NAMED, name.text):
+            raise NotSupportedError(f"{_TEMPORARY}, and then {name.text} would mean the permanent one: rename it")
 
     def _protect_children(self, table: str | None) -> None:
         """Refuse a DROP TABLE that would cascade. Migration tools drop a table in order to rebuild it."""

@@ -186,6 +186,8 @@ def _problem(settings: Settings) -> str | None:
     addresses = [address for _, address in settings.members]
     places = [*addresses, *filter(None, [settings.listen])]
     remote = next((place for place in places if hostport.parse(place).is_remote), None)
+    if settings.directory is not None and os.path.isfile(settings.directory):  # noqa: PTH113  # It never raises.
+        return f"`directory` takes a folder, but {settings.directory} is a file: `dbaccessor import` loads SQLite files"
     if settings.address is None:
         if (settings.directory is None) == (not addresses):
             return "give directory, address and members for a member; for a client, only directory or only members"

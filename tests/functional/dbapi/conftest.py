@@ -37,6 +37,6 @@ def empty(alone):
     with contextlib.closing(alone.connect()) as db:
         for (table,) in db.execute("SELECT name FROM sqlite_schema WHERE type = 'table'").fetchall():
             if not table.startswith(("schema_", "sqlite_")):
-                db.execute(f"DROP TABLE {quoted(table)}")
+                db.execute(f"DROP TABLE IF EXISTS {quoted(table)}")
         db.commit()
     return alone.outside

@@ -271,6 +271,64 @@ def test_foreign_keys_are_switched_after_ddl_as_in_sqlite3(same, before):
     same(story)
 
 
+def test_begin_after_ddl_works_as_in_sqlite3(same):
+    def story(db):
+        for sql in (TABLE, "BEGIN", "INSERT INTO t (name) VALUES ('undone')", "ROLLBACK", "SELECT * FROM t"):
+            yield outcome(db.execute, sql)
+
+    same(story)
+
+
+@pytest.mark.parametrize("end", ["close", "__del__"])
+@pytest.mark.parametrize(
+    ("options", "calls", "warns"),
+    [({}, [], True), ({}, ["rollback"], False), ({}, ["commit"], False), ({"isolation_level": ""}, [], False)],
+)
+def test_ddl_that_sqlite3_would_have_kept_is_not_lost_in_silence(connect, caplog, end, options, calls, warns):
+    (db := connect(**options)).execute(TABLE)
+    for call in (*calls, end):
+        getattr(db, call)()
+
+    assert ('connect with isolation_level=""' in caplog.text) == warns
+
+
+def test_no_temporary_object_ends_unnoticed(db):
+    db.execute(INSERT, ["kept"])
+    for sql in ("TEMP TABLE t (a)", "TABLE temp.u (a)", "TEMP TRIGGER g AFTER INSERT ON t BEGIN SELECT 1; END"):
+        with pytest.raises(dbapi.NotSupportedError, match="send BEGIN first"):
+            db.execute(f"CREATE {sql}")
+    with db.transaction():
+        for sql in ("TEMP TABLE IF NOT EXISTS [T] (a)", "VIEW temp.t AS SELECT 1"):
+            with pytest.raises(dbapi.NotSupportedError, match="would mean the permanent one"):
+                db.execute(f"CREATE {sql}")
+        db.execute("CREATE TEMP TABLE u AS SELECT name FROM t")
+        assert db.execute("SELECT * FROM u").scalar() == "kept"
+
+
+def test_a_dump_loads_without_the_samples_of_analyze(db):
+    db.executescript(
+        "BEGIN; ANALYZE sqlite_schema; INSERT INTO sqlite_stat1 VALUES('t','sqlite_autoindex_t_1','9 1');"
+        "INSERT INTO sqlite_stat4 VALUES('t','sqlite_autoindex_t_1','1 1','0 0','0 0',X'030f0961'); COMMIT;"
+    )
+
+    assert db.execute("SELECT stat FROM sqlite_stat1").scalar() == "9 1"
+
+
+def test_a_virtual_table_that_does_not_match_its_storage_is_no_reason_to_repeat(db):
+    db.executescript("CREATE VIRTUAL TABLE f USING fts5 (a); INSERT INTO f VALUES ('word'); DELETE FROM f_content")
+
+    with pytest.raises(dbapi.OperationalError, match="so rebuild it") as raised:
+        db.execute("SELECT a FROM f WHERE f MATCH 'word'").fetchall()
+    assert not isinstance(raised.value, dbapi.Unavailable)
+
+
+def test_the_path_of_a_sqlite_file_leads_to_import(tmp_path):
+    (tmp_path / "old.db").touch()
+
+    with pytest.raises(dbapi.ProgrammingError, match="`dbaccessor import` loads SQLite files"):
+        dbaccessor.connect(tmp_path / "old.db")
+
+
 def test_pragmas_that_only_tune_never_reach_the_node(db, sent):
     for pragma in (
         *("journal_mode = DELETE", "main.synchronous = 'off'", "cache_size = -64000", "page_size(512)", "optimize"),

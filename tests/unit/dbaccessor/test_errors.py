@@ -62,7 +62,6 @@ DOUBTFUL = {
     3850: "SQLITE_IOERR_LOCK",
     10762: "the next number that Dqlite may give itself",
     11: "SQLITE_CORRUPT",
-    267: "SQLITE_CORRUPT_VTAB",
     27: "SQLITE_NOTICE",
     28: "SQLITE_WARNING",
     100: "SQLITE_ROW; 1.18.1 answers RETURNING with it",
@@ -109,7 +108,7 @@ def test_every_code_is_an_error_and_only_doubt_spoils_the_connection():
     for code in range(12_000):
         kind = type(errors.from_failure(code, "text", changes=True))
         assert kind in (errors.NotLeader, errors.NotReady, errors.Refused, errors.ConstraintFailed, errors.Indefinite)
-        assert errors.spoils_connection(code) == (kind is errors.Indefinite or code in (9, 12, 779))
+        assert errors.spoils_connection(code) == (kind is errors.Indefinite or code in (9, 12, 267, 779))
 
 
 @pytest.mark.parametrize(

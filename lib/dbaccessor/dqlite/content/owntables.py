@@ -53,11 +53,12 @@ def taken(name: str) -> errors.Refused:
 
 def check_statement(sql: str, tokens: Sequence[Token], reserved: Collection[str] = RESERVED) -> None:
     """Raise Refused if the statement would give a reserved name to a user's table, view or index."""
-    if (name := _new_name(tokens)) is not None and name.text.lower() in reserved and not is_own(sql[tokens[0].start :]):
+    if (name := new_name(tokens)) is not None and name.text.lower() in reserved and not is_own(sql[tokens[0].start :]):
         raise taken(name.text.lower())
 
 
-def _new_name(tokens: Sequence[Token]) -> Token | None:
+def new_name(tokens: Sequence[Token]) -> Token | None:
+    """Return the name that this statement gives to a table, view or index."""
     if tokens[0].is_word("ALTER"):
         return tokens[-1] if len(tokens) > 3 and tokens[-3].is_word("RENAME") and tokens[-2].is_word("TO") else None
     rest = list(tokens[1:9]) if tokens[0].is_word("CREATE") else []
