@@ -12,6 +12,7 @@ from dbaccessor import errors
 from dbaccessor.dbapi import conversion
 from dbaccessor.dbapi.exceptions import ProgrammingError, translate
 from dbaccessor.dqlite.parameters import Parameters
+from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.rows import Row, Rows
 from dbaccessor.dqlite.values import InvalidText
 from dbaccessor.localreads.queries import PartWithInvalidText, Streamed
@@ -20,6 +21,8 @@ if TYPE_CHECKING:
     from dbaccessor.dbapi.connection import Connection
 
 Description = tuple[tuple[str, None, None, None, None, None, None], ...]
+
+_NO_INSERT = Result(None, 0)
 
 
 class Cursor:
@@ -35,19 +38,23 @@ class Cursor:
         self.arraysize = 1
         self.description: Description | None = None
         self.rowcount = -1
-        self.lastrowid: int | None = None
+        self._inserted = _NO_INSERT
         self._rows: Iterator[Any] = iter(())
         self._columns: tuple[str, ...] = ()
         self._converters: list[conversion.Converter | None] = []
         self._must_convert = False
         self._closed = False
 
+    @property
+    def lastrowid(self) -> int | None:
+        return self._inserted.last_insert_id  # Not read earlier, because a replay must then find the same one.
+
     def execute(self, sql: str, parameters: Parameters = ()) -> Cursor:
         self._clear()
         result, counts_rows = self.connection._run(sql, parameters)
         self._show(sql, result.returned)
         self.rowcount = result.rows_affected if counts_rows else -1
-        self.lastrowid = result.last_insert_id or self.connection._transactions.counters["LAST_INSERT_ROWID"]
+        self._inserted = self.connection._transactions.inserted
         return self
 
     def executemany(self, sql: str, many: Iterable[Parameters]) -> Cursor:

@@ -6,7 +6,7 @@ The new text is checked like any other, so nothing here can get past `dbaccessor
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -51,9 +51,9 @@ def original_name(column: str, sql: str, edits: Iterable[Edit]) -> str:
     return column
 
 
-def counters(sql: str, values: Mapping[str, int | None], *, in_transaction: bool) -> Iterator[Edit]:
+def counters(sql: str, read: Callable[[], Mapping[str, int | None]], *, in_transaction: bool) -> Iterator[Edit]:
     """Replace the calls of `last_insert_rowid` and `changes`. If a value is None, only its transaction knows it."""
-    found = tokens.split(sql) if _COUNTER.search(sql) else []
+    found, values = (tokens.split(sql), read()) if _COUNTER.search(sql) else ([], {})
     for name, opening, closing in zip(found, found[1:], found[2:], strict=False):
         if name.is_word(*values) and _is(opening, "(") and _is(closing, ")"):
             if (value := values[name.text]) is not None:

@@ -58,10 +58,15 @@ class Transactions:
     def __init__(self, session: Session) -> None:
         self.settings = pragmas.Settings()
         self.total_changes = 0
-        self.counters: dict[str, int | None] = {"LAST_INSERT_ROWID": 0, "CHANGES": 0}
-        """What these SQL functions would return on one SQLite connection. None if the node has not told it."""
+        self.inserted = Result(0, 0)
+        """The result of the last statement that has inserted a row."""
+        self._changes = 0
         self._session = session
         self._savepoints: list[str] = []  # Only if the first one has begun the transaction.
+
+    def counters(self) -> dict[str, int | None]:
+        """Return what these SQL functions would return on one SQLite connection. None if the node has not told it."""
+        return {"LAST_INSERT_ROWID": self.inserted.last_insert_id, "CHANGES": self._changes}
 
     def end(self, how: Callable[[], None]) -> None:
         """`how` is the session's `commit` or `roll_back`."""
@@ -104,9 +109,9 @@ class Transactions:
             result = self._send(statement, values)
         if statement.counts_rows:
             self.total_changes += result.rows_affected
-            self.counters["CHANGES"] = result.rows_affected
+            self._changes = result.rows_affected
             if statement.verb in ("INSERT", "REPLACE") and result.rows_affected:
-                self.counters["LAST_INSERT_ROWID"] = result.last_insert_id
+                self.inserted = result
         return result
 
     def query(self, sql: str, *values: Value) -> Rows:

@@ -17,6 +17,14 @@ NO_ROWS = Rows((), ())
 NO_COLUMNS = "not an error"
 
 
+@dataclass(slots=True)
+class Rowid:
+    """What a Result keeps for `last_insert_id`. A replay may change the value until the program has read it."""
+
+    value: int | None
+    is_read: bool = field(default=False, compare=False)
+
+
 @dataclass(frozen=True)
 class Result:
     """What one statement changed.
@@ -35,6 +43,22 @@ class Result:
         # The node repeats an earlier row count or insert id if this statement sets none. Discard such stale values.
         affected = answer.rows_affected if statement.counts_rows else 0
         return cls(answer.last_insert_id if statement.inserts and affected else None, affected, returned)
+
+    @property
+    def _rowid(self) -> Rowid:
+        rowid: Rowid = self.__dict__["rowid"]
+        return rowid
+
+    def _read_rowid(self) -> int | None:
+        self._rowid.is_read = True
+        return self._rowid.value
+
+    def _keep_rowid(self, value: int | None) -> None:
+        self.__dict__["rowid"] = Rowid(value)
+
+
+# Set afterwards, so that it stays a field of the dataclass.
+Result.last_insert_id = property(Result._read_rowid, Result._keep_rowid)  # type: ignore[assignment]
 
 
 # Takes the rows of one part.

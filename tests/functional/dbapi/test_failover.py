@@ -170,6 +170,28 @@ def test_a_replay_with_another_result_commits_nothing(db, other, lose, change):
     assert other.execute("SELECT * FROM t").fetchall() == []
 
 
+def test_a_replay_changes_a_rowid_that_the_program_has_not_read(db, other, lose):
+    cursor = db.execute("INSERT INTO t VALUES ('mine')")
+    lose(MARK, arrives=False, then=lambda _: other.execute("INSERT INTO t VALUES ('other')"))
+
+    db.commit()
+
+    assert cursor.lastrowid == db.execute("SELECT last_insert_rowid()").scalar() == 2
+    assert other.execute("SELECT x FROM t ORDER BY rowid").fetchall() == [("other",), ("mine",)]
+
+
+@pytest.mark.parametrize("in_sql", [False, True])
+def test_a_replay_with_another_rowid_than_the_program_has_read_commits_nothing(db, other, lose, in_sql):
+    cursor = db.execute("INSERT INTO t VALUES ('mine')")
+    db.execute(f"UPDATE counter SET n = {'last_insert_rowid()' if in_sql else cursor.lastrowid}")
+    lose(MARK, arrives=False, then=lambda _: other.execute("INSERT INTO t VALUES ('other')"))
+
+    with pytest.raises(dbapi.Unavailable, match="statement 1 has another result"):
+        db.commit()
+
+    assert count(other) == 0
+
+
 def test_a_transaction_that_is_too_large_to_keep_commits_nothing(db, other, lose, monkeypatch):
     monkeypatch.setattr(journal, "MAX_BYTES", 1000)
     db.execute("INSERT INTO t VALUES (?)", (bytes(1000),))

@@ -216,8 +216,8 @@ class Failover(Generic[_L]):
         try:
             if link.dialled_as != self._dialled_as:
                 raise errors.Refused("a new epoch has begun")
-            for number, (call, seen) in enumerate(entries, 1):
-                if journal.digest(await self._run(link, call)) != seen:
+            for number, entry in enumerate(entries, 1):
+                if not entry.accept(await self._run(link, entry.call)):
                     raise errors.Refused(f"its statement {number} has another result now")
             await self._proof.confirm_read(link, deadline=self._route.wait_deadline())
         except BaseException:

@@ -12,6 +12,12 @@ CHANGES = (
         f"{_TESTS}::test_a_replay_with_another_result_commits_nothing",
     ),
     Change(
+        "a replay changes a rowid that the program has read",
+        "dbaccessor.database.failover.journal:Entry.accept",
+        "lambda self, replayed: digest(replayed) == self.digest",
+        f"{_TESTS}::test_a_replay_with_another_rowid_than_the_program_has_read_commits_nothing",
+    ),
+    Change(
         "a missing mark is believed, though its transaction can still commit",
         "dbaccessor.database.failover.marking:_make_void",
         """
