@@ -34,8 +34,9 @@ MAX_COMMON_TABLES: Final = 2000
 MAX_NEGATIONS: Final = 50_000
 _NEGATION: Final = re.compile(r"\bNOT\b")
 NO_VACUUM: Final = "VACUUM is not possible: it would replicate the whole database at once. Free pages are used again"
-# Programs repeat their statements, and each layer reads one again. Of those that are longer, fewer are cached.
+# Programs repeat their statements, and each layer reads one again. The cache of longer ones is bounded by size.
 MAX_SHORT_CHARACTERS: Final = 2000
+_MAX_LONG_CHARACTERS: Final = 2 << 20
 
 
 class Kind(enum.Enum):
@@ -216,7 +217,21 @@ def _read(sql: str) -> Statement:
 
 
 _read_short = functools.lru_cache(maxsize=256)(_read)
-_read_long = functools.lru_cache(maxsize=32)(_read)
+_long: dict[str, Statement] = {}
+
+
+def _read_long(sql: str) -> Statement:
+    # Without a lock, which a fork could leave locked. Each call on the dictionary is atomic.
+    if (statement := _long.get(sql)) is None:
+        statement = _long[sql] = _read(sql)
+        kept = list(_long)
+        surplus = sum(map(len, kept)) - _MAX_LONG_CHARACTERS
+        for oldest in kept:
+            if surplus <= 0:
+                break
+            surplus -= len(oldest)
+            _long.pop(oldest, None)
+    return statement
 
 
 def _verb(words: Sequence[Token]) -> str:

@@ -341,3 +341,16 @@ def test_the_table_of_each_pragma_is_refused_unless_the_pragma_only_describes():
             continue
         assert statements.read(f"PRAGMA {name}").kind is Kind.READ
     assert len(names) > 50 and statements.read("SELECT pragma_id FROM pragma_notes")
+
+
+def test_long_statements_are_read_once_while_they_fit_into_the_cache():
+    def text(number: int, characters: int) -> str:
+        return f"SELECT {number}, '{'x' * characters}'"
+
+    first = [statements.read(text(number, 3000)) for number in range(100)]
+    assert all(statements.read(statement.sql) is statement for statement in first)
+
+    for number in range(3):
+        statements.read(text(number, 900_000))
+
+    assert sum(map(len, statements._long)) <= statements._MAX_LONG_CHARACTERS
