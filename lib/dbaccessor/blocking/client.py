@@ -11,13 +11,14 @@ import os
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Hashable
 from concurrent.futures import CancelledError, Future
 from typing import TypeVar
 
 from dbaccessor import errors
 from dbaccessor.blocking import dialing, loopthread
 from dbaccessor.blocking.link import Link, finish
+from dbaccessor.blocking.turns import Turns
 from dbaccessor.blocking.voters import BlockingProof, Voters
 from dbaccessor.database import confirm, pool
 from dbaccessor.database.connectors import OutsideConnector
@@ -47,6 +48,7 @@ class Client:
         self._pid = os.getpid()
         self._confirmer = confirm.Confirmer(connector)
         self.databases = Databases(connector, self._confirmer, defaultdict(Namespace))
+        self.turns: defaultdict[Hashable, Turns] = defaultdict(Turns)
         self._voters = Voters(connector.dialer)
         self._lock = threading.RLock()  # The garbage collector may end a transaction while this thread holds it.
         # By database, and by whether they may write. The leader interrupts only links that never write.

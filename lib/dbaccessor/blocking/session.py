@@ -10,10 +10,12 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import TypeVar
 
 from dbaccessor import errors
 from dbaccessor.blocking.client import Client
 from dbaccessor.blocking.link import Link, finish
+from dbaccessor.blocking.turns import Turns
 from dbaccessor.database import retry
 from dbaccessor.database.failover.journal import Outcome
 from dbaccessor.database.failover.replay import NO_LOCK, Failover
@@ -26,6 +28,10 @@ _ROLLBACK_SECONDS = 1.0
 # A write takes one round trip only if the leader has just answered. Otherwise the leader may have died unnoticed, and a
 # BEGIN of its own finds that out without leaving the write in doubt.
 _RECENT_SECONDS = 0.1
+# A statement waits this long for its turn. It then asks for the write lock by itself, and learns what is wrong.
+_TURN_SECONDS = 1.0
+
+_T = TypeVar("_T")
 
 
 @dataclass(frozen=True)
@@ -97,11 +103,8 @@ class Session:
         elif statement.kind is Kind.READ:
             outcome = self._retry(lambda deadline: self._read(call, deadline))
         else:
-            # The caller has seen nothing yet, so a lost statement is not replayed, but simply run again.
-            work = Failover(self._route, replays=False, foreign_keys=self.foreign_keys)
-            outcome = self._write_at_once(work, call) or self._retry(
-                lambda deadline: self._write(work, call, deadline), lambda: work.is_hopeless
-            )
+            patience_seconds = min(_TURN_SECONDS, self._limits.wait_seconds, self._lock_seconds())
+            outcome = self._turns().commit(call, patience_seconds, self._begin_group, lambda: self._write_alone(call))
         if isinstance(outcome, errors.Refused):
             raise outcome
         return outcome
@@ -144,6 +147,21 @@ class Session:
             raise
         finally:
             self._client.give_back(link, self._database, False)
+
+    def _turns(self) -> Turns:
+        return self._client.turns[self._database, self.foreign_keys, self._limits]
+
+    def _begin_group(self) -> Failover[Link]:
+        work = Failover(self._route, replays=False, foreign_keys=self.foreign_keys)
+        self._retry(lambda deadline: finish(work.begin(deadline)))
+        return work
+
+    def _write_alone(self, call: Call) -> Outcome:
+        # The caller has seen nothing yet, so a lost statement is not replayed, but simply run again.
+        work = Failover(self._route, replays=False, foreign_keys=self.foreign_keys)
+        return self._write_at_once(work, call) or self._retry(
+            lambda deadline: self._write(work, call, deadline), lambda: work.is_hopeless
+        )
 
     def _write_at_once(self, work: Failover[Link], call: Call) -> Result | None:
         if not call.statement.embeddable or (link := self._client.take_recent(self._database, _RECENT_SECONDS)) is None:
@@ -206,10 +224,10 @@ class Session:
         if work is not None:
             work.release(close=True)
 
-    def _retry(self, attempt: Callable[[float], Outcome], given_up: Callable[[], bool] = bool) -> Outcome:
+    def _retry(self, attempt: Callable[[float], _T], given_up: Callable[[], bool] = bool) -> _T:
         """Call `attempt` with the deadline, and again after each error that says that nothing was done."""
         deadline, pauses = self._after(self._limits.wait_seconds), None
-        lock_deadline = self._after(self._limits.wait_seconds if self.lock_seconds is None else self.lock_seconds)
+        lock_deadline = self._after(self._lock_seconds())
         while True:
             try:
                 return attempt(deadline)
@@ -222,6 +240,9 @@ class Session:
                 if is_locked:  # The leader has answered.
                     deadline = self._after(self._limits.wait_seconds)
             time.sleep(pause)
+
+    def _lock_seconds(self) -> float:
+        return self._limits.wait_seconds if self.lock_seconds is None else self.lock_seconds
 
     @staticmethod
     def _after(seconds: float) -> float:

@@ -28,8 +28,11 @@ from dbaccessor.database.groupcommit import Batch, GroupCommit
 from dbaccessor.database.instruments import Namespace, Request
 from dbaccessor.database.spool import Spool
 from dbaccessor.database.transaction import PoolRoute, Transaction
+from dbaccessor.database.turns import Turns
 from dbaccessor.database.watch import Watch
+from dbaccessor.dqlite import statements
 from dbaccessor.dqlite.connection import Connection, Question
+from dbaccessor.dqlite.exchange import Call
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.rows import Row, Rows
@@ -72,6 +75,7 @@ class Database:
         self._gate = gate
         self._budget = budget
         self._committers: list[GroupCommit] = []
+        self._turns = Turns()
         self._measured = self._writers.measured
         self.waiting_patches: dict[int, str] = {}
         """Number and name of the schema patches that could not run yet when this program called `create_database`."""
@@ -129,6 +133,8 @@ class Database:
             await work.begin(route.deadline)
             request.answered()
 
+        if not read_only:
+            self._turns.groups.cut()
         await route.pool.enter(route.deadline)
         try:
             with ownwriters.writing() as route.writer:
@@ -163,6 +169,17 @@ class Database:
         checked before COMMIT. If one refers to a missing row, Refused is raised.
         """
         deadline = self._writers.deadline(deadline_seconds)
+        with Request(self._measured) as request:
+            return await self._run(fn, request, deadline, read_only, foreign_keys)
+
+    async def _run(
+        self,
+        fn: Callable[[Transaction], Awaitable[_T]],
+        request: Request,
+        deadline: float,
+        read_only: bool = False,
+        foreign_keys: bool = True,
+    ) -> _T:
         route = self._route(read_only, deadline)
         work = Failover(route, replays=False, read_only=read_only, foreign_keys=foreign_keys)
 
@@ -171,16 +188,24 @@ class Database:
             async with self._transact(work, route, request, read_only, foreign_keys) as transaction:
                 return await fn(transaction)
 
-        with Request(self._measured) as request:
-            try:
-                return await retry.until_done(attempt, deadline, lambda: self._is_closed() or work.is_hopeless)
-            except errors.Refused as error:
-                await self._name_patch(error)
-                raise
+        try:
+            return await retry.until_done(attempt, deadline, lambda: self._is_closed() or work.is_hopeless)
+        except errors.Refused as error:
+            await self._name_patch(error)
+            raise
 
     async def execute(self, sql: str, params: Parameters = (), *, deadline_seconds: float = 10) -> Result:
-        """Run one statement that writes, in a transaction of its own."""
-        return await self.run(lambda tx: tx.execute(sql, params), deadline_seconds=deadline_seconds)
+        """Run and commit one statement that writes. Calls that wait at the same time share their commit."""
+        deadline = self._writers.deadline(deadline_seconds)
+        with Request(self._measured) as request:
+            if self._writers.is_busy:
+                statement = statements.read(sql)
+                call = Call(statement, statement.bind(params))
+                if result := await self._turns.commit(call, self._route(False, deadline)):
+                    request.attempt()
+                    request.answered()
+                    return result
+            return await self._run(lambda tx: tx.execute(sql, params), request, deadline)
 
     async def executemany(self, sql: str, many: Iterable[Parameters], *, deadline_seconds: float = 10) -> Result:
         """Run one statement once for each set of values, all in one transaction."""

@@ -89,6 +89,10 @@ class Pool:
             self._loop = loop
         return loop.time() + seconds
 
+    @property
+    def is_busy(self) -> bool:
+        return self._turns.locked()
+
     async def enter(self, deadline: float) -> None:
         """Wait until fewer than `size` callers are between `enter` and `leave`. Raises NotReady or Overloaded."""
         if not self._turns.locked():

@@ -1,9 +1,10 @@
-"""Commits many small writes as one transaction, and returns the outcome of each, for `database.groupcommit`."""
+"""Sends many small writes in one round trip, for `database.groupcommit` and `database.sharedcommit`."""
 
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
 
 from dbaccessor import errors
 from dbaccessor.dqlite import wire
@@ -11,11 +12,51 @@ from dbaccessor.dqlite.results import Result, Rows
 from dbaccessor.dqlite.wire import RequestType
 
 if TYPE_CHECKING:
-    from dbaccessor.dqlite.exchange import Exchange
+    from dbaccessor.dqlite.exchange import Call, Exchange
 
 _BEGIN, _COMMIT, _ROLLBACK = (
     wire.encode(wire.Request(RequestType.EXEC_SQL, (0, sql))) for sql in ("BEGIN IMMEDIATE", "COMMIT", "ROLLBACK")
 )
+# The node's function that fails while a deferred foreign key is violated. Otherwise a later statement could hide that.
+CHECK_FUNCTION: Final = "ha_controller_check_deferred"
+# If a statement has ended the transaction, the savepoint begins another, so the next statement cannot commit by itself.
+_GUARD = wire.encode(wire.Request(RequestType.EXEC_SQL, (0, f"SAVEPOINT shared; SELECT 1 WHERE {CHECK_FUNCTION}()")))
+VIOLATED: Final = "FOREIGN KEY constraint failed"
+
+
+async def run_all(link: Exchange, calls: Sequence[Call], seconds: float) -> list[Result | errors.DbAccessorError]:
+    """Run writes in the open transaction, and return each one's outcome. Roll back unless all are a Result.
+
+    Raises Refused if the node is too old. Nothing is committed, except perhaps a statement whose outcome is Indefinite.
+    """
+    outcomes: list[Result | errors.DbAccessorError] = []
+    guards: list[wire.Response] = []
+    async with link.conversation(False, seconds):
+        link.queries_behind = True
+        link.send(b"".join(call.request + _GUARD for call in calls))
+        for call in calls:
+            try:
+                outcomes.append(await link.read_result(call.statement))
+            except errors.DbAccessorError as error:
+                if not link.usable:
+                    raise
+                outcomes.append(error)
+            guards.append(await link.receive())
+        link.queries_behind = False
+    is_violated = is_unguarded = False
+    for at, guard in enumerate(guards):
+        if is_unguarded and isinstance(outcomes[at], Result):
+            outcomes[at] = errors.Indefinite("the statement may have run outside its transaction")
+        if not isinstance(guard, wire.Failure):
+            is_unguarded = False
+        elif CHECK_FUNCTION in guard.message:
+            raise errors.Refused(guard.message, code=guard.code)
+        elif guard.message != VIOLATED:
+            is_unguarded = not isinstance(outcomes[at], Result)
+            outcomes[at] = outcomes[at] if is_unguarded else errors.NotReady(guard.message, code=guard.code)
+        elif not is_violated and isinstance(outcomes[at], Result):  # The later guards report the same violation.
+            outcomes[at], is_violated = errors.ConstraintFailed(VIOLATED), True
+    return outcomes
 
 
 async def commit(

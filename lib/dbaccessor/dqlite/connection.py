@@ -79,7 +79,7 @@ class Connection(Exchange):
         if not self.usable:
             return
         self.usable = False
-        if self.querying:
+        if self.querying or self.queries_behind:
             draining.leave(self._writer)
         else:
             # Abort, because the transport's close() waits until all bytes are sent: for ever, if the node is frozen.

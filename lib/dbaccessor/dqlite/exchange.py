@@ -74,7 +74,7 @@ class Exchange:
     """One connection to the node `name`. `dialled_as` is the caller's cluster and epoch at the time of connecting.
 
     `token` is the one in the connection's Hello (`dbaccessor.dqlite.workarounds.interrupts`), or 0. Call `send`,
-    `receive`, `expect` and `read_rows` inside a `conversation`.
+    `receive`, `expect`, `read_rows` and `read_result` inside a `conversation`.
     """
 
     def __init__(self, name: str, dialled_as: object, token: int) -> None:
@@ -83,6 +83,7 @@ class Exchange:
         self.usable = True  # Once it is False, it stays False.
         self.is_late = False  # Whether a request's deadline has closed the connection.
         self.querying = False  # Whether the node may still have to send parts of a response.
+        self.queries_behind = False  # Whether queries are sent behind the present request.
         self.begins_apart = False  # libdqlite 1.18.1 refuses parameters in a request with several statements.
         self.foreign_keys = True
         self.anchor: Anchor | None = None  # The newest mark at the time `anchored_at`.
@@ -260,9 +261,9 @@ class Exchange:
         request, columns = await self._request_for(call, deadline_seconds)
         async with self.conversation(False, deadline_seconds):
             self.send(request)
-            return await self._read_result(call.statement, columns)
+            return await self.read_result(call.statement, columns)
 
-    async def _read_result(self, statement: Statement, columns: tuple[str, ...] | None) -> Result:
+    async def read_result(self, statement: Statement, columns: tuple[str, ...] | None = None) -> Result:
         rows = NO_ROWS
         if statement.kind is Kind.READ or statement.returning:
             try:
@@ -372,7 +373,7 @@ class Exchange:
                 self.close()
             told = self.expect(members, wire.Members, changes=False).members
             try:
-                return await self._read_result(question.statement, columns), told
+                return await self.read_result(question.statement, columns), told
             except errors.Refused as refused:
                 if not self.usable:
                     raise

@@ -66,6 +66,12 @@ class LocalDatabase(Database):
             for values in part:
                 yield Row.of(rows.columns, values)
 
+    async def execute(self, sql: str, params: Parameters = (), *, deadline_seconds: float = 10) -> results.Result:
+        try:
+            return await super().execute(sql, params, deadline_seconds=deadline_seconds)
+        finally:
+            levels.note_write()  # A shared commit does not pass `_transact`.
+
     def close(self) -> None:
         super().close()
         self._threads.shutdown(wait=False)

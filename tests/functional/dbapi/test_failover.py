@@ -9,14 +9,14 @@ import dbaccessor
 import libraryversion
 from dbaccessor import dbapi, errors
 from dbaccessor.blocking import session
-from dbaccessor.blocking.link import Link, finish
+from dbaccessor.blocking.link import finish
 from dbaccessor.database.failover import journal, marking, replay
-from dbaccessor.dqlite.connection import Connection
 from dbaccessor.dqlite.content import marks
+from lostrequests import MARK
+from lostrequests import lose as lose
 
 ADD = "UPDATE counter SET n = n + 1"
 COUNT = "SELECT n FROM counter"
-MARK = b"INSERT INTO schema_commit_mark SELECT"
 
 
 @pytest.fixture
@@ -30,37 +30,6 @@ def other(empty):
 def db(empty, other):
     with contextlib.closing(dbaccessor.connect(**empty)) as made:
         yield made
-
-
-@pytest.fixture
-def lose(monkeypatch):
-    """Lose the next request that contains `text`, or only its answer, and then call `then`. Returns the requests."""
-
-    def arrange(text, *, arrives, then=lambda link: None, times=1):
-        lost, doomed = [], set()
-        for driver in (Link, Connection):
-
-            def send(link, data, send=driver.send):
-                if text in data and len(lost) < times:
-                    lost.append(data)
-                    doomed.add(link)
-                if arrives or link not in doomed:
-                    send(link, data)
-
-            async def receive(link, receive=driver.receive):
-                if link not in doomed:
-                    return await receive(link)
-                if arrives:
-                    await receive(link)
-                link.close()
-                then(link)
-                raise EOFError("lost")
-
-            monkeypatch.setattr(driver, "send", send)
-            monkeypatch.setattr(driver, "receive", receive)
-        return lost
-
-    return arrange
 
 
 def count(connection):

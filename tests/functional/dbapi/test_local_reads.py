@@ -18,7 +18,7 @@ import sqlalchemy
 import dbaccessor
 import randomsql
 from dbaccessor import dbapi
-from dbaccessor.localreads import board
+from dbaccessor.localreads import board, levels
 from dbaccessor.localreads.attachment import Attachment
 from dbaccessor.localreads.queries import CopyConnection
 from embeddedmembers import Members
@@ -272,6 +272,22 @@ def test_connect_async_reads_and_streams_locally(pair, answers):
             loop.run(db.read(f"{NUMBERS} SELECT count(*) FROM n, n AS b, n AS c, n AS d", deadline_seconds=0.1))
         with pytest.raises(dbaccessor.Refused, match="not a query"):
             loop.run(db.read("DELETE FROM t"))
+        loop.run(db.__aexit__())
+
+
+def test_connect_async_reads_the_writes_of_a_shared_commit(pair):
+    async def add_behind_a_transaction():
+        async with db.transaction():
+            writes = asyncio.gather(*(db.execute("UPDATE t SET a = a + 1") for _ in range(2)))
+            await asyncio.sleep(0)
+        ended_at = levels.now()
+        await writes
+        assert levels.moment(3600) > ended_at
+        return await db.scalar("SELECT a FROM t")
+
+    with asyncio.Runner() as loop:
+        db = loop.run(dbaccessor.connect_async(**pair.arguments, stale_seconds=3600))
+        assert loop.run(add_behind_a_transaction()) == 2
         loop.run(db.__aexit__())
 
 

@@ -4,13 +4,14 @@ Each client is a task with a connection of its own and asks one thing after anot
 going to ask (`invoke`), then what came of it (`result`), as lines of JSON on stdout. Times are CLOCK_MONOTONIC, which
 all processes of a machine share. Lines on stdin are JSON, and the last one counts: `map` is controller id -> IP,
 `certificates` a folder of certificates to show ("": none). The end of stdin lets every client finish what it asked and
-ends the program. KIND is a key of KINDS, `dbapi`, or `last`, which reads everything once.
+ends the program. KIND is a key of KINDS, `dbapi`, `thread`, `task`, or `last`, which reads everything once.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import json
 import logging
 import os
@@ -26,6 +27,7 @@ from typing import Any
 from demo import history
 
 from dbaccessor import errors
+from dbaccessor.blocking import client as blocking
 from dbaccessor.database.connectors import OutsideConnector
 from dbaccessor.database.database import Database, Transaction
 from dbaccessor.tls import handshake
@@ -163,9 +165,9 @@ class DbApi(Append):
     Few transactions are large. A restarted node replays them all, and would otherwise miss the limits of the run.
     """
 
-    def __init__(self, *arguments: Any, connector: OutsideConnector) -> None:
+    def __init__(self, *arguments: Any, client: blocking.Client) -> None:
         super().__init__(*arguments)
-        self._writer = dbapiwrites.Writer(connector, self.database_name, _OP_SECONDS)
+        self._writer = dbapiwrites.Writer(client, self.database_name, _OP_SECONDS)
 
     async def run(self) -> None:
         while not self._stop.is_set():
@@ -179,13 +181,40 @@ class DbApi(Append):
     async def ask(self) -> None:
         self._number += 1
         row = {"writer": self.name, "number": self._number}
-        ways = (self._writer.by_itself, self._writer.after_rollback, self._writer.with_ballast, self._writer.slowly)
-        (way,) = self.rng.choices(ways, (32, 2, 1, 15))
+        way = self._choose()
 
         async def append() -> dict[str, Any]:
             return {"ticket": await asyncio.to_thread(way, row)}
 
         await self.record("append", append, number=self._number, way=way.__name__)
+
+    def _choose(self) -> Callable[[dict[str, object]], int | None]:
+        ways = (self._writer.by_itself, self._writer.after_rollback, self._writer.with_ballast, self._writer.slowly)
+        return self.rng.choices(ways, (32, 2, 1, 15))[0]
+
+
+class InStep(Append):
+    """Asks at the same moments as the others of its kind, so that their statements share a commit."""
+
+    async def rest(self) -> None:
+        await self._rest(-time.monotonic() % (4 * _PAUSE_SECONDS))
+
+
+class Thread(InStep, DbApi):
+    def _choose(self) -> Callable[[dict[str, object]], int | None]:
+        return self._writer.together
+
+
+class Task(InStep):
+    async def ask(self) -> None:
+        self._number += 1
+        row = {"writer": self.name, "number": self._number}
+
+        async def append() -> dict[str, Any]:
+            result = await self.database.execute(dbapiwrites.APPEND_RETURNING, row, deadline_seconds=_OP_SECONDS)
+            return {"ticket": result.returned.scalar()}
+
+        await self.record("append", append, number=self._number)
 
 
 class Count(Client):
@@ -409,11 +438,15 @@ async def _main(name: str, seed: int, wanted: dict[str, int]) -> None:
     def outside(database: str) -> Database:
         return Database(connector, database)
 
-    def through_dbapi(*arguments: Any) -> Client:
-        # A connector belongs to one event loop, and DB-API has its own.
-        return DbApi(*arguments, connector=OutsideConnector(lambda: told["map"], keyring=keyring))
-
-    kinds = {**KINDS, "dbapi": through_dbapi}
+    # A connector belongs to one event loop, and DB-API has its own.
+    for_threads = blocking.Client(OutsideConnector(lambda: told["map"], keyring=keyring))
+    for_tasks = functools.cache(outside)
+    kinds = {
+        **KINDS,
+        "dbapi": functools.partial(DbApi, client=for_threads),
+        "thread": functools.partial(Thread, client=for_threads),
+        "task": lambda name, seed, _, stop: Task(name, seed, for_tasks, stop),
+    }
     async with asyncio.TaskGroup() as group:
         listening = group.create_task(listen())
         for kind, count in wanted.items():
@@ -424,6 +457,7 @@ async def _main(name: str, seed: int, wanted: dict[str, int]) -> None:
             for number in range(count):
                 client = kinds[kind](f"{name}-{kind}{number}", seed, outside, stop)
                 group.create_task(client.run())
+    for_threads.close()
 
 
 if __name__ == "__main__":

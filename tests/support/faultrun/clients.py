@@ -25,7 +25,7 @@ DEFAULT = {
     "one": ("append=2", "count=1", "register=1"),
     "two": ("register=1", "late=2", "bank=1"),
 }
-WITH_DBAPI = {**DEFAULT, "dbapi": ("dbapi=1",)}
+WITH_DBAPI = {**DEFAULT, "dbapi": ("dbapi=1", "thread=3", "task=3")}
 FROZEN = {**WITH_DBAPI, "three": ("frozen=1",)}
 
 OPS = {"append", "count", "read", "write", "transfer", "balances"}

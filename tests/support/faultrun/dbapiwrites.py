@@ -8,10 +8,10 @@ import time
 from dbaccessor import dbapi, errors
 from dbaccessor.blocking.client import Client
 from dbaccessor.blocking.session import Limits, Session
-from dbaccessor.database.connectors import OutsideConnector
 
 SCHEMA = "CREATE TABLE IF NOT EXISTS ballast (writer TEXT NOT NULL PRIMARY KEY, data BLOB NOT NULL)"
 _APPEND = "INSERT INTO entry (writer, number, ticket) SELECT :writer, :number, coalesce(max(ticket), 0) + 1 FROM entry"
+APPEND_RETURNING = f"{_APPEND} RETURNING ticket"
 _TICKET = "SELECT ticket FROM entry WHERE writer = :writer AND number = :number"
 # More than SQLite's cache holds.
 _BALLAST = "INSERT INTO ballast VALUES (:writer, randomblob(3000000))"
@@ -20,8 +20,8 @@ _BALLAST = "INSERT INTO ballast VALUES (:writer, randomblob(3000000))"
 class Writer:
     """Each method appends one row to `entry`, and returns its ticket. They block, and raise `dbaccessor.errors`."""
 
-    def __init__(self, connector: OutsideConnector, database: str, seconds: float) -> None:
-        self._client, self._database = Client(connector), database
+    def __init__(self, client: Client, database: str, seconds: float) -> None:
+        self._client, self._database = client, database
         session = Session(self._client, database, Limits(seconds, seconds, seconds), foreign_keys=False)
         self._db = dbapi.Connection(session, autocommit=True)
 
@@ -31,7 +31,6 @@ class Writer:
 
     def close(self) -> None:
         self._db.close()
-        self._client.close()
 
     def by_itself(self, row: dict[str, object]) -> int | None:
         """Commit one statement without a transaction. The ticket is None if it cannot be read afterwards."""
@@ -40,6 +39,11 @@ class Writer:
         with contextlib.suppress(dbapi.Unavailable):
             return self._db.execute(_TICKET, row).fetchone()[0]
         return None
+
+    def together(self, row: dict[str, object]) -> int:
+        """Commit one statement that shares its commit with those of other threads."""
+        with _untranslated():
+            return self._db.execute(APPEND_RETURNING, row).scalar()
 
     def slowly(self, row: dict[str, object]) -> int:
         """Compute the ticket here, so that a replay without the comparison gives one twice. Faults hit the pause."""
@@ -53,7 +57,7 @@ class Writer:
         """Commit the row after a constraint error has taken several MB back, and a row that must never appear."""
         with _untranslated(), self._db.transaction():
             self._db.execute("DELETE FROM ballast WHERE writer = :writer", row)
-            ticket = self._db.execute(f"{_APPEND} RETURNING ticket", row).scalar()
+            ticket = self._db.execute(APPEND_RETURNING, row).scalar()
             with contextlib.suppress(dbapi.IntegrityError), self._db.transaction():
                 self._db.execute(_APPEND, {**row, "number": 0})
                 self._db.execute(_BALLAST, row)
@@ -67,7 +71,7 @@ class Writer:
             self._db.execute(_BALLAST, row)
             with contextlib.suppress(dbapi.IntegrityError):
                 self._db.execute(_BALLAST, row)
-            return self._db.execute(f"{_APPEND} RETURNING ticket", row).scalar()
+            return self._db.execute(APPEND_RETURNING, row).scalar()
 
 
 @contextlib.contextmanager

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, Generic, TypeVar
 
 from dbaccessor import errors
 from dbaccessor.database.failover import journal, marking
 from dbaccessor.database.failover.journal import Journal, Outcome
 from dbaccessor.database.failover.route import Route, until_done
-from dbaccessor.dqlite import wire
+from dbaccessor.dqlite import batch, wire
 from dbaccessor.dqlite.content.marks import Mark
 from dbaccessor.dqlite.exchange import Call, Exchange
 from dbaccessor.dqlite.results import Result
@@ -50,7 +50,7 @@ class Failover(Generic[_L]):
         self._foreign_keys = foreign_keys
         self._journal = Journal()
         self._dialled_as: object = None
-        self._wrote = self._temporary = False
+        self._wrote = self._temporary = self._must_confirm = False
         self._lost_commits = 0
 
     @property
@@ -76,6 +76,17 @@ class Failover(Generic[_L]):
         outcome = await self._proof.run(link, call, self._route.statement_deadline(), wait_seconds)
         self._journal.add(call, outcome)
         return outcome
+
+    async def run_all(self, calls: Sequence[Call], deadline: float) -> list[Result | errors.DbAccessorError]:
+        """Do what `batch.run_all` does, without a replay. Only the commit confirms the outcomes."""
+        assert self.link is not None and not self.replays
+        self._wrote = self._must_confirm = True
+        return await batch.run_all(self.link, calls, self._proof.left(deadline))
+
+    async def roll_back(self) -> None:
+        assert self.link is not None
+        await self.link.execute("ROLLBACK", deadline_seconds=self._proof.left(self._route.wait_deadline()))
+        self.release()
 
     async def commit(self) -> None:
         """Only Indefinite leaves it open whether the transaction is committed."""
@@ -183,6 +194,8 @@ class Failover(Generic[_L]):
                     if error.code not in _MARK_FAILS or not await self._goes_on(link):
                         raise
                     mark = link.anchor = None
+            if self._must_confirm:  # Without a mark, the commit may change no page, and then needs no majority.
+                await self._proof.confirm(link, deadline=deadline)
             # If COMMIT succeeds, the node has led since BEGIN: a node that loses leadership closes the database.
             await link.execute("COMMIT", deadline_seconds=self._proof.left(deadline))
         except errors.Indefinite as error:

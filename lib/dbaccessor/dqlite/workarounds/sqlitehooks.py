@@ -26,6 +26,7 @@ from collections.abc import Callable
 from ctypes import CFUNCTYPE, POINTER, c_char_p, c_int, c_int64, c_uint, c_void_p
 from typing import Any, Final
 
+from dbaccessor.dqlite import batch
 from dbaccessor.dqlite.functions import FUNCTIONS
 from dbaccessor.dqlite.growth import runaway, sizelimit
 from dbaccessor.dqlite.workarounds import commitlimit, interrupts, widerows
@@ -38,6 +39,7 @@ _PRAGMAS: Final = (
     b"PRAGMA secure_delete = FAST;"
 )
 _DBSTATUS_CACHE_USED: Final = 1
+_DBSTATUS_DEFERRED_FKS: Final = 10
 _TRACE_CLOSE: Final = 8
 _TRANSIENT: Final = -1  # SQLite copies the value.
 # SQLITE_UTF8 and SQLITE_DIRECTONLY: no view and no trigger can call the function.
@@ -71,9 +73,11 @@ class Hooks:
         self._column_name = declare("column_name", c_char_p, c_int)
         self._column_type = declare("column_decltype", c_char_p, c_int)
         self._result_blob = declare("result_blob", None, c_char_p, c_int, c_void_p)
+        self._result_error = declare("result_error", None, c_char_p, c_int)
         self._prepare = CFUNCTYPE(c_int, c_void_p, c_char_p, c_int, c_void_p, c_void_p)(("sqlite3_prepare_v2", library))
         self._finalize = CFUNCTYPE(c_int, c_void_p)(("sqlite3_finalize", library))
         self._on_describe = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))(self._describe)
+        self._on_check = CFUNCTYPE(None, c_void_p, c_int, c_void_p)(self._check_deferred)
         self._on_commit = CFUNCTYPE(c_int, c_void_p)(self._before_commit)
         self._on_token = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))(self._take_reader_token)
         self._on_writer_token = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))(self._take_writer_token)
@@ -91,6 +95,7 @@ class Hooks:
             (interrupts.WRITER_FUNCTION, 1, self._on_writer_token),
             (widerows.FUNCTION, 1, self._on_describe),
             (widerows.FUNCTION, 2, self._on_describe),
+            (batch.CHECK_FUNCTION, 0, self._on_check),
         ):
             if code := self._create_function(db, name.encode(), count, _FUNCTION_FLAGS, None, function, None, None):
                 return int(code)
@@ -104,6 +109,12 @@ class Hooks:
             names = b"\0".join(describe(statement, n) or b"" for n in range(self._column_count(statement)))
             self._finalize(statement)
             self._result_blob(context, names, len(names), _TRANSIENT)
+
+    def _check_deferred(self, context: int, _count: int, _arguments: int) -> None:
+        violated, highest = c_int(), c_int()
+        self._db_status(self._db_of(context), _DBSTATUS_DEFERRED_FKS, ctypes.byref(violated), ctypes.byref(highest), 0)
+        if violated.value:
+            self._result_error(context, batch.VIOLATED.encode(), -1)
 
     def _before_commit(self, db: int) -> bool:
         """Return True to roll the transaction back."""

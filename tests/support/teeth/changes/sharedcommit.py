@@ -1,0 +1,26 @@
+"""Deliberate bugs in the commit that several callers share."""
+
+from teeth.change import Change
+
+_TESTS = "tests/functional/dbapi/test_shared_commits.py"
+
+CHANGES = (
+    Change(
+        "after a rollback within a group, its later statements commit by themselves",
+        "dbaccessor.dqlite.batch:_GUARD",
+        'wire.encode(wire.Request(RequestType.EXEC_SQL, (0, f"SELECT 1 WHERE {CHECK_FUNCTION}()")))',
+        f"{_TESTS}::test_a_failing_statement_changes_nothing_and_the_others_commit_once",
+    ),
+    Change(
+        "a statement of a group hides another one's violation of a foreign key",
+        "dbaccessor.dqlite.batch:_GUARD",
+        'wire.encode(wire.Request(RequestType.EXEC_SQL, (0, "SAVEPOINT shared")))',
+        f"{_TESTS}::test_a_later_statement_does_not_hide_the_violation_of_a_deferred_key",
+    ),
+    Change(
+        "a statement whose group is in doubt runs again",
+        "dbaccessor.database.sharedcommit:Share.result",
+        "lambda self: self.outcome if isinstance(self.outcome, Result) else None",
+        f"{_TESTS}::test_a_group_in_doubt_is_in_doubt_for_each_caller",
+    ),
+)
