@@ -49,6 +49,8 @@ class Client:
         self._confirmer = confirm.Confirmer(connector)
         self.databases = Databases(connector, self._confirmer, defaultdict(Namespace))
         self.turns: defaultdict[Hashable, Turns] = defaultdict(Turns)
+        # For each database, a function that tells whether a link's write lock belongs to a lost transaction.
+        self.lock_claims: dict[str, Callable[[Link], bool]] = {}
         self._voters = Voters(connector.dialer)
         self._lock = threading.RLock()  # The garbage collector may end a transaction while this thread holds it.
         # By database, and by whether they may write. The leader interrupts only links that never write.

@@ -153,7 +153,7 @@ class Session:
 
     def _begin_group(self) -> Failover[Link]:
         work = Failover(self._route, replays=False, foreign_keys=self.foreign_keys)
-        self._retry(lambda deadline: finish(work.begin(deadline)))
+        self._retry(lambda deadline: self._lock(work, deadline))
         return work
 
     def _write_alone(self, call: Call) -> Outcome:
@@ -165,6 +165,9 @@ class Session:
 
     def _write_at_once(self, work: Failover[Link], call: Call) -> Result | None:
         if not call.statement.embeddable or (link := self._client.take_recent(self._database, _RECENT_SECONDS)) is None:
+            return None
+        if self._is_claimed(link):
+            self._route.give_back(link)
             return None
         try:
             result = finish(work.commit_at_once(link, call))
@@ -204,10 +207,36 @@ class Session:
         """Take the write lock, and run the statement. Afterwards, a link is kept only if the outcome is confirmed."""
         self._work = work
         try:
-            return finish(work.run_first(finish(work.begin(deadline)), call, self._limits.wait_seconds))
+            return finish(work.run_first(self._lock(work, deadline), call, self._limits.wait_seconds))
         except BaseException:
             self._drop_link()
             raise
+
+    def _lock(self, work: Failover[Link], deadline: float) -> Link:
+        """Begin the transaction, unless this process has lost one: a write before its replay may fail that."""
+        link = finish(work.begin(deadline))
+        if self._is_claimed(link):
+            try:
+                finish(work.roll_back())
+            finally:
+                work.release(close=True)
+            raise errors.NotReady(f"{NO_LOCK}: database is locked by a transaction of this process", code=errors.BUSY)
+        if work.replays:
+            self._client.lock_claims[self._database] = self._claims
+        return link
+
+    def _is_claimed(self, link: Link) -> bool:
+        claims = self._client.lock_claims.get(self._database)
+        return claims is not None and claims(link)
+
+    def _claims(self, other: Link) -> bool:
+        """Return whether this session's transaction is lost, and can still be replayed. Any thread may call this."""
+        if (work := self._work) is None or not work.replays:
+            return False
+        if (own := work.link) is None:
+            return True
+        is_lost = not own.usable or own.name != other.name
+        return is_lost and time.monotonic() - own.used_at < self._limits.idle_seconds
 
     def _check_alive(self) -> None:
         """Raise NotReady if the transaction is lost. A later statement must not begin a new one unnoticed."""

@@ -21,7 +21,9 @@ COUNT = "SELECT n FROM counter"
 
 @pytest.fixture
 def other(empty):
+    """It stands for another process, so it does not let a replay go first."""
     with contextlib.closing(dbaccessor.connect(**empty, autocommit=True)) as made:
+        made._session._is_claimed = lambda link: False
         made.executescript("CREATE TABLE counter (n); INSERT INTO counter VALUES (0); CREATE TABLE t (x UNIQUE)")
         yield made
 
@@ -159,6 +161,23 @@ def test_a_replay_with_another_rowid_than_the_program_has_read_commits_nothing(d
         db.commit()
 
     assert count(other) == 0
+
+
+@pytest.mark.parametrize("is_idle_too_long", [False, True])
+def test_a_lost_transaction_keeps_the_write_lock_within_its_process(empty, db, other, is_idle_too_long):
+    db.execute(ADD)
+    db._session._work.link.close()
+
+    with contextlib.closing(dbaccessor.connect(**empty, autocommit=True, timeout=0.05)) as beside:
+        with pytest.raises(dbapi.Unavailable, match="database is locked"):
+            beside.execute(ADD)
+        if is_idle_too_long:
+            db._session._work.link.used_at -= 3600
+        else:
+            db.commit()
+        beside.execute(ADD)
+
+    assert count(other) == (1 if is_idle_too_long else 2)
 
 
 def test_a_transaction_that_is_too_large_to_keep_commits_nothing(db, other, lose, monkeypatch):
