@@ -18,6 +18,14 @@ from dbaccessor.state import knownaddresses
 from dbaccessor.state.store import Store
 from dbaccessor.text import reader
 
+_NOT_A_CLONE = "start with this member's own directory, or with an empty one, but never with a copy of another's"
+_SAME_NAME = "give the id and the name that it has, or use another state directory"
+_LIST_IT = "add its address, or name it as departed"
+_LIST_MEMBER = (
+    "add its address to `members`, as {0}=ADDRESS if it has moved; only if it is gone for good, name it in `departed`"
+    " (--departed, DBACCESSOR_DEPARTED)"
+)
+
 
 def write(
     state_dir: Path,
@@ -34,6 +42,7 @@ def write(
     listen: str | None = None,
     changes: conf.Changes | None = None,
     kept: Iterable[str] = (),
+    forgotten: Iterable[str] = (),
 ) -> ControllerConf:
     """Write `controller.conf` with these members, and return its content. An identical file is not rewritten.
 
@@ -45,7 +54,7 @@ def write(
     - `found` lets this controller create the cluster, unless its state directory belongs to a cluster already. Without
       `found`, a controller with an empty disk waits for the others and joins them.
     - `failure_domain` names this controller's zone or rack. The voters spread over the members' domains.
-    - `changes` and `kept` are only for `dbaccessor.connect` and `serve`.
+    - `changes`, `kept` and `forgotten` are only for `dbaccessor.connect` and `serve`.
 
     If a value in `ControllerConf.covered` has changed, the file's `generation` number is raised above every earlier one
     in this state directory.
@@ -60,15 +69,16 @@ def write(
     # Without `found`, any member's id will do: the founder's id matters only for creating the cluster.
     founder = controller_id if found else old.bootstrap_controller if old else min(addresses, default="")
     if old is not None:
-        if (old.controller_id, old.cluster_uuid) != (controller_id, cluster):
+        is_other = old.controller_id != controller_id and not (changes is not None and store.is_blank())
+        if is_other or old.cluster_uuid != cluster:
             raise BadConf(
                 f"{path} is of controller {old.controller_id} of cluster {old.cluster_uuid}, not of controller"
-                f" {controller_id} of cluster {cluster}: give the id and the name that it has, or use another state"
-                " directory"
+                f" {controller_id} of cluster {cluster}: {_NOT_A_CLONE if is_other else _SAME_NAME}"
             )
         before = knownaddresses.apply(old, members).db_bind_addresses
-        if lost := naturalorder.sort(before.keys() - addresses.keys() - gone):
-            raise BadConf(f"{path} has controller {lost[0]} as a member: add its address, or name it as departed")
+        if lost := naturalorder.sort(before.keys() - addresses.keys() - gone - {*forgotten}):
+            remedy = _LIST_IT if changes is None else _LIST_MEMBER.format(lost[0])
+            raise BadConf(f"{path} has controller {lost[0]} as a member: {remedy}")
     elif identity is not None and identity.cluster_uuid != cluster:
         raise BadConf(
             f"{state_dir} has the data of cluster {identity.cluster_uuid}, not of {cluster}: give that name, or use"
@@ -81,6 +91,7 @@ def write(
     exists = (old is not None and old.bootstrapped) or identity is not None or cluster in members.held
     new = msgspec.structs.replace(
         old or ControllerConf(controller_id=controller_id, generation=0, cluster_uuid=cluster),
+        controller_id=controller_id,
         bootstrap_controller=founder,
         bootstrapped=exists or not found,
         db_bind_addresses=dict(addresses),

@@ -9,7 +9,7 @@ import os
 import signal
 import socket
 import threading
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Collection, Coroutine
 from pathlib import Path
 from typing import NoReturn
 
@@ -24,6 +24,7 @@ from dbaccessor.embedded.users import LogSender, Users
 from dbaccessor.localreads.upkeep import CopyingAccessor
 from dbaccessor.memberlist import service
 from dbaccessor.network import listener
+from dbaccessor.state.store import Store
 from dbaccessor.text import hostport
 
 log = logging.getLogger(__name__)
@@ -166,14 +167,34 @@ class Member:
         self._settings.write_conf(self._state_dir, found=found and heard is None, news=heard)
         self._wait = ""
         process.prepare()
-        self._accessor = CopyingAccessor(self._state_dir, self._settings.local_reads)
-        async with asyncio.TaskGroup() as group:
-            group.create_task(service.run(self._accessor, self._state_dir, self._settings.departed, self._save_changes))
-            group.create_task(self._accessor.keep_copy())
-            await self._serve(self._accessor)
+        while True:
+            renamed = await self._run_until_renamed()
+            if Store(self._state_dir).is_blank():
+                log.info("the cluster knows %s as member %s", renamed.address, renamed.listed_id)
+                self._settings = renamed
+                self._sign()
+                self._settings.write_conf(self._state_dir, found=False)
 
-    def _save_changes(self, changes: Changes) -> None:
-        self._settings.write_conf(self._state_dir, found=False, news=changes)
+    async def _run_until_renamed(self) -> Settings:
+        """Run the node. Return only if it has no data, and the leader has another id for its address.
+
+        That is a member that has moved, and then lost its disk. It joins with a new Dqlite id, so with no vote.
+        """
+        self._accessor = accessor = CopyingAccessor(self._state_dir, self._settings.local_reads)
+        async with asyncio.TaskGroup() as group:
+            commands = service.run(accessor, self._state_dir, self._settings.departed, self._save)
+            tasks = [group.create_task(part) for part in (commands, accessor.keep_copy(), self._serve(accessor))]
+            while not self.has_served:
+                await asyncio.sleep(_TICK_SECONDS)
+                real = accessor._worker.id_in_cluster if accessor._worker is not None else None
+                if real and (renamed := self._settings.with_own_id(real)) and Store(self._state_dir).is_blank():
+                    for task in tasks:
+                        task.cancel()
+                    return renamed
+        raise AssertionError("the node runs until it is cancelled")
+
+    def _save(self, changes: Changes, nodeless: Collection[str]) -> None:
+        self._settings.write_conf(self._state_dir, found=False, news=changes, nodeless=nodeless)
 
     async def _serve(self, accessor: DbAccessor) -> None:
         async with accessor:

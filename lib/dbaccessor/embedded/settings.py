@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, replace
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 from typing import TypedDict, Unpack
@@ -117,9 +117,19 @@ class Settings:
             return OutsideConnector(addresses, first.dqlite_port, first.cluster_uuid, keyring)
         return DirectoryConnector(self.directory, addresses, first.dqlite_port, first.cluster_uuid or None, keyring)
 
-    def write_conf(self, state_dir: Path, *, found: bool, news: conf.Changes | None = None) -> None:
-        addresses, departed, kept = memberids.assign(state_dir, self.listed_id, dict(self.members), self.departed)
-        listed = overlay.of(state_dir, self.own_id, addresses, departed, news)
+    def with_own_id(self, own_id: str) -> Settings | None:
+        """Return these settings with an id for this member. None if `members` gives it one, or has that id already."""
+        if self.listed_id != self.address or own_id in dict(self.members):
+            return None
+        return replace(self, members=tuple(sorted((own_id if a == self.address else i, a) for i, a in self.members)))
+
+    def write_conf(
+        self, state_dir: Path, *, found: bool, news: conf.Changes | None = None, nodeless: Collection[str] = ()
+    ) -> None:
+        """Raises BadConf, and then leaves the file as it is. `nodeless` is as in `memberids.assign`."""
+        assigned = memberids.assign(state_dir, self.listed_id, dict(self.members), self.departed, nodeless)
+        listed = overlay.of(state_dir, self.own_id, assigned.addresses, assigned.departed, news)
+        self._check_secret(state_dir, listed)
         ownconf.write(
             state_dir,
             self.own_id,
@@ -133,8 +143,22 @@ class Settings:
             failure_domain=self.failure_domain,
             listen=self.listen,
             changes=listed.changes,
-            kept=kept,
+            kept=assigned.kept,
+            # An address that has stood in for an id is no member that has departed.
+            forgotten=assigned.forgotten | assigned.addresses.keys(),
         )
+
+    def _check_secret(self, state_dir: Path, listed: overlay.MemberList) -> None:
+        """Refuse the settings from before the cluster had a secret. Only its present list may switch TLS off."""
+        written = memberids.written_conf(state_dir)
+        if self.secret is not None or written is None or written.tls == "off":
+            return
+        others = {a for i, a in written.others.items() if i not in listed.departed}
+        if others and not (self.address == written.own_address and others <= {a for _, a in self.members}):
+            raise conf.BadConf(
+                f"{state_dir} belongs to the member at {written.own_address} of a cluster with TLS, and these settings"
+                " have no `secret`: give that member's settings; or start it, and give only `directory`"
+            )
 
 
 def parse(directory: Location | None, address: str | None, members: Members, **options: Unpack[Options]) -> Settings:

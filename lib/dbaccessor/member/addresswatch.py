@@ -20,7 +20,7 @@ from dbaccessor.dqlite.connection import Role
 from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.member.peerwatch import PeerWatch
 from dbaccessor.member.roster import Roster
-from dbaccessor.network.dial import DialError
+from dbaccessor.network.dial import AddressBook, DialError
 from dbaccessor.network.preamble import Answer, Sighting
 from dbaccessor.network.presence import Call, Presence
 from dbaccessor.policy import moves
@@ -63,6 +63,33 @@ class AddressWatch:
         self.presence.tell(Sighting(i, a, answers[i].process if i in answers else "") for i, a in conf.others.items())
         self._correct_ids(conf, answers)
         await self._follow(calls)
+
+    def id_in_cluster(self) -> str | None:
+        """Return the other id that the leader has for this address, if this member has not begun to join."""
+        ids = self._ids_here(lambda answer: answer.leading)
+        return ids.pop() if len(ids) == 1 else None
+
+    def wrong_id(self) -> Wait | None:
+        """Return a Wait if the cluster has another id for this address. A join would leave a node of the wrong id."""
+        if (conf := self._conf) is None:
+            return None
+        is_led = any(answer.leading for answer in self._answers(conf).values())
+        if not (ids := self._ids_here(lambda answer: answer.leading if is_led else bool(answer.leader))):
+            return None
+        real, address = min(ids), conf.own_address
+        reason = f"the cluster knows {address} as member {real}, not as {conf.controller_id}"
+        return Wait("id", reason, f"if this stays, restart this member with {real}={address} in `members`")
+
+    def _ids_here(self, counts: Callable[[Answer], bool]) -> set[str]:
+        conf = self._conf
+        if conf is None or conf.changes is None or self.presence.identity or self.roster.known.members.held:
+            return set()
+        answers = self._answers(conf)
+        is_listed = any(seen.controller_id == conf.controller_id for a in answers.values() for seen in a.sightings)
+        if is_listed and conf.controller_id != conf.own_address:
+            return set()  # The id was given. This member may have another's address now, or the leader an old list.
+        ids = (_id_at_own_address(conf, answer) for answer in answers.values() if counts(answer))
+        return {i for i in ids if i is not None}
 
     def second_process(self) -> Wait | None:
         """Return a Wait if this process must not run the node now, because another process is or was this member."""
@@ -200,6 +227,17 @@ class AddressWatch:
                 for member, (_, answer) in found.items()
             },
         )
+
+
+def _id_at_own_address(conf: ControllerConf, answer: Answer) -> str | None:
+    """Return the other id that the answering member has for this one's address, None if it has none."""
+    me, address, book = conf.controller_id, conf.own_address or "", AddressBook(conf.dqlite_port)
+    nodes = {controller_of(member.name) for member in answer.members}
+    for seen in answer.sightings:
+        is_guess = seen.controller_id == seen.address and seen.controller_id not in nodes
+        if book.is_same(seen.address, address) and seen.controller_id != me and not is_guess:
+            return seen.controller_id
+    return None
 
 
 def _sightings(answers: Mapping[str, Answer], member: str) -> Iterator[tuple[str, Sighting]]:

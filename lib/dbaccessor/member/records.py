@@ -142,6 +142,9 @@ class MemberRecords:
         ]
         listed = {k.controller_id for k in (*left_behind, *current.values())}
         unclear = [k for k in (*earlier, *joining) if k.controller_id not in conf.departed]
+        if conf.changes is not None:  # A mistyped entry of `members` is not asked forever.
+            wanted = {*listed, *conf.db_bind_addresses, *(k.controller_id for k in unclear)}
+            addresses = {i: a for i, a in addresses.items() if i in wanted}
         others = [r for r in rows if r.controller_id != identity.controller_id]
         recorded = max((r.generation for r in others), default=0)
         known.save(

@@ -281,11 +281,11 @@ class Worker:
         cluster_view = await self._poll()
         if self._departure.leaving:
             return
-        if (duplicate := self._addresses.second_process()) is not None:
+        if (mistaken := self._addresses.wrong_id() or self._addresses.second_process()) is not None:
             if self._own.running:
-                log.error("%s; the node stops", duplicate.reason)
+                log.error("%s; the node stops", mistaken.reason)
                 await self._executor.stop_node()
-            self._status_record.decided(duplicate, self._problems(), leader=False, running=False, announced=False)
+            self._status_record.decided(mistaken, self._problems(), leader=False, running=False, announced=False)
             return
         view, kept_from_restart = self._monitor.view(cluster_view, self._executor.damage), None
         if (why := self._own.restart_reason) and not self._presence.unreachable:
@@ -375,6 +375,10 @@ class Worker:
     @property
     def identity(self) -> Identity | None:
         return self._presence.identity
+
+    @property
+    def id_in_cluster(self) -> str | None:
+        return self._addresses.id_in_cluster()
 
     @property
     def is_member(self) -> bool:

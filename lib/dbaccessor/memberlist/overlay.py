@@ -59,7 +59,7 @@ def _lay_over(
     guesses = {i for i, address in members.items() if i == address} - nodes - changes.members.keys()
     vacated = {place(address) for address in removed.values() if address}
     addresses = {i: a for i, a in members.items() if i not in removed and not (i in guesses and place(a) in vacated)}
-    gone = {*departed, *removed, *members, *(learned.aliases.get(i, i) for i in applied.keys() - changes.members)}
+    gone = {*departed, *removed, *(learned.aliases.get(i, i) for i in applied.keys() - changes.members)}
     for given_id, change in changes.members.items():
         member = learned.aliases.get(given_id, given_id)
         member, is_applied = given_id if member in removed else member, applied.get(given_id) == change

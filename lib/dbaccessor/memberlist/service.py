@@ -10,9 +10,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 import msgspec
 
@@ -41,6 +41,9 @@ _ROW_SECONDS: Final = 2.0
 _LEADER_SECONDS: Final = 5.0
 _DECIDE_SECONDS: Final = 20.0
 _EFFECT_SECONDS: Final = 30.0
+_AFTER_REBUILD: Final = (
+    "the others rejoin when they reach this member; for one that is gone, use replace-member or remove-member"
+)
 _READ: Final = "SELECT value FROM controller_config WHERE \"key\" = 'member-changes'"
 _WRITE: Final = (
     "INSERT INTO controller_config (\"key\", value) VALUES ('member-changes', ?)"
@@ -55,12 +58,15 @@ class _Row(msgspec.Struct, frozen=True):
     changes: Changes
 
 
-async def run(
-    accessor: DbAccessor, state_dir: Path, departed: Collection[str], save: Callable[[Changes], None]
-) -> None:
+class Save(Protocol):
+    def __call__(self, changes: Changes, nodeless: Collection[str]) -> None:
+        """Write controller.conf with these changes. `nodeless` are the kept ids that the leader has no node of."""
+
+
+async def run(accessor: DbAccessor, state_dir: Path, departed: Collection[str], save: Save) -> None:
     """Run until cancelled. Begin before the accessor serves, because its node may need the changes to get that far.
 
-    `departed` is the member's argument. `save` writes controller.conf with these changes.
+    `departed` is the member's argument.
     """
     while (worker := accessor._worker) is None:  # noqa: ASYNC110
         await asyncio.sleep(_PAUSE_SECONDS)
@@ -68,9 +74,7 @@ async def run(
 
 
 class _Service:
-    def __init__(
-        self, worker: Worker, state_dir: Path, departed: Collection[str], save: Callable[[Changes], None]
-    ) -> None:
+    def __init__(self, worker: Worker, state_dir: Path, departed: Collection[str], save: Save) -> None:
         self._worker = worker
         self._state_dir = state_dir
         self._departed = frozenset(departed)
@@ -123,24 +127,34 @@ class _Service:
         else:
             return False
         self._known = Changes.of_cluster(cluster_id, [conf.changes, self._known, *heard, *more])
-        if self._known.members == conf.changes.members:
+        is_in_force, nodeless = self._known.members == conf.changes.members, self._nodeless(conf)
+        if is_in_force and not nodeless:
             return True
         try:
-            self._save(self._known)
+            self._save(self._known, nodeless)
             self._worker.nudge()
             self._problem = ""
         except (BadConf, NewerFile, OSError) as error:
             if str(error) != self._problem:
                 log.error("a change of members cannot be saved: %s", error)
             self._problem = str(error)
-        return False
+        return is_in_force
+
+    def _nodeless(self, conf: ControllerConf) -> set[str]:
+        if not conf.kept or self._worker.state != "serving":
+            return set()
+        view = self._worker.view
+        if not view.members or not (view.leading or view.leader_answer is not None):
+            return set()
+        remembered = {known.controller_id for known in Store(self._state_dir).members().known}
+        return (conf.others.keys() & conf.kept) - remembered - {controller_of(member.name) for member in view.members}
 
     async def _carry_out(self, request: Request) -> str:
         if request.command == "rebuild":
             outcome = await self._worker.commands.rebuild(request.force)
             if not outcome.done:
                 raise errors.Refused(outcome.reason)
-            return f"{outcome.reason}\nthe others rejoin; for one that is gone, use replace-member or remove-member"
+            return f"{outcome.reason}\n{_AFTER_REBUILD}"
         if request.address or request.command == "add-member":
             request = await self._check_newcomer(request)
         plan = await self._decide_in_turn(request)

@@ -139,6 +139,10 @@ class Store:
         except FileNotFoundError:
             return False
 
+    def is_blank(self) -> bool:
+        """Return whether no node has ever had data here, or begun to join."""
+        return self.identity() is None and not self.has_files() and not self.members().held
+
     def fingerprint(self) -> str:
         """Return a string that tells the data directory apart from any copy of it, or "" if it does not exist."""
         try:

@@ -13,6 +13,7 @@ import preloaded
 from dbaccessor import dbapi, errors
 from dbaccessor.memberlist import commandsocket
 from dbaccessor.shell import commands
+from dbaccessor.state.store import Store
 from embeddedmembers import Members
 
 
@@ -137,6 +138,43 @@ def test_new_machine_on_a_new_address_needs_no_restart_of_the_survivors(tmp_path
             assert [cluster.processes[n].poll() for n in (0, 1)] == [None, None]
             cluster.kill(0)
             cluster.run("sql", 3, "--write", "INSERT INTO t VALUES (-1)")
+
+
+@pytest.mark.long
+def test_corrected_list_is_accepted_after_a_typo(three):
+    three.kill(1)
+    three.start(1, members=[*three.addresses[:2], three.addresses[4]])
+    assert three.said(1) == "ready"
+    three.kill(1)
+
+    three.boot(1)
+
+    three.settle(1, 0, 1, 2)
+    assert three.status(1)["conf"]["departed"] == []
+    three.wait_for_status(1, lambda _: three.addresses[4] not in Store(three.root / "1").members().addresses)
+
+
+@pytest.mark.long
+def test_moved_member_rejoins_without_its_disk_under_its_first_id(three):
+    moved = {"address": three.addresses[3], "members": three.addresses[1:4]}
+    three.connect().executescript("INSERT INTO t VALUES (7)")
+    three.kill(0)
+    three.start(0, **moved)
+    assert three.said(0) == "ready"
+    for n in (1, 2):
+        three.wait_for_status(n, lambda status: moved["address"] in status["conf"]["db-bind-addresses"].values())
+    three.kill(0)
+    shutil.rmtree(three.root / "0")
+
+    three.start(0, **moved)
+
+    assert three.said(0) == "ready"
+    three.settle(0, 0, 1, 2)
+    assert not (three.root / "0" / "aside").exists()
+    three.kill(0, 1)
+    three.start(0, **moved)
+    assert three.said(0) == "ready"
+    assert dbaccessor.connect(three.root / "0", wait_seconds=30).execute("SELECT n FROM t").fetchall() == [(7,)]
 
 
 @pytest.mark.long

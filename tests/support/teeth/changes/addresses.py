@@ -39,9 +39,16 @@ CHANGES = (
     Change(
         "a member with a new address among its members does not start a second time",
         "dbaccessor.embedded.memberids:assign",
-        "lambda *given: (*original(*given)[:2], set())",
+        "lambda *given: original(*given)._replace(kept=set())",
         "tests/unit/dbaccessor/embedded/test_settings.py"
         "::test_arguments_that_were_accepted_once_are_accepted_at_every_restart",
+    ),
+    Change(
+        "a member that `members` omits by mistake is forgotten without a leader's word",
+        "dbaccessor.embedded.memberids:assign",
+        "lambda *given: original(*given[:4], ['127.0.0.4'])",
+        "tests/unit/dbaccessor/embedded/test_settings.py"
+        "::test_an_omitted_entry_stays_listed_until_a_leader_has_no_node_of_it",
     ),
     Change(
         "another cluster's member at a new address is taken for this cluster's",

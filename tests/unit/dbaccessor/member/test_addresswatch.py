@@ -184,3 +184,34 @@ def test_under_the_charm_nothing_is_followed_or_barred(play, tmp_path):
     path = tmp_path / conf.FILE_NAME
     path.write_text(ownconf.render(msgspec.structs.replace(conf.parse(path.read_text()), application="controller")))
     play(story)
+
+
+@pytest.mark.parametrize(
+    ("own", "seen", "leads", "waits", "takes"),
+    [
+        (A, {"laptop": A}, True, True, "laptop"),
+        (A, {"laptop": A, A: NEW}, True, True, "laptop"),
+        (A, {"laptop": A}, False, True, None),
+        ("typo", {"laptop": A}, True, True, "laptop"),
+        (A, {A: A}, True, False, None),
+        ("a", {A: A}, True, False, None),
+        ("a", {"laptop": A, "a": NEW}, True, False, None),
+    ],
+)
+def test_a_member_without_data_joins_only_under_the_id_of_its_address(play, tmp_path, own, seen, leads, waits, takes):
+    ownconf.write(tmp_path / "new", own, {own: A, "b": B}, cluster="u", tls="off", changes=conf.Changes())
+
+    async def story(scene):
+        sightings = tuple(Sighting(*pair) for pair in seen.items())
+        scene.says[B] = answer("b", "b1", leader="controller-b-7", leading=leads, sightings=sightings)
+        new = Scene(tmp_path / "new", scene.says)
+        await new.peers.round()
+        assert new.watch.wrong_id() is new.watch.id_in_cluster() is None
+        new.presence.become(None)
+
+        wait = new.watch.wrong_id()
+
+        assert (wait is not None, new.watch.id_in_cluster()) == (waits, takes)
+        assert wait is None or f"laptop={A} in `members`" in wait.remedy
+
+    play(story)
