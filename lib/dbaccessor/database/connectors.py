@@ -62,6 +62,10 @@ class Connector:
     def _record(self, conversation: Conversation, answer: Answer | None) -> None:
         """Take note of a question's outcome. `answer` is None if none came, or if it must be ignored."""
 
+    def _is_outdated(self, address: str) -> bool:
+        """Return whether the members no longer list this address. An error names it last."""
+        return False
+
     async def _ask_own(self) -> str:
         """Return the raft name of the leader that the local node follows, "" for none."""
         return ""
@@ -86,7 +90,8 @@ class Connector:
 
     def _no_leader(self, reason: str = "") -> errors.NotReady:
         if not reason:
-            problems = "; ".join(sorted(filter(None, self._problems.values())))
+            ranked = sorted((self._is_outdated(address), text) for address, text in self._problems.items() if text)
+            problems = "; ".join(f"no longer listed: {text}" if outdated else text for outdated, text in ranked)
             reason = "no controller is the leader" + (f" ({problems})" if problems else "")
         return errors.NotReady(f"no leader could be reached: {reason}")
 

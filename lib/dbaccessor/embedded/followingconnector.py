@@ -32,6 +32,7 @@ class FollowingConnector(OutsideConnector):
         self._given: Mapping[str, str] = {}
         self._answered: dict[str, str] = {}
         self._told: dict[str, str] = {}
+        self._listed: set[str] = set()  # The addresses in the latest answer that has any.
         self._failed_at: dict[tuple[str, str], float] = {}
         self._refreshed_at = -math.inf
 
@@ -66,7 +67,13 @@ class FollowingConnector(OutsideConnector):
             told = {seen.controller_id: seen.address for seen in answer.sightings if seen.process}
             self._failed_at |= {(i, a): now for i, a in self._told.items() if told.get(i, a) != a}
             self._told |= told
+            if answer.sightings:
+                self._listed = {address, answer.address, *(seen.address for seen in answer.sightings)}
         self._choose()
+
+    def _is_outdated(self, address: str) -> bool:
+        is_same = self._dialer.book.is_same
+        return bool(self._listed) and not any(is_same(address, listed) for listed in self._listed)
 
     def _choose(self) -> None:
         """Give the dialer one address for each member: the first that has not failed, or else the one due again."""
