@@ -18,7 +18,7 @@ SCHEMA = 1
 NOT_HA = "not HA: may lose 0"  # How `Cluster.advice` begins if the cluster is healthy but not highly available.
 
 _VOTERS = 3
-_NODE_NAME = re.compile(r"\bcontroller-(\d+)-\d+\b")
+_NODE_NAME = re.compile(r"\bcontroller-(?:(\d+)-\d+|(\S+?)-\d{12,})\b")
 
 Health = Literal["healthy", "degraded", "no-quorum", "down"]
 # Why a controller stops in order. "stop" is any other SIGTERM, which may be followed by a start or not.
@@ -170,4 +170,4 @@ class Status(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
 def without_node_ids(text: str) -> str:
     """Return the text with names as operators know them: `controller 2` instead of the raft name `controller-2-17`."""
-    return _NODE_NAME.sub(r"controller \1", text)
+    return _NODE_NAME.sub(r"controller \1\2", text)

@@ -17,9 +17,10 @@ from dbaccessor import naturalorder, timing
 from dbaccessor.conf import Changes
 from dbaccessor.embedded.settings import Settings
 from dbaccessor.network import listener
-from dbaccessor.network.dial import AddressBook, Caller, Conversation, Dialer, DialError
+from dbaccessor.network.dial import AddressBook, Caller, Conversation, Dialer, DialError, Distrusted
 from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcome
 from dbaccessor.network.proxy import Proxy
+from dbaccessor.policy import remedies
 from dbaccessor.state.store import Store
 from dbaccessor.text import hostport
 
@@ -105,6 +106,8 @@ async def _ask(dialer: Dialer, member: str, address: str) -> Answer | str:
     try:
         with contextlib.closing(Conversation(dialer, address)) as conversation:
             answer = await conversation.ask()
+    except Distrusted as error:
+        return f"{error} ({remedies.MEMBER.trust})"
     except DialError as error:
         return str(error)
     # A member that is listed without an id may have brought one along from an earlier address.

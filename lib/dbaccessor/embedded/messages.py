@@ -13,7 +13,7 @@ import msgspec
 
 from dbaccessor import decoding, errors
 from dbaccessor.embedded.settings import Settings
-from dbaccessor.status import Status
+from dbaccessor.status import Status, without_node_ids
 
 # What the member does if no other user is left. `yield` is `linger`, after the member has given leadership away.
 Afterwards = Literal["stop", "linger", "yield"]
@@ -54,7 +54,7 @@ class State(msgspec.Struct, frozen=True, tag=True):
     @classmethod
     def of(cls, status: Status) -> State:
         waits = "; ".join(f"{wait.reason} ({wait.remedy})" if wait.remedy else wait.reason for wait in status.waits)
-        cluster = status.cluster
+        waits, cluster = without_node_ids(waits), status.cluster
         if status.state == "serving" and cluster is not None and cluster.health in ("healthy", "degraded"):
             return cls(listens=True, is_ready=True, waits_for=waits)
         return cls(listens=True, waits_for=waits or (cluster and cluster.problem) or status.reason or status.state)

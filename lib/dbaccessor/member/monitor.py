@@ -18,7 +18,7 @@ from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure, Problems
 from dbaccessor.network.preamble import Answer, RolesReport
 from dbaccessor.network.presence import Presence
-from dbaccessor.policy import situation
+from dbaccessor.policy import remedies, situation
 from dbaccessor.state.diskhealth import Disk
 from dbaccessor.state.identity import Identity
 from dbaccessor.state.startpermit import StartPermit
@@ -172,6 +172,7 @@ class Monitor:
             keyring.problem() if keyring is not None else None,
             self.peers.distrusted(),
             unreachable=self.presence.unreachable,
+            trust_remedy=remedies.of(self.roster.conf).trust,
         )
 
     def connection_problem(self) -> tuple[str, str]:

@@ -173,7 +173,8 @@ class PeerWatch:
             silent = None if record.silent_since is None else now - record.silent_since
             if silent is not None and record.unanswered < _QUESTIONS:
                 silent = 0.0
-            return Peer(controller_id, silent_seconds=silent, absence=self.absences().get(controller_id, ""))
+            absence = self.absences().get(controller_id, "")
+            return Peer(controller_id, silent_seconds=silent, absence=absence, distrusted=record.distrusted)
         same = own.includes(answer.cluster_uuid, answer.epoch, answer.name, answer.dropped)
         return Peer(
             controller_id,

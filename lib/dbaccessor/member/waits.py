@@ -12,7 +12,7 @@ import msgspec
 
 from dbaccessor import decoding, files
 from dbaccessor.network.listener import CannotListen
-from dbaccessor.policy import actions
+from dbaccessor.policy import actions, remedies
 from dbaccessor.state.diskhealth import Fault
 from dbaccessor.status import Handover, Status, Wait
 from dbaccessor.tls.certfiles import BadCredentials
@@ -22,6 +22,7 @@ log = logging.getLogger(__name__)
 # A file in the state directory. A process exits right after it hands over leadership, so the next reports the result.
 LAST_HANDOVER = "last-handover.json"
 _CAUSES = ("listen", "certificate", "disk")
+_DISTRUST = "certificate of"
 
 
 @dataclass
@@ -112,7 +113,10 @@ class StatusRecord:
         fresh = {}
         for topic, reason, remedy in waits:
             before = self._waits.get(topic)
-            log.log(logging.INFO if before is None else logging.DEBUG, "waiting (%s): %s", topic, reason)
+            if before is None and topic.startswith(_DISTRUST):  # This usually needs an operator.
+                log.warning("%s; %s", reason, remedy)
+            else:
+                log.log(logging.INFO if before is None else logging.DEBUG, "waiting (%s): %s", topic, reason)
             since = before.since if before is not None else stamp(time.time())
             fresh[topic] = Wait(for_=topic, since=since, reason=reason, remedy=remedy)
         self._waits = fresh
@@ -146,6 +150,7 @@ class Problems:
     unreachable: bool = False
     # The waits for members whose addresses do not lead to them.
     addresses: tuple[tuple[str, str, str], ...] = ()
+    trust_remedy: str = remedies.UNIT.trust
 
     def own(self) -> list[tuple[str, str, str]]:
         """Return (topic, reason, remedy) for each local problem that can cut this controller off from its peers."""
@@ -163,8 +168,7 @@ class Problems:
         if self.restart:
             waits.append(("restart", self.restart, "remove that cause; the node then restarts by itself"))
         for controller_id, problem in self.distrusted.items():
-            remedy = "on both machines, compare the clock, and the authorities in ca.pem"
-            waits.append((f"certificate of {controller_id}", f"controller {controller_id}: {problem}", remedy))
+            waits.append((f"{_DISTRUST} {controller_id}", f"controller {controller_id}: {problem}", self.trust_remedy))
         waits += self.addresses
         if self.registry:
             remedy = "the controller retries by itself, and serves once the row is written"

@@ -217,6 +217,9 @@ def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
     if not members:
         if mixed := owncluster.notice(view):
             return mixed
+        if distrusted := ", ".join(p.controller_id for p in view.peers if p.distrusted):
+            reason = f"this controller reaches controller {distrusted}, but a certificate is refused"
+            return Wait("join", reason, remedies.of(conf).trust)
         silent = ", ".join(p.controller_id for p in view.peers if not p.answers)
         if conf.cluster_uuid in view.disk.held and not resuming:
             remedy = (

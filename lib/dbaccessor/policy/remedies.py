@@ -21,6 +21,8 @@ _ABSENT: Final = {
     "stop": "does not answer: it was shut down, and may be restarting",
 }
 
+_COMPARE_AUTHORITIES: Final = "on both machines, compare the clock, and the authorities in ca.pem"
+
 # What replaces each command of `dbaccessor` under the charm.
 JUJU_COMMANDS: Final = {
     "add-member": "juju add-unit",
@@ -48,6 +50,7 @@ class Remedies:
     recover: str
     grow: str
     spread: str
+    trust: str
     found: str  # Added to another remedy if this controller has never had data of the cluster.
 
     def revive(self, silent: Iterable[str], *, has_quorum: bool) -> str:
@@ -69,6 +72,7 @@ UNIT: Final = Remedies(
     recover="hactl recover",
     grow="add units until there are three",
     spread="use three zones",
+    trust=_COMPARE_AUTHORITIES,
     found="; if no data is left, add a unit and remove the old ones: the new unit starts a new cluster",
 )
 SERVICE: Final = Remedies(
@@ -86,6 +90,7 @@ SERVICE: Final = Remedies(
     recover="dbaccessor recover",
     grow="add members until there are three",
     spread="use three failure domains",
+    trust=_COMPARE_AUTHORITIES,
     found="; if this cluster has never existed, delete the founder's controller.conf and start it again, with"
     " found=True if it calls ownconf.write",
 )
@@ -104,7 +109,9 @@ MEMBER: Final = Remedies(
     recover="dbaccessor recover",
     grow="add members until there are three: dbaccessor add-member",
     spread="use three failure domains",
-    found="; a new cluster begins when all members run with the same `members`, `cluster` and `secret`",
+    trust="give both members the same authority.json as `secret`, and compare their clocks",
+    found="; a new cluster begins when all members run with the same `members`, `cluster` and `secret`, and the one"
+    " with the lowest id was started with an empty directory",
 )
 
 
@@ -162,6 +169,8 @@ def awaited(conf: ControllerConf | None, members: Collection[str]) -> str | None
     if conf is None or of(conf) is not MEMBER or not (missing := conf.db_bind_addresses.keys() - {*members}):
         return None
     named = ", ".join(naturalorder.sort(missing))
+    if len(missing) > 1:
+        return f"members {named} are listed, but have not joined: start them, or use dbaccessor remove-member"
     return f"member {named} is listed, but has not joined: start it, or use dbaccessor remove-member"
 
 

@@ -64,6 +64,7 @@ class Peer:
     - `copied`: its data directory is a copy, so its node does not start in this epoch
     - `gave_up_data`: it has no identity, and its disk records that it gave up its data of this cluster
     - `absence`: what it announced before it went silent (`dbaccessor.status.Absence`). This only words the status
+    - `distrusted`: it runs, but one of the two refuses the other's certificate. This too only words the status
     """
 
     controller_id: str
@@ -82,6 +83,7 @@ class Peer:
     copied: bool = False
     gave_up_data: bool = False
     absence: str = ""
+    distrusted: bool = False
 
 
 @dataclass(frozen=True)

@@ -65,8 +65,13 @@ def _lines(status: Status, now: datetime.datetime, verbose: bool, words: Words) 
 
 def _answer(status: Status, own: str) -> Line:
     cluster = status.cluster
+    is_out = status.controller_id in status.conf.departed or any(w.for_ in ("removed", "left") for w in status.waits)
+    if is_out and (cluster is None or cluster.leader is None):
+        return Line(f"{own} was removed from its cluster", "bold yellow")
     if cluster is None:
         return Line(f"{own} is in no cluster", "bold yellow")
+    if cluster.health == "degraded" and cluster.leader is None:  # A member without a leader says "no-quorum".
+        return Line(f"{own} has not joined its cluster yet", "bold yellow")
     text, style = f"cluster {cluster.health}", f"bold {_STYLES[cluster.health]}"
     if cluster.health == "down" or not cluster.members:
         return Line(f"{text}, as {own} sees it", style)
@@ -107,8 +112,11 @@ def _problems(status: Status, now: datetime.datetime) -> Iterator[tuple[str, str
     yield workers.note or "", ""
     if conf.problem:
         yield f"a newer controller.conf was refused: {conf.problem}", ""
-    if cluster is not None and cluster.dropped:
-        yield f"dropped {', '.join(cluster.dropped)}: keep their machines off until this line is gone", ""
+    dropped = cluster.dropped if cluster is not None else ()
+    if listed := ", ".join(i for i in dropped if i in conf.db_bind_addresses):
+        yield f"dropped {listed}: each rejoins when it runs; start none that cannot reach this machine", ""
+    if gone := ", ".join(i for i in dropped if i not in conf.db_bind_addresses):
+        yield f"dropped {gone}: keep their machines off until this line is gone", ""
     if conf.db_unresolved:
         yield f"without an address yet: controller {', '.join(naturalorder.sort(conf.db_unresolved))}", ""
     for note in status.address_notes:

@@ -10,7 +10,7 @@ import pytest
 
 import dbaccessor
 import preloaded
-from dbaccessor import dbapi, errors
+from dbaccessor import authority, dbapi, errors
 from dbaccessor.memberlist import commandsocket
 from dbaccessor.shell import commands
 from dbaccessor.state.store import Store
@@ -138,6 +138,16 @@ def test_new_machine_on_a_new_address_needs_no_restart_of_the_survivors(tmp_path
             assert [cluster.processes[n].poll() for n in (0, 1)] == [None, None]
             cluster.kill(0)
             cluster.run("sql", 3, "--write", "INSERT INTO t VALUES (-1)")
+
+
+@pytest.mark.long
+def test_member_with_another_secret_is_told_so(one):
+    authority.found(one.root / "other")
+
+    one.start(1, members=one.addresses[:2], secret=str(one.root / "other"))
+
+    status = one.wait_for_status(1, lambda status: "but a certificate is refused" in status["reason"])
+    assert all("the same authority.json" in wait["remedy"] for wait in status["waits"])
 
 
 @pytest.mark.long

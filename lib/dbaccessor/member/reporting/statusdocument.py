@@ -83,7 +83,7 @@ def _verdict(
     members, ailing = sorted(view.members, key=lambda m: naturalorder.key(m.name)), view.ailing
     absent = [m for m in members if m.dqlite_id not in view.alive]
     if not running:
-        return "down", "", "the database node of this controller does not run; see `waits` for the reason"
+        return "down", "", "the database node of this controller does not run"
     if identity.state == "joining":
         return "degraded", "", ""
     if not view.leader:

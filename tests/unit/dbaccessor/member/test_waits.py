@@ -120,3 +120,12 @@ def test_unreachable_controller_reports_its_address_instead_of_lost_quorum(tmp_p
     (told,) = status_record.section().waits
     assert told.reason == ("the address 10.6.6.1 is not on this machine" if unreachable else wait.reason)
     assert status_record.section().reason == told.reason
+
+
+def test_a_refused_certificate_is_logged_once_with_its_remedy(tmp_path: Path, caplog: pytest.LogCaptureFixture):
+    status_record, problems = StatusRecord(tmp_path), Problems(None, None, None, {"b": "untrusted"}, trust_remedy="do")
+
+    status_record.show(problems.waits())
+    status_record.show(problems.waits())
+
+    assert [r.message for r in caplog.records if r.levelname == "WARNING"] == ["controller b: untrusted; do"]

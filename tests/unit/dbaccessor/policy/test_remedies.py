@@ -74,3 +74,11 @@ def test_member_without_a_quorum_is_not_sent_to_a_command_that_needs_one():
 
     assert remedies.no_quorum(served, ["1", "2"], ["0", "1", "2"])[1].endswith("dbaccessor rebuild")
     assert "remove-member" in remedies.silence(served, ["1"])[1]
+
+
+def test_several_members_that_have_not_joined_are_named_in_the_plural(tmp_path):
+    settings.parse(tmp_path, "db1", "db1,db2,db3").write_conf(tmp_path, found=True)
+
+    advice = remedies.awaited(conf.parse((tmp_path / conf.FILE_NAME).read_text()), ["db1"])
+
+    assert advice.startswith("members db2, db3 are listed, but have not joined: start them")

@@ -165,7 +165,7 @@ def test_the_first_line_says_so_if_only_this_controller_does_not_serve():
     assert second == "  writes its row into the database"
 
 
-@pytest.mark.parametrize("changes", [{"health": "down"}, {"health": "degraded", "leader": None, "members": []}])
+@pytest.mark.parametrize("changes", [{"health": "down"}, {"health": "no-quorum", "leader": None, "members": []}])
 def test_controller_without_a_cluster_view_omits_may_lose(changes: dict[str, Any]):
     assert text(cluster=cluster(**changes)).startswith(f"cluster {changes['health']}, as controller 0 sees it\n")
 
@@ -267,3 +267,32 @@ def test_members_show_unit_zone_version_and_lag_as_far_as_they_are_known():
     assert ["CONTROLLER", "UNIT", "ROLE", "ADDRESS", "ZONE", "VERSION", "LAG", "STATE"] in lines
     assert ["0", "controller/4", "voter", "10.6.6.10:17666", "a", "0.3.0", "12", "answers,", "leader,", "here"] in lines
     assert ["1", "-", "voter", "10.6.6.11:17666", "-", "-", "-", "restarting"] in lines
+
+
+def test_dropped_member_that_is_still_listed_may_be_started():
+    conf = document()["conf"] | {"db-bind-addresses": {"0": "db0", "1": "db1"}}
+
+    shown = text(conf=conf, cluster=cluster(dropped=["1", "2"]))
+
+    assert "dropped 1: each rejoins when it runs" in shown
+    assert "dropped 2: keep their machines off" in shown
+
+
+@pytest.mark.parametrize(
+    ("health", "departed", "first"),
+    [
+        ("no-quorum", ["0"], "controller 0 was removed from its cluster"),
+        ("down", ["0"], "controller 0 was removed from its cluster"),
+        ("degraded", [], "controller 0 has not joined its cluster yet"),
+    ],
+)
+def test_controller_outside_its_cluster_does_not_say_that_writes_wait(health, departed, first):
+    shown = text(conf=document()["conf"] | {"departed": departed}, cluster=cluster(leader=None, health=health))
+
+    assert shown.splitlines()[0] == first
+
+
+def test_node_names_of_members_with_host_names_are_hidden_too():
+    shown = text(state="joining", reason="controller-db-3.new-1229745420308686753 says no", cluster=None)
+
+    assert "controller db-3.new says no" in shown
