@@ -5,7 +5,7 @@ import pytest
 from dbaccessor.blocking.link import Link
 from dbaccessor.dqlite.connection import Connection
 
-MARK = b"INSERT INTO schema_commit_mark SELECT"
+MARK = b"INSERT INTO schema_commit_mark"
 
 
 @pytest.fixture

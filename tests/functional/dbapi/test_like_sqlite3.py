@@ -329,6 +329,22 @@ def test_the_path_of_a_sqlite_file_leads_to_import(tmp_path):
         dbaccessor.connect(tmp_path / "old.db")
 
 
+@pytest.mark.parametrize("module", ["fts4", "fts5"])
+def test_a_write_in_one_round_trip_counts_its_rows_beside_a_full_text_index(db, monkeypatch, module):
+    monkeypatch.setattr(session, "_RECENT_SECONDS", 60)
+    db.executescript(
+        f"CREATE VIRTUAL TABLE words USING {module}(name);"
+        "CREATE TRIGGER indexing AFTER INSERT ON t BEGIN INSERT INTO words VALUES (new.name); END"
+    )
+    try:
+        cursor = db.execute("INSERT INTO t VALUES (5, 'a'), (6, 'b'), (7, 'c')")
+
+        assert (cursor.rowcount, cursor.lastrowid) == (3, 7)
+        assert db.execute("DELETE FROM words WHERE name < 'c'").rowcount == 2
+    finally:
+        db.execute("DROP TABLE words")
+
+
 def test_pragmas_that_only_tune_never_reach_the_node(db, sent):
     for pragma in (
         *("journal_mode = DELETE", "main.synchronous = 'off'", "cache_size = -64000", "page_size(512)", "optimize"),

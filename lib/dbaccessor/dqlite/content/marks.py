@@ -65,9 +65,10 @@ class Mark:
         is_anchored = f"max(mark_number = {number} AND mark_id = {anchor_id})"
         is_free = f"{is_anchored} AND NOT max(mark_id = {self.id})"
         counts = "NULL, NULL" if void else "changes(), last_insert_rowid()"
+        # INSERT … SELECT would open a savepoint. A full-text index then writes its pages, which overwrites changes().
         sql = (
-            f"INSERT INTO {MARKS} SELECT max(mark_number) + 1, iif({is_free}, {self.id}, NULL), {counts} FROM {MARKS}"
-            f" WHERE mark_number >= {number}"
+            f"INSERT INTO {MARKS} VALUES ((SELECT max(mark_number) + 1 FROM {MARKS}),"
+            f" (SELECT iif({is_free}, {self.id}, NULL) FROM {MARKS} WHERE mark_number >= {number}), {counts})"
         )
         if number - oldest > KEPT + _SURPLUS:
             sql += f"; DELETE FROM {MARKS} WHERE mark_number < {number - KEPT}"
