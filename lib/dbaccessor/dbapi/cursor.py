@@ -54,7 +54,8 @@ class Cursor:
         result, counts_rows = self.connection._run(sql, parameters)
         self._show(sql, result.returned)
         self.rowcount = result.rows_affected if counts_rows else -1
-        self._inserted = self.connection._transactions.inserted
+        # Another thread may have inserted on this connection by now.
+        self._inserted = result if result._rowid.value else self.connection._transactions.inserted
         return self
 
     def executemany(self, sql: str, many: Iterable[Parameters]) -> Cursor:

@@ -16,7 +16,7 @@ from dbaccessor.dqlite.statements import Statement
 from dbaccessor.dqlite.tokens import Token
 from dbaccessor.dqlite.values import Value
 
-_COUNTER: Final = re.compile(r"\b(last_insert_rowid|changes)\s*\(", re.IGNORECASE)
+_COUNTER: Final = re.compile(r"\b(last_insert_rowid|changes|total_changes)\s*\(", re.IGNORECASE)
 _LIKE: Final = re.compile(r"\blike\b", re.IGNORECASE)
 _BEFORE_TABLE: Final = ("INTO", "TABLE", "EXISTS", "REFERENCES")
 # The steps from a pattern of LIKE to one of GLOB. After the first three, no text has two wildcards in brackets.
@@ -51,14 +51,14 @@ def original_name(column: str, sql: str, edits: Iterable[Edit]) -> str:
     return column
 
 
-def counters(sql: str, read: Callable[[], Mapping[str, int | None]], *, in_transaction: bool) -> Iterator[Edit]:
-    """Replace the calls of `last_insert_rowid` and `changes`. If a value is None, only its transaction knows it."""
+def counters(sql: str, read: Callable[[], Mapping[str, int | None]], *, is_on_link: bool) -> Iterator[Edit]:
+    """Replace the calls of these functions. If a value is None, only the transaction that has set it knows it."""
     found, values = (tokens.split(sql), read()) if _COUNTER.search(sql) else ([], {})
     for name, opening, closing in zip(found, found[1:], found[2:], strict=False):
         if name.is_word(*values) and _is(opening, "(") and _is(closing, ")"):
             if (value := values[name.text]) is not None:
                 yield Edit(name.start, closing.end, f"(/*{name.text}*/0 + {value})")
-            elif not in_transaction:
+            elif not is_on_link:
                 raise NotSupportedError(f"{name.text.lower()}() is not known after this write: use RETURNING")
 
 

@@ -60,19 +60,23 @@ class Transactions:
         self.total_changes = 0
         self.inserted = Result(0, 0)
         """The result of the last statement that has inserted a row."""
+        self.has_inserted = False
+        """Whether that statement belongs to the open transaction."""
         self._changes = 0
         self._session = session
         self._savepoints: list[str] = []  # Only if the first one has begun the transaction.
 
     def counters(self) -> dict[str, int | None]:
         """Return what these SQL functions would return on one SQLite connection. None if the node has not told it."""
-        return {"LAST_INSERT_ROWID": self.inserted.last_insert_id, "CHANGES": self._changes}
+        rowid = self.inserted.last_insert_id
+        return {"LAST_INSERT_ROWID": rowid, "CHANGES": self._changes, "TOTAL_CHANGES": self.total_changes}
 
     def end(self, how: Callable[[], None]) -> None:
         """`how` is the session's `commit` or `roll_back`."""
         if self._session.in_transaction:
             self.settings.end_transaction()
             self._savepoints.clear()
+            self.has_inserted = False
         self.wait_for(how)
 
     def wait_for(self, request: Callable[..., _T], *arguments: object) -> _T:
@@ -111,7 +115,7 @@ class Transactions:
             self.total_changes += result.rows_affected
             self._changes = result.rows_affected
             if statement.verb in ("INSERT", "REPLACE") and result.rows_affected:
-                self.inserted = result
+                self.inserted, self.has_inserted = result, self._session.in_transaction
         return result
 
     def query(self, sql: str, *values: Value) -> Rows:

@@ -345,6 +345,27 @@ def test_a_write_in_one_round_trip_counts_its_rows_beside_a_full_text_index(db, 
         db.execute("DROP TABLE words")
 
 
+def test_rowids_and_counts_are_never_those_of_another_connection(db, connect):
+    db.execute("INSERT INTO t VALUES (5, 'a') ON CONFLICT DO UPDATE SET id = id")
+    connect(autocommit=True).execute("INSERT INTO t VALUES (8, 'b'), (9, 'c')")
+
+    assert db.execute("SELECT total_changes()").scalar() == 1
+    with db.transaction():
+        with pytest.raises(dbapi.NotSupportedError, match="use RETURNING"):
+            db.execute("SELECT last_insert_rowid()")
+        db.execute("INSERT INTO t VALUES (6, 'd') ON CONFLICT DO UPDATE SET id = id")
+        assert db.execute("SELECT last_insert_rowid(), total_changes()").fetchall() == [(6, 2)]
+
+
+def test_lastrowid_is_never_that_of_another_thread(db):
+    class Overtaken(dbapi.Cursor):
+        def _show(self, sql, rows):
+            with ThreadPoolExecutor(1) as thread:
+                thread.submit(db.execute, "INSERT INTO t VALUES (9, 'b')").result()
+
+    assert db.cursor(Overtaken).execute("INSERT INTO t VALUES (5, 'a')").lastrowid == 5
+
+
 def test_pragmas_that_only_tune_never_reach_the_node(db, sent):
     for pragma in (
         *("journal_mode = DELETE", "main.synchronous = 'off'", "cache_size = -64000", "page_size(512)", "optimize"),
