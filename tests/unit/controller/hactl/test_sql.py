@@ -18,6 +18,7 @@ from controller.hactl.verbs import sql
 from controller.hactl.verbs.sql import Answer
 from dbaccessor import errors
 from sqlitedatabase import SqliteDatabase
+from statuses import typed
 
 
 def test_csv_keeps_text_apart_from_numbers_nulls_and_formulas():
@@ -202,8 +203,8 @@ class OneDatabase:
     async def names(self, *, deadline_seconds: float) -> tuple[str, ...]:
         return ("controller",)
 
-    def status(self) -> dict[str, Any]:
-        return {"state": "serving"}
+    def status(self):
+        return typed({"state": "serving"})
 
     def unlisted(self, name: str) -> SqliteDatabase:
         return self.rows
