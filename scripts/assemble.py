@@ -17,14 +17,12 @@ import sysconfig
 import tempfile
 import zipfile
 from pathlib import Path
-from typing import Any
 
 import yaml
 
 LIBRARIES = ("libdqlite.so", "libuv.so")
 FOLDERS = ("src", "lib", "licenses")
-FILES = ("LICENSE", "README.md", "icon.svg")
-ONLY_FOR_CHARMCRAFT = ("type", "base", "platforms", "parts", "links")
+FILES = ("metadata.yaml", "config.yaml", "actions.yaml", "LICENSE", "README.md", "icon.svg")
 NOT_PACKED = shutil.ignore_patterns("__pycache__", "*.egg-info", "*.pyc")
 OTHER_SERVICES = re.compile(r"(botocore|boto3)/data/(?!s3/)[^/]+/")  # As in charmcraft.yaml.
 # charmcraft 4's own, so that a charm which runs here runs there.
@@ -81,19 +79,10 @@ def copy_charm(root: Path, tree: Path) -> list[str]:
         shutil.copytree(root / name, tree / name, ignore=NOT_PACKED)
     for name in FILES:
         shutil.copyfile(root / name, tree / name)
-    for name, content in descriptions(yaml.safe_load((root / "charmcraft.yaml").read_text())).items():
-        (tree / name).write_text(yaml.safe_dump(content))
     (tree / "dispatch").write_text(DISPATCH)
     (tree / "dispatch").chmod(0o755)
     (tree / "src" / "charm.py").chmod(0o755)
     return ["assembled by scripts/pack, not by charmcraft: for this machine and for tests, not to be published"]
-
-
-def descriptions(project: dict[str, Any]) -> dict[str, Any]:
-    """Return the content of the three files that charmcraft makes from charmcraft.yaml."""
-    metadata = {key: value for key, value in project.items() if key not in ONLY_FOR_CHARMCRAFT}
-    metadata["display-name"] = metadata.pop("title")
-    return {"config.yaml": metadata.pop("config"), "actions.yaml": metadata.pop("actions"), "metadata.yaml": metadata}
 
 
 def copy_packages(requirements: Path, venv: Path) -> list[str]:

@@ -24,13 +24,13 @@ _MARKER = re.compile(r"^<!-- generated: (\w+) ?(.*) -->$", re.MULTILINE)
 
 def options(_: str) -> Iterator[str]:
     yield "## Options"
-    for name, option in _charm()["config"]["options"].items():
+    for name, option in _yaml("config.yaml")["options"].items():
         yield from (f"### {name}", _kind(option), _prose(option["description"]))
 
 
 def actions(_: str) -> Iterator[str]:
     yield "## Actions"
-    for name, action in _charm()["actions"].items():
+    for name, action in _yaml("actions.yaml").items():
         yield from (f"### {name}", _prose(action["description"]))
         for key, parameter in action.get("params", {}).items():
             kind = _kind(parameter, required=key in action.get("required", ()))
@@ -38,7 +38,7 @@ def actions(_: str) -> Iterator[str]:
 
 
 def relations(_: str) -> Iterator[str]:
-    metadata = _charm()
+    metadata = _yaml("metadata.yaml")
     rows = ["| endpoint | role | interface | purpose |", "|---|---|---|---|"]
     for role in ("peers", "provides", "requires"):
         for name, endpoint in metadata[role].items():
@@ -74,8 +74,8 @@ def contents(_: str) -> Iterator[str]:
 _PARTS = {part.__name__: part for part in (options, actions, relations, python, contents)} | {"hactl": verbs}
 
 
-def _charm() -> Any:
-    return yaml.safe_load((_ROOT / "charmcraft.yaml").read_text())
+def _yaml(name: str) -> Any:
+    return yaml.safe_load((_ROOT / name).read_text())
 
 
 def _kind(setting: dict[str, Any], *, required: bool = False) -> str:

@@ -1,4 +1,4 @@
-"""Typed parameters of the charm's actions. charmcraft.yaml declares them, and Juju validates them."""
+"""Typed parameters of the charm's actions. They are declared in actions.yaml, against which Juju validates them."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ def newer(packed: Path, folder: Path) -> Path:
 
 def released(packed: Path, folder: Path, commit: str) -> Path:
     """Return the charm of an earlier commit. The checkout must have that commit."""
-    parts = ("src", "lib", *_DESCRIPTIONS)  # Up to 0.3.0, a checkout has these three files as the charm has them.
+    parts = ("src", "lib", *_DESCRIPTIONS)
     archive = subprocess.run(["git", "-C", ROOT, "archive", commit, *parts], check=True, stdout=subprocess.PIPE).stdout
     with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
         files = {entry.name: tar.extractfile(entry).read() for entry in tar if entry.isfile()}

@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from charmcraft.models.project import PlatformCharm
 
 ROOT = Path(__file__).parents[3]
-DESCRIBED = yaml.load((ROOT / "charmcraft.yaml").read_text(), yaml.CSafeLoader)
 
 
 @pytest.fixture(scope="module")
@@ -43,6 +42,9 @@ def project() -> "PlatformCharm":
 
     described: dict[str, Any] = yaml.safe_load((ROOT / "charmcraft.yaml").read_text())
     preprocess.add_default_parts(described)
+    preprocess.add_metadata(ROOT, described)
+    preprocess.add_config(ROOT, described)
+    preprocess.add_actions(ROOT, described)
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)  # Of the model itself, about a key that we do not have.
         checked = CharmcraftProject.unmarshal(described)
@@ -56,13 +58,22 @@ def test_charmcraft_accepts_the_project(project: "PlatformCharm"):
     assert project.title == "HA Controller"
 
 
-def test_charmcraft_yaml_itself_has_the_fields_that_charmhub_review_requires(project: "PlatformCharm"):
+def test_charmcraft_metadata_model_accepts_the_metadata():
+    from charmcraft.models.metadata import CharmMetadataLegacy
+
+    metadata = CharmMetadataLegacy.unmarshal(yaml.safe_load((ROOT / "metadata.yaml").read_text()))
+
+    assert metadata.peers == {"db-cluster": {"interface": "db-cluster", "optional": True}}
+
+
+def test_charm_has_the_fields_that_charmhub_review_requires(project: "PlatformCharm"):
     """It wants the addresses of docs, issues and source too, which the publisher adds."""
-    assert all(DESCRIBED[key] for key in ("name", "title", "summary", "description"))
-    assert not (ROOT / "metadata.yaml").exists(), "charmcraft would pack that file instead"
-    for names in (DESCRIBED["actions"], DESCRIBED["config"]["options"]):
-        assert all(re.fullmatch(r"[a-z0-9]+(-[a-z0-9]+)*", name) for name in names)
-    assert all("optional" in endpoint for role in ("requires", "provides") for endpoint in DESCRIBED[role].values())
+    assert all((project.name, project.title, project.summary, project.description))
+    for file in ("actions", "config"):
+        content = yaml.safe_load((ROOT / f"{file}.yaml").read_text())
+        assert all(re.fullmatch(r"[a-z0-9]+(-[a-z0-9]+)*", name) for name in content.get("options", content))
+    metadata = yaml.safe_load((ROOT / "metadata.yaml").read_text())
+    assert all("optional" in endpoint for role in ("requires", "provides") for endpoint in metadata[role].values())
     icon = ElementTree.parse(ROOT / "icon.svg").getroot()
     assert (icon.get("width"), icon.get("height")) == ("100", "100")
     assert "icon.svg" in project.parts["documents"]["stage"]
@@ -126,7 +137,7 @@ def test_staged_libdqlite_is_a_proven_version(project: "PlatformCharm"):
 
 
 def test_every_action_has_a_description_and_refuses_unknown_parameters():
-    actions: dict[str, Any] = DESCRIBED["actions"]
+    actions: dict[str, Any] = yaml.safe_load((ROOT / "actions.yaml").read_text())
 
     for action in actions.values():
         assert action["description"]
@@ -134,7 +145,7 @@ def test_every_action_has_a_description_and_refuses_unknown_parameters():
 
 
 def test_latency_option_default_and_range_match_the_code():
-    option = DESCRIBED["config"]["options"][options.LATENCY]
+    option = yaml.safe_load((ROOT / "config.yaml").read_text())["options"][options.LATENCY]
 
     assert option["default"] == options.LATENCY_DEFAULT == timing.LATENCY_DEFAULT_MS
     assert option["default"] in options.LATENCY_RANGE
@@ -142,15 +153,16 @@ def test_latency_option_default_and_range_match_the_code():
 
 
 def test_management_binding_and_option_match_the_code():
-    option = DESCRIBED["config"]["options"][managementspace.OPTION]
+    option = yaml.safe_load((ROOT / "config.yaml").read_text())["options"][managementspace.OPTION]
 
     assert (option["type"], option["default"]) == ("string", "")
-    assert list(DESCRIBED["extra-bindings"]) == [managementspace.BINDING]
+    assert list(yaml.safe_load((ROOT / "metadata.yaml").read_text())["extra-bindings"]) == [managementspace.BINDING]
 
 
 def test_metadata_adds_no_endpoint_or_resource_since_the_last_release():
     """Juju 4.0 refuses `juju refresh --path` to a charm with a new endpoint. A new resource needs `--resource`."""
-    names = {name for key in ("peers", "requires", "provides", "extra-bindings") for name in DESCRIBED[key]}
+    metadata = yaml.safe_load((ROOT / "metadata.yaml").read_text())
+    names = {name for key in ("peers", "requires", "provides", "extra-bindings") for name in metadata[key]}
 
     assert names == {
         "db-cluster",
@@ -161,11 +173,11 @@ def test_metadata_adds_no_endpoint_or_resource_since_the_last_release():
         "cos-agent",
         "management",
     }
-    assert "resources" not in DESCRIBED
+    assert "resources" not in metadata
 
 
 def test_peer_endpoint_in_metadata_matches_the_code():
-    peers = DESCRIBED["peers"]
+    peers = yaml.safe_load((ROOT / "metadata.yaml").read_text())["peers"]
 
     assert list(peers) == [dbcluster.ENDPOINT]
 
@@ -206,7 +218,6 @@ def checkout(root: Path) -> Path:
 def primed(project: "PlatformCharm", root: Path, folder: Path) -> dict[str, bytes]:
     """What charmcraft's own functions make of the checkout, without the packages and libraries that it would build."""
     from charmcraft import dispatch, utils
-    from charmcraft.models.metadata import CharmMetadata
     from craft_parts.executor.filesets import Fileset, migratable_filesets
 
     prime = folder / "prime"
@@ -223,11 +234,8 @@ def primed(project: "PlatformCharm", root: Path, folder: Path) -> dict[str, byte
             (prime / file).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(source / file, prime / file)
     (prime / "dispatch").write_text(dispatch.DISPATCH_SCRIPT_TEMPLATE.format(entrypoint="src/charm.py"))
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore", DeprecationWarning)
-        made = {"metadata": CharmMetadata.from_charm(project).marshal(), **project.marshal()}
-    for name in ("metadata", "config", "actions"):
-        (prime / f"{name}.yaml").write_text(yaml.safe_dump(made[name]))
+    for name in ("metadata.yaml", "config.yaml", "actions.yaml"):
+        shutil.copy(root / name, prime)
     return {str(p.relative_to(prime)): p.read_bytes() for p in prime.rglob("*") if p.is_file()}
 
 

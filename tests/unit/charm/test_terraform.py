@@ -19,14 +19,15 @@ def test_the_outputs_name_all_endpoints_of_the_charm(kind: str):
 
     named = dict(re.findall(r'(\w+)\s*= "([^"]+)"', output[1]))
 
-    endpoints = yaml.safe_load((ROOT / "charmcraft.yaml").read_text())[kind]
+    endpoints = yaml.safe_load((ROOT / "metadata.yaml").read_text())[kind]
     assert named == {name.replace("-", "_"): name for name in endpoints}, "change terraform/outputs.tf"
 
 
 def test_the_charm_and_its_base_are_those_of_charmcraft():
     described = yaml.safe_load((ROOT / "charmcraft.yaml").read_text())
+    metadata = yaml.safe_load((ROOT / "metadata.yaml").read_text())
 
-    assert f'name     = "{described["name"]}"' in (MODULE / "main.tf").read_text()
+    assert f'name     = "{metadata["name"]}"' in (MODULE / "main.tf").read_text()
     assert f'default     = "{described["base"]}"' in (MODULE / "variables.tf").read_text()
 
 
