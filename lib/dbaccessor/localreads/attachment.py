@@ -6,7 +6,6 @@ import contextlib
 import math
 import os
 import random
-import select
 import socket
 import threading
 from pathlib import Path
@@ -47,8 +46,6 @@ class Attachment:
             self._offer, self._board = _receive_offer(self._keeper)
             self._opened = opened.pop_all()
         self.folder = state_dir / board.FOLDER / self._offer.folder
-        self._keeper_ends = select.poll()
-        self._keeper_ends.register(self._keeper, select.POLLIN)
 
     def dial(self, leader: str) -> None:
         """Connect to the leader, and to enough voters. Call this once. Raises OSError."""
@@ -72,7 +69,7 @@ class Attachment:
     def is_offered(self) -> bool:
         """Return whether the keeper still feeds this copy."""
         with self._lock:
-            return not self.is_closed and not self._keeper_ends.poll(0)
+            return not self.is_closed and self._keeper_runs()
 
     def is_fresh(self, since: float) -> bool:
         """Return whether the copy has all that was committed before the moment `since`. Asks if necessary."""
@@ -106,7 +103,7 @@ class Attachment:
             witness.send(raftterms.QUESTION)
         own_term = self._board.newest_term
         # The term counts only if the member's process still ran afterwards: another process would not update it.
-        if own_term < 0 or self._keeper_ends.poll(0):
+        if own_term < 0 or not self._keeper_runs():
             raise EOFError("the copy is withdrawn")
         answer = ReadIndex.decode(dialing.read_exactly(self._leader, readindex.ANSWER.size))
         terms = {self._leader_name: answer.term, offer.name: own_term}
@@ -120,6 +117,14 @@ class Attachment:
             position = self._board.position
         if position >= answer.needed:
             self._fresh_at = began
+
+    def _keeper_runs(self) -> bool:
+        """The keeper sends nothing unasked. This does without `select`, which gevent replaces by one that waits."""
+        try:
+            os.read(self._keeper.fileno(), 1)
+        except OSError as error:
+            return isinstance(error, BlockingIOError)
+        return False
 
     def _ask_keeper(self, request: bytes) -> bool:
         self._keeper.send(request, socket.MSG_NOSIGNAL)

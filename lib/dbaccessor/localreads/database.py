@@ -13,6 +13,8 @@ from typing import Any, Final
 
 from dbaccessor.database import pool, retry
 from dbaccessor.database.database import Connector, Consistency, Database, Transaction
+from dbaccessor.database.transaction import PoolRoute
+from dbaccessor.database.watch import Watch
 from dbaccessor.dqlite import results, statements
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.rows import Row, Rows
@@ -33,6 +35,7 @@ class LocalDatabase(Database):
         self._reader = reader
         self._stale_seconds = stale_seconds
         self._left_leader_at = -math.inf
+        self._is_watched = False
         self._threads = ThreadPoolExecutor(_THREADS, "dbaccessor-read")
 
     async def read(
@@ -72,17 +75,23 @@ class LocalDatabase(Database):
         finally:
             levels.note_write()  # A shared commit does not pass `_transact`.
 
+    def watch(self, table: str, *, after: str | None = None, deadline_seconds: float = 60) -> Watch:
+        self._is_watched = True
+        return super().watch(table, after=after, deadline_seconds=deadline_seconds)
+
     def close(self) -> None:
         super().close()
         self._threads.shutdown(wait=False)
 
     @contextlib.asynccontextmanager
-    async def _transact(self, *arguments: Any, **options: Any) -> AsyncIterator[Transaction]:
+    async def _transact(self, work: Any, route: PoolRoute, *more: Any, **options: Any) -> AsyncIterator[Transaction]:
         try:
-            async with super()._transact(*arguments, **options) as transaction:
+            async with super()._transact(work, route, *more, **options) as transaction:
                 yield transaction
         finally:
-            levels.note_write()
+            self._left_leader_at = levels.now()
+            if route.pool is not self._readers:
+                levels.note_write()
 
     async def _read_here(
         self, sql: str, params: Parameters, deadline: float, finish: Callable[[Rows], Rows | None]
@@ -90,8 +99,9 @@ class LocalDatabase(Database):
         if self._is_closed():
             return None
         statement = statements.read(sql)
-        # The writes of a GroupCommit are not noted, so no cheaper level would read them.
-        since = levels.now() if self._committers else max(levels.moment(self._stale_seconds), self._left_leader_at)
+        # No cheaper level knows of a GroupCommit's writes, or of the position from which a Watch resumes.
+        is_strict = self._committers or self._is_watched
+        since = levels.now() if is_strict else max(levels.moment(self._stale_seconds), self._left_leader_at)
         ends_at, is_given_up = levels.now() + retry.left(deadline), asyncio.Event()
         read = functools.partial(self._reader.read, self.name, statement, statement.bind(params), since)
 

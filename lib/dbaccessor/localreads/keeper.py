@@ -37,7 +37,8 @@ MIN_FREE_BYTES: Final = 256 << 20
 # A cursor that stays open keeps a write-ahead log from being emptied. Beyond this size, the cursor keeps the old copy.
 MAX_LOG_BYTES: Final = 512 << 20
 _MIN_PAUSE_SECONDS: Final = 1.0
-_PAUSE_FACTOR: Final = 5  # A copy that fails again and again takes at most a fifth of the time.
+_PAUSE_FACTOR: Final = 5  # A copy that fails again and again takes at most a fifth of a core.
+_MAX_BUILD_SECONDS: Final = 60.0
 
 
 class _Obstacle(Exception):
@@ -53,7 +54,6 @@ class CopyKeeper:
         self._identity = identity
         self._log, self._home = state_dir / store.DATA, state_dir / board.FOLDER
         self._size_bytes = 0
-        self._build_seconds = 0.0
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="dbaccessor-copy", daemon=True)
         self._thread.start()
@@ -66,11 +66,10 @@ class CopyKeeper:
 
     def _run(self) -> None:
         while not self._stopping.is_set():
-            replica, began = Replica(self._log, self._home / secrets.token_hex(8), self._check), time.monotonic()
-            self._build_seconds = 0.0
+            replica = Replica(self._log, self._home / secrets.token_hex(8), self._check)
+            began, worked = time.monotonic(), time.thread_time()
             try:
                 self._build(replica)
-                self._build_seconds = time.monotonic() - began
                 while True:
                     self._offer(replica)
             except Gap:
@@ -85,14 +84,14 @@ class CopyKeeper:
             finally:
                 replica.discard()
                 shutil.rmtree(self._home, ignore_errors=True)
-            spent = self._build_seconds or time.monotonic() - began
-            self._stopping.wait(max(_MIN_PAUSE_SECONDS, _PAUSE_FACTOR * spent - (time.monotonic() - began)))
+            due = began + _PAUSE_FACTOR * min(time.thread_time() - worked, _MAX_BUILD_SECONDS)
+            self._stopping.wait(max(_MIN_PAUSE_SECONDS, due - time.monotonic()))
 
     def _build(self, replica: Replica) -> None:
         shutil.rmtree(self._home, ignore_errors=True)
         snapshot = Listing.of(self._log).snapshot[3]
         self._size_bytes = max(self._size_bytes, snapshotfile.state_bytes(self._log / snapshot) if snapshot else 0)
-        self._check(2 * self._size_bytes + MIN_FREE_BYTES // 4)
+        self._check(self._size_bytes + MIN_FREE_BYTES // 4)
         self._home.mkdir(0o700, exist_ok=True)
         replica.load_snapshot()
         while True:
@@ -102,11 +101,11 @@ class CopyKeeper:
                 return
             self._stopping.wait(_TICK_SECONDS)
 
-    def _check(self, size_bytes: int | None = None) -> None:
+    def _check(self, more_bytes: int) -> None:
         # Once the node has stopped, its directory may get the log of another epoch.
         if self._stopping.is_set() or self.terms.report is None:
             raise _Obstacle("the node has stopped, or its Raft messages cannot be read")
-        needed = MIN_FREE_BYTES + (self._size_bytes if size_bytes is None else size_bytes)
+        needed = MIN_FREE_BYTES + self._size_bytes + more_bytes
         if shutil.disk_usage(self._log).free < needed:
             raise _Obstacle(f"the disk of {self._home.parent} has less than {needed >> 20} MiB free")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import os
 import sqlite3
 import threading
@@ -29,6 +30,8 @@ from dbaccessor.member.reporting import statussocket
 from dbaccessor.schema.namespaces import CONTROLLER
 from dbaccessor.status import LocalReads, Status
 
+log = logging.getLogger(__name__)
+
 VERBS: Final = ("SELECT", "VALUES")
 _PAUSE_SECONDS: Final = 0.1
 _LOOK_SECONDS: Final = 1.0
@@ -36,7 +39,8 @@ _LEADER_LIMITS: Final = Limits(1.0, 1.0, 1.0)
 _MAX_IDLE: Final = 16
 _MAX_ACCEPTED: Final = 4096
 _STARTING: Final = LocalReads(False, "this process is not connected to the copy yet")
-_FORKED: Final = LocalReads(False, "this process was forked during a local read", lasting=True)
+# SQLite's codes for trouble with the files, not with the query: BUSY, READONLY, IOERR, CORRUPT, CANTOPEN and PROTOCOL.
+_OF_THE_FILES: Final = (5, 8, 10, 11, 14, 15)
 
 
 class _Idle(NamedTuple):
@@ -45,7 +49,7 @@ class _Idle(NamedTuple):
 
 
 class LocalReader:
-    """Thread-safe. `state` says whether this process reads locally."""
+    """Thread-safe. `state` says whether this process reads locally. Each attempt to attach makes a new one."""
 
     def __init__(self, state_dir: Path, client: Client) -> None:
         self.state = _STARTING
@@ -93,7 +97,7 @@ class LocalReader:
                 return None
             return idle.connection.run(statement, values, seconds, is_given_up, lambda: self._give_back(idle))
         except sqlite3.Error as error:
-            if definitions:
+            if definitions and getattr(error, "sqlite_errorcode", 0) & 0xFF not in _OF_THE_FILES:
                 raise queries.translate(error) from error
             return None
 
@@ -139,15 +143,17 @@ class LocalReader:
 
     def _attend(self) -> None:
         """Attach when a read has missed the copy. Let go of a withdrawn copy, whose files still take their room."""
+        pause = _PAUSE_SECONDS
         while not self._closed.is_set():
             is_wanted = self._is_wanted.wait(_LOOK_SECONDS)
             loopthread.stay_in(self._pid)
             if self._attachment is not None and not self._attachment.is_offered():
                 self._detach()
             if is_wanted and self._attachment is None and not self._closed.is_set():
-                self.state = _FORKED if _forks.has_inherited else self._attach()
-                self._closed.wait(_LOOK_SECONDS if self.state.lasting else _PAUSE_SECONDS)
+                self.state = self._attach()
+                self._closed.wait(pause)
                 loopthread.stay_in(self._pid)
+            pause = min(2 * pause, _LOOK_SECONDS) if is_wanted else _PAUSE_SECONDS
             self._is_wanted.clear()
         self._detach()
 
@@ -159,6 +165,8 @@ class LocalReader:
 
     def _attach(self) -> LocalReads:
         client = self.client
+        if _forks.has_inherited:
+            return self._refuse("this process was forked during a local read")
         try:
             attachment = Attachment(self._state_dir, client.connector.dialer)
         except OSError as error:
@@ -167,7 +175,7 @@ class LocalReader:
             failure.callback(attachment.close)
             try:
                 if difference := self._compare_sqlite():
-                    return LocalReads(False, difference, lasting=True)
+                    return self._refuse(difference)
                 deadline = time.monotonic() + _LOOK_SECONDS
                 attachment.dial(client.call(lambda: client.connector.find_leader(deadline=deadline)))
             except (errors.DbAccessorError, OSError) as error:
@@ -175,6 +183,12 @@ class LocalReader:
             failure.pop_all()
         self._attachment = attachment
         return LocalReads(True)
+
+    def _refuse(self, reason: str) -> LocalReads:
+        """The member's status cannot show a reason that lies in this process."""
+        if reason != self.state.reason:
+            log.warning("reads go to the leader: %s", reason)
+        return LocalReads(False, reason, lasting=True)
 
     def _compare_sqlite(self) -> str | None:
         session = Session(self.client, CONTROLLER, _LEADER_LIMITS, foreign_keys=False)

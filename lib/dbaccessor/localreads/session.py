@@ -49,8 +49,9 @@ class LocalSession(Session):
             return f"{statement.verb} runs on the leader"
         since = max(levels.moment(self._stale_seconds), self._left_leader_at)
         deadline, seconds = time.monotonic() + self._limits.wait_seconds, self._limits.statement_seconds
+        outdated = self.reader.state
         while (rows := self.reader.read(self._database, statement, values, since, seconds, definitions)) is None:
-            if (state := self.reader.state).lasting:
+            if (state := self.reader.state).lasting and state is not outdated:
                 return f"reads are not local: {state.reason}"
             if time.monotonic() >= deadline:
                 reason = state.reason or f"it is behind, or lacks the database {self._database}"

@@ -31,7 +31,7 @@ SECONDS = float(os.environ.get("HA_CONTROLLER_CONTENT_SECONDS", "60"))
 @pytest.fixture(scope="module")
 def three(tmp_path_factory):
     with Members(tmp_path_factory.mktemp("three"), block=83) as members:
-        members.form(local_reads=True, imports=["dbaccessor.frameworks.django.base", "dbaccessor.frameworks.dialect"])
+        members.form(local_reads=True, imports=["wantedfunctions"])
         members.follower = (members.leader() + 1) % 3
         members.directory = members.root / str(members.follower)
         yield members
@@ -260,13 +260,14 @@ def test_a_sqlite_of_another_version_runs_only_what_the_leader_has_accepted(pair
 def test_connect_async_reads_and_streams_locally(pair, answers):
     with asyncio.Runner() as loop:
         db = loop.run(dbaccessor.connect_async(**pair.arguments, stale_seconds=3600))
+        bounded = pair.connect(stale_seconds=3600)
 
         async def stream():
             return [row["i"] async for row in db.stream(f"{NUMBERS} SELECT i FROM n")]
 
         assert pair.until_local(lambda: loop.run(stream())) == list(range(1, 2501))
         loop.run(db.execute("UPDATE t SET a = 1"))
-        assert loop.run(db.scalar("SELECT a FROM t")) == 1
+        assert pair.value(bounded) == loop.run(db.scalar("SELECT a FROM t")) == 1
         assert len(pair.until_local(lambda: loop.run(db.read(f"{NUMBERS} SELECT i FROM n")))) == 2500
         with pytest.raises(dbaccessor.NotReady):
             loop.run(db.read(f"{NUMBERS} SELECT count(*) FROM n, n AS b, n AS c, n AS d", deadline_seconds=0.1))

@@ -1,0 +1,64 @@
+"""The keeper gives its copy up with a reason, and never takes the node's room."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+import raftlogs
+from dbaccessor.epoch import Epoch
+from dbaccessor.localreads import board, keeper
+from dbaccessor.localreads.keeper import CopyKeeper
+from dbaccessor.network.raftterms import Terms
+from dbaccessor.state import store
+from dbaccessor.state.identity import Identity
+
+
+def until(fact: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 30
+    while not fact():
+        assert time.monotonic() < deadline
+        time.sleep(0.005)
+
+
+@pytest.fixture
+def running(tmp_path: Path, monkeypatch):
+    monkeypatch.setattr(keeper, "_MIN_PAUSE_SECONDS", 0.01)
+    monkeypatch.setattr(keeper, "_TICK_SECONDS", 0.01)
+    (tmp_path / store.DATA).mkdir()
+    (tmp_path / store.DATA / "open-1").write_bytes(raftlogs.FORMAT + raftlogs.change("a", "b", "c", "spare"))
+    terms = Terms(1)
+    terms.begin(1)
+    terms.indexes.committed = 1, 2
+    with contextlib.ExitStack() as ending:
+        identity = Identity(cluster_uuid="u", controller_id="0", dqlite_id=1, epoch=Epoch(1, "a"))
+        running = CopyKeeper(tmp_path, identity, terms)
+        ending.callback(running.stop, 30)
+        until(lambda: not running.reason)
+        yield running
+
+
+def test_a_full_disk_loses_the_copy_until_there_is_room(running: CopyKeeper, tmp_path: Path):
+    with pytest.MonkeyPatch.context() as full:
+        full.setattr(keeper, "MIN_FREE_BYTES", 1 << 60)
+        until(lambda: "MiB free" in running.reason and not (tmp_path / board.FOLDER).exists())
+
+    until(lambda: not running.reason)
+
+
+def test_the_copy_ends_with_its_node(running: CopyKeeper, tmp_path: Path):
+    running.terms.end()
+
+    until(lambda: "the node has stopped" in running.reason and not (tmp_path / board.FOLDER).exists())
+
+
+def test_a_damaged_snapshot_is_named(running: CopyKeeper, tmp_path: Path):
+    raftlogs.snapshot(tmp_path / store.DATA, 1, 9)
+    raftlogs.flip(tmp_path / store.DATA / "snapshot-1-9-77.meta", 20)
+    running.terms.indexes.committed = 1, 9
+
+    until(lambda: "snapshot-1-9-77.meta is damaged" in running.reason)
