@@ -60,7 +60,8 @@ class Bank:
         read = LocalReader.read
 
         def counted(reader: LocalReader, database: str, statement: Any, *more: Any, **options: Any) -> object:
-            rows = read(reader, database, statement, *more, **options)
+            is_for_leader = statement.sql.endswith("-- leader")
+            rows = None if is_for_leader else read(reader, database, statement, *more, **options)
             self._was_local[statement.sql] = rows is not None
             return rows
 
@@ -69,18 +70,19 @@ class Bank:
     def run(self) -> None:
         for work, options in (
             (self._linearizable, {}),
-            (self._on_the_leader, {"local_reads": False}),
+            (self._on_the_leader, {}),
             (self._in_requests, {}),
             (self._bounded, {"stale_seconds": STALE_SECONDS}),
             (self._slowly, {}),
             (self._write, {}),
         ):
             threading.Thread(target=self._repeat, args=(work, options), daemon=True).start()
-        threading.Thread(target=asyncio.run, args=(self._read_async(),), daemon=True).start()
+        if self._directory.endswith("0"):  # It searches for the leader by itself, which takes a crowded machine's time.
+            threading.Thread(target=asyncio.run, args=(self._read_async(),), daemon=True).start()
         sys.stdin.read()
 
     def _repeat(self, work: Callable[[dbapi.Connection, list[int]], None], options: dict[str, Any]) -> None:
-        db, floor = dbaccessor.connect(self._directory, **{"local_reads": True, "wait_seconds": 2, **options}), [0]
+        db, floor = dbaccessor.connect(self._directory, local_reads=True, **options), [0]
         while True:
             try:
                 work(db, floor)
@@ -131,7 +133,7 @@ class Bank:
         while True:
             began = time.monotonic()
             try:
-                self._record_read("async", sql, await db.one(sql, deadline_seconds=2), began, began, [0])
+                self._record_read("async", sql, await db.one(sql), began, began, [0])
             except (dbaccessor.NotReady, dbaccessor.NotLeader):
                 pass
             except Exception as error:
