@@ -35,16 +35,24 @@ _OF_THE_LEADER: Final = re.compile(
     r"sqlite_(version|source_id|compileoption_\w+|offset|log|stmt|dbpage|memstat)|fts5_source_id|load_extension"
     r"|(total_)?changes|last_insert_rowid|dbstat|bytecode|tables_used|pragma_\w+"
 )
+_COLUMNS: Final = (
+    "SELECT s.name, c.name FROM sqlite_schema AS s, pragma_table_xinfo(s.name) AS c"
+    " WHERE s.type = 'table' AND s.rootpage AND "
+)
 # libdqlite changes the values of such columns (`dbaccessor.dqlite.workarounds.columntypes`).
-_SPECIAL_COLUMN: Final = (
-    "SELECT 1 FROM sqlite_schema AS s, pragma_table_xinfo(s.name) AS c WHERE s.type = 'table' AND s.rootpage"
-    " AND upper(c.type) IN ('BOOLEAN', 'DATE', 'DATETIME', 'TIMESTAMP') LIMIT 1"
+_SPECIAL_COLUMNS: Final = f"{_COLUMNS} upper(c.type) IN ('BOOLEAN', 'DATE', 'DATETIME', 'TIMESTAMP')"
+# Reading one converts a value to the column's type, and so may print a number.
+_VIRTUAL_COLUMNS: Final = f"{_COLUMNS} c.hidden = 2"
+# Two SQLites count as the same if this gives the same row on both.
+BUILD: Final = (
+    "SELECT sqlite_version(), x'61' LIKE 'a', 'a' LIKE 'A', upper('ä'), CAST(0.1 + 0.2 AS TEXT),"
+    " sqlite_compileoption_used('ENABLE_FTS3_PARENTHESIS')"
 )
-# Its result shows where builds and versions of SQLite are known to compute different values.
-BEHAVIOUR: Final = (
-    "SELECT sqlite_version(), x'61' LIKE 'a', 'a' LIKE 'A', 'ä' LIKE 'Ä', upper('ä'), CAST(0.1 + 0.2 AS TEXT),"
-    " CAST(1e100 AS TEXT), round(2.675, 2), sqlite_compileoption_used('ENABLE_FTS3_PARENTHESIS')"
-)
+# Versions differ in how they print, round and sum numbers, and in much else. They agree on finding and comparing
+# values, and on these functions. The last ones are in Python.
+_SAME_IN_ALL: Final = re.compile(r"(count|min|max|abs|typeof|nullif|row_number|(dense_)?rank|regexp|django_\w+)\(.*")
+_COMPUTING: Final = re.compile(r"Cast|Concat|VOpen|Function|PureFunc|Agg(Step|Inverse|Value|Final)\d?")
+_MAX_JUDGED: Final = 1024
 
 
 class PartWithInvalidText(list[tuple[Any, ...]]):
@@ -65,9 +73,14 @@ class Streamed(Rows):
 
 
 class CopyConnection:
-    """One connection to a database's copy, for one query at a time. The constructor raises sqlite3.Error."""
+    """One connection to a database's copy, for one query at a time. The constructor raises sqlite3.Error.
 
-    def __init__(self, path: Path, definitions: Definitions) -> None:
+    With `is_other_build`, it runs only the queries on which all builds of SQLite agree.
+    """
+
+    def __init__(self, path: Path, definitions: Definitions, is_other_build: bool = False) -> None:
+        self._is_other_build = is_other_build
+        self._is_portable: dict[str, bool] = {}  # For the present schema.
         self._guard = guard = _Guard()
         self.is_open = True
         self._schema_version = None
@@ -107,11 +120,14 @@ class CopyConnection:
         guard, cursor = self._guard, None
         guard.deadline, guard.is_given_up = time.monotonic() + seconds, is_given_up
         try:
-            cursor = self._sqlite.execute(statement.sql, statement.as_given(values))
+            given = statement.as_given(values)
+            self._require_portable(statement.sql, given)
+            cursor = self._sqlite.execute(statement.sql, given)
             first = self._fetch(cursor)
             columns = tuple([column[0] for column in cursor.description])
             if guard.has_compiled:
                 self._check_schema()
+                self._require_portable(statement.sql, given)
             if not self._is_like_the_leader or len(columns) > widerows.MAX_COLUMNS:
                 raise sqlite3.NotSupportedError("only the leader gives this query's result")
         except BaseException:
@@ -159,13 +175,28 @@ class CopyConnection:
                 self._sqlite.text_factory = str
         return rows
 
+    def _require_portable(self, sql: str, given: Any) -> None:
+        """The compiled program also shows what views compute."""
+        if self._is_other_build and sql not in self._is_portable:
+            if len(self._is_portable) >= _MAX_JUDGED:
+                self._is_portable.clear()
+            # SQLite would reuse an EXPLAIN of the same text after a change of the schema.
+            program = self._sqlite.execute(f"/* {self._schema_version} */ EXPLAIN {sql}", given).fetchall()
+            computed = (str(operand) for _, code, _, _, _, operand, *_ in program if _COMPUTING.fullmatch(code))
+            self._is_portable[sql] = all(map(_SAME_IN_ALL.fullmatch, computed))
+        if self._is_other_build and not self._is_portable[sql]:
+            raise sqlite3.NotSupportedError("the leader's SQLite may compute another result")
+
     def _check_schema(self) -> None:
         """Call this after SQLite has compiled a statement, which it does again after each change of the schema."""
         self._guard.allows_all = True
         try:
             (version,) = self._sqlite.execute("PRAGMA schema_version").fetchall()
             if version != self._schema_version:
-                self._is_like_the_leader = not self._sqlite.execute(_SPECIAL_COLUMN).fetchall()
+                self._is_portable.clear()
+                self._is_like_the_leader = not self._sqlite.execute(_SPECIAL_COLUMNS).fetchall()
+                if self._is_other_build:
+                    self._guard.denied_columns = set(self._sqlite.execute(_VIRTUAL_COLUMNS))
             self._schema_version, self._guard.has_compiled = version, False
         finally:
             self._guard.allows_all = False
@@ -177,6 +208,7 @@ class _Guard:
     def __init__(self) -> None:
         self.deadline = 0.0
         self.is_given_up: Callable[[], bool] = bool
+        self.denied_columns: set[tuple[str, str]] = set()
         self.allows_all = self.has_compiled = False
         self._cause: BaseException | None = None
 
@@ -185,7 +217,8 @@ class _Guard:
         self.has_compiled = True
         name = {sqlite3.SQLITE_READ: first, sqlite3.SQLITE_FUNCTION: second}.get(action) or ""
         is_pragma = action == sqlite3.SQLITE_PRAGMA and (first not in ("data_version", "page_size") or second)
-        is_denied = is_pragma or action in _NEVER or _OF_THE_LEADER.fullmatch(name.lower())
+        is_of_the_leader = _OF_THE_LEADER.fullmatch(name.lower()) or (first, second) in self.denied_columns
+        is_denied = is_pragma or action in _NEVER or is_of_the_leader
         return sqlite3.SQLITE_DENY if is_denied and not self.allows_all else sqlite3.SQLITE_OK
 
     def watch(self) -> Generator[bool]:

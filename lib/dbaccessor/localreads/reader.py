@@ -39,6 +39,7 @@ _LEADER_LIMITS: Final = Limits(1.0, 1.0, 1.0)
 _MAX_IDLE: Final = 16
 _MAX_ACCEPTED: Final = 4096
 _STARTING: Final = LocalReads(False, "this process is not connected to the copy yet")
+_FORKED: Final = "this process was forked during a local read"
 # SQLite's codes for trouble with the files, not with the query: BUSY, READONLY, IOERR, CORRUPT, CANTOPEN and PROTOCOL.
 _OF_THE_FILES: Final = (5, 8, 10, 11, 14, 15)
 
@@ -57,7 +58,7 @@ class LocalReader:
         self.client = client
         self._pid = os.getpid()
         self._attachment: Attachment | None = None
-        # If the leader's SQLite has another version, the statements that it has accepted. Otherwise None.
+        # If the leader's SQLite is another build, the statements that it has accepted. Otherwise None.
         self._accepted: set[int] | None = None
         self._idle: list[_Idle] = []
         self._lock = threading.RLock()  # The garbage collector may end a result while this thread holds it.
@@ -126,7 +127,8 @@ class LocalReader:
                     self._idle.remove(idle)
                     return idle
         with _forks.opening():
-            connection = CopyConnection(board.file_of(attachment.folder, database), definitions)
+            is_other_build = self._accepted is not None and not definitions
+            connection = CopyConnection(board.file_of(attachment.folder, database), definitions, is_other_build)
             _forks.connections.add(connection)
         with contextlib.ExitStack() as failure:
             failure.callback(connection.close)
@@ -166,7 +168,9 @@ class LocalReader:
     def _attach(self) -> LocalReads:
         client = self.client
         if _forks.has_inherited:
-            return self._refuse("this process was forked during a local read")
+            if not self.state.lasting:  # The member's status cannot show this.
+                log.warning("reads go to the leader: %s", _FORKED)
+            return LocalReads(False, _FORKED, lasting=True)
         try:
             attachment = Attachment(self._state_dir, client.connector.dialer)
         except OSError as error:
@@ -174,8 +178,7 @@ class LocalReader:
         with contextlib.ExitStack() as failure:
             failure.callback(attachment.close)
             try:
-                if difference := self._compare_sqlite():
-                    return self._refuse(difference)
+                self._compare_sqlite()
                 deadline = time.monotonic() + _LOOK_SECONDS
                 attachment.dial(client.call(lambda: client.connector.find_leader(deadline=deadline)))
             except (errors.DbAccessorError, OSError) as error:
@@ -184,21 +187,14 @@ class LocalReader:
         self._attachment = attachment
         return LocalReads(True)
 
-    def _refuse(self, reason: str) -> LocalReads:
-        """The member's status cannot show a reason that lies in this process."""
-        if reason != self.state.reason:
-            log.warning("reads go to the leader: %s", reason)
-        return LocalReads(False, reason, lasting=True)
-
-    def _compare_sqlite(self) -> str | None:
+    def _compare_sqlite(self) -> None:
         session = Session(self.client, CONTROLLER, _LEADER_LIMITS, foreign_keys=False)
-        theirs = session.run(statements.read(queries.BEHAVIOUR), ()).returned.rows[0]
+        theirs = session.run(statements.read(queries.BUILD), ()).returned.rows[0]
         with contextlib.closing(sqlite3.connect(":memory:")) as local:
-            ours = local.execute(queries.BEHAVIOUR).fetchone()
-        self._accepted = None if ours[0] == theirs[0] else set()
-        if ours[1:] == theirs[1:]:
-            return None
-        return f"this Python's SQLite ({ours[0]}) is built to compute other values than the leader's ({theirs[0]})"
+            ours = local.execute(queries.BUILD).fetchone()
+        if ours != theirs and self._accepted is None:
+            log.info("this Python's SQLite %s is not the leader's %s: only plain queries are local", ours[0], theirs[0])
+        self._accepted = None if ours == theirs else self._accepted or set()
 
     def _ask_member(self, error: OSError) -> LocalReads:
         with contextlib.suppress(OSError, msgspec.DecodeError):

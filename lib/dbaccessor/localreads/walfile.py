@@ -61,7 +61,8 @@ class WalFile:
             uri = f"{path.as_uri()}?mode=rw"
             self._sqlite = sqlite3.connect(uri, _CHECKPOINT_WAIT_SECONDS, uri=True)
             opened.callback(self._sqlite.close)
-            self._sqlite.execute("PRAGMA synchronous = OFF")
+            # With writable_schema, an older SQLite than the leader's skips what it cannot parse.
+            self._sqlite.executescript("PRAGMA writable_schema = ON; PRAGMA synchronous = OFF")
             (self.pages,) = self._sqlite.execute("PRAGMA page_count").fetchone()
             # Closing any descriptor of a file drops the locks of this process's SQLite. So these stay open.
             beside = Path(f"{path}-wal"), Path(f"{path}-shm")

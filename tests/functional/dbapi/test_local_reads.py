@@ -186,8 +186,9 @@ def play(pair, seed, statements):
         return None
 
     def compared(sql):
+        found = rows(pair.local, sql)  # With another SQLite than the leader's, only the second run can be local.
         assert outcome(pair.local, sql) == outcome(pair.remote, sql), f"seed {seed}: {sql}"
-        return rows(pair.local, sql)
+        return found
 
     for _ in range(3):
         for sql, values in script.take(statements):

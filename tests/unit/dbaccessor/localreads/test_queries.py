@@ -70,6 +70,19 @@ def test_a_column_whose_values_libdqlite_changes_leaves_the_database_to_the_lead
             run("SELECT a FROM t")
 
 
+@pytest.mark.parametrize("value", ["a || ''", "CAST(a AS TEXT)", "sum(a)", "(SELECT 1 FROM json_each(1))", "printed"])
+def test_another_build_of_sqlite_computes_nothing_that_may_differ_even_in_a_view(writer, tmp_path: Path, value: str):
+    query = statements.read("SELECT max(b), count(*) FROM v WHERE coalesce(b, ?) > 0")
+    writer.executescript("CREATE VIEW v AS SELECT a + 1 AS b FROM t; ALTER TABLE t ADD printed TEXT AS (a / 3.0)")
+    with contextlib.closing(CopyConnection(tmp_path / "copy", (), is_other_build=True)) as connection:
+        assert connection.run(query, (0,), 30, bool, bool).rows == ((2, 1),)
+        writer.executescript(f"DROP VIEW v; CREATE VIEW v AS SELECT {value} AS b FROM t")
+
+        for _ in range(2):
+            with pytest.raises(sqlite3.DatabaseError):
+                connection.run(query, (0,), 30, bool, bool)
+
+
 def test_an_endless_query_ends_at_its_deadline_also_while_it_streams(run):
     with pytest.raises(errors.NotReady, match="did not end in time"):
         run(f"{NUMBERS} SELECT count(*) FROM n", 0.01)

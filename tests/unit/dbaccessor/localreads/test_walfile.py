@@ -28,6 +28,10 @@ class Source:
     def write(self, script: str) -> None:
         self.copy.commit(self._run(script))
 
+    @property
+    def first_page(self) -> bytes:
+        return self._pages[1]
+
     def reader(self, path: Path | None = None) -> contextlib.closing[sqlite3.Connection]:
         return contextlib.closing(sqlite3.connect(f"file:{path or self.path}?mode=ro", uri=True))
 
@@ -89,3 +93,13 @@ def test_a_replaced_file_is_not_in_place(source: Source, end: str):
     Path(f"{source.path}{end}").touch()
 
     assert not source.copy.is_in_place()
+
+
+def test_a_schema_with_newer_sql_does_not_stop_checkpoints(source: Source):
+    source.write("INSERT INTO t VALUES (zeroblob(5e6))")
+    source.write("PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = 'CREATE TABLE t (a) OF THE FUTURE'")
+    with contextlib.closing(WalFile(source.path)) as copy:
+        copy.commit({1: source.first_page})
+        copy.checkpoint_if_due()
+
+        assert copy.log_bytes == 0
