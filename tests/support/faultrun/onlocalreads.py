@@ -20,6 +20,7 @@ from typing import Any
 
 from cutcluster import CutCluster
 from dbaccessor import authority
+from dbaccessor.embedded import keeper
 from dbaccessor.localreads import board
 from dbaccessor.member.reporting import statussocket
 from faultrun import bankclient, bankverdict
@@ -66,7 +67,7 @@ class Stage:
     def settle(self, seconds: float) -> bool:
         """Return whether all members are healthy and read locally within so many seconds."""
         deadline = time.monotonic() + seconds
-        while not all(_is_well(self._status(n)) for n in self.numbers):
+        while not all(_is_well(self._status(n)) and self._is_ready(n) for n in self.numbers):
             ended = {n: code for n, process in self._members.items() if (code := process.poll()) is not None}
             assert not ended, f"members have ended by themselves: {ended}"
             if time.monotonic() > deadline:
@@ -130,6 +131,9 @@ class Stage:
 
     def _directory(self, n: int) -> Path:
         return self.root / f"member-{n}"
+
+    def _is_ready(self, n: int) -> bool:
+        return (state := keeper.ask(self._directory(n))) is not None and state.is_ready
 
     def _status(self, n: int) -> dict[str, Any]:
         with contextlib.suppress(OSError, ValueError):
