@@ -25,6 +25,9 @@ from dbaccessor.state import unixsockets
 
 # A keeper that takes longer is adding a large transaction. The leader then answers sooner.
 _KEEPER_SECONDS: Final = 0.2
+# A busy leader gets this long, because new connections would only add to its work. A new term ends the wait early.
+_LEADER_SECONDS: Final = 3.0
+_LOOK_SECONDS: Final = 0.1
 
 
 class Attachment:
@@ -38,12 +41,14 @@ class Attachment:
         self._lock = threading.Lock()
         self._leader: socket.socket
         self._leader_name = ""
+        self._keeper_is_late = False
         self._witnesses: dict[str, socket.socket] = {}
         self._fresh_at = -math.inf  # The copy has all that was committed before this moment.
         with contextlib.ExitStack() as opened:
             self._keeper = opened.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET))
-            unixsockets.connect(self._keeper, state_dir / board.FOLDER, board.SOCKET, _KEEPER_SECONDS)
+            unixsockets.connect(self._keeper, state_dir / board.FOLDER, board.SOCKET, _LEADER_SECONDS)
             self._offer, self._board = _receive_offer(self._keeper)
+            self._keeper.settimeout(_KEEPER_SECONDS)
             self._opened = opened.pop_all()
         self.folder = state_dir / board.FOLDER / self._offer.folder
 
@@ -53,6 +58,7 @@ class Attachment:
         if (self._caller.cluster_uuid, self._caller.epoch) != (offer.cluster_uuid, offer.epoch):
             raise DialError(f"the copy is of epoch {offer.epoch}, and the leader is in epoch {self._caller.epoch}")
         self._leader, self._leader_name = self._open(leader, is_leader=True), leader
+        self._leader.settimeout(_LOOK_SECONDS)
         others = sorted(offer.voters - {leader, offer.name})
         for name in random.sample(others, len(others)):
             if self._has_majority():
@@ -105,7 +111,7 @@ class Attachment:
         # The term counts only if the member's process still ran afterwards: another process would not update it.
         if own_term < 0 or not self._keeper_runs():
             raise EOFError("the copy is withdrawn")
-        answer = ReadIndex.decode(dialing.read_exactly(self._leader, readindex.ANSWER.size))
+        answer = self._receive_answer(began + _LEADER_SECONDS, own_term)
         terms = {self._leader_name: answer.term, offer.name: own_term}
         for name, witness in self._witnesses.items():
             terms[name] = raftterms.ANSWER.unpack(dialing.read_exactly(witness, raftterms.ANSWER.size))[0]
@@ -118,17 +124,35 @@ class Attachment:
         if position >= answer.needed:
             self._fresh_at = began
 
+    def _receive_answer(self, deadline: float, own_term: int) -> ReadIndex:
+        data = b""
+        while len(data) < readindex.ANSWER.size:
+            try:
+                if not (more := self._leader.recv(readindex.ANSWER.size - len(data))):
+                    raise EOFError("the leader has ended the connection")
+                data += more
+            except TimeoutError:
+                if levels.now() >= deadline or self._board.newest_term != own_term:
+                    raise
+        return ReadIndex.decode(data)
+
     def _keeper_runs(self) -> bool:
         """The keeper sends nothing unasked. This does without `select`, which gevent replaces by one that waits."""
         try:
-            os.read(self._keeper.fileno(), 1)
+            while os.read(self._keeper.fileno(), 1) and self._keeper_is_late:
+                self._keeper_is_late = False
         except OSError as error:
             return isinstance(error, BlockingIOError)
         return False
 
     def _ask_keeper(self, request: bytes) -> bool:
-        self._keeper.send(request, socket.MSG_NOSIGNAL)
-        return dialing.read_exactly(self._keeper, 1) == board.YES
+        """Return False while the keeper is busy. `_keeper_runs` drops its late answer."""
+        if not self._keeper_is_late:
+            self._keeper.send(request, socket.MSG_NOSIGNAL)
+            with contextlib.suppress(TimeoutError):
+                return dialing.read_exactly(self._keeper, 1) == board.YES
+            self._keeper_is_late = True
+        return False
 
     def _has_majority(self) -> bool:
         asked = (self._leader_name, self._offer.name, *self._witnesses)

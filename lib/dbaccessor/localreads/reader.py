@@ -35,7 +35,7 @@ log = logging.getLogger(__name__)
 VERBS: Final = ("SELECT", "VALUES")
 _PAUSE_SECONDS: Final = 0.1
 _LOOK_SECONDS: Final = 1.0
-_LEADER_LIMITS: Final = Limits(1.0, 1.0, 1.0)
+_LEADER_LIMITS: Final = Limits(10.0, 10.0, 10.0)
 _MAX_IDLE: Final = 16
 _MAX_ACCEPTED: Final = 4096
 _STARTING: Final = LocalReads(False, "this process is not connected to the copy yet")
@@ -179,7 +179,7 @@ class LocalReader:
             failure.callback(attachment.close)
             try:
                 self._compare_sqlite()
-                deadline = time.monotonic() + _LOOK_SECONDS
+                deadline = time.monotonic() + _LEADER_LIMITS.wait_seconds
                 attachment.dial(client.call(lambda: client.connector.find_leader(deadline=deadline)))
             except (errors.DbAccessorError, OSError) as error:
                 return LocalReads(False, str(error))

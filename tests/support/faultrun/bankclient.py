@@ -95,11 +95,11 @@ class Bank:
 
     def _linearizable(self, db: dbapi.Connection, floor: list[int]) -> None:
         self._read(db, "linearizable", floor, time.monotonic())
-        self._pause(0.04)
+        self._pause(0.08)
 
     def _on_the_leader(self, db: dbapi.Connection, floor: list[int]) -> None:
         self._read(db, "leader", floor, time.monotonic())
-        self._pause(0.3)
+        self._pause(0.6)
 
     def _in_requests(self, db: dbapi.Connection, floor: list[int]) -> None:
         began = time.monotonic()
@@ -108,12 +108,12 @@ class Bank:
                 self._read(db, "request", floor, began)
                 self._write_sometimes(db, floor)
                 self._pause(0.02)
-        self._pause(0.4)
+        self._pause(0.8)
 
     def _bounded(self, db: dbapi.Connection, floor: list[int]) -> None:
         self._read(db, "bounded", floor, time.monotonic() - STALE_SECONDS)
         self._write_sometimes(db, floor)
-        self._pause(0.1)
+        self._pause(0.2)
 
     def _slowly(self, db: dbapi.Connection, floor: list[int]) -> None:
         """Hold one state while many transactions pass."""
@@ -152,7 +152,7 @@ class Bank:
 
     def _write(self, db: dbapi.Connection, floor: list[int]) -> None:
         self._transfer(db, floor)
-        self._pause(self._random.choice((0, 0, 0.05, 1)))
+        self._pause(self._random.choice((0, 0, 0.05, 3)))
 
     def _write_sometimes(self, db: dbapi.Connection, floor: list[int]) -> None:
         if self._random.random() < 0.03:

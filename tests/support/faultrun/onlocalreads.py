@@ -26,7 +26,7 @@ from dbaccessor.member.reporting import statussocket
 from faultrun import bankclient, bankverdict
 
 _WAIT_SECONDS = 180
-_SETTLE_SECONDS = 20
+_SETTLE_SECONDS = 60
 _ASK = """
 import json, sys, dbaccessor
 db = dbaccessor.connect(sys.argv[1], local_reads=False, wait_seconds=60)

@@ -14,7 +14,7 @@ from dbaccessor import timing
 from dbaccessor.blocking import dialing
 from dbaccessor.dqlite.raft.readindex import ReadIndex
 from dbaccessor.epoch import Epoch
-from dbaccessor.localreads import board, keeper, levels
+from dbaccessor.localreads import attachment, board, keeper, levels
 from dbaccessor.localreads.attachment import Attachment
 from dbaccessor.network import raftterms
 from dbaccessor.network.dial import AddressBook, Caller, Dialer, DialError
@@ -45,7 +45,7 @@ class Machine:
             return near
 
         patch.setattr(dialing, "open_socket", open_socket)
-        patch.setattr("dbaccessor.localreads.attachment._KEEPER_SECONDS", 30)
+        patch.setattr(attachment, "_KEEPER_SECONDS", 0.001)
         (accepting := threading.Thread(target=self.desk.receive, args=(30,))).start()
         self.attachment = ending.enter_context(contextlib.closing(Attachment(state_dir, self.dialer)))
         accepting.join()
@@ -107,9 +107,18 @@ def test_a_copy_of_another_epoch_than_the_leaders_is_not_used(machine: Machine):
         machine.attachment.dial(LEADER)
 
 
-def test_a_late_answer_confirms_no_later_read(machine: Machine):
+def test_a_late_answer_of_the_keeper_answers_no_later_request(machine: Machine):
+    assert not machine.attachment.has_files("main")
+    machine.desk.answer(machine.desk.receive(30)[0], True)
+
+    assert not machine.attachment.has_files("main")
+    assert machine.is_fresh()
+    assert not machine.attachment.has_files("main")
+
+
+def test_a_late_answer_of_the_leader_confirms_no_later_read(machine: Machine, monkeypatch):
     machine.attachment.dial(LEADER)
-    machine.attachment._leader.settimeout(0.001)
+    monkeypatch.setattr(attachment, "_LEADER_SECONDS", 0)
 
     assert not machine.attachment.is_fresh(levels.now())
     with pytest.raises(BrokenPipeError):
