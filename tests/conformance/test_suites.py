@@ -10,6 +10,8 @@ from pathlib import Path
 import django
 import pytest
 
+from servedmembers import Served
+
 HERE = Path(__file__).parent
 DOWNLOADS = HERE.parents[1] / "build" / "conformance"
 QUERY_TESTS = """
@@ -17,18 +19,31 @@ QUERY_TESTS = """
     many_to_many datetimes dates model_fields db_functions
 """
 SCHEMA_TESTS = "schema introspection constraints migrations"
+OLDEST_DJANGO = "4.2.30"
+OLDEST_DJANGO_TESTS = "basic transactions lookup aggregation bulk_create datetimes schema introspection constraints"
+PIP = [sys.executable, "-m", "pip"]
 
 
-@pytest.fixture(scope="session")
-def django_tests():
-    """The folder of Django's tests, which only its source package has."""
-    name = f"django-{django.__version__}"
+def django_tests(version):
+    """Return the folder of Django's tests, which only its source package has."""
+    name = f"django-{version}"
     if not (DOWNLOADS / name).exists():
         download = ["download", "--no-deps", "--no-binary", ":all:", "--no-build-isolation", "--dest", DOWNLOADS]
-        subprocess.run([sys.executable, "-m", "pip", *download, f"django=={django.__version__}"], check=True)
+        subprocess.run([*PIP, *download, f"django=={version}"], check=True)
         with tarfile.open(DOWNLOADS / f"{name}.tar.gz") as archive:
             archive.extractall(DOWNLOADS, [member for member in archive if member.name.startswith(f"{name}/tests/")])
     return DOWNLOADS / name / "tests"
+
+
+def run_python(words, folder, member, packages=()):
+    path = os.pathsep.join(map(str, [*packages, HERE, HERE.parents[1] / "lib"]))
+    environment = {**os.environ, "PYTHONPATH": path, "MEMBER": json.dumps(member)}
+    return subprocess.run([sys.executable, *words], cwd=folder, env=environment).returncode
+
+
+def run_django_tests(labels, version, member, packages=()):
+    words = ["runtests.py", "--settings=djangosettings", "--parallel=1", "--noinput", *labels.split()]
+    return run_python(words, django_tests(version), member, packages)
 
 
 @pytest.mark.parametrize("driver", ["dbaccessor", "dbaccessor+async"])
@@ -42,8 +57,20 @@ def test_sqlalchemy(follower, driver):
 
 
 @pytest.mark.parametrize("labels", [QUERY_TESTS, SCHEMA_TESTS], ids=["queries", "schema"])
-def test_django(follower, django_tests, labels):
-    environment = {**os.environ, "PYTHONPATH": f"{HERE}:{HERE.parents[1] / 'lib'}", "MEMBER": json.dumps(follower)}
-    line = [sys.executable, "runtests.py", "--settings=djangosettings", "--parallel=1", "--noinput", *labels.split()]
+def test_django(follower, labels):
+    assert run_django_tests(labels, django.__version__, follower) == 0
 
-    assert subprocess.run(line, cwd=django_tests, env=environment).returncode == 0
+
+def test_oldest_django_migrates_a_new_project_and_passes_a_part_of_its_suite(tmp_path):
+    packages = [DOWNLOADS / f"installed-django-{OLDEST_DJANGO}"]
+    if not packages[0].exists():
+        subprocess.run([*PIP, "install", "--no-deps", "--target", *packages, f"django=={OLDEST_DJANGO}"], check=True)
+    assert run_python(["-m", "django", "startproject", "new"], tmp_path, {}, packages) == 0
+    with (tmp_path / "new/new/settings.py").open("a") as settings:
+        settings.write("from djangosettings import DATABASES\n")
+
+    with Served(tmp_path, packages=packages) as members:
+        follower = members.arguments((members.leader() + 1) % 3)
+        for words in (["migrate"], ["migrate", "--check"]):
+            assert run_python(["manage.py", *words], tmp_path / "new", follower, packages) == 0
+        assert run_django_tests(OLDEST_DJANGO_TESTS, OLDEST_DJANGO, follower, packages) == 0

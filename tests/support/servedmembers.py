@@ -17,10 +17,11 @@ LIBRARY = str(Path(__file__).parents[2] / "lib")
 class Served:
     """A context manager that starts the members, waits until they are healthy, and ends them."""
 
-    def __init__(self, root, databases=("main",)):
+    def __init__(self, root, databases=("main",), packages=()):
         self.root = root
         self.addresses = [f"127.81.{os.getpid() % 250}.{10 + n}" for n in range(3)]
         self._databases = ",".join(databases)
+        self._path = os.pathsep.join([*map(str, packages), LIBRARY])
         self._processes = {}
         authority.found(root / "authority")
         authority.sign_client(root / "authority", root / "client")
@@ -50,7 +51,7 @@ class Served:
         given = {**self.arguments(n), "database": self._databases}
         variables = {f"DBACCESSOR_{name.upper()}": value for name, value in given.items()}
         line = [sys.executable, "-m", "dbaccessor", "serve", "--log-level", "error"]
-        self._processes[n] = subprocess.Popen(line, env={**os.environ, **variables, "PYTHONPATH": LIBRARY})
+        self._processes[n] = subprocess.Popen(line, env={**os.environ, **variables, "PYTHONPATH": self._path})
 
     def kill(self, n):
         (process := self._processes.pop(n)).kill()
