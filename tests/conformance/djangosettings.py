@@ -7,8 +7,10 @@ import django
 
 from dbaccessor.frameworks.django import base
 
+# Some tests start other Pythons within a transaction, which takes more than a minute on a busy machine.
+_OPTIONS = {**json.loads(os.environ["MEMBER"]), "idle_seconds": 900, "wait_seconds": 60}
 DATABASES = {
-    alias: {"ENGINE": "dbaccessor.frameworks.django", "NAME": alias, "OPTIONS": json.loads(os.environ["MEMBER"])}
+    alias: {"ENGINE": "dbaccessor.frameworks.django", "NAME": alias, "OPTIONS": dict(_OPTIONS)}
     for alias in ("default", "other")
 }
 SECRET_KEY = "only for tests"
