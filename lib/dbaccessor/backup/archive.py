@@ -16,6 +16,7 @@ import sqlite3
 import tarfile
 import tempfile
 import zlib
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 from typing import IO, Any
@@ -36,6 +37,7 @@ _FOLDER = "databases/"
 _SUFFIX = ".sqlite"
 _SCRATCH = Path("/var/tmp")
 _MAX_MANIFEST_BYTES = 16 << 20
+_CHUNK_BYTES = 1 << 20
 
 
 class BadArchive(ValueError):
@@ -90,10 +92,13 @@ def _header(name: str, size: int) -> bytes:
     return info.tobuf(tarfile.GNU_FORMAT)
 
 
-def unpack(path: Path, folder: Path | None, only: str | None = None) -> tuple[Manifest, dict[str, Path]]:
+def unpack(
+    path: Path, folder: Path | None, only: str | None = None, *, skims: bool = False
+) -> tuple[Manifest, dict[str, Path]]:
     """Check the whole archive. Return its manifest, and its databases as files in `folder` (None: only check).
 
-    With `only`, write just that database. The archive may be compressed. Raises BadArchive or OSError.
+    With `only`, write just that database. With `skims`, check only the manifest and what is written: the checksums take
+    most of the time. The archive may be compressed. Raises BadArchive or OSError.
     """
     sums: dict[str, str] = {}
     files: dict[str, Path] = {}
@@ -112,16 +117,17 @@ def unpack(path: Path, folder: Path | None, only: str | None = None) -> tuple[Ma
                     is_wanted = folder is not None and only in (None, name)
                     if is_wanted and member.size > shutil.disk_usage(files[name].parent).free:
                         raise OSError(errno.ENOSPC, f"{files[name].parent} has no room for {member.size} bytes")
-                    sums[name] = _copy(content, files[name] if is_wanted else Path(os.devnull))
+                    if is_wanted or not skims:
+                        sums[name] = _copy(content, files[name] if is_wanted else Path(os.devnull))
                 else:
                     raise BadArchive(f"{path} holds {member.name!r}, which no backup has")
     except (tarfile.TarError, EOFError, UnicodeError, zlib.error, gzip.BadGzipFile, lzma.LZMAError) as error:
         raise BadArchive(f"{path} is no backup, or its end is missing: {str(error).splitlines()[0]}") from error
     manifest = _manifest(path, texts)
     for entry in manifest.databases:
-        if entry.name not in sums:
+        if entry.name not in files:
             raise BadArchive(f"{path}: the database {entry.name} is missing")
-        if sums[entry.name] != entry.sha256:
+        if entry.name in sums and sums[entry.name] != entry.sha256:
             raise BadArchive(f"{path} is damaged: the database {entry.name} has changed since the backup")
     if len(files) != len(manifest.databases):
         raise BadArchive(f"{path} holds databases that its manifest does not name")
@@ -131,10 +137,13 @@ def unpack(path: Path, folder: Path | None, only: str | None = None) -> tuple[Ma
 def _copy(content: IO[bytes], target: Path) -> str:
     """Return the SHA-256 of what was copied. It is read once, because seeking back in a compressed file is slow."""
     digest = hashlib.sha256()
-    with target.open("wb") as file:
-        while chunk := content.read(1 << 20):
-            digest.update(chunk)
+    with target.open("wb") as file, ThreadPoolExecutor(1) as thread:
+        chunk = content.read(_CHUNK_BYTES)
+        while chunk:
+            hashing = thread.submit(digest.update, chunk)
             file.write(chunk)
+            chunk = content.read(_CHUNK_BYTES)
+            hashing.result()
     return digest.hexdigest()
 
 

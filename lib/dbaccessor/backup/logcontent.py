@@ -115,7 +115,8 @@ class _Reader:
     def copy(self, size: int, path: Path) -> None:
         with path.open("wb") as file:
             while size:
-                size -= file.write(self.take(min(size, _PART_BYTES)))
+                # Take what has arrived, because `take` copies the bytes if it must join or split parts.
+                size -= file.write(self.take(min(size, len(self._rest) or _PART_BYTES)))
 
 
 def _transactions(directory: Path, listing: Listing) -> Iterator[tuple[int, bytes]]:

@@ -47,8 +47,16 @@ def restore(
     Raises BadArchive, CannotRecover or OSError. After an error, nothing has changed. The only exception is a
     CannotRecover whose text says that the restore stopped half way.
     """
+    # `build` checks the whole archive, before the old data is touched.
     manifest, where = prepare(
-        file, into, put_aside=put_aside, new_cluster=new_cluster, force=force, member=member, keep_name=keep_name
+        file,
+        into,
+        put_aside=put_aside,
+        new_cluster=new_cluster,
+        force=force,
+        member=member,
+        keep_name=keep_name,
+        skims=True,
     )
     rows: dict[str, dict[str, int]] = {}
     warnings: list[str] = []
@@ -105,13 +113,14 @@ def prepare(
     force: bool,
     member: str | None = None,
     keep_name: bool = False,
+    skims: bool = False,
 ) -> tuple[Manifest, Target]:
     """Check whether `restore` can work, and return what it restores, and where.
 
     Changes nothing, so it is safe while controllerd runs. Raises BadArchive, CannotRecover or OSError if `restore`
-    would refuse.
+    would refuse. For `skims`, see `archive.unpack`.
     """
-    manifest, members = _read(file, with_members=not (new_cluster or force))
+    manifest, members = _read(file, with_members=not (new_cluster or force), skims=skims)
     saved = _identity_of(manifest, member)
     where = _new_cluster(into, saved, keep_name) if new_cluster else _same_cluster(into, saved, force)
     if where.store.has_files() and not put_aside:
@@ -125,11 +134,11 @@ def prepare(
     return manifest, where
 
 
-def _read(file: Path, *, with_members: bool) -> tuple[Manifest, tuple[Known, ...]]:
+def _read(file: Path, *, with_members: bool, skims: bool) -> tuple[Manifest, tuple[Known, ...]]:
     if not with_members:
-        return archive.unpack(file, None)[0], ()
+        return archive.unpack(file, None, skims=skims)[0], ()
     with archive.scratch_folder() as folder:
-        manifest, files = archive.unpack(file, Path(folder), only=CONTROLLER)
+        manifest, files = archive.unpack(file, Path(folder), only=CONTROLLER, skims=skims)
         return manifest, checking.members(files[CONTROLLER]) if CONTROLLER in files else ()
 
 

@@ -19,6 +19,7 @@ from dbaccessor.backup import archive
 from dbaccessor.backup.archive import Entry, Manifest
 from dbaccessor.dqlite import statements
 from dbaccessor.dqlite.content import nultext, owntables
+from dbaccessor.dqlite.growth import sizelimit
 from dbaccessor.dqlite.tokens import quoted, split
 from dbaccessor.dqlite.workarounds import columntypes
 from dbaccessor.schema import LEDGER_TABLES
@@ -26,6 +27,7 @@ from dbaccessor.schema.namespaces import CREATE_FENCE, FENCE
 
 _WAL_MODE: Final = 18, b"\2\2"  # A place in the header of a SQLite file, and its bytes in WAL mode.
 _COLLATIONS: Final = ("BINARY", "NOCASE", "RTRIM")
+_LARGE_BYTES = 16 << 20
 
 
 def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path:
@@ -113,11 +115,22 @@ def _adapt(database: sqlite3.Connection) -> None:
 def compact(name: str, path: Path) -> Path:
     """Return an unpacked database in WAL mode, as nodes need it, and if possible without free pages. Rowids stay."""
     with suppress(sqlite3.Error, UnicodeError, archive.BadArchive):  # For example, a collation is missing.
-        _vacuum(name, path)
+        if not _is_large_and_dense(path):
+            _vacuum(name, path)
     with path.open("r+b") as file:
         file.seek(_WAL_MODE[0])
         file.write(_WAL_MODE[1])
     return path
+
+
+def _is_large_and_dense(path: Path) -> bool:
+    """Return whether a VACUUM would take long, and gain less than a tenth. Above the size limit, any gain counts."""
+    if _LARGE_BYTES <= (size := path.stat().st_size) < sizelimit.MAX_BYTES:
+        # Not every SQLite has dbstat.
+        with suppress(sqlite3.OperationalError), closing(archive.open_database(path)) as database:
+            (used,) = database.execute("SELECT total(pgsize - unused) FROM dbstat WHERE aggregate = TRUE").fetchone()
+            return bool(used > 0.9 * size)
+    return False
 
 
 def _vacuum(name: str, path: Path) -> None:

@@ -10,8 +10,9 @@ import secrets
 import shutil
 import sqlite3
 import tempfile
-from collections.abc import AsyncIterator, Collection, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
 from pathlib import Path
+from typing import IO
 
 import msgspec
 
@@ -27,7 +28,7 @@ from dbaccessor.network.dial import Dialer
 from dbaccessor.schema.namespaces import CONTROLLER
 
 _MARK_SECONDS = 10.0
-_CHUNK = 64 * 1024
+_CHUNK = 1 << 20  # Each part changes threads twice, and waits for a busy event loop each time.
 
 
 async def stream(
@@ -54,12 +55,16 @@ async def stream(
             size, digest = path.stat().st_size, hashlib.sha256()
             yield archive.header(name, size)
             with path.open("rb") as file:
-                while part := await asyncio.to_thread(file.read, _CHUNK):
-                    digest.update(part)
+                while part := await asyncio.to_thread(_read_part, file, digest.update):
                     yield part
             yield archive.padding(size)
             entries.append(Entry(name=name, size=size, sha256=digest.hexdigest(), patches=_patches(path)))
         yield archive.ending(msgspec.structs.replace(manifest, index=content.index, databases=tuple(entries)))
+
+
+def _read_part(file: IO[bytes], add_to_digest: Callable[[bytes], None]) -> bytes:
+    add_to_digest(part := file.read(_CHUNK))
+    return part
 
 
 async def to_file(file: Path, parts: AsyncIterator[bytes]) -> Manifest:
@@ -103,7 +108,7 @@ async def _take(connector: Connector, dialer: Dialer, own_data: Path, folder: Pa
         try:
             reader, writer = await dialer.open_stream(leader, "copy")
             try:
-                await datacopy.fetch(reader, copied, lambda _done, _total: None)
+                await datacopy.fetch(reader, copied, lambda _done, _total: None, is_temporary=True)
             finally:
                 writer.transport.abort()
         except ConnectionError as error:

@@ -187,7 +187,7 @@ def _workers_in(file: Path) -> list[str]:
     from controller.packages import store
 
     with archive.scratch_folder() as folder:
-        database = archive.unpack(file, Path(folder), only="controller")[1].get("controller")
+        database = archive.unpack(file, Path(folder), only="controller", skims=True)[1].get("controller")
         return [] if database is None else [*store.wheels_in(database), *packages_in(database)]
 
 

@@ -157,7 +157,7 @@ def cut(directory: Path, closed: int = 0) -> Log:
         (directory / segment.name).rename(directory / f"{segment.first:016d}-{segment.readable:016d}")
     if kept.index:
         (directory / "metadata1").write_bytes(fileformat.METADATA.pack(fileformat.FORMAT, 1, term, 0))
-    return read(directory)
+    return Log(kept.term, kept.index, kept.segments[0].first if kept.segments else 0)
 
 
 def _choose(directory: Path, closed: int) -> salvage.Kept:

@@ -118,11 +118,17 @@ def _open_segments(directory: Path) -> tuple[Listing, list[tuple[str, bytes]]]:
 
 
 async def fetch(
-    reader: asyncio.StreamReader, directory: Path, show: Callable[[int, int], None], *, min_bytes: int = 0
+    reader: asyncio.StreamReader,
+    directory: Path,
+    show: Callable[[int, int], None],
+    *,
+    min_bytes: int = 0,
+    is_temporary: bool = False,
 ) -> bool:
     """Receive a member's files, and write them to `directory`. If there is less data than `min_bytes`, return False.
 
     `show` gets two numbers: the bytes received, and the bytes expected. Raises OSError if the copy is not complete.
+    A temporary copy is never synced, and need not reach the disk.
     """
     done, total = 0, _number(await _read_line(reader))
     if total < min_bytes:
@@ -134,15 +140,16 @@ async def fetch(
         with (directory / name).open("xb", buffering=0) as file:
             for left in range(_number(size), 0, -_PART_BYTES):
                 part = await _in_time(reader.readexactly(min(left, _PART_BYTES)))
-                await asyncio.to_thread(_append, file, part)
+                await asyncio.to_thread(_append, file, part, is_temporary)
                 done += len(part)
                 show(done, max(done, total))
     return True
 
 
-def _append(file: IO[bytes], part: bytes) -> None:
+def _append(file: IO[bytes], part: bytes, is_temporary: bool) -> None:
     file.write(part)
-    files.begin_writing(file.fileno())
+    if not is_temporary:
+        files.begin_writing(file.fileno())
 
 
 async def _read_line(reader: asyncio.StreamReader) -> str:

@@ -38,6 +38,19 @@ CHANGES = (
         f"{_BACKUP}::test_sound_pages_that_cannot_be_restored_fail_the_check",
     ),
     Change(
+        "a restore only skims the archive, and takes a changed value",
+        "dbaccessor.backup.archive:unpack",
+        """
+def changed(path, folder, only=None, skims=False):
+    manifest, files = original(path, folder, "controller", skims=True)
+    with tarfile.open(path) as tar:
+        for name, file in files.items():
+            file.write_bytes(tar.extractfile(f"{_FOLDER}{name}{_SUFFIX}").read())
+    return manifest, files
+""",
+        f"{_BACKUP}::test_changed_value_fails_the_check_and_the_restore",
+    ),
+    Change(
         "an imported text with NUL is cut when it is read",
         "dbaccessor.backup.sqlitefiles:_refuse_nul",
         "lambda database: None",

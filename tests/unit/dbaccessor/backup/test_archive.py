@@ -39,6 +39,16 @@ def test_written_archive_unpacks_to_the_same_manifest_and_files(tmp_path: Path):
     assert {name: path.read_bytes() for name, path in files.items()} == {"controller": b"x" * 700, "t": b""}
 
 
+def test_skimming_checks_the_database_that_it_writes_and_no_other(tmp_path: Path):
+    content = whole({"controller": b"x" * 700, "t": b"y" * (3 << 20)})
+    (file := tmp_path / "a.tar").write_bytes(content.replace(b"y" * 700, b"z" * 700, 1))
+
+    assert archive.unpack(file, tmp_path, "controller", skims=True)[1]["controller"].read_bytes() == b"x" * 700
+    for only, skims in (("t", True), ("controller", False)):
+        with pytest.raises(BadArchive, match="the database t has changed"):
+            archive.unpack(file, tmp_path, only, skims=skims)
+
+
 # The two empty blocks at the end say nothing that is not known before them.
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.integers(0, len(CONTENT) - 1024 - 512))

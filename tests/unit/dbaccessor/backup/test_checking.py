@@ -61,6 +61,17 @@ def test_damaged_page_fails_the_check_and_the_restore(
             step(backup)
 
 
+def test_changed_value_fails_the_check_and_the_restore(tmp_path: Path):
+    source = awkwardcontent.write(tmp_path / "main", "CREATE TABLE t AS SELECT 'right' || ' value' AS a")
+    backup = pack(tmp_path / "a.tar", {"main": source})
+    backup.write_bytes(backup.read_bytes().replace(b"right value", b"wrong value"))
+
+    for step in (checking.check, restore):
+        with pytest.raises(BadArchive, match="the database main has changed since the backup"):
+            step(backup)
+    assert not list((tmp_path / "state").rglob("snapshot-*"))
+
+
 @pytest.mark.parametrize(
     ("name", "script", "reason"),
     [

@@ -8,6 +8,7 @@ import pytest
 import awkwardcontent
 from dbaccessor import errors
 from dbaccessor.backup import archive, checking, sqlitefiles
+from dbaccessor.dqlite.growth import sizelimit
 from dbaccessor.dqlite.workarounds import columntypes
 from dbaccessor.epoch import Epoch
 
@@ -111,6 +112,27 @@ def test_import_and_restore_keep_rowids_and_drop_free_pages(tmp_path, columns):
     with connect(sqlitefiles.compact("main", unpacked)) as database:
         assert database.execute("SELECT rowid, a FROM t").fetchall() == [(7, 1)]
         assert database.execute("PRAGMA freelist_count").fetchall() == [(0,)]
+
+
+@pytest.mark.parametrize(
+    ("deleted", "is_full", "is_rewritten"),
+    [
+        ("rowid < 30", False, False),
+        ("rowid < 30", True, True),
+        ("rowid < 500", False, True),
+        ("rowid % 3 = 0", False, True),
+    ],
+    ids=["dense", "at the size limit", "free pages", "gaps in all pages"],
+)
+def test_restore_rewrites_a_large_database_only_if_that_gains_room(
+    tmp_path, monkeypatch, deleted, is_full, is_rewritten
+):
+    script = f"""CREATE TABLE t AS SELECT zeroblob(390) FROM json_each('{[0] * 2000}'); DELETE FROM t WHERE {deleted}"""
+    size = (path := awkwardcontent.write(tmp_path / "main", script)).stat().st_size
+    monkeypatch.setattr(sqlitefiles, "_LARGE_BYTES", size)
+    monkeypatch.setattr(sizelimit, "MAX_BYTES", size if is_full else 2 * size)
+
+    assert (sqlitefiles.compact("main", path).stat().st_size < size) == is_rewritten
 
 
 def test_import_refuses_a_damaged_page(tmp_path):

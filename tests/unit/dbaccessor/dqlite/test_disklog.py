@@ -124,7 +124,7 @@ def test_cut_leaves_an_undamaged_log_of_the_reported_length(tmp_path_factory, wh
 
     left = disklog.cut(directory)
 
-    assert left.damage == ""
+    assert left == disklog.read(directory) and left.damage == ""
     assert (left.term, left.index) == (told.term, told.index)
 
 

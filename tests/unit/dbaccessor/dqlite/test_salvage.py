@@ -70,6 +70,7 @@ def test_cut_keeps_every_readable_entry_of_a_damaged_log(whole: Path, tmp_path: 
         kept = disklog.cut(directory, CLOSED_UNTIL)
 
         assert (kept.term, kept.index, kept.damage) == (told.term, told.index, "")
+        assert disklog.read(directory) == kept
         assert disklog.hazard(directory) == ""
         assert disklog.stored_term(directory) == 3
 
