@@ -216,10 +216,7 @@ class Session:
         """Begin the transaction, unless this process has lost one: a write before its replay may fail that."""
         link = finish(work.begin(deadline))
         if self._is_claimed(link):
-            try:
-                finish(work.roll_back())
-            finally:
-                work.release(close=True)
+            finish(work.roll_back())
             raise errors.NotReady(f"{NO_LOCK}: database is locked by a transaction of this process", code=errors.BUSY)
         if work.replays:
             self._client.lock_claims[self._database] = self._claims

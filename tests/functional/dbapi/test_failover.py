@@ -180,6 +180,18 @@ def test_a_lost_transaction_keeps_the_write_lock_within_its_process(empty, db, o
     assert count(other) == (1 if is_idle_too_long else 2)
 
 
+def test_a_write_that_gives_way_to_a_replay_is_not_in_doubt(empty, db, lose):
+    db.execute(ADD)
+    db._session._work.link.close()
+    lost = lose(b"ROLLBACK", arrives=True)
+
+    beside = dbaccessor.connect(**empty, autocommit=True, timeout=0.05)
+    with contextlib.closing(beside), pytest.raises(dbapi.Unavailable, match="database is locked"):
+        beside.execute(ADD)
+
+    assert lost
+
+
 def test_a_transaction_that_is_too_large_to_keep_commits_nothing(db, other, lose, monkeypatch):
     monkeypatch.setattr(journal, "MAX_BYTES", 1000)
     db.execute("INSERT INTO t VALUES (?)", (bytes(1000),))

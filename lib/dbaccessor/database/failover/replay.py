@@ -84,9 +84,14 @@ class Failover(Generic[_L]):
         return await batch.run_all(self.link, calls, self._proof.left(deadline))
 
     async def roll_back(self) -> None:
+        """End the transaction, and release it. Never fails: the node also rolls back when the link closes."""
         assert self.link is not None
-        await self.link.execute("ROLLBACK", deadline_seconds=self._proof.left(self._route.wait_deadline()))
-        self.release()
+        try:
+            with contextlib.suppress(errors.DbAccessorError):
+                await self.link.execute("ROLLBACK", deadline_seconds=self._proof.left(self._route.wait_deadline()))
+                self.release()
+        finally:
+            self.release(close=True)
 
     async def commit(self) -> None:
         """Only Indefinite leaves it open whether the transaction is committed."""
