@@ -124,7 +124,7 @@ class CopyConnection:
             self._require_portable(statement.sql, given)
             cursor = self._sqlite.execute(statement.sql, given)
             first = self._fetch(cursor)
-            columns = tuple([column[0] for column in cursor.description])
+            columns = tuple([column[0] for column in cursor.description or ()])
             if guard.has_compiled:
                 self._check_schema()
                 self._require_portable(statement.sql, given)
