@@ -27,7 +27,7 @@ parts:
       - -venv/bin
       - -**/__pycache__
 
-  # The plugin does not copy the icon, nor the licences of the charm and of the two libraries below.
+  # The plugin does not copy the icon, nor the licences of the charm and of its libraries.
   documents:
     plugin: dump
     source: .

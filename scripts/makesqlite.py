@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import http.client
 import io
+import lzma
 import os
 import platform
 import shutil
@@ -59,7 +61,12 @@ def main() -> Path:
         folder.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=folder) as source:
             write_verified(files_of(archive), Path(source))
-            build(Path(source)).rename(folder / LIBRARY)
+            build(Path(source))
+            # With these two, libdqlite can be compiled where the machine's own SQLite is too old.
+            Path(source, "sqlite3.h").rename(folder / "sqlite3.h")
+            with contextlib.suppress(FileExistsError):
+                (folder / "libsqlite3.so").symlink_to(LIBRARY)
+            Path(source, "libsqlite3.so").rename(folder / LIBRARY)
     return folder
 
 
@@ -71,7 +78,7 @@ def obtain() -> bytes:
         try:
             with urllib.request.urlopen(url, timeout=60) as response:
                 return response.read()
-        except OSError as error:
+        except (OSError, http.client.HTTPException) as error:
             problems.append(f"{url}: {error}")
     raise CannotBuild(f"no source of SQLite ({'; '.join(problems)}): download it, and set {SOURCE_VARIABLE}=FILE")
 
@@ -88,7 +95,10 @@ def urls() -> Iterator[str]:
 
 def files_of(archive: bytes) -> dict[str, bytes]:
     """Return the files of a tar or zip archive, by their paths below its top folder."""
-    with contextlib.suppress(tarfile.ReadError), tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+    with (
+        contextlib.suppress(tarfile.TarError, EOFError, lzma.LZMAError),
+        tarfile.open(fileobj=io.BytesIO(archive)) as tar,
+    ):
         return {m.name.partition("/")[2]: file.read() for m in tar if m.isfile() and (file := tar.extractfile(m))}
     with contextlib.suppress(zipfile.BadZipFile), zipfile.ZipFile(io.BytesIO(archive)) as zipped:
         return {name.partition("/")[2]: zipped.read(name) for name in zipped.namelist()}
@@ -117,13 +127,12 @@ def write_verified(files: dict[str, bytes], folder: Path) -> None:
     (folder / "manifest.tags").write_text(tags)  # Without this file, the build calls itself experimental.
 
 
-def build(source: Path) -> Path:
+def build(source: Path) -> None:
     print(f"wheel: compiling SQLite {VERSION}, which takes a few minutes the first time", file=sys.stderr)
     for command in ([*CONFIGURE, f"CFLAGS={CFLAGS}"], ["make", "libsqlite3.so"]):
         done = subprocess.run(command, cwd=source, capture_output=True, text=True, check=False)
         if done.returncode:
             raise CannotBuild(f"SQLite does not compile:\n{(done.stdout + done.stderr)[-3000:]}")
-    return source / "libsqlite3.so"
 
 
 if __name__ == "__main__":

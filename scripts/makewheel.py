@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ctypes
+import os
 import re
 import shutil
 import subprocess
@@ -11,13 +13,13 @@ import tempfile
 import tomllib
 from pathlib import Path
 
-from dbaccessor import __version__
-from dbaccessor.dqlite import native
-
 # The dependencies that dbaccessor itself imports.
 NEEDED = ("cffi", "cryptography", "msgspec", "prometheus-client", "pyyaml")
-# The Debian packages of the libraries that go into the wheel. Their licences go with them.
+# Ours, and those of libdqlite, libuv, LZ4 and SQLite.
+LICENSE = "Apache-2.0 AND LGPL-3.0-only WITH LGPL-3.0-linking-exception AND MIT AND BSD-2-Clause AND blessing"
+# The Debian packages of the libraries that may go into the wheel. Their licences go with them.
 BUNDLED = ("libdqlite0", "libuv1", "libuv1t64", "liblz4-1", "libsqlite3-0", "libatomic1", "libxxhash0")
+LIBDQLITE = "dbaccessor/dqlite/libdqlite.so.0"
 
 SETUP = """\
 import setuptools.command.bdist_wheel
@@ -38,7 +40,7 @@ setuptools.setup(distclass=Binary, cmdclass={{"bdist_wheel": Wheel}}, packages=s
 def stage(root: Path, folder: Path) -> None:
     project = tomllib.loads((root / "pyproject.toml").read_text())["project"]
     shutil.copytree(root / "lib/dbaccessor", folder / "dbaccessor", ignore=shutil.ignore_patterns("__pycache__"))
-    shutil.copy(loaded_library(), folder / "dbaccessor/dqlite/libdqlite.so.0")
+    shutil.copy(loaded_library(), folder / LIBDQLITE)
     shutil.copytree(root / "licenses", folder / "licenses")
     shutil.copy(root / "LICENSE", folder / "licenses")
     for package in BUNDLED:
@@ -47,8 +49,13 @@ def stage(root: Path, folder: Path) -> None:
     dialects = project["entry-points"]["sqlalchemy.dialects"]
     metadata = {
         "name": "dbaccessor",
-        "version": __version__,
+        "version": re.findall(r'__version__ = "(.+)"', (folder / "dbaccessor/__init__.py").read_text())[0],
         "description": "A replicated SQLite for your Python service, without a database server",
+        "long_description": (folder / "dbaccessor/README.md").read_text(encoding="utf-8"),
+        "long_description_content_type": "text/markdown",
+        "keywords": ["sqlite", "dqlite", "raft", "replication", "high availability"],
+        "classifiers": project["classifiers"],
+        "license_expression": LICENSE,
         "python_requires": project["requires-python"],
         "license_files": ["licenses/*"],
         "install_requires": [text for text in project["dependencies"] if re.split("[<>=]", text)[0] in NEEDED],
@@ -59,11 +66,11 @@ def stage(root: Path, folder: Path) -> None:
         },
     }
     platform = sysconfig.get_platform().replace("-", "_")
-    (folder / "setup.py").write_text(SETUP.format(platform=platform, metadata=metadata))
+    (folder / "setup.py").write_text(SETUP.format(platform=platform, metadata=metadata), encoding="utf-8")
 
 
 def loaded_library() -> Path:
-    native.load()
+    ctypes.CDLL(os.environ.get("HA_CONTROLLER_LIBDQLITE") or "libdqlite.so.0")
     return Path(re.findall(r"/\S*libdqlite\.so\S*", Path("/proc/self/maps").read_text())[0])
 
 
@@ -74,7 +81,8 @@ def main(root: Path) -> None:
         build = ["pip", "wheel", "-q", "--disable-pip-version-check", "--no-deps", "--no-build-isolation", "."]
         subprocess.run(build, cwd=folder, check=True, stdout=sys.stderr)
         (plain,) = folder.glob("*.whl")
-        subprocess.run(["auditwheel", "repair", "-w", folder / "out", plain], check=True, stdout=sys.stderr)
+        repair = ["auditwheel", "repair", "-w", folder / "out", plain]
+        subprocess.run(repair, check=True, stdout=sys.stderr)
         (repaired,) = (folder / "out").iterdir()
         print(shutil.copy(repaired, root / "build"))
 

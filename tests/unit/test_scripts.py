@@ -5,9 +5,12 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
+
+import jobfiles
 
 ROOT = Path(__file__).parents[2]
 # With a suffix it is a module that one of them runs.
@@ -81,3 +84,27 @@ def test_pack_fails_without_a_new_file_and_prints_no_old_one(tmp_path: Path, cha
 
     assert (done.returncode, done.stdout) == (1, "")
     assert "packing with" in done.stderr
+
+
+def test_wheel_says_in_one_line_what_to_install(tmp_path: Path):
+    for program in ("bash", "dirname"):
+        (tmp_path / program).symlink_to(shutil.which(program))
+    environment = {"PATH": str(tmp_path), "PYTHON": sys.executable, "HA_CONTROLLER_LIBDQLITE": "/none"}
+
+    done = subprocess.run([ROOT / "scripts/wheel"], env=environment, capture_output=True, text=True, check=False)
+
+    assert (done.returncode, done.stdout, done.stderr.count("\n")) == (1, "", 1)
+    assert "install libdqlite >= 1.18; " in done.stderr
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
+def test_setup_runs_for_another_user_after_root_has_left_its_lock_file():
+    with jobfiles.open_folder() as folder:
+        command = [shutil.copy(ROOT / "scripts/setup", folder), "--check", "--wheel"]
+        options = {"env": {"PATH": "/usr/bin:/bin", "TMPDIR": str(folder)}, "capture_output": True, "check": False}
+
+        first = subprocess.run(command, umask=0o077, **options)
+        second = subprocess.run(command, user=65534, group=65534, extra_groups=[], **options)
+
+    assert first.stderr.startswith(b"setup: ")
+    assert (second.returncode, second.stderr) == (first.returncode, first.stderr)
