@@ -377,26 +377,24 @@ def test_one_member_says_why_its_reads_go_to_the_leader(tmp_path):
 
 
 @pytest.mark.long
-def test_an_upgrade_reads_locally_once_the_leader_is_new(tmp_path, released, answers):
+def test_beside_the_last_release_reads_are_local_only_under_a_new_leader(tmp_path, released, answers):
     with Members(tmp_path / "members", block=85) as members:
-        members.start(0, 1, library=released)
-        members.start(2, local_reads=True)
+        members.start(0, local_reads=True)  # The founder leads.
+        members.start(1, 2, library=released)
         assert [members.said(n) for n in range(3)] == ["ready"] * 3
-        members.directory = members.root / "2"
-        if (old := members.leader()) != 2:
-            members.wait_for_status(2, lambda status: "before 0.4.0" in status["local-reads"]["reason"])
-            assert dbaccessor.connect(members.directory, local_reads=True).execute("SELECT 1").scalar() == 1
-            assert not answers
-        for _ in range(20):
-            if old == 2:
-                break
-            members.kill(old)
-            members.leader()
-            members.start(old, library=released)
-            assert members.said(old) == "ready"
-            members.wait_for_status(2, lambda status: status["cluster"]["health"] == "healthy")
-            old = members.leader()
-
+        members.directory = members.root / "0"
         pair = Pair(members, answers)  # A member of 0.3.0 is the witness.
         pair.remote.execute("UPDATE t SET a = 1")
         assert pair.value() == pair.until_local(pair.value) == 1
+
+        members.kill(0)
+        pair.remote.execute("UPDATE t SET a = 2")
+        members.start(0, local_reads=True)
+        members.wait_for_status(0, lambda status: "before 0.4.0" in status["local-reads"]["reason"])
+        answers.clear()
+        deadline = time.monotonic() + 60
+        while "does not serve that purpose" not in (reason := pair.local._session.reader.state.reason):
+            assert pair.value() == 2
+            assert time.monotonic() < deadline, reason
+
+        assert not answers
