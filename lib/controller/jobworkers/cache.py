@@ -28,6 +28,7 @@ _RUNTIME: Final = (
     *(f"dbaccessor/{name}.py" for name in ("__init__", "errors", "plaintext", "transports")),
     *(f"dbaccessor/dqlite/{folder}*.py" for folder in ("", "content/", "workarounds/")),
     *(f"dbaccessor/frameworks/{name}.py" for name in ("__init__", "dialect")),
+    *(f"dbaccessor/localreads/{name}.py" for name in ("__init__", "queries")),
 )
 # With these, SQLAlchemy finds its dialect there.
 _METADATA: Final = {
