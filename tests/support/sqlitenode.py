@@ -11,6 +11,7 @@ import sqlite3
 from collections.abc import Callable, Iterator
 
 from dbaccessor import errors
+from dbaccessor.dqlite import wire
 from dbaccessor.dqlite.connection import Member, Question, Role
 from dbaccessor.dqlite.results import Result, Rows
 from dbaccessor.network.raftterms import OwnTerms
@@ -55,8 +56,10 @@ class SqliteNode:
 class SqliteConnection:
     name = NAME
     dialled_as = None
+    anchor = None
+    anchored_at = 0.0
     on_slow = None  # No response is ever slow.
-    waiting = False
+    waiting = is_late = False
     interruptible = False
 
     def __init__(self, node: SqliteNode) -> None:
@@ -106,6 +109,18 @@ class SqliteConnection:
             return Result(0, self.node.sqlite.execute(sql, params).rowcount)
         except sqlite3.OperationalError as error:
             raise errors.NotReady(str(error), code=5) from error
+
+    async def ask(self, *_, changes):
+        """Only a commit's mark comes this way. As in a full database, transactions go without one."""
+        raise errors.Refused("database or disk is full", code=errors.FULL)
+
+    async def run(self, call, *, deadline_seconds=None):
+        try:
+            cursor = self.node.sqlite.execute(call.sql, call.params)
+        except sqlite3.Error as error:
+            raise errors.from_failure(error.sqlite_errorcode, str(error), changes=False) from error
+        rows = Rows(tuple(column[0] for column in cursor.description or ()), tuple(cursor.fetchall()))
+        return Result.of(call.statement, wire.Result(cursor.lastrowid, max(cursor.rowcount, 0)), rows)
 
     async def group(
         self, write: str, ask: str, argument: str, *, deadline_seconds: float | None = None

@@ -51,7 +51,7 @@ def dump(path):
 
 
 def test_status_lists_members_or_reports_that_none_runs(run, alone, directory, tmp_path):
-    first, *_, head, row, _, last = run("status", directory).splitlines()
+    first, *_, head, row, _, last, _reads = run("status", directory).splitlines()
     assert first.startswith("cluster healthy, not HA: may lose 0 of 1 voter")
     assert head.startswith("MEMBER ") and f"{alone.addresses[0]}:17666" in row and "answers, leader, here" in row
     assert f"dbaccessor {dbaccessor.__version__}, Dqlite 1." in last
