@@ -11,6 +11,7 @@ import sys
 import sysconfig
 import tempfile
 import tomllib
+import zipfile
 from pathlib import Path
 
 # The dependencies that dbaccessor itself imports.
@@ -18,7 +19,7 @@ NEEDED = ("cffi", "cryptography", "msgspec", "prometheus-client", "pyyaml")
 # Ours, and those of libdqlite, libuv, LZ4 and SQLite.
 LICENSE = "Apache-2.0 AND LGPL-3.0-only WITH LGPL-3.0-linking-exception AND MIT AND BSD-2-Clause AND blessing"
 # The Debian packages of the libraries that may go into the wheel. Their licences go with them.
-BUNDLED = ("libdqlite0", "libuv1", "libuv1t64", "liblz4-1", "libsqlite3-0", "libatomic1", "libxxhash0")
+BUNDLED = ("libdqlite0", "libuv1", "libuv1t64", "liblz4-1", "libatomic1", "libxxhash0")
 LIBDQLITE = "dbaccessor/dqlite/libdqlite.so.0"
 
 SETUP = """\
@@ -74,7 +75,26 @@ def loaded_library() -> Path:
     return Path(re.findall(r"/\S*libdqlite\.so\S*", Path("/proc/self/maps").read_text())[0])
 
 
+def check_sqlite(wheel: Path, sqlite: Path, folder: Path) -> None:
+    """Exit unless the wheel loads the SQLite in `sqlite`. A search path inside libdqlite could name another one."""
+    with zipfile.ZipFile(wheel) as archive:
+        archive.extractall(folder)
+    ask = "import ctypes, sys; print(ctypes.CDLL(sys.argv[1]).sqlite3_libversion_number())"
+    found, wanted = (
+        int(subprocess.check_output([sys.executable, "-c", ask, library]))
+        for library in (folder / LIBDQLITE, sqlite / "libsqlite3.so.0")
+    )
+    if found != wanted:
+        sys.exit(f"wheel: libdqlite has brought SQLite {found}, not {wanted}: use one that links it dynamically")
+
+
 def main(root: Path) -> None:
+    made = subprocess.run([sys.executable, root / "scripts/makesqlite.py"], stdout=subprocess.PIPE, check=False)
+    if made.returncode:
+        sys.exit(1)
+    sqlite = Path(os.fsdecode(made.stdout.strip()))
+    # auditwheel copies the libraries that the linker would find.
+    search = os.pathsep.join(filter(None, (str(sqlite), os.environ.get("LD_LIBRARY_PATH"))))
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         stage(root, folder)
@@ -82,8 +102,9 @@ def main(root: Path) -> None:
         subprocess.run(build, cwd=folder, check=True, stdout=sys.stderr)
         (plain,) = folder.glob("*.whl")
         repair = ["auditwheel", "repair", "-w", folder / "out", plain]
-        subprocess.run(repair, check=True, stdout=sys.stderr)
+        subprocess.run(repair, env=os.environ | {"LD_LIBRARY_PATH": search}, check=True, stdout=sys.stderr)
         (repaired,) = (folder / "out").iterdir()
+        check_sqlite(repaired, sqlite, folder / "unpacked")
         print(shutil.copy(repaired, root / "build"))
 
 

@@ -3,6 +3,7 @@ name: CI
 on:
   push:
     branches: [main]
+    tags: ["v*"]
   pull_request:
 
 # Each job names the permissions that it needs.
@@ -122,3 +123,101 @@ jobs:
       - run: terraform init -backend=false
       - run: terraform validate
       - run: terraform test
+
+  wheel:
+    strategy:
+      matrix:
+        include:
+          - { runner: ubuntu-24.04, machine: x86_64 }
+          - { runner: ubuntu-24.04-arm, machine: aarch64 }
+    runs-on: ${{ matrix.runner }}
+    # The distribution that defines manylinux_2_28.
+    container: almalinux:8
+    timeout-minutes: 60
+    permissions:
+      contents: read
+    defaults:
+      run:
+        shell: bash
+    env:
+      PYTHON: python3.12
+      # The build fails if a library needs a newer glibc.
+      AUDITWHEEL_PLAT: manylinux_2_28_${{ matrix.machine }}
+    steps:
+      - run: dnf install -y --enablerepo=powertools automake gcc git libtool libuv-devel lz4-devel make python3.12
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
+      - name: Build the charm's version of libdqlite, with the wheel's SQLite
+        run: |
+          sqlite=$("$PYTHON" scripts/makesqlite.py)
+          tag=$(awk '$1 == "source-tag:" {print $2}' charmcraft.yaml)
+          git clone --depth 1 --branch "$tag" https://github.com/canonical/dqlite.git /tmp/dqlite
+          cd /tmp/dqlite
+          autoreconf -i
+          ./configure --prefix=/tmp/built --libdir=/tmp/built --disable-static --disable-backtrace \
+            SQLITE_CFLAGS="-I$sqlite" SQLITE_LIBS="-L$sqlite -lsqlite3"
+          make -j"$(nproc)" install
+          echo "LIBRARIES=/tmp/built:$sqlite" >>"$GITHUB_ENV"
+      - run: LD_LIBRARY_PATH=$LIBRARIES scripts/wheel
+      - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
+        with:
+          name: wheel-${{ matrix.machine }}
+          path: build/*.whl
+          if-no-files-found: error
+
+  # twine's check, the functional tests on the wheel's SQLite, and a cluster on each Python.
+  wheel-tests:
+    needs: wheel
+    strategy:
+      matrix:
+        include:
+          - { runner: ubuntu-24.04, machine: x86_64 }
+          - { runner: ubuntu-24.04-arm, machine: aarch64 }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    permissions:
+      actions: read
+      contents: read
+    steps:
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
+      - name: Download the wheel
+        env:
+          GH_TOKEN: ${{ github.token }}
+          MACHINE: ${{ matrix.machine }}
+        run: gh run download "$GITHUB_RUN_ID" --name "wheel-$MACHINE" --dir build
+      - run: scripts/setup
+      - run: sudo env HA_CONTROLLER_WHEEL="$(realpath build/*.whl)" .venv/bin/tox -e wheel
+      - name: Install Python 3.11 to 3.14 for all users
+        run: |
+          pipx install uv
+          sudo env UV_PYTHON_INSTALL_DIR=/opt/pythons UV_PYTHON_BIN_DIR=/usr/local/bin \
+            "$(command -v uv)" python install 3.11 3.12 3.13 3.14 3.14t
+      - run: sudo env HA_CONTROLLER_WHEEL="$(realpath build/*.whl)" .venv/bin/tox -e deploy -- -k test_pythons
+
+  # The environment `release` needs the secret CHARMCRAFT_AUTH, and PyPI must name it as a trusted publisher.
+  release:
+    if: startsWith(github.ref, 'refs/tags/v')
+    needs: [lint, test, juju, terraform, wheel-tests]
+    runs-on: ubuntu-24.04
+    environment: release
+    timeout-minutes: 30
+    permissions:
+      actions: read
+      id-token: write
+    steps:
+      - name: Download the wheels and the charms
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: gh run download "$GITHUB_RUN_ID" --repo "$GITHUB_REPOSITORY" --pattern 'wheel-*' --pattern 'charm-*'
+      - name: Check that the tag is the version
+        run: ls wheel-x86_64/dbaccessor-"${GITHUB_REF_NAME#v}"-*.whl
+      - run: sudo snap install charmcraft --classic
+      # The charms go first: a revision in edge can be replaced, but a version on PyPI cannot.
+      - name: Release the charms to latest/edge
+        env:
+          CHARMCRAFT_AUTH: ${{ secrets.CHARMCRAFT_AUTH }}
+        run: for charm in charm-*/*.charm; do charmcraft upload "$charm" --release latest/edge; done
+      - run: pipx run --spec 'twine>=6.1' twine upload --non-interactive wheel-*/*.whl

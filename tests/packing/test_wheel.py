@@ -15,6 +15,38 @@ import memberprocesses
 
 ROOT = Path(__file__).parents[2]
 NETWORK = f"127.87.{os.getpid() % 250}."
+# Whatever depends on the version or the options of SQLite.
+ON_THE_WHEEL = (
+    "tests/functional/dbapi",
+    *(f"tests/functional/dqlite/test_{name}.py" for name in ("no_statement_kills", "snapshotcheck", "sql_features")),
+    *(f"tests/functional/dqlite/test_{name}.py" for name in ("logcontent", "shmorder", "sqlitehooks")),
+    *(f"tests/functional/dbaccessor/test_{name}.py" for name in ("any_content", "deposed_leader", "released_data")),
+)
+FEATURES = """
+import dbaccessor
+db = dbaccessor.connect("data", "127.87.0.1", autocommit=True, start_seconds=120)
+db.execute("CREATE TABLE t (n)")
+db.execute("INSERT INTO t VALUES (1), (2), (3)")
+db.execute("DELETE FROM t ORDER BY n LIMIT 2")
+for module in ("fts3(a)", "fts4(a)", "fts5(a)", "rtree(id, a, b)"):
+    db.execute(f"CREATE VIRTUAL TABLE {module.partition('(')[0]}_table USING {module}")
+print(*db.execute("SELECT n, soundex('Robert'), sqrt(4), x'41' LIKE 'A', sqlite_source_id() FROM t").fetchone())
+"""
+NEWER_SQL = """
+import dbaccessor, subprocess, sys
+def command(*words):
+    subprocess.run([sys.executable, "-m", "dbaccessor", *words], check=True, stdout=sys.stderr)
+db = dbaccessor.connect(sys.argv[1], "127.87.0.2", autocommit=True, start_seconds=120)
+if sys.argv[1] == "old":
+    db.execute("CREATE TABLE t (n UNIQUE CHECK (n < 1_000))")
+    db.execute("CREATE INDEX i ON t (concat(n, 'x'))")
+    db.execute("CREATE VIEW v AS SELECT group_concat(n ORDER BY n DESC) FROM t")
+    db.execute("INSERT INTO t VALUES (1), (2)")
+    command("backup", "old", "backup.tar.gz")
+    command("export", "old", "plain.sqlite")
+    command("restore", "--new-cluster", "--member", "127.87.0.2", "new", "backup.tar.gz")
+print(db.execute("SELECT * FROM v").scalar())
+"""
 
 
 @pytest.fixture(scope="module")
@@ -80,12 +112,23 @@ def test_twine_accepts_the_wheel_and_it_names_its_licences(wheel, tmp_path):
     assert re.findall(r"\]\((?!https://)", said.get_payload()) == [], "a relative link leads nowhere on PyPI"
 
 
-def test_the_wheel_runs_both_readmes(wheel, tmp_path):
+def test_the_wheel_runs_both_readmes_and_its_sqlite_can_do_what_debian_s_can(wheel, tmp_path):
     python = installed(tmp_path, wheel)
+    (source_id,) = re.findall(r'^SOURCE_ID = "(.+)"', (ROOT / "scripts/makesqlite.py").read_text(), re.MULTILINE)
 
     for n, readme in enumerate((metadata(wheel).get_payload(), (ROOT / "README.md").read_text())):
         (tmp_path / str(n)).mkdir()
         assert visits(python, readme, tmp_path / str(n)) == "3 visits\n"
+    said = subprocess.check_output([python, "-c", FEATURES], cwd=tmp_path, env={}, text=True)
+    assert said == f"3 R163 2.0 0 {source_id}\n"
+
+
+def test_a_schema_that_python_s_sqlite_cannot_parse_is_backed_up_and_restored(wheel, tmp_path):
+    """Debian 12's Python has SQLite 3.40, which is too old for this table and this view."""
+    python = installed(tmp_path, wheel)
+
+    for directory in ("old", "new"):
+        assert subprocess.check_output([python, "-c", NEWER_SQL, directory], cwd=tmp_path, env={}) == b"2,1\n"
 
 
 @pytest.mark.parametrize("source", ["{}", "git+file://{}"])
@@ -101,3 +144,14 @@ def test_pip_installs_the_project_and_it_runs_the_readme_without_the_checkout(so
     subprocess.run([python.with_name("hactl"), "--version"], env={}, check=True)
     (packages,) = tmp_path.glob("venv/lib/*/site-packages")
     assert [f for f in (ROOT / "lib").rglob("*.sql") if not (packages / f.relative_to(ROOT / "lib")).exists()] == []
+
+
+def test_the_functional_tests_pass_on_the_wheel(wheel, checkout):
+    (checkout / "lib/dbaccessor").rename(checkout.parent / "source")
+    with zipfile.ZipFile(wheel) as archive:
+        archive.extractall(checkout / "lib")
+    # Also for a program that finds the package elsewhere.
+    library = {"HA_CONTROLLER_LIBDQLITE": str(checkout / "lib/dbaccessor/dqlite/libdqlite.so.0")}
+
+    command = [sys.executable, "-m", "pytest", "-q", "-m", "not long", "--timeout=300", *ON_THE_WHEEL]
+    subprocess.run(command, cwd=checkout, env=outside() | library, check=True)

@@ -94,7 +94,7 @@ def test_wheel_says_in_one_line_what_to_install(tmp_path: Path):
     done = subprocess.run([ROOT / "scripts/wheel"], env=environment, capture_output=True, text=True, check=False)
 
     assert (done.returncode, done.stdout, done.stderr.count("\n")) == (1, "", 1)
-    assert "install libdqlite >= 1.18; " in done.stderr
+    assert "install a C compiler, make, libdqlite >= 1.18; " in done.stderr
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
