@@ -46,6 +46,14 @@ def test_frozen_requirements_satisfy_the_declared_ranges():
         assert requirement.specifier.contains(frozen[requirement.name]), text
 
 
+def test_the_tested_minimums_are_the_declared_ones():
+    declared = map(Requirement, tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"])
+
+    oldest = {each.name: bound.version for each in declared for bound in each.specifier if bound.operator == ">="}
+
+    assert pins("tests/minimums/requirements.txt") == oldest
+
+
 def test_the_lock_file_holds_the_frozen_versions_and_names_no_server():
     text = (ROOT / "poetry.lock").read_text()
     locked = {package["name"]: package["version"] for package in tomllib.loads(text)["package"]}
