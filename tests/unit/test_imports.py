@@ -33,12 +33,12 @@ def modules() -> dict[str, Path]:
 
 
 @functools.cache
-def imports(name: str) -> frozenset[str]:
+def imports(name: str, for_types_too: bool = False) -> frozenset[str]:
     """The dotted names that module `name` imports when it runs, ours and others'."""
     path = modules()[name]
     package = name.split(".") if path.name == "__init__.py" else name.split(".")[:-1]
     found: set[str] = set()
-    for node in _statements(ast.parse(path.read_text(), str(path))):
+    for node in _statements(_tree(path), for_types_too):
         if isinstance(node, ast.Import):
             found.update(alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
@@ -51,13 +51,18 @@ def imports(name: str) -> frozenset[str]:
     return frozenset(f"src.{n}" if f"src.{n}" in modules() else n for n in found)
 
 
-def _statements(node: ast.AST) -> Iterator[ast.AST]:
+@functools.cache
+def _tree(path: Path) -> ast.AST:
+    return ast.parse(path.read_text(), str(path))
+
+
+def _statements(node: ast.AST, for_types_too: bool) -> Iterator[ast.AST]:
     """Yield all statements below this one that run, without the expressions, which are far more."""
     for part in ("body", "orelse", "handlers", "finalbody", "cases"):
         for child in getattr(node, part, ()):
-            if not _is_for_type_checkers(child):
+            if for_types_too or not _is_for_type_checkers(child):
                 yield child
-                yield from _statements(child)
+                yield from _statements(child, for_types_too)
 
 
 def _is_for_type_checkers(node: ast.AST) -> bool:
@@ -183,6 +188,16 @@ def test_no_two_parts_of_a_package_import_each_other(package: str):
                 needs[importer.split(".")[1]] |= {name.split(".")[1]} - {importer.split(".")[1]}
 
     assert len(list(graphlib.TopologicalSorter(needs).static_order())) > 10
+
+
+def test_no_circle_of_imports_goes_through_two_modules_not_even_for_type_checkers():
+    """A package may offer the names of its own modules."""
+    needs = {
+        importer: {name for name in imports(importer, True) & modules().keys() if not name.startswith(f"{importer}.")}
+        for importer in modules()
+    }
+
+    assert len(list(graphlib.TopologicalSorter(needs).static_order())) == len(modules())
 
 
 def test_models_addresses_and_machines_build_on_each_other_in_this_order():

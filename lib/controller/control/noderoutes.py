@@ -74,7 +74,7 @@ class NodeRoutes:
             ("GET", "/healthz"): lambda _: (200, "text/plain", b"ok\n"),
             ("GET", "/status"): lambda _: as_json(self._call(self.status(), _STATUS_LIMIT_SECONDS)),
             ("GET", "/report"): lambda _: as_json(self._call(self.report(), _STATUS_LIMIT_SECONDS)),
-            ("GET", "/metrics"): lambda _: (200, *self._call(self.metrics(), _STATUS_LIMIT_SECONDS)),
+            ("GET", "/metrics"): self._metrics,
             ("GET", "/db-state"): self._db_state,
             ("POST", "/shown"): _order(
                 lambda body: self._worker.charm_hooks.has_shown(decoding.from_json(body, Shown))
@@ -114,6 +114,10 @@ class NodeRoutes:
         if not controller_id:
             return 404, "text/plain", b"there is no controller configuration yet\n"
         return 200, "application/text", controller_id.encode()
+
+    def _metrics(self, _body: bytes) -> tuple[int, str, bytes]:
+        content_type, text = self._call(self.metrics(), _STATUS_LIMIT_SECONDS)
+        return 200, content_type, text
 
     def _db_state(self, _: bytes) -> Response:
         state = self._worker.charm_hooks.db_state

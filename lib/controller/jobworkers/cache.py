@@ -27,7 +27,7 @@ _RUNTIME: Final = (
     *("controller/__init__.py", "controller/jobs/*.py", "dbaccessor/dbapi/*.py", "dbaccessor/text/*.py"),
     *(f"dbaccessor/{name}.py" for name in ("__init__", "errors", "plaintext", "transports")),
     *(f"dbaccessor/dqlite/{folder}*.py" for folder in ("", "content/", "workarounds/")),
-    *(f"dbaccessor/frameworks/{name}.py" for name in ("__init__", "dialect")),
+    *(f"dbaccessor/frameworks/{name}.py" for name in ("__init__", "asyncconnection", "dialect")),
     *(f"dbaccessor/localreads/{name}.py" for name in ("__init__", "queries")),
 )
 # With these, SQLAlchemy finds its dialect there.

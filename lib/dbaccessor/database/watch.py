@@ -12,18 +12,17 @@ import functools
 import json
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import Any, Final, Literal, Protocol, TypeVar
 
 from dbaccessor import errors
 from dbaccessor.database import changelog, retry
 from dbaccessor.database.changelog import LOG as LOG
 from dbaccessor.database.changelog import Triggers
+from dbaccessor.database.transaction import Transaction
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.rows import Rows
 
-if TYPE_CHECKING:
-    from dbaccessor.database.database import Database
-    from dbaccessor.database.transaction import Transaction
+_T = TypeVar("_T")
 
 _POLL_SECONDS: Final = 0.05
 _POLL_ENTRIES: Final = 1000
@@ -50,13 +49,18 @@ class Change:
     position: str
 
 
+class _Database(Protocol):
+    async def read(self, sql: str, params: Parameters = (), *, deadline_seconds: float) -> Rows: ...
+    async def run(self, fn: Callable[[Transaction], Awaitable[_T]], *, deadline_seconds: float) -> _T: ...
+
+
 class Watch:
     """An endless asynchronous iterator of changes. `Database.watch` creates it. After NotReady, you can go on with it.
 
     Raises ChangesMissed if it cannot vouch for having every change.
     """
 
-    def __init__(self, database: Database, table: str, after: str | None, deadline_seconds: float) -> None:
+    def __init__(self, database: _Database, table: str, after: str | None, deadline_seconds: float) -> None:
         if after is not None and not after.partition("-")[0].isdecimal():
             raise errors.Refused(f"{after!r} is not the position of a change")
         self._database = database

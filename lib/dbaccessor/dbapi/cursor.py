@@ -6,23 +6,37 @@ import functools
 import itertools
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from dbaccessor import errors
 from dbaccessor.dbapi import conversion
 from dbaccessor.dbapi.exceptions import ProgrammingError, translate
+from dbaccessor.dbapi.transactions import Transactions
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.rows import Row, Rows
 from dbaccessor.dqlite.values import InvalidText
 from dbaccessor.localreads.queries import PartWithInvalidText, Streamed
 
-if TYPE_CHECKING:
-    from dbaccessor.dbapi.connection import Connection
-
 Description = tuple[tuple[str, None, None, None, None, None, None], ...]
 
 _NO_INSERT = Result(None, 0)
+
+
+class _Connection(Protocol):
+    """What a cursor uses of `dbaccessor.dbapi.Connection`."""
+
+    named_rows: bool
+    text_factory: Callable[[bytes], object]
+    _detect_types: int
+    _transactions: Transactions
+
+    def _run(self, sql: str, parameters: Parameters) -> tuple[Result, bool]: ...
+    def _run_many(self, sql: str, many: Iterable[Parameters]) -> int: ...
+    def _run_script(self, script: str) -> None: ...
+    def _declared_types(self, sql: str) -> list[str]: ...
+    def _check_open(self) -> None: ...
+    def _check_thread(self) -> None: ...
 
 
 class Cursor:
@@ -30,10 +44,10 @@ class Cursor:
 
     _streams = True
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: _Connection) -> None:
         if not hasattr(connection, "_run"):
             raise TypeError(f"a cursor needs a dbaccessor.dbapi.Connection, not {type(connection).__name__}")
-        self.connection = connection
+        self._connection = connection
         self.row_factory: Callable[[Any, tuple[Any, ...]], object] | None = None
         self.arraysize = 1
         self.description: Description | None = None
@@ -46,28 +60,32 @@ class Cursor:
         self._closed = False
 
     @property
+    def connection(self) -> Any:
+        return self._connection
+
+    @property
     def lastrowid(self) -> int | None:
         return self._inserted.last_insert_id  # Not read earlier, because a replay must then find the same one.
 
     def execute(self, sql: str, parameters: Parameters = ()) -> Cursor:
         self._clear()
-        result, counts_rows = self.connection._run(sql, parameters)
+        result, counts_rows = self._connection._run(sql, parameters)
         self._show(sql, result.returned)
         self.rowcount = result.rows_affected if counts_rows else -1
         # Another thread may have inserted on this connection by now.
-        self._inserted = result if result._rowid.value else self.connection._transactions.inserted
+        self._inserted = result if result._rowid.value else self._connection._transactions.inserted
         return self
 
     def executemany(self, sql: str, many: Iterable[Parameters]) -> Cursor:
         """Run a write once for each set of values. With `autocommit`, all are committed together."""
         self._clear()
-        self.rowcount = self.connection._run_many(sql, many)
+        self.rowcount = self._connection._run_many(sql, many)
         return self
 
     def executescript(self, script: str) -> Cursor:
         """Commit the open transaction. Then run the statements as with `autocommit`, as sqlite3 does."""
         self._clear()
-        self.connection._run_script(script)
+        self._connection._run_script(script)
         return self
 
     def fetchone(self) -> Any:
@@ -86,7 +104,7 @@ class Cursor:
         return None if row is None else self._convert(row)[0]
 
     def close(self) -> None:
-        self.connection._check_thread()
+        self._connection._check_thread()
         self._closed, self._rows = True, iter(())
 
     def setinputsizes(self, sizes: object) -> None:
@@ -110,25 +128,25 @@ class Cursor:
     def _check_open(self) -> None:
         if self._closed:
             raise ProgrammingError("Cannot operate on a closed cursor.")
-        self.connection._check_open()
+        self._connection._check_open()
 
     def _clear(self) -> None:
         self._check_open()
         self.description, self.rowcount, self._rows = None, -1, iter(())
 
     def _show(self, sql: str, rows: Rows) -> None:
-        detect, count = self.connection._detect_types, len(rows.columns)
+        detect, count = self._connection._detect_types, len(rows.columns)
         self._columns, self._converters = rows.columns, [None] * count
         if detect and count:
             has_rows = isinstance(rows, Streamed) or bool(rows)
-            declared = self.connection._declared_types(sql) if detect & sqlite3.PARSE_DECLTYPES and has_rows else []
+            declared = self._connection._declared_types(sql) if detect & sqlite3.PARSE_DECLTYPES and has_rows else []
             names = rows.columns if detect & sqlite3.PARSE_COLNAMES else [""] * count
             self._converters = list(map(conversion.find_converter, names, [*declared, *[""] * count]))
             if detect & sqlite3.PARSE_COLNAMES:
                 self._columns = tuple(map(conversion.plain_name, rows.columns))
         self.description = tuple([(name, None, None, None, None, None, None) for name in self._columns]) or None
         if isinstance(rows, Streamed) and self._streams and not detect:
-            self._must_convert, self._rows = False, itertools.chain.from_iterable(_parts(rows, self.connection))
+            self._must_convert, self._rows = False, itertools.chain.from_iterable(_parts(rows, self._connection))
             return
         try:
             self._rows = iter(rows.rows)
@@ -141,21 +159,21 @@ class Cursor:
         self._check_open()
         rows = self._rows
         factory: Any = self.row_factory
-        if self._must_convert or self.connection.text_factory is not str:
+        if self._must_convert or self._connection.text_factory is not str:
             rows = map(self._convert, rows)
         if factory is None or factory is Row:
             return (
-                map(functools.partial(Row.of, self._columns), rows) if factory or self.connection.named_rows else rows
+                map(functools.partial(Row.of, self._columns), rows) if factory or self._connection.named_rows else rows
             )
         if isinstance(factory, type) and issubclass(factory, sqlite3.Row) and self._columns:
             return map(functools.partial(factory, conversion.native_cursor(self._columns)), rows)
         return map(functools.partial(factory, self), rows)
 
     def _convert(self, row: tuple[Any, ...]) -> tuple[Any, ...]:
-        return conversion.convert(row, self._columns, self._converters, self.connection.text_factory)
+        return conversion.convert(row, self._columns, self._converters, self._connection.text_factory)
 
 
-def _parts(rows: Streamed, connection: Connection) -> Iterator[Iterable[tuple[Any, ...]]]:
+def _parts(rows: Streamed, connection: _Connection) -> Iterator[Iterable[tuple[Any, ...]]]:
     """This must not refer to its cursor: a cursor that is dropped ends its query at once."""
     no_converters = [None] * len(rows.columns)
     try:

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.dqlite import wire
+from dbaccessor.dqlite.exchange import Call, Exchange
 from dbaccessor.dqlite.results import Result, Rows
 from dbaccessor.dqlite.wire import RequestType
-
-if TYPE_CHECKING:
-    from dbaccessor.dqlite.exchange import Call, Exchange
 
 _BEGIN, _COMMIT, _ROLLBACK = (
     wire.encode(wire.Request(RequestType.EXEC_SQL, (0, sql))) for sql in ("BEGIN IMMEDIATE", "COMMIT", "ROLLBACK")
@@ -70,6 +68,7 @@ async def commit(
     BEGIN and `write` are one request. The node stops a request at its first error, so `write` never runs without a
     transaction. libdqlite 1.18.1 refuses parameters in such a request, so with that version BEGIN is sent separately.
     """
+    ask = await channel.vet_batch(write, ask, argument, deadline_seconds)
     following = wire.encode(wire.Request(RequestType.QUERY_SQL, (0, ask), (argument,))) + _COMMIT
     async with channel.conversation(True, deadline_seconds):
         if not channel.begins_apart:

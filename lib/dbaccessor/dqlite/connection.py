@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import cast
 
 from dbaccessor import errors, transports
-from dbaccessor.dqlite import results, wire
+from dbaccessor.dqlite import batch, results, wire
 from dbaccessor.dqlite.exchange import Exchange, Question
 from dbaccessor.dqlite.wire import Member, Role, Value
 from dbaccessor.dqlite.workarounds import draining, interrupts
@@ -124,6 +124,12 @@ class Connection(Exchange):
                 raise self._inbox.ended
             await self._inbox.news()
         return response
+
+    async def group(
+        self, write: str, ask: str, argument: str, *, deadline_seconds: float | None = None
+    ) -> tuple[results.Result, results.Rows]:
+        """Commit `write` and the query `ask` in one transaction. Return the results of both. See `batch.commit`."""
+        return await batch.commit(self, write, ask, argument, deadline_seconds)
 
 
 class Inbox(asyncio.BufferedProtocol):

@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Callable
 from typing import TypeVar
 
 from dbaccessor import errors
-from dbaccessor.dqlite import batch, statements, wire
+from dbaccessor.dqlite import statements, wire
 from dbaccessor.dqlite.content.marks import Anchor
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.results import NO_COLUMNS, NO_ROWS, Result, Rows, Sink
@@ -386,13 +386,10 @@ class Exchange:
         """
         await self.ask(STILL_LEADS, wire.Result, deadline_seconds)
 
-    async def group(
-        self, write: str, ask: str, argument: str, *, deadline_seconds: float | None = None
-    ) -> tuple[Result, Rows]:
-        """Commit `write` and the query `ask` in one transaction. Return the results of both. See `batch.commit`."""
-        _encode_query(max(write, ask, key=len), (argument,))  # Refuses what the protocol cannot carry.
-        ask, _ = await self._narrow(statements.read(ask), deadline_seconds)
-        return await batch.commit(self, write, ask, argument, deadline_seconds)
+    async def vet_batch(self, write: str, ask: str, argument: str, deadline_seconds: float | None) -> str:
+        """Return the text to send for the query `ask`. Raises Refused for what the protocol cannot carry."""
+        _encode_query(max(write, ask, key=len), (argument,))
+        return (await self._narrow(statements.read(ask), deadline_seconds))[0]
 
 
 def _encode_query(sql: str, values: tuple[Value, ...]) -> bytes:

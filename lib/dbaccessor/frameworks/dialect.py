@@ -5,6 +5,7 @@ Its other scheme, `sqlite+dbaccessor`, is for programs that choose their SQL by 
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -16,6 +17,7 @@ from dbaccessor import dbapi
 from dbaccessor.dqlite import sqlfunctions
 from dbaccessor.dqlite.content import owntables
 from dbaccessor.dqlite.workarounds import columntypes
+from dbaccessor.frameworks.asyncconnection import ThreadedConnection
 
 # Queries before a transaction's first write run by themselves, as with sqlite3. SERIALIZABLE locks at the first query.
 _LEVELS: Final = ("READ COMMITTED", "SERIALIZABLE", "AUTOCOMMIT")
@@ -92,8 +94,6 @@ class Dialect(SQLiteDialect):
 
     @classmethod
     def get_async_dialect_cls(cls, url: URL) -> type[Dialect]:
-        from dbaccessor.frameworks.asyncdialect import AsyncDialect
-
         return AsyncDialect
 
     def connect(self, *cargs: Any, **cparams: Any) -> Any:
@@ -135,6 +135,29 @@ class Dialect(SQLiteDialect):
 
     def _resolve_type_affinity(self, type_: str) -> Any:
         return super()._resolve_type_affinity(columntypes.as_declared(type_))
+
+
+class AsyncDialect(Dialect):
+    driver = "async"
+    supports_statement_cache = True
+    is_async = True
+    has_terminate = True
+    supports_server_side_cursors = True  # `stream` needs it. The rows are in memory all the same.
+
+    @classmethod
+    def get_pool_class(cls, url: URL) -> type[pool.Pool]:
+        return pool.AsyncAdaptedQueuePool
+
+    def connect(self, *cargs: Any, **cparams: Any) -> Any:
+        # The event loop fetches the rows that the connection's thread has received.
+        cparams["check_same_thread"] = False
+        return ThreadedConnection(functools.partial(super().connect, *cargs, **cparams))
+
+    def get_driver_connection(self, connection: Any) -> Any:
+        return connection.blocking
+
+    def do_terminate(self, dbapi_connection: Any) -> None:
+        dbapi_connection.close()
 
 
 sqlfunctions.want("sqlalchemy")

@@ -32,8 +32,8 @@ CHANGES = (
     ),
     Change(
         "a group commit asks for wide rows without a guard",
-        "dbaccessor.dqlite.exchange:Exchange.group",
-        "lambda self, *request, deadline_seconds: batch.commit(self, *request, deadline_seconds)",
+        "dbaccessor.dqlite.exchange:Exchange.vet_batch",
+        "lambda self, write, ask, *_: __import__('asyncio').sleep(0, ask)",
         f"{_LIMITS}::test_a_batch_may_ask_for_wide_rows",
     ),
 )

@@ -1,4 +1,4 @@
-"""SQLAlchemy's dialect `dbaccessor+async:///DATABASE?…`. Each DB-API connection runs on a thread of its own.
+"""The connection of SQLAlchemy's dialect `dbaccessor+async`: a DB-API connection on a thread of its own.
 
 A shared pool of threads would not do: if all its threads waited for the write lock, the holder could not commit.
 """
@@ -13,19 +13,17 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar, cast
 
-from sqlalchemy import pool
-from sqlalchemy.engine import URL, AdaptedConnection
+from sqlalchemy.engine import AdaptedConnection
 from sqlalchemy.util import await_only
 
 from dbaccessor import dbapi
 from dbaccessor.dqlite.parameters import Parameters
-from dbaccessor.frameworks.dialect import Dialect
 
 _T = TypeVar("_T")
 _SETTINGS = ("autocommit", "isolation_level", "row_factory", "text_factory")
 
 
-class _Connection(AdaptedConnection):
+class ThreadedConnection(AdaptedConnection):
     """Looks blocking to SQLAlchemy, which calls it in a greenlet."""
 
     def __init__(self, connect: Callable[[], dbapi.Connection]) -> None:
@@ -69,7 +67,7 @@ class _Connection(AdaptedConnection):
 class _Cursor(dbapi.Cursor):
     _streams = False  # The event loop fetches the rows, and must not run the query.
 
-    def __init__(self, adapted: _Connection) -> None:
+    def __init__(self, adapted: ThreadedConnection) -> None:
         super().__init__(adapted.blocking)
         self._call = adapted.call
 
@@ -81,25 +79,3 @@ class _Cursor(dbapi.Cursor):
 
     async def _async_soft_close(self) -> None:
         """Do nothing: the rows are in memory. SQLAlchemy calls this."""
-
-
-class AsyncDialect(Dialect):
-    driver = "async"
-    supports_statement_cache = True
-    is_async = True
-    has_terminate = True
-    supports_server_side_cursors = True  # `stream` needs it. The rows are in memory all the same.
-
-    @classmethod
-    def get_pool_class(cls, url: URL) -> type[pool.Pool]:
-        return pool.AsyncAdaptedQueuePool
-
-    def connect(self, *cargs: Any, **cparams: Any) -> Any:
-        # The event loop fetches the rows that the connection's thread has received.
-        return _Connection(functools.partial(super().connect, *cargs, **{**cparams, "check_same_thread": False}))
-
-    def get_driver_connection(self, connection: Any) -> Any:
-        return connection.blocking
-
-    def do_terminate(self, dbapi_connection: Any) -> None:
-        dbapi_connection.close()
