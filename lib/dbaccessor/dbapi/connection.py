@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import logging
 import os
 import re
@@ -31,6 +32,8 @@ WAIT_SECONDS: Final = 10
 _NOTHING: Final = Result(None, 0)
 _LEVELS: Final = ("", "DEFERRED", "IMMEDIATE", "EXCLUSIVE")
 _VERB: Final = re.compile(r"\s*[A-Za-z]")
+# A SELECT without the words at which `Connection._read` may edit it.
+_PLAIN_QUERY: Final = re.compile(r"\s*SELECT\b(?!.*(last_insert_rowid|changes|like|unistr))", re.IGNORECASE | re.DOTALL)
 _TYPES: Final = dataclasses.replace(statements.read("SELECT ?, 1"), sql=widerows.TYPES_QUERY)
 _SCHEMA_WITH_LIKE: Final = "SELECT name, sql FROM sqlite_schema WHERE instr(lower(sql), 'like')"
 _STORED_LIKE: Final = "PRAGMA case_sensitive_like cannot apply to the LIKE in {}, which all connections share: use GLOB"
@@ -209,15 +212,13 @@ class Connection(Extensions):
         """Return the statement's result, and whether this has a count of rows."""
         with self._using():
             self._check_length(sql)
-            if (not _VERB.match(sql) and not tokens.split(sql)) or dumps.is_sample(sql):
-                return _NOTHING, False
-            if pragma := pragmas.parse(sql):
-                self._trace(sql)
-                return Result(None, 0, self._apply(pragma)), False
-            is_dump = self._transactions.settings.values["writable_schema"] and self.in_transaction
-            if is_dump and dumps.load(sql, self._transactions.query):
-                return _NOTHING, False
-            statement, edits = self._read(sql)
+            edits: list[rewriting.Edit] = []
+            if len(sql) <= statements.MAX_SHORT_CHARACTERS and (statement := _plain_query(sql)) is not None:
+                self._check_statement(statement)
+            elif (answer := self._answer_here(sql)) is not None:
+                return answer, False
+            else:
+                statement, edits = self._read(sql)
             values = conversion.bind(statement, parameters)
             self._begin_for(statement)
             if self._tracer is not None:
@@ -286,6 +287,16 @@ class Connection(Extensions):
                 "SQLite objects created in a thread can only be used in that same thread, with check_same_thread"
             )
 
+    def _answer_here(self, sql: str) -> Result | None:
+        """Return the result of an empty statement, of a pragma of the connection, or of a dump's special lines."""
+        if (not _VERB.match(sql) and not tokens.split(sql)) or dumps.is_sample(sql):
+            return _NOTHING
+        if pragma := pragmas.parse(sql):
+            self._trace(sql)
+            return Result(None, 0, self._apply(pragma))
+        is_dump = self._transactions.settings.values["writable_schema"] and self.in_transaction
+        return _NOTHING if is_dump and dumps.load(sql, self._transactions.query) else None
+
     def _read(self, sql: str) -> tuple[Statement, list[rewriting.Edit]]:
         """Return the statement to send, and how its text differs from `sql`."""
         statement = statements.read(sql)
@@ -303,6 +314,8 @@ class Connection(Extensions):
         return statements.read(rewriting.apply(sql, edits)) if edits else statement, edits
 
     def _begin_for(self, statement: Statement) -> None:
+        if statement.kind is Kind.READ and not (self.serializable or self._began_unlike_sqlite3):
+            return
         is_ddl = statement.kind is Kind.WRITE and not statement.counts_rows
         if self._has_only_ddl and statement.verb == "BEGIN":  # sqlite3 has committed the DDL.
             self.commit()
@@ -375,3 +388,9 @@ class Connection(Extensions):
             finally:
                 if self._closed:
                     self._session.abandon()
+
+
+@functools.lru_cache(256)
+def _plain_query(sql: str) -> Statement | None:
+    """Return a query that every connection sends as it is. Looking for edits takes a tenth of a local read."""
+    return statements.read(sql) if _PLAIN_QUERY.match(sql) else None

@@ -24,6 +24,8 @@ _FIRST_WORD: Final = re.compile(r"[^ (]*")
 
 def bind(statement: Statement, given: Parameters) -> tuple[Value, ...]:
     """Apply the adapters, and then do `Statement.bind`."""
+    if type(given) in (tuple, list):  # The usual case first.
+        return statement.bind(tuple(map(_adapt, given)))
     if isinstance(given, Mapping):
         adapted = {}
         for name in filter(None, statement.parameters):

@@ -89,7 +89,7 @@ class Cursor:
         return self
 
     def fetchone(self) -> Any:
-        return next(self, None)
+        return next(self._fetching(), None)
 
     def fetchmany(self, size: int | None = None) -> list[Any]:
         return list(itertools.islice(self._fetching(), self.arraysize if size is None else size))
@@ -144,7 +144,7 @@ class Cursor:
             self._converters = list(map(conversion.find_converter, names, [*declared, *[""] * count]))
             if detect & sqlite3.PARSE_COLNAMES:
                 self._columns = tuple(map(conversion.plain_name, rows.columns))
-        self.description = tuple([(name, None, None, None, None, None, None) for name in self._columns]) or None
+        self.description = _describe(self._columns)
         if isinstance(rows, Streamed) and self._streams and not detect:
             self._must_convert, self._rows = False, itertools.chain.from_iterable(_parts(rows, self._connection))
             return
@@ -171,6 +171,11 @@ class Cursor:
 
     def _convert(self, row: tuple[Any, ...]) -> tuple[Any, ...]:
         return conversion.convert(row, self._columns, self._converters, self._connection.text_factory)
+
+
+@functools.lru_cache(256)
+def _describe(columns: tuple[str, ...]) -> Description | None:
+    return tuple([(name, None, None, None, None, None, None) for name in columns]) or None
 
 
 def _parts(rows: Streamed, connection: _Connection) -> Iterator[Iterable[tuple[Any, ...]]]:

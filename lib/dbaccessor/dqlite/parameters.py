@@ -6,6 +6,7 @@ libdqlite knows no names, ignores surplus values, reads missing ones as NULL, an
 from __future__ import annotations
 
 import datetime
+import itertools
 import math
 import sqlite3
 from collections.abc import Iterable, Mapping, Sequence
@@ -19,6 +20,7 @@ Argument = object  # A Value, a date, a buffer, or an object with an adapter fro
 Parameters = Sequence[Argument] | Mapping[str, Argument]
 
 MAX_PARAMETERS: Final = 32766  # SQLITE_MAX_VARIABLE_NUMBER
+_MIN_INTEGER, _MAX_INTEGER = -(2**63), 2**63 - 1
 
 
 def find(tokens: Iterable[Token]) -> tuple[str | None, ...]:
@@ -43,6 +45,8 @@ def find(tokens: Iterable[Token]) -> tuple[str | None, ...]:
 
 def bind(names: Sequence[str | None], params: Parameters) -> tuple[Value, ...]:
     """Return the values for the parameters that `find` has returned. Raises Refused."""
+    if type(params) is tuple and len(params) == len(names) and not any(names):  # The usual case first.
+        return tuple(map(_convert, params, itertools.count(1)))
     if isinstance(params, Mapping):
         return tuple(_convert(_look_up(params, name), name) for name in names)
     if isinstance(params, str | bytes) or not hasattr(params, "__getitem__"):
@@ -64,6 +68,8 @@ def _look_up(params: Mapping[str, Argument], name: str | None) -> Argument:
 
 
 def _convert(value: Argument, place: object) -> Value:
+    if type(value) is int and _MIN_INTEGER <= value <= _MAX_INTEGER:
+        return value
     if isinstance(value, datetime.date | datetime.time):
         return value.isoformat(" ") if isinstance(value, datetime.datetime) else value.isoformat()
     if isinstance(value, bytearray | memoryview):
@@ -81,7 +87,7 @@ def value_problem(value: object) -> str | None:
         case None | bytes():
             return None
         case int():
-            return None if -(2**63) <= value < 2**63 else f"{value} does not fit into 64 bits"
+            return None if _MIN_INTEGER <= value <= _MAX_INTEGER else f"{value} does not fit into 64 bits"
         case float():
             return "NaN would be stored as NULL" if math.isnan(value) else None
         case str():

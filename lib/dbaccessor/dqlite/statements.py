@@ -80,8 +80,9 @@ class Statement:
 
     def as_given(self, values: Sequence[Value]) -> Parameters:
         """Return the result of `bind` in a form that `bind` takes again."""
-        named = {name[1:]: value for name, value in zip(self.parameters, values, strict=False) if name}
-        return named or values
+        if not any(self.parameters):
+            return values
+        return {name[1:]: value for name, value in zip(self.parameters, values, strict=False) if name}
 
 
 _KINDS: Final = {

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import math
 import os
 import random
@@ -28,6 +29,8 @@ _KEEPER_SECONDS: Final = 0.2
 # A busy leader gets this long, because new connections would only add to its work. A new term ends the wait early.
 _LEADER_SECONDS: Final = 3.0
 _LOOK_SECONDS: Final = 0.1
+# Between two commits, all answers are the same.
+_decode = functools.lru_cache(4)(ReadIndex.decode)
 
 
 class Attachment:
@@ -91,7 +94,7 @@ class Attachment:
                 raise
             finally:
                 self._lock.release()
-        return self._fresh_at > since and self._dialer.caller == self._caller
+        return self._fresh_at > since and (self._dialer.caller is self._caller or self._dialer.caller == self._caller)
 
     def has_files(self, database: str) -> bool:
         """Return whether the names of this database's files have led to the keeper's until now."""
@@ -134,7 +137,7 @@ class Attachment:
             except TimeoutError:
                 if levels.now() >= deadline or self._board.newest_term != own_term:
                     raise
-        return ReadIndex.decode(data)
+        return _decode(data)
 
     def _keeper_runs(self) -> bool:
         """The keeper sends nothing unasked. This does without `select`, which gevent replaces by one that waits."""

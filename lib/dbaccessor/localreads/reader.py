@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import logging
 import os
 import sqlite3
@@ -206,7 +207,7 @@ class LocalReader:
 
 def _is_adapted(values: tuple[Value, ...]) -> bool:
     """Return whether sqlite3 would apply an adapter to a value that has passed the adapters already."""
-    return any((type(value), sqlite3.PrepareProtocol) in sqlite3.adapters for value in values)
+    return not sqlite3.adapters.keys().isdisjoint(zip(map(type, values), itertools.repeat(sqlite3.PrepareProtocol)))
 
 
 class _Forks:
