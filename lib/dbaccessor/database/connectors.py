@@ -56,7 +56,7 @@ class Connector:
         raise NotImplementedError
 
     def _objection(self, answer: Answer) -> str | None:
-        """Return why a controller's answer must be ignored, or "" if it is acceptable."""
+        """Return why a controller's answer must be ignored, or None if it is acceptable."""
         raise NotImplementedError
 
     def _record(self, conversation: Conversation, answer: Answer | None) -> None:

@@ -192,8 +192,6 @@ class Executor:
             finally:
                 writer.transport.abort()
             copied = await _finish_in_thread(disklog.cut, staging)
-            if copied.damage:
-                raise errors.NotReady(f"the copy of {leader}'s data is not complete: {copied.damage}")
             renewed = msgspec.structs.replace(identity, dqlite_id=dqlite_node.new_id(), state="joining")
             identity = await _finish_in_thread(store.replace_with_staging, renewed)
             self.monitor.become(identity)

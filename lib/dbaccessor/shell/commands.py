@@ -1,4 +1,4 @@
-"""Parses the arguments of `dbaccessor`, and turns errors into exit statuses. They mean the same as hactl's."""
+"""Parses the arguments of `dbaccessor`, and turns errors into exit statuses."""
 
 from __future__ import annotations
 
