@@ -70,8 +70,7 @@ PROMISES = (
         "times",
         needs=("etcd", "etcd, 1000 clients"),
     ),
-    Promise("linearizable read on the leader, p99 ms", "at most", 0.6, "ms"),
-    # The same bound, for a machine of any speed: where 0.6 ms was measured, the work of pace.py takes 0.5 ms.
+    # This is 0.6 ms at 3 GHz, where the work of pace.py takes 0.5 ms.
     Promise("linearizable read on the leader, p99 / a fixed piece of work", "at most", 1.2, "times"),
     Promise("single writer, under TLS / in clear", "at least", 0.75, "times"),
     Promise("failover by kill -9, longest gap between two rows, ms", "at most", 300, "ms"),

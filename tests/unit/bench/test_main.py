@@ -130,7 +130,7 @@ def test_full_run_measures_and_meets_every_promise(said: Said, tmp_path: Path):
 
     assert code == 0, printed
     assert outcomes(document) == {promise.of: "met" for promise in promises.PROMISES}
-    assert "21 of 21 promises met" in printed
+    assert "20 of 20 promises met" in printed
     assert "not met" not in printed.lower()
     assert "proves little" not in printed
 
@@ -162,20 +162,18 @@ def test_broken_promise_fails_the_run_only_with_check(said: Said, tmp_path: Path
     for words, expected in (((), 0), (("--check",), 1)):
         code, document, printed = run(tmp_path, *words)
         assert code == expected
-        assert outcomes(document)["linearizable read on the leader, p99 ms"] == "not met"
+        assert outcomes(document)["linearizable read on the leader, p99 / a fixed piece of work"] == "not met"
         assert "NOT MET" in printed
-        assert "not met: Reads on the leader, linearizable, p99 ms\n" in printed
-        assert "ms; it was 0.7\n" in printed
+        assert "not met: Reads on the leader" in printed
         assert printed.endswith("it was 1.4\n")
 
 
-def test_a_slow_machine_breaks_the_bound_and_not_the_ratio(said: Said, tmp_path: Path, monkeypatch):
+def test_a_slow_machine_breaks_no_promise_on_reads(said: Said, tmp_path: Path, monkeypatch):
     said.member["p99_ms"] = 0.7
     monkeypatch.setattr(command.pace, "work_ms", lambda: 1.0)
 
     found = outcomes(run(tmp_path)[1])
 
-    assert found["linearizable read on the leader, p99 ms"] == "not met"
     assert found["linearizable read on the leader, p99 / a fixed piece of work"] == "met"
 
 
