@@ -24,6 +24,11 @@ UNIT = "HA_CONTROLLER_UNIT"
 _ENDINGS = (signal.SIGTERM, signal.SIGHUP)
 
 
+def uses(directories: Iterable[Path]) -> bool:
+    """Return whether this unit's service has one of these state directories."""
+    return STATE_DIR in os.environ and Path(os.environ[STATE_DIR]).resolve() in {each.resolve() for each in directories}
+
+
 @contextmanager
 def stopped(directories: Iterable[Path]) -> Iterator[None]:
     """Keep this unit's service stopped during the block, if the service uses one of these state directories.
@@ -31,10 +36,10 @@ def stopped(directories: Iterable[Path]) -> Iterator[None]:
     During the block, no hook and no reboot starts the service. After the block, this function starts it, unless an
     operator had already stopped it with the action `stop-service`.
     """
-    state_dir = Path(os.environ.get(STATE_DIR, ""))
-    if STATE_DIR not in os.environ or state_dir.resolve() not in {directory.resolve() for directory in directories}:
+    if not uses(directories):
         yield
         return
+    state_dir = Path(os.environ[STATE_DIR])
     own_hold = hold.hold(state_dir)
     try:
         with _ending_in_order():

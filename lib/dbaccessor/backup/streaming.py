@@ -11,6 +11,7 @@ import shutil
 import sqlite3
 import tempfile
 from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import IO
 
@@ -28,7 +29,7 @@ from dbaccessor.network.dial import Dialer
 from dbaccessor.schema.namespaces import CONTROLLER
 
 _MARK_SECONDS = 10.0
-_CHUNK = 1 << 20  # Each part changes threads twice, and waits for a busy event loop each time.
+_CHUNK = 4 << 20  # Each part changes threads twice, and waits for a busy event loop each time.
 
 
 async def stream(
@@ -73,11 +74,20 @@ async def to_file(file: Path, parts: AsyncIterator[bytes]) -> Manifest:
     Raises OSError, BadArchive, or what reading `parts` raises.
     """
     with files.replacing(file) as out:
-        async for part in parts:
-            await asyncio.to_thread(out.write, part)
-        out.flush()
+        with ThreadPoolExecutor(1) as thread:  # It writes one part while the next is read and hashed.
+            writing = thread.submit(out.flush)
+            async for part in parts:
+                await asyncio.wrap_future(writing)
+                writing = thread.submit(_append, out, part)
+            await asyncio.wrap_future(writing)
         await asyncio.to_thread(os.fsync, out.fileno())  # Otherwise the fsync in `replacing` would block the loop.
         return await asyncio.to_thread(checking.check, Path(out.name), file.parent)
+
+
+def _append(file: IO[bytes], part: bytes) -> None:
+    file.write(part)
+    file.flush()
+    files.begin_writing(file.fileno())
 
 
 async def _take(connector: Connector, dialer: Dialer, own_data: Path, folder: Path) -> Content:

@@ -145,8 +145,11 @@ def restore(
     place = into if into is not None else context.obj
     require_access([place])
     try:
-        # Find every reason to refuse before controllerd is stopped.
-        manifest, where = restoring.prepare(file, place, put_aside=put_aside, new_cluster=new_cluster, force=force)
+        # Find every reason to refuse before controllerd is stopped. Otherwise the restore's own checksums suffice.
+        skims = not (dry_run or unitservice.uses([place]))
+        manifest, where = restoring.prepare(
+            file, place, put_aside=put_aside, new_cluster=new_cluster, force=force, skims=skims
+        )
         if workers := _workers_in(file):
             output.warn(f"the backup has workers, which every controller will run: {', '.join(workers)}")
         if dry_run:
