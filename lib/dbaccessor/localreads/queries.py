@@ -49,9 +49,11 @@ BUILD: Final = (
     " sqlite_compileoption_used('ENABLE_FTS3_PARENTHESIS')"
 )
 # Versions differ in how they print, round and sum numbers, and in much else. They agree on finding and comparing
-# values, and on these functions. The last ones are in Python.
+# values of one type, and on these functions. The last ones are in Python.
 _SAME_IN_ALL: Final = re.compile(r"(count|min|max|abs|typeof|nullif|row_number|(dense_)?rank|regexp|django_\w+)\(.*")
-_COMPUTING: Final = re.compile(r"Cast|Concat|VOpen|Function|PureFunc|Agg(Step|Inverse|Value|Final)\d?")
+_COMPUTING: Final = re.compile(r"Real|Cast|Concat|VOpen|Function|PureFunc|Agg(Step|Inverse|Value|Final)\d?")
+# A comparison may convert a real to a text, or such a text to a real. 3.40 and 3.53 differ even about '69.195411'.
+_REAL_TEXT: Final = re.compile(r"\s*[-+]?((\d*\.\d*|\d{19,})(e[-+]?\d+)?|\d+e[-+]?\d+)\s*", re.IGNORECASE)
 _MAX_JUDGED: Final = 1024
 
 
@@ -121,6 +123,8 @@ class CopyConnection:
         guard.deadline, guard.is_given_up = time.monotonic() + seconds, is_given_up
         try:
             given = statement.as_given(values)
+            if self._is_other_build and any(map(_is_real, values)):
+                raise sqlite3.NotSupportedError("the leader's SQLite may convert this value in another way")
             self._require_portable(statement.sql, given)
             cursor = self._sqlite.execute(statement.sql, given)
             first = self._fetch(cursor)
@@ -183,7 +187,8 @@ class CopyConnection:
             # SQLite would reuse an EXPLAIN of the same text after a change of the schema.
             program = self._sqlite.execute(f"/* {self._schema_version} */ EXPLAIN {sql}", given).fetchall()
             computed = (str(operand) for _, code, _, _, _, operand, *_ in program if _COMPUTING.fullmatch(code))
-            self._is_portable[sql] = all(map(_SAME_IN_ALL.fullmatch, computed))
+            has_real = any(_is_real(operand) for _, _, _, _, _, operand, *_ in program)
+            self._is_portable[sql] = all(map(_SAME_IN_ALL.fullmatch, computed)) and not has_real
         if self._is_other_build and not self._is_portable[sql]:
             raise sqlite3.NotSupportedError("the leader's SQLite may compute another result")
 
@@ -246,6 +251,10 @@ class _Guard:
 def translate(error: sqlite3.Error) -> errors.DbAccessorError:
     """Return the error that the leader would have given."""
     return errors.from_failure(getattr(error, "sqlite_errorcode", errors.ERROR), str(error), changes=False)
+
+
+def _is_real(value: Value) -> bool:
+    return isinstance(value, float) or (isinstance(value, str) and _REAL_TEXT.fullmatch(value) is not None)
 
 
 def _decode(data: bytes) -> str | InvalidText:

@@ -83,6 +83,18 @@ def test_another_build_of_sqlite_computes_nothing_that_may_differ_even_in_a_view
                 connection.run(query, (0,), 30, bool, bool)
 
 
+@pytest.mark.parametrize(
+    ("operand", "values"), [("?", (0.1,)), ("?", ("69.195411",)), ("?", ("-1E5",)), ("1.0", ()), ("'69.195411'", ())]
+)
+def test_another_build_of_sqlite_converts_no_real_for_a_comparison(writer, tmp_path: Path, operand: str, values):
+    with contextlib.closing(CopyConnection(tmp_path / "copy", (), is_other_build=True)) as connection:
+        for plain in (1, "1", "10.0.0.1"):
+            assert connection.run(statements.read("SELECT a FROM t WHERE a <= ?"), (plain,), 30, bool, bool).rows
+
+        with pytest.raises(sqlite3.NotSupportedError):
+            connection.run(statements.read(f"SELECT a FROM t WHERE a <= {operand}"), values, 30, bool, bool)
+
+
 def test_an_endless_query_ends_at_its_deadline_also_while_it_streams(run):
     with pytest.raises(errors.NotReady, match="did not end in time"):
         run(f"{NUMBERS} SELECT count(*) FROM n", 0.01)
