@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
+import resource
 import secrets
 import selectors
 import shutil
@@ -36,6 +37,8 @@ _TICK_SECONDS: Final = 0.2
 MIN_FREE_BYTES: Final = 256 << 20
 # A cursor that stays open keeps a write-ahead log from being emptied. Beyond this size, the cursor keeps the old copy.
 MAX_LOG_BYTES: Final = 512 << 20
+# A database takes six descriptors. The copy leaves three quarters of the process's limit to the node and the proxy.
+_LIMIT_PER_DATABASE: Final = 24
 _MIN_PAUSE_SECONDS: Final = 1.0
 _PAUSE_FACTOR: Final = 5  # A copy that fails again and again takes at most a fifth of a core.
 _MAX_BUILD_SECONDS: Final = 60.0
@@ -53,7 +56,7 @@ class CopyKeeper:
         self.terms = terms
         self._identity = identity
         self._log, self._home = state_dir / store.DATA, state_dir / board.FOLDER
-        self._size_bytes = 0
+        self._size_bytes = self._databases = 0
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="dbaccessor-copy", daemon=True)
         self._thread.start()
@@ -101,10 +104,14 @@ class CopyKeeper:
                 return
             self._stopping.wait(_TICK_SECONDS)
 
-    def _check(self, more_bytes: int) -> None:
+    def _check(self, more_bytes: int, databases: int = 0) -> None:
         # Once the node has stopped, its directory may get the log of another epoch.
         if self._stopping.is_set() or self.terms.report is None:
             raise _Obstacle("the node has stopped, or its Raft messages cannot be read")
+        self._databases = max(self._databases, databases)  # The node keeps even a deleted database.
+        limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        if self._databases * _LIMIT_PER_DATABASE > limit:
+            raise _Obstacle(f"the member's limit of {limit} open files is too low for its databases: raise `ulimit -n`")
         needed = MIN_FREE_BYTES + self._size_bytes + more_bytes
         if shutil.disk_usage(self._log).free < needed:
             raise _Obstacle(f"the disk of {self._home.parent} has less than {needed >> 20} MiB free")

@@ -22,11 +22,11 @@ _STEP_PAGES: Final = 2000
 class Replica:
     """`position` is the index of the last entry in the files, and `changed` that of the entry that set `voters`.
 
-    `check` gets the bytes that are about to be written, and may raise. The other errors are Gap, OSError, ValueError
-    and sqlite3.Error. After any of them, only `discard` may be called.
+    `check` gets the bytes that are about to be written and the number of databases, and may raise. The other errors are
+    Gap, OSError, ValueError and sqlite3.Error. After any of them, only `discard` may be called.
     """
 
-    def __init__(self, log: Path, folder: Path, check: Callable[[int], None]) -> None:
+    def __init__(self, log: Path, folder: Path, check: Callable[[int, int], None]) -> None:
         self.folder = folder
         self.position = self.changed = 0
         self.voters: frozenset[str] = frozenset()
@@ -50,7 +50,7 @@ class Replica:
         self.voters = membership.voters_in(description.read_bytes()[fileformat.SNAPSHOT_HEAD.size :])
         (unpacked := self.folder / "snapshot").mkdir()
         for database, path in logcontent.write_snapshot(self._log / name, unpacked).items():
-            self._check(0)
+            self._check(0, len(self.files))
             if _is_copied(database) and path.stat().st_size:
                 self.files[database] = WalFile(path.rename(board.file_of(self.folder, database)))
         shutil.rmtree(unpacked)
@@ -85,7 +85,8 @@ class Replica:
             self.files.popitem()[1].close()
 
     def _commit(self, changes: dict[str, dict[int, bytes | memoryview]]) -> None:
-        self._check(2 * walfile.PAGE_BYTES * sum(map(len, changes.values())))  # A checkpoint writes them again.
+        more_bytes = 2 * walfile.PAGE_BYTES * sum(map(len, changes.values()))  # A checkpoint writes them again.
+        self._check(more_bytes, len(self.files.keys() | filter(_is_copied, changes)))
         for database, pages in changes.items():
             if database in self.files:
                 self.files[database].commit(pages)

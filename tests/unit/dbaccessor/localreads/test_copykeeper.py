@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import resource
+import sqlite3
+import struct
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -10,6 +13,7 @@ from pathlib import Path
 import pytest
 
 import raftlogs
+from dbaccessor.dqlite.raft import fileformat
 from dbaccessor.epoch import Epoch
 from dbaccessor.localreads import board, keeper
 from dbaccessor.localreads.keeper import CopyKeeper
@@ -23,6 +27,15 @@ def until(fact: Callable[[], object]) -> None:
     while not fact():
         assert time.monotonic() < deadline
         time.sleep(0.005)
+
+
+def creation(database: str) -> bytes:
+    """A batch whose entry writes the first page of a database."""
+    with contextlib.closing(sqlite3.connect(":memory:")) as db:
+        page = db.execute("PRAGMA user_version = 1").connection.serialize()
+    data = struct.pack("<BB6x8s16xIH2xQ", 1, 2, database.encode(), 1, len(page), 1) + page[:18] + b"\2\2" + page[20:]
+    head = struct.pack("<QQB3xI", 1, 1, 1, len(data))
+    return struct.pack("<II", fileformat.checksum([head]), fileformat.checksum([data])) + head + data
 
 
 @pytest.fixture
@@ -48,6 +61,16 @@ def test_a_full_disk_loses_the_copy_until_there_is_room(running: CopyKeeper, tmp
         until(lambda: "MiB free" in running.reason and not (tmp_path / board.FOLDER).exists())
 
     until(lambda: not running.reason)
+
+
+def test_too_many_databases_lose_the_copy_before_they_take_the_nodes_descriptors(running, tmp_path: Path, monkeypatch):
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (100, 100))
+    with (tmp_path / store.DATA / "open-1").open("ab") as log:
+        for n in range(5):
+            log.write(creation(f"db{n}"))
+    running.terms.indexes.committed = 1, 7
+
+    until(lambda: "limit of 100 open files" in running.reason and not (tmp_path / board.FOLDER).exists())
 
 
 def test_the_copy_ends_with_its_node(running: CopyKeeper, tmp_path: Path):
