@@ -82,18 +82,23 @@ class Attachment:
 
     def is_fresh(self, since: float) -> bool:
         """Return whether the copy has all that was committed before the moment `since`. Asks if necessary."""
-        if self._fresh_at <= since and self._lock.acquire(timeout=self._dialer.timing.ask_seconds):
+        if self._fresh_at <= since:
+            is_held: list[bool] = []
             try:
+                # One call into C takes the lock and notes that. So a signal handler cannot raise between the two.
+                is_held.extend(map(self._lock.acquire, [True], [self._dialer.timing.ask_seconds]))
                 # The threads that have waited share the next question.
-                if self._fresh_at <= since and not self.is_closed:
+                if is_held == [True] and self._fresh_at <= since and not self.is_closed:
                     self._prove()
-            except (OSError, EOFError):
-                self._close()
-            except BaseException:
-                self._close()
-                raise
+            except BaseException as error:
+                if is_held == [True]:
+                    self.is_closed = True  # Before any call, in which a signal handler may raise.
+                    self._close()
+                if not isinstance(error, OSError | EOFError):
+                    raise
             finally:
-                self._lock.release()
+                if is_held == [True]:
+                    self._lock.release()
         return self._fresh_at > since and (self._dialer.caller is self._caller or self._dialer.caller == self._caller)
 
     def has_files(self, database: str) -> bool:

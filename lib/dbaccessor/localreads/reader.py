@@ -6,6 +6,7 @@ import contextlib
 import itertools
 import logging
 import os
+import queue
 import sqlite3
 import threading
 import time
@@ -63,8 +64,10 @@ class LocalReader:
         self._accepted: set[int] | None = None
         self._idle: list[_Idle] = []
         self._lock = threading.RLock()  # The garbage collector may end a result while this thread holds it.
-        self._is_wanted, self._closed = threading.Event(), threading.Event()
-        self._is_wanted.set()
+        self._closed = threading.Event()
+        # Wakes the thread. An Event would stay locked for good if a signal handler raised within its `set`.
+        self._wanted: queue.SimpleQueue[bool] = queue.SimpleQueue()
+        self._wanted.put(True)
         self._thread = threading.Thread(target=self._attend, name="dbaccessor-reader", daemon=True)
         self._thread.start()
         _forks.readers.add(self)
@@ -86,7 +89,8 @@ class LocalReader:
         """
         attachment, accepted = self._attachment, self._accepted
         if attachment is None or attachment.is_closed:
-            self._is_wanted.set()
+            if self._wanted.empty():
+                self._wanted.put(True)
             return None
         if statement.verb not in VERBS or database == CONTROLLER:
             return None
@@ -112,7 +116,7 @@ class LocalReader:
 
     def close(self) -> None:
         self._closed.set()
-        self._is_wanted.set()
+        self._wanted.put(False)
         self._thread.join()
 
     def close_idle(self) -> None:
@@ -148,7 +152,10 @@ class LocalReader:
         """Attach when a read has missed the copy. Let go of a withdrawn copy, whose files still take their room."""
         pause = _PAUSE_SECONDS
         while not self._closed.is_set():
-            is_wanted = self._is_wanted.wait(_LOOK_SECONDS)
+            try:
+                is_wanted = self._wanted.get(timeout=_LOOK_SECONDS)
+            except queue.Empty:
+                is_wanted = False
             loopthread.stay_in(self._pid)
             if self._attachment is not None and not self._attachment.is_offered():
                 self._detach()
@@ -157,7 +164,6 @@ class LocalReader:
                 self._closed.wait(pause)
                 loopthread.stay_in(self._pid)
             pause = min(2 * pause, _LOOK_SECONDS) if is_wanted else _PAUSE_SECONDS
-            self._is_wanted.clear()
         self._detach()
 
     def _detach(self) -> None:

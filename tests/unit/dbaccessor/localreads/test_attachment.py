@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import signal
 import socket
 import threading
 from collections.abc import Iterator
@@ -114,6 +115,22 @@ def test_a_late_answer_of_the_keeper_answers_no_later_request(machine: Machine):
     assert not machine.attachment.has_files("main")
     assert machine.is_fresh()
     assert not machine.attachment.has_files("main")
+
+
+def test_an_exception_of_a_signal_handler_leaves_no_lock_behind(machine: Machine):
+    machine.attachment.close()
+    before = signal.signal(signal.SIGVTALRM, signal.default_int_handler)
+    try:
+        for _ in range(50):
+            with contextlib.suppress(KeyboardInterrupt):
+                signal.setitimer(signal.ITIMER_VIRTUAL, 0.001)
+                while True:
+                    machine.attachment.is_fresh(0)
+            is_left = machine.attachment._lock.locked()
+            machine.attachment._lock = threading.Lock()
+            assert not is_left
+    finally:
+        signal.signal(signal.SIGVTALRM, before)
 
 
 def test_a_late_answer_of_the_leader_confirms_no_later_read(machine: Machine, monkeypatch):
