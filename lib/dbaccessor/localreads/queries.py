@@ -10,6 +10,7 @@ import functools
 import itertools
 import re
 import sqlite3
+import sys
 import time
 from collections.abc import Callable, Generator, Iterator, Sequence
 from pathlib import Path
@@ -236,6 +237,8 @@ class _Guard:
                 yield self._cause is not None
                 while time.monotonic() < self.deadline and not self.is_given_up():
                     yield False
+                    if "gevent" in sys.modules:
+                        time.sleep(1e-9)  # The other greenlets run meanwhile. With 0, timers and sockets would wait.
                 self._cause = errors.NotReady("the query did not end in time")
             except GeneratorExit:
                 return

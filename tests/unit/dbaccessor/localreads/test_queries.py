@@ -6,6 +6,8 @@ import contextlib
 import dataclasses
 import signal
 import sqlite3
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -114,6 +116,23 @@ def test_an_exception_of_a_signal_handler_is_not_lost(run):
             run(f"{NUMBERS} SELECT count(*) FROM n")
     finally:
         signal.signal(signal.SIGVTALRM, before)
+
+
+UNDER_GEVENT = """
+import gevent.monkey; gevent.monkey.patch_all()
+import pathlib, sys
+from dbaccessor.dqlite import statements
+from dbaccessor.localreads.queries import CopyConnection
+
+with gevent.Timeout(0.05, False):
+    CopyConnection(pathlib.Path(sys.argv[1]), ()).run(statements.read(sys.argv[2]), (), 20, bool, bool)
+"""
+
+
+def test_under_gevent_a_long_query_lets_a_timeout_end_it(writer, tmp_path: Path):
+    line = [sys.executable, "-c", UNDER_GEVENT, tmp_path / "copy", f"{NUMBERS} SELECT count(*) FROM n"]
+
+    subprocess.run(line, env={"PYTHONPATH": ":".join(sys.path)}, timeout=60, check=True)
 
 
 def test_a_large_result_comes_in_parts_and_frees_its_connection_when_dropped(run):
