@@ -37,6 +37,8 @@ log = logging.getLogger(__name__)
 VERBS: Final = ("SELECT", "VALUES")
 _PAUSE_SECONDS: Final = 0.1
 _LOOK_SECONDS: Final = 1.0
+# An attachment takes one of the leader's places for clients, which writers need too.
+_UNUSED_SECONDS: Final = 30.0
 _LEADER_LIMITS: Final = Limits(10.0, 10.0, 10.0)
 _MAX_IDLE: Final = 16
 _MAX_ACCEPTED: Final = 4096
@@ -60,6 +62,7 @@ class LocalReader:
         self.client = client
         self._pid = os.getpid()
         self._attachment: Attachment | None = None
+        self._used_at = 0.0
         # If the leader's SQLite is another build, the statements that it has accepted. Otherwise None.
         self._accepted: set[int] | None = None
         self._idle: list[_Idle] = []
@@ -96,6 +99,7 @@ class LocalReader:
             return None
         if not definitions and (_is_adapted(values) or (accepted is not None and hash(statement.sql) not in accepted)):
             return None
+        self._used_at = time.monotonic()
         if not attachment.is_fresh(since):
             return None
         try:
@@ -157,7 +161,8 @@ class LocalReader:
             except queue.Empty:
                 is_wanted = False
             loopthread.stay_in(self._pid)
-            if self._attachment is not None and not self._attachment.is_offered():
+            is_unused = time.monotonic() > self._used_at + _UNUSED_SECONDS
+            if self._attachment is not None and (is_unused or not self._attachment.is_offered()):
                 self._detach()
             if is_wanted and self._attachment is None and not self._closed.is_set():
                 self.state = self._attach()
@@ -191,7 +196,7 @@ class LocalReader:
             except (errors.DbAccessorError, OSError) as error:
                 return LocalReads(False, str(error))
             failure.pop_all()
-        self._attachment = attachment
+        self._attachment, self._used_at = attachment, time.monotonic()
         return LocalReads(True)
 
     def _compare_sqlite(self) -> None:

@@ -106,6 +106,15 @@ def test_a_local_read_sees_each_write_of_another_machine(three, pair, answers):
     assert three.status(three.follower)["local-reads"] == {"on": True, "reason": "", "lasting": False}
 
 
+def test_a_process_that_reads_no_more_gives_its_place_on_the_leader_back(three, pair):
+    attachment = pair.local._session.reader._attachment
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("dbaccessor.localreads.reader._UNUSED_SECONDS", 0)
+        three.wait_for_status(three.follower, lambda _: attachment.is_closed)
+
+    assert pair.until_local(pair.value) == 0
+
+
 def test_a_transaction_reads_on_the_leader(pair, answers):
     answers.clear()
     with pair.local.transaction():
