@@ -16,7 +16,7 @@ from dbaccessor import errors
 from dbaccessor.blocking.client import Client
 from dbaccessor.blocking.link import Link, finish
 from dbaccessor.blocking.turns import Turns
-from dbaccessor.database import retry
+from dbaccessor.database import lastwrite, retry
 from dbaccessor.database.failover.journal import Outcome
 from dbaccessor.database.failover.replay import NO_LOCK, Failover
 from dbaccessor.dqlite.exchange import Call
@@ -104,7 +104,11 @@ class Session:
             outcome = self._retry(lambda deadline: self._read(call, deadline))
         else:
             patience_seconds = min(_TURN_SECONDS, self._limits.wait_seconds, self._lock_seconds())
-            outcome = self._turns().commit(call, patience_seconds, self._begin_group, lambda: self._write_alone(call))
+            try:
+                turns = self._turns()
+                outcome = turns.commit(call, patience_seconds, self._begin_group, lambda: self._write_alone(call))
+            finally:
+                lastwrite.note()
         if isinstance(outcome, errors.Refused):
             raise outcome
         return outcome
@@ -117,6 +121,8 @@ class Session:
                 finish(self._work.commit())
                 self._work.release()
         finally:
+            if self._work is not None:
+                lastwrite.note()
             self.roll_back()
 
     def roll_back(self) -> None:

@@ -19,7 +19,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from typing import Any, Literal, TypeVar
 
 from dbaccessor import errors
-from dbaccessor.database import pool, retry
+from dbaccessor.database import lastwrite, pool, retry
 from dbaccessor.database.budget import ConnectionBudget
 from dbaccessor.database.confirm import Confirmer
 from dbaccessor.database.connectors import Connector
@@ -149,6 +149,8 @@ class Database:
                 finally:
                     transaction.end()
         finally:
+            if not read_only:
+                lastwrite.note()
             route.pool.leave()
 
     async def run(
@@ -201,7 +203,11 @@ class Database:
             if self._writers.is_busy:
                 statement = statements.read(sql)
                 call = Call(statement, statement.bind(params))
-                if result := await self._turns.commit(call, self._route(False, deadline)):
+                try:
+                    result = await self._turns.commit(call, self._route(False, deadline))
+                finally:
+                    lastwrite.note()
+                if result:
                     request.attempt()
                     request.answered()
                     return result

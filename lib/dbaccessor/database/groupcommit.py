@@ -24,7 +24,7 @@ from typing import Any
 import msgspec
 
 from dbaccessor import errors
-from dbaccessor.database import retry
+from dbaccessor.database import lastwrite, retry
 from dbaccessor.database.confirm import Confirmer
 from dbaccessor.database.instruments import Request
 from dbaccessor.database.pool import Pool
@@ -121,6 +121,7 @@ class GroupCommit:
                 return answer
         finally:
             late.cancel()
+            lastwrite.note()
 
     def close(self) -> None:
         """Stop. Callers whose request was already sent get Indefinite, and the others get NotReady."""

@@ -10,7 +10,7 @@ from typing import Any, Protocol
 
 from dbaccessor import errors
 from dbaccessor.dbapi import conversion
-from dbaccessor.dbapi.exceptions import ProgrammingError, translate
+from dbaccessor.dbapi.exceptions import OperationalError, ProgrammingError, translate
 from dbaccessor.dbapi.transactions import Transactions
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.results import Result
@@ -146,7 +146,7 @@ class Cursor:
                 self._columns = tuple(map(conversion.plain_name, rows.columns))
         self.description = _describe(self._columns)
         if isinstance(rows, Streamed) and self._streams and not detect:
-            self._must_convert, self._rows = False, itertools.chain.from_iterable(_parts(rows, self._connection))
+            self._must_convert, self._rows = False, _stream(rows, self._connection)
             return
         try:
             self._rows = iter(rows.rows)
@@ -178,14 +178,24 @@ def _describe(columns: tuple[str, ...]) -> Description | None:
     return tuple([(name, None, None, None, None, None, None) for name in columns]) or None
 
 
-def _parts(rows: Streamed, connection: _Connection) -> Iterator[Iterable[tuple[Any, ...]]]:
+def _stream(rows: Streamed, connection: _Connection) -> Iterator[tuple[Any, ...]]:
     """This must not refer to its cursor: a cursor that is dropped ends its query at once."""
-    no_converters = [None] * len(rows.columns)
-    try:
-        for part in rows.parts:
-            if connection.text_factory is str and isinstance(part, PartWithInvalidText):
-                yield (conversion.convert(row, rows.columns, no_converters, str) for row in part)
-            else:
-                yield part
-    except errors.DbAccessorError as error:
-        raise translate(error) from error
+    no_converters, is_complete = [None] * len(rows.columns), False
+
+    def parts() -> Iterator[Iterable[tuple[Any, ...]]]:
+        nonlocal is_complete
+        try:
+            for part in rows.parts:
+                if connection.text_factory is str and isinstance(part, PartWithInvalidText):
+                    yield map(lambda row: conversion.convert(row, rows.columns, no_converters, str), part)  # noqa: C417
+                else:
+                    yield part
+        except errors.DbAccessorError as error:
+            raise translate(error) from error
+        is_complete = True
+
+    def end() -> Any:
+        if not is_complete:  # Any exception ends a generator, also Ctrl-C. The result must not look complete then.
+            raise OperationalError("an earlier fetch was interrupted, and the other rows are lost: run the query again")
+
+    return itertools.chain(itertools.chain.from_iterable(parts()), iter(end, None))

@@ -44,8 +44,15 @@ def file_of(folder: Path, database: str) -> Path:
 
 def new_descriptor() -> int:
     """Return memory for a Board. It has no file, so that neither a reboot nor a full disk leaves a wrong one."""
-    descriptor = os.memfd_create("dbaccessor-board")
-    os.ftruncate(descriptor, _BOARD_BYTES)
+    if hasattr(os, "memfd_create"):
+        descriptor = os.memfd_create("dbaccessor-board")
+    else:  # This Python was built for an old glibc, as conda's is.
+        descriptor = os.open("/dev/shm", os.O_TMPFILE | os.O_RDWR, 0o600)
+    try:
+        os.write(descriptor, bytes(_BOARD_BYTES))
+    except OSError:
+        os.close(descriptor)
+        raise
     return descriptor
 
 

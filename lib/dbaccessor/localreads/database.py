@@ -13,7 +13,6 @@ from typing import Any, Final
 
 from dbaccessor.database import pool, retry
 from dbaccessor.database.database import Connector, Consistency, Database, Transaction
-from dbaccessor.database.transaction import PoolRoute
 from dbaccessor.database.watch import Watch
 from dbaccessor.dqlite import results, statements
 from dbaccessor.dqlite.parameters import Parameters
@@ -69,12 +68,6 @@ class LocalDatabase(Database):
             for values in part:
                 yield Row.of(rows.columns, values)
 
-    async def execute(self, sql: str, params: Parameters = (), *, deadline_seconds: float = 10) -> results.Result:
-        try:
-            return await super().execute(sql, params, deadline_seconds=deadline_seconds)
-        finally:
-            levels.note_write()  # A shared commit does not pass `_transact`.
-
     def watch(self, table: str, *, after: str | None = None, deadline_seconds: float = 60) -> Watch:
         self._is_watched = True
         return super().watch(table, after=after, deadline_seconds=deadline_seconds)
@@ -84,14 +77,12 @@ class LocalDatabase(Database):
         self._threads.shutdown(wait=False)
 
     @contextlib.asynccontextmanager
-    async def _transact(self, work: Any, route: PoolRoute, *more: Any, **options: Any) -> AsyncIterator[Transaction]:
+    async def _transact(self, *arguments: Any, **options: Any) -> AsyncIterator[Transaction]:
         try:
-            async with super()._transact(work, route, *more, **options) as transaction:
+            async with super()._transact(*arguments, **options) as transaction:
                 yield transaction
         finally:
             self._left_leader_at = levels.now()
-            if route.pool is not self._readers:
-                levels.note_write()
 
     async def _read_here(
         self, sql: str, params: Parameters, deadline: float, finish: Callable[[Rows], Rows | None]
@@ -99,7 +90,7 @@ class LocalDatabase(Database):
         if self._is_closed():
             return None
         statement = statements.read(sql)
-        # No cheaper level knows of a GroupCommit's writes, or of the position from which a Watch resumes.
+        # No cheaper level knows what a GroupCommit has read, or the position from which a Watch resumes.
         is_strict = self._committers or self._is_watched
         since = levels.now() if is_strict else max(levels.moment(self._stale_seconds), self._left_leader_at)
         ends_at, is_given_up = levels.now() + retry.left(deadline), asyncio.Event()

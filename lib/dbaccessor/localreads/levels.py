@@ -4,19 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
-import functools
 import math
-import operator
-import time
 from collections.abc import Iterator
 
 from dbaccessor import errors
+from dbaccessor.database import lastwrite
+from dbaccessor.database.lastwrite import now as now
 
-# Unlike `time.monotonic`, this clock goes on while the machine sleeps, and tests of programs do not freeze it.
-now = functools.partial(time.clock_gettime, time.CLOCK_BOOTTIME)
-
-# Its only item is the end of this process's last write.
-_wrote_at = [-math.inf]
 # The start of the present block. A task that outlives the block inherits this list, and then finds it empty.
 _block: contextvars.ContextVar[list[float] | None] = contextvars.ContextVar("dbaccessor-one-proof", default=None)
 
@@ -39,13 +33,7 @@ def one_proof() -> Iterator[None]:
 def moment(stale_seconds: float) -> float:
     """Return the moment for a read that begins now."""
     oldest, began = now() - stale_seconds, _block.get()
-    return max(min([oldest, *began]) if began else oldest, _wrote_at[0])
-
-
-def note_write() -> None:
-    """Call this when a write has ended, whatever its outcome."""
-    # One call into C reads the clock and stores the time. So no other thread can put an earlier time over it.
-    _wrote_at[:] = map(operator.call, [now])
+    return max(min([oldest, *began]) if began else oldest, lastwrite.ended_at())
 
 
 def check_staleness(seconds: object) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import itertools
 import logging
 import os
@@ -107,8 +108,14 @@ class LocalReader:
                 return None
             return idle.connection.run(statement, values, seconds, is_given_up, lambda: self._give_back(idle))
         except sqlite3.Error as error:
+            if str(error).startswith("malformed database schema"):
+                problem = f"this Python's SQLite {sqlite3.sqlite_version} cannot read the schema of {database}: {error}"
+                if definitions:
+                    raise errors.Refused(f"the query needs a local read, but {problem}") from error
+                _warn_once(problem)
             if definitions and getattr(error, "sqlite_errorcode", 0) & 0xFF not in _OF_THE_FILES:
                 raise queries.translate(error) from error
+            log.debug("the leader answers %r: %s", statement.sql, error)
             return None
 
     def note_accepted(self, statement: Statement) -> None:
@@ -180,8 +187,7 @@ class LocalReader:
     def _attach(self) -> LocalReads:
         client = self.client
         if _forks.has_inherited:
-            if not self.state.lasting:  # The member's status cannot show this.
-                log.warning("reads go to the leader: %s", _FORKED)
+            _warn_once(_FORKED)  # The member's status cannot show this.
             return LocalReads(False, _FORKED, lasting=True)
         try:
             attachment = Attachment(self._state_dir, client.connector.dialer)
@@ -214,6 +220,11 @@ class LocalReader:
             if said is None or not said.on:
                 return said or LocalReads(False, f"the member in {self._state_dir} keeps no copy", lasting=True)
         return LocalReads(False, f"the copy in {self._state_dir} cannot be reached: {error}")
+
+
+@functools.lru_cache(256)
+def _warn_once(problem: str) -> None:
+    log.warning("reads go to the leader: %s", problem)
 
 
 def _is_adapted(values: tuple[Value, ...]) -> bool:

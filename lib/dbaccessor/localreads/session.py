@@ -28,8 +28,7 @@ class LocalSession(Session):
         self._left_leader_at = -math.inf  # No later read may see less than the leader has shown.
 
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
-        is_query = statement.kind is Kind.READ
-        if is_query and not self.in_transaction:
+        if statement.kind is Kind.READ and not self.in_transaction:
             since = max(levels.moment(self._stale_seconds), self._left_leader_at)
             rows = self.reader.read(self._database, statement, values, since, self._limits.statement_seconds)
             if rows is not None:
@@ -38,8 +37,6 @@ class LocalSession(Session):
             result = super().run(statement, values)
         finally:
             self._left_leader_at = levels.now()
-            if not is_query and not self.in_transaction:
-                levels.note_write()
         self.reader.note_accepted(statement)
         return result
 
@@ -58,11 +55,3 @@ class LocalSession(Session):
                 raise errors.NotReady(f"this query needs the local copy, which is not ready: {reason}")
             time.sleep(_PAUSE_SECONDS)
         return Result(None, 0, rows)
-
-    def commit(self) -> None:
-        has_begun = self.in_transaction
-        try:
-            super().commit()
-        finally:
-            if has_begun:
-                levels.note_write()

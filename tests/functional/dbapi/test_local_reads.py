@@ -8,6 +8,8 @@ import json
 import os
 import secrets
 import shutil
+import signal
+import sqlite3
 import subprocess
 import sys
 import time
@@ -18,6 +20,8 @@ import sqlalchemy
 import dbaccessor
 import randomsql
 from dbaccessor import dbapi
+from dbaccessor.database import lastwrite
+from dbaccessor.database.groupcommit import Batch
 from dbaccessor.localreads import board, levels
 from dbaccessor.localreads.attachment import Attachment
 from dbaccessor.localreads.queries import CopyConnection
@@ -139,7 +143,23 @@ def test_the_cheaper_levels_ask_once_and_read_the_writes_of_their_process(pair, 
     assert pair.value(bounded) == 2
 
 
-def test_a_new_block_and_the_end_of_the_bound_ask_again(pair):
+def test_the_cheaper_levels_read_the_writes_of_connections_without_local_reads(three, pair):
+    bounded = pair.connect(stale_seconds=3600)
+    pair.remote.execute("UPDATE t SET a = 1")
+    assert pair.value(bounded) == 1
+
+    with asyncio.Runner() as loop:
+        db = loop.run(dbaccessor.connect_async(**three.outside | {"database": pair.name}))
+        committer = db.group_commit(Batch("UPDATE t SET a = ?->>0->>0", "SELECT key FROM json_each(?)"))
+        for value, write in ((2, lambda: db.execute("UPDATE t SET a = 2")), (3, lambda: committer.submit(3))):
+            pair.until_local(lambda: pair.value(bounded))
+            loop.run(write())
+            assert pair.value(bounded) == value
+        loop.run(db.__aexit__())
+
+
+def test_a_new_block_and_the_end_of_the_bound_ask_again(pair, monkeypatch):
+    monkeypatch.setattr(lastwrite, "note", lambda: None)  # The writes are then like those of another process.
     bounded = pair.connect(stale_seconds=0.001)
     for n in range(1, 4):
         with dbaccessor.one_proof():
@@ -229,6 +249,30 @@ def test_a_streamed_result_keeps_its_state_while_later_reads_see_new_writes(pair
 
     assert pair.local.execute("SELECT a * here() FROM t").scalar() == 1
     assert cursor.fetchmany(5000)[-1] == (5000, 0)
+
+
+def test_an_interrupted_stream_does_not_look_complete(pair, monkeypatch):
+    cursor = pair.until_local(lambda: pair.local.execute(f"{NUMBERS} SELECT i FROM n"))
+    monkeypatch.setattr(CopyConnection, "_fetch", lambda *_: signal.raise_signal(signal.SIGINT))
+    with pytest.raises(KeyboardInterrupt):
+        cursor.fetchall()
+
+    with pytest.raises(dbapi.OperationalError, match="run the query again"):
+        cursor.fetchall()
+
+
+def test_a_schema_that_this_sqlite_cannot_read_is_named(pair, monkeypatch, caplog):
+    def fail(self):
+        raise sqlite3.DatabaseError('malformed database schema (v) - near "ORDER": syntax error')
+
+    pair.local._session.reader.close_idle()
+    pair.local.create_function("here", 0, lambda: 1)
+    monkeypatch.setattr(CopyConnection, "_check_schema", fail)
+
+    assert pair.value() == 0
+    assert f"cannot read the schema of {pair.name}" in caplog.text
+    with pytest.raises(dbapi.DatabaseError, match="needs a local read, but .* cannot read the schema"):
+        pair.local.execute("SELECT here()")
 
 
 def test_a_query_calls_the_programs_functions_outside_a_transaction(pair):

@@ -42,7 +42,7 @@ def changed(self, term, last):
     ),
     Change(
         "a local read at a cheaper level misses a write of its own process",
-        "dbaccessor.localreads.levels:note_write",
+        "dbaccessor.database.lastwrite:note",
         "lambda: None",
         f"{_REAL}::test_the_cheaper_levels_ask_once_and_read_the_writes_of_their_process",
     ),

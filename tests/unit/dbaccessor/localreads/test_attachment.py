@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import signal
 import socket
 import threading
@@ -140,3 +141,11 @@ def test_a_late_answer_of_the_leader_confirms_no_later_read(machine: Machine, mo
     assert not machine.attachment.is_fresh(levels.now())
     with pytest.raises(BrokenPipeError):
         machine.is_fresh()
+
+
+def test_a_python_without_memfd_create_has_a_board_too(monkeypatch):
+    monkeypatch.delattr(os, "memfd_create", raising=False)
+    with open(board.new_descriptor(), "rb") as file:
+        board.Board(file.fileno()).position = 7
+
+        assert board.Board(file.fileno()).position == 7
