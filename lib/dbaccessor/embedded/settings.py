@@ -64,7 +64,7 @@ class Settings:
     failure_domain: str = ""
     network_latency_ms: int = timing.LATENCY_DEFAULT_MS
     listen: str | None = None
-    local_reads: bool = False
+    local_reads: bool = True
 
     @property
     def listed_id(self) -> str:

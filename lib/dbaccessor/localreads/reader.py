@@ -91,12 +91,8 @@ class LocalReader:
         Raises NotReady after `seconds`, or once `is_given_up`. With `definitions`, which the leader lacks, it raises
         the query's error too.
         """
-        attachment, accepted = self._attachment, self._accepted
-        if attachment is None or attachment.is_closed:
-            if self._wanted.empty():
-                self._wanted.put(True)
-            return None
-        if statement.verb not in VERBS or database == CONTROLLER:
+        attachment, accepted = self.attachment(), self._accepted
+        if attachment is None or statement.verb not in VERBS or database == CONTROLLER:
             return None
         if not definitions and (_is_adapted(values) or (accepted is not None and hash(statement.sql) not in accepted)):
             return None
@@ -117,6 +113,14 @@ class LocalReader:
                 raise queries.translate(error) from error
             log.debug("the leader answers %r: %s", statement.sql, error)
             return None
+
+    def attachment(self) -> Attachment | None:
+        """Return the hold on the copy. Without one, let the thread attach for later reads."""
+        if (attachment := self._attachment) is not None and not attachment.is_closed:
+            return attachment
+        if self._wanted.empty():
+            self._wanted.put(True)
+        return None
 
     def note_accepted(self, statement: Statement) -> None:
         """Note that the leader has run this query. A newer SQLite must not accept what the leader would refuse."""

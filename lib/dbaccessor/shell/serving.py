@@ -52,7 +52,7 @@ _OPTIONS: Final[dict[str, tuple[type, str]]] = {
     "departed": (str, "the ids of removed members, with commas"),
     "failure_domain": (str, "this member's zone"),
     "network_latency_ms": (int, "default: 60"),
-    "local_reads": (str, "true keeps a copy for the queries of this machine's programs; default: false"),
+    "local_reads": (str, "false keeps no copy for the queries of this machine's programs; default: true"),
 }
 
 
