@@ -35,6 +35,7 @@ def enrolled(client: Client, conf: Path) -> Path:
 
 @pytest.mark.slow
 @pytest.mark.timeout(280)
+@pytest.mark.long
 def test_clients_and_agents_stay_connected_while_external_ca_changes(three_units: Client, tmp_path: Path):
     client, state = three_units, tmp_path / "load.json"
     her = Outsider(client, tmp_path / "hers")

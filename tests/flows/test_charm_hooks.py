@@ -52,6 +52,7 @@ def seen(client: Client) -> dict[str, object]:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_hooks_killed_at_any_moment_and_retried_found_one_cluster(client: Client):
     chance = random.Random(20261122)
     killed = 0

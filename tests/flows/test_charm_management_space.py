@@ -129,6 +129,7 @@ def falls_back(notes: list[str]) -> bool:
 
 @pytest.mark.slow
 @pytest.mark.timeout(290)
+@pytest.mark.long
 def test_management_space_applies_to_agents_but_not_clients(run: Run):
     everything = {FRONT[0], BACK[0], FRONT[1]}
     run.follows(everything, "no space is set", 30)

@@ -35,6 +35,7 @@ def rebuild(client: Client, unit: str, **params: str) -> dict[str, Any]:
     return client.call("run", unit=unit, action="rebuild-cluster", params=params)[unit]
 
 
+@pytest.mark.long
 def test_lone_unit_is_rebound_and_hands_data_to_its_replacement(client: Client):
     subnet = "10.78.0.0/24"
     ports = {"dqlite-port": "7001", "api-port": "7002"}

@@ -44,6 +44,7 @@ def units(client: Client) -> dict[str, str]:
 
 @pytest.mark.slow
 @pytest.mark.timeout(280)
+@pytest.mark.long
 def test_a_related_application_logs_in_until_the_relation_is_removed(client: Client, tmp_path: Path):
     shutil.copytree(CHARM, tmp_path / "charm")
     shutil.copytree(charmrun.ROOT / "lib", tmp_path / "charm" / "lib")

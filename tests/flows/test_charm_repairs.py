@@ -75,6 +75,7 @@ def operator(three_units: Client, tmp_path: Path) -> Iterator[Operator]:
 
 @pytest.mark.slow
 @pytest.mark.timeout(280)
+@pytest.mark.long
 def test_stop_service_survives_reboot_and_unit_rejoins_after_restore(three_units: Client, operator: Operator):
     client = three_units
     operator.terminal.add_ssh_key()

@@ -75,6 +75,7 @@ def until_nothing_remains(folder: Path, seconds: float) -> None:
         select.select([], [], [], 0.05)
 
 
+@pytest.mark.long
 def test_sigint_leaves_nothing_of_the_demo(demo: subprocess.Popen[str], tmp_path: Path):
     read_until(demo, "deploy", 60)
     pulserun.until(lambda: "localjuju.hosts.pid1" in str(remains(tmp_path)), 60, "the first unit's host")

@@ -47,6 +47,7 @@ def copy_files(terminal):
     assert "7 not found" in terminal.type("! juju scp 7:x . 2>&1")
 
 
+@pytest.mark.long
 def test_cli_verbs_give_jujus_output_and_exit_codes(juju, tmp_path):
     assert juju("status", code=1).startswith("ERROR no run in ")
 

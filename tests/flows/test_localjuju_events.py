@@ -82,6 +82,7 @@ def test_hook_order_from_deploy_to_removal(run):
     assert run.hook_names(2) == ["install", "created", "leader-elected", "config-changed", "start", "changed"]
 
 
+@pytest.mark.long
 def test_forced_removal_kills_the_host_without_hooks(run):
     run.deploy(units=2)
     leader = int(run.leader().partition("/")[2])

@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 import pulserun
 from pulserun import APP
 from typedcommands import Terminal
@@ -26,6 +28,7 @@ def test_a_unit_is_in_the_goal_state_before_it_has_a_machine(tmp_path):
         assert run.workload(1)[0] == "active"
 
 
+@pytest.mark.long
 def test_remove_machine_with_a_unit_needs_force(tmp_path):
     with pulserun.pulse_run(tmp_path) as run:
         terminal = Terminal(run.client, tmp_path)

@@ -42,6 +42,7 @@ def _reaches(run):
     return {(a, b) for (a, b), answer in _answers(run).items() if answer == f"juju-controller-{b}"}
 
 
+@pytest.mark.long
 def test_cut_drops_packets_silently_until_heal(run):
     run.deploy(units=3)
     everything = {(a, b) for a in range(3) for b in range(3) if a != b}

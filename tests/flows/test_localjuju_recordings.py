@@ -50,6 +50,7 @@ ACCEPTED = (
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("version", versions.BY_NAME)
+@pytest.mark.long
 def test_recording_differs_from_juju_only_as_accepted(tmp_path, version):
     juju = recordings.parse((ROOT / f"tests/golden/juju-{version}.yaml").read_text())
     as_juju = ["-m", "localjuju.cli", "--home", tmp_path, "as-juju", "--juju-version", version, "--"]

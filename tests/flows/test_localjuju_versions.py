@@ -69,6 +69,7 @@ def test_juju_4_0_ssh_needs_a_key_in_the_model(tmp_path):
         assert "Permission denied" in terminal.type("juju remove-ssh-key mine", "! juju ssh 0 true 2>&1")
 
 
+@pytest.mark.long
 def test_juju_4_0_cuts_off_the_stop_hook_of_a_unit_whose_agent_has_restarted(tmp_path):
     with pulserun.pulse_run(tmp_path, juju_version="4.0") as run:
         run.deploy()

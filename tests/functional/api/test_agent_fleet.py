@@ -284,6 +284,7 @@ class Fleet:
     ],
 )
 @pytest.mark.timeout(900)
+@pytest.mark.long
 def test_no_agent_is_ever_stranded_while_controllers_come_and_go(
     tmp_path: Path, count: int, seconds: float, limit_seconds: float, outage_seconds: float
 ):

@@ -60,6 +60,7 @@ def registration(cluster: Cluster, n: int, *words: str) -> subprocess.CompletedP
     return hactl.run(cluster.state_dir(n), "registration", *words)
 
 
+@pytest.mark.long
 def test_hactl_registers_logs_in_and_out_and_fails_over(cluster: Cluster, tmp_path: Path):
     form(cluster, 3)
     made = registration(cluster, 0)

@@ -61,6 +61,7 @@ def test_management_space_changes_agent_addresses_but_not_client_addresses(clust
     assert "'10.1.0.1/16' is no subnet" in done.stderr
 
 
+@pytest.mark.long
 def test_configured_management_space_holds_under_any_responsible_controller(cluster: Cluster):
     def configure(on: list[int], name: str) -> None:
         space = {"name": name, "subnets": [f"{cluster.address(on[0])}/32"]} if name else None

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 
+import pytest
+
 import hactl
 from loopback import Cluster
 
@@ -46,6 +48,7 @@ def test_hactl_leases_without_a_database_reports_no_lease_manager(cluster: Clust
     assert "lease-manager does not run here now" in done.stderr
 
 
+@pytest.mark.long
 def test_only_leases_and_fences_of_destroyed_models_are_pruned(cluster: Cluster):
     cluster.constants["controller.pruner._EVERY_SECONDS"] = 3.0
     cluster.constants["controller.leases.timing.DURATION_SECONDS"] = 1.2

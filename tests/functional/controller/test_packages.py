@@ -45,6 +45,7 @@ def form(cluster: Cluster, count: int) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_install_of_broken_worker_stops_at_the_first_controller(cluster: Cluster, tmp_path):
     form(cluster, 3)
 

@@ -25,6 +25,7 @@ def story(cluster: Cluster, n: int) -> list[str]:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_status_and_history_follow_a_switchover_a_restart_and_a_forced_reconfiguration(cluster: Cluster):
     cluster.settings["units"] = {str(n): f"app/{n + 5}" for n in range(3)}
     cluster.form(1)

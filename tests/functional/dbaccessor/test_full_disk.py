@@ -23,6 +23,7 @@ def test_leader_with_full_disk_steps_down_and_returns_with_space(tmp_path: Path)
 @pytest.mark.parametrize(
     "free", [(24 << 10,), pytest.param((0, 4 << 10, 12 << 10, 40 << 10, 60 << 10), marks=pytest.mark.long)]
 )
+@pytest.mark.long
 def test_repair_on_a_full_disk_changes_nothing(tmp_path: Path, free: tuple[int, ...]):
     story = STORY.with_name("fullrepair_story.py")
     command = ["unshare", "--mount", sys.executable, str(story), str(tmp_path), *map(str, free)]

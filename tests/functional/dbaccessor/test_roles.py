@@ -44,6 +44,7 @@ def test_leader_change_reports_no_problem_for_healthy_members(cluster: Cluster):
     assert problems == {""}
 
 
+@pytest.mark.long
 def test_two_of_three_serve_after_long_outage_and_second_failure(cluster: Cluster):
     cluster.form(3)
     stays = cluster.leader(0)
@@ -64,6 +65,7 @@ def test_two_of_three_serve_after_long_outage_and_second_failure(cluster: Cluste
     assert cluster.epoch(stays) == 1
 
 
+@pytest.mark.long
 def test_voters_spread_over_zones_and_failed_voters_are_replaced(cluster: Cluster):
     zones = "aaabc"
     # A stop whose announcement times out must still hand over the vote.

@@ -97,6 +97,7 @@ def names_story(hosts, folder, rolls):
 
 
 @pytest.mark.parametrize("rolls", [[0], pytest.param([2, 1, 0], marks=pytest.mark.long)], ids=["one", "all"])
+@pytest.mark.long
 def test_members_with_names_wait_for_them_and_follow_them(tmp_path, rolls):
     ownnames.run(names_story, tmp_path, rolls)
 

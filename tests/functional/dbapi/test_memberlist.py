@@ -98,6 +98,7 @@ def one(tmp_path, capsys):
         yield cluster
 
 
+@pytest.mark.long
 def test_one_member_survives_mistakes_and_hands_everything_to_a_new_one(one):
     assert "is the last member" in one.run("remove-member", 0, 0, status=1)
     assert "is no address" in one.run("add-member", 0, "10.0.0.1.", status=1)

@@ -354,6 +354,7 @@ def join(members, n):
     return f"db = dbaccessor.connect(**{members.arguments(n)!r}, autocommit=True)\n"
 
 
+@pytest.mark.long
 def test_busy_threads_and_a_long_c_call_in_the_leaders_program_cause_no_election(start, members):
     code = """
 import ctypes, threading

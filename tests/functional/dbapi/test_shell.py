@@ -98,6 +98,7 @@ def test_wrong_files_and_names_change_nothing(run, directory, tmp_path):
     assert sorted(path.name for path in tmp_path.rglob("*")) == ["new", "text"]
 
 
+@pytest.mark.long
 def test_recover_goes_on_with_the_newest_data_and_refuses_beside_a_leader(run, tmp_path):
     with Members(tmp_path, block=82) as members:
         members.form()

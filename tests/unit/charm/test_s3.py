@@ -204,6 +204,7 @@ def test_an_attribute_that_an_upload_cannot_have_is_refused_before_any_request(h
         pass
 
 
+@pytest.mark.long
 def test_backup_is_uploaded_through_tls_proxy_fetched_and_expired(
     machine: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
