@@ -32,7 +32,7 @@ log = logging.getLogger(__name__)
 
 BUILDING: Final = "the copy is being built"
 # Without readers, the copy follows at this interval. So a page that changes all the time is written only once in it.
-_TICK_SECONDS: Final = 0.2
+_TICK_SECONDS: Final = 0.5
 # The copy leaves the node this much room, and as much as the databases take, for its next snapshot.
 MIN_FREE_BYTES: Final = 256 << 20
 # A cursor that stays open keeps a write-ahead log from being emptied. Beyond this size, the cursor keeps the old copy.

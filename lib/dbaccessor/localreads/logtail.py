@@ -14,7 +14,8 @@ from dbaccessor.dqlite.raft import fileformat
 from dbaccessor.dqlite.raft.fileformat import ENTRY, WORD, Listing
 
 _BLOCK_BYTES: Final = 4096
-_MIN_READ_BYTES: Final = 8 * _BLOCK_BYTES
+# A reader waits for one entry, but a tick finds hundreds. So each further read in a row takes twice as much.
+_MIN_READ_BYTES, _MAX_READ_BYTES = 8 * _BLOCK_BYTES, 64 * _BLOCK_BYTES
 _PART_BYTES: Final = 1 << 16
 _BATCH: Final = struct.Struct("<IIQ")  # The checksums of the header and of the data, and the number of entries.
 
@@ -128,14 +129,14 @@ class _Segment:
             self._fd = os.open(path, os.O_RDONLY)
         self.file = os.fstat(self._fd)
         self._offset, self._first = WORD.size, first  # Of the next batch.
-        self._window, self._window_at = memoryview(b""), 0
+        self._window, self._window_at, self._read_bytes = memoryview(b""), 0, _MIN_READ_BYTES
 
     def close(self) -> None:
         os.close(self._fd)
 
     def batches(self) -> Iterator[_Batch]:
         """Yield the batches with an intact header. The next call begins with the batch at which the caller stops."""
-        self._window = memoryview(b"")
+        self._window, self._read_bytes = memoryview(b""), _MIN_READ_BYTES
         while len(begin := self._read(self._offset, _BATCH.size)) == _BATCH.size:
             head_sum, data_sum, count = _BATCH.unpack(begin)
             head = self._read(self._offset + WORD.size, WORD.size + count * ENTRY.size)
@@ -150,7 +151,7 @@ class _Segment:
     def data(self, batch: _Batch) -> memoryview | None:
         """Return the entries' content, None while the node is still writing it."""
         data = self._read(batch.begin, batch.end - batch.begin)
-        if len(self._window) > _PART_BYTES:
+        if len(self._window) > _MAX_READ_BYTES:
             self._window = memoryview(b"")  # An entry may have hundreds of megabytes.
         return data if len(data) == batch.end - batch.begin and _checksum(data) == batch.data_sum else None
 
@@ -160,7 +161,8 @@ class _Segment:
             if offset + size > os.fstat(self._fd).st_size:
                 return memoryview(b"")
             self._window_at = offset - offset % _BLOCK_BYTES
-            wanted = max(offset + size - self._window_at, _MIN_READ_BYTES)
+            wanted = max(offset + size - self._window_at, self._read_bytes)
+            self._read_bytes = min(2 * self._read_bytes, _MAX_READ_BYTES)
             aligned = mmap.mmap(-1, wanted + -wanted % _BLOCK_BYTES, mmap.MAP_PRIVATE)
             self._window = memoryview(aligned)[: os.preadv(self._fd, [aligned], self._window_at)]
         found = self._window[offset - self._window_at :][:size]
