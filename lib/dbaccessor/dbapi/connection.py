@@ -392,5 +392,5 @@ class Connection(Extensions):
 
 @functools.lru_cache(256)
 def _plain_query(sql: str) -> Statement | None:
-    """Return a query that every connection sends as it is. Looking for edits takes a tenth of a local read."""
+    """Return a query that every connection sends as it is. This spares a local read the search for edits."""
     return statements.read(sql) if _PLAIN_QUERY.match(sql) else None

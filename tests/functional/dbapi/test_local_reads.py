@@ -100,7 +100,8 @@ def pair(three, answers):
     return Pair(three, answers)
 
 
-def test_a_local_read_sees_each_write_of_another_machine(three, pair, answers):
+def test_a_local_read_sees_each_write_of_another_machine(three, pair, answers, monkeypatch):
+    monkeypatch.setattr(lastwrite, "note", lambda: None)  # The writes are then like those of another process.
     answers.clear()
     for n in itertools.takewhile(lambda n: n < 10 or (len(answers) < 10 and n < 500), itertools.count(1)):
         pair.remote.execute("UPDATE t SET a = ?", (n,))
