@@ -1,3 +1,13 @@
+# The provider counts a leaving unit as present. So if all machines were changed, and changed back while the old units
+# still leave, it would remove the new units too, and no copy of the data would remain.
+resource "terraform_data" "first_machines" {
+  input = var.machines
+
+  lifecycle {
+    ignore_changes = [input]
+  }
+}
+
 resource "juju_application" "controller" {
   name       = var.app_name
   model_uuid = var.model_uuid
@@ -29,5 +39,14 @@ resource "juju_application" "controller" {
     # For a new name, model, base, constraint or storage, the provider would delete the application with its storage,
     # and deploy an empty one. README.md says how to make these changes.
     prevent_destroy = true
+
+    precondition {
+      condition = (
+        var.machines == null || terraform_data.first_machines.input == null
+        ? (var.machines == null) == (terraform_data.first_machines.input == null)
+        : length(setsubtract(terraform_data.first_machines.input, var.machines)) == 0
+      )
+      error_message = "This change of `machines` could delete the data. Move the units with Juju, and wait until the old ones are gone. Then apply with -replace for this module's terraform_data.first_machines."
+    }
   }
 }
