@@ -37,9 +37,13 @@ jobs:
     permissions:
       contents: read
     steps:
+      # Some tests take released versions from the history.
+      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
+          fetch-depth: 0
+      - run: git config --system safe.directory "$GITHUB_WORKSPACE"
       - run: scripts/test
       - if: failure()
         uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
@@ -89,6 +93,7 @@ jobs:
         run: |
           lxc network set lxdbr0 ipv6.address=none
           lxc network create second ipv6.address=none
+          sudo iptables -I DOCKER-USER -i second -j ACCEPT # The runner's Docker drops forwarded packets.
       - name: Bootstrap Juju
         env:
           CHANNEL: ${{ matrix.channel }}
@@ -197,8 +202,9 @@ jobs:
             "$(command -v uv)" python install 3.11 3.12 3.13 3.14 3.14t
       - run: sudo env HA_CONTROLLER_WHEEL="$(realpath build/*.whl)" .venv/bin/tox -e deploy -- -k test_pythons
 
-  # The environment `release` needs the secret CHARMCRAFT_AUTH, and PyPI must name it as a trusted publisher.
-  release:
+  # The charms go first: a revision in edge can be replaced, but a version on PyPI cannot. Each registry has its own job,
+  # so that a rerun repeats no upload. The environment `release` needs the secret CHARMCRAFT_AUTH.
+  charmhub:
     if: startsWith(github.ref, 'refs/tags/v')
     needs: [lint, test, juju, terraform, wheel-tests]
     runs-on: ubuntu-24.04
@@ -206,7 +212,6 @@ jobs:
     timeout-minutes: 30
     permissions:
       actions: read
-      id-token: write
     steps:
       - name: Download the wheels and the charms
         env:
@@ -215,9 +220,23 @@ jobs:
       - name: Check that the tag is the version
         run: ls wheel-x86_64/dbaccessor-"${GITHUB_REF_NAME#v}"-*.whl
       - run: sudo snap install charmcraft --classic
-      # The charms go first: a revision in edge can be replaced, but a version on PyPI cannot.
       - name: Release the charms to latest/edge
         env:
           CHARMCRAFT_AUTH: ${{ secrets.CHARMCRAFT_AUTH }}
         run: for charm in charm-*/*.charm; do charmcraft upload "$charm" --release latest/edge; done
-      - run: pipx run --spec 'twine>=6.1' twine upload --non-interactive wheel-*/*.whl
+
+  # PyPI must name the environment `release` as a trusted publisher.
+  pypi:
+    needs: charmhub
+    runs-on: ubuntu-24.04
+    environment: release
+    timeout-minutes: 30
+    permissions:
+      actions: read
+      id-token: write
+    steps:
+      - name: Download the wheels
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: gh run download "$GITHUB_RUN_ID" --repo "$GITHUB_REPOSITORY" --pattern 'wheel-*'
+      - run: pipx run --spec 'twine>=6.1' twine upload --non-interactive --skip-existing wheel-*/*.whl

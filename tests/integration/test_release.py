@@ -1,4 +1,4 @@
-"""`juju refresh --path` from the last release needs no further option, and keeps the data."""
+"""`juju refresh --path` from 0.2.0 needs no further option, and keeps the data. test_workers.py begins with 0.3.0."""
 
 from pathlib import Path
 
