@@ -30,6 +30,8 @@ _DATABASE: Final = re.compile(r"(?!.*-(?:journal|shm|wal)$)[A-Za-z0-9][A-Za-z0-9
 MAX_SQL_BYTES = 1_000_000  # The lowest SQLITE_MAX_SQL_LENGTH that SQLite has had as its default.
 # SQLite compiles a chain of common table expressions by recursion, without a limit, and overflows the node's stack.
 MAX_COMMON_TABLES: Final = 2000
+# Their subqueries deepen that recursion, whose time grows with the square. This bounds the sum of their depths.
+MAX_SUBQUERY_LEVELS: Final = 4000
 # FTS5 evaluates a chain of NOT by recursion. SQLite 3.40 has no limit for it, and overflows the node's stack.
 MAX_NEGATIONS: Final = 50_000
 _NEGATION: Final = re.compile(r"\bNOT\b")
@@ -283,9 +285,20 @@ def _check_negations(values: Sequence[Value]) -> None:
 
 
 def _check_common_tables(tokens: Sequence[Token]) -> None:
-    count = sum(a.is_word("AS", "MATERIALIZED") and b.text == "(" for a, b in itertools.pairwise(tokens))
-    if count > MAX_COMMON_TABLES:
+    depths: list[int] = []  # For each common table expression, the parentheses around its deepest SELECT.
+    for before, token in itertools.pairwise(tokens):
+        if token.text == "(" and before.is_word("AS", "MATERIALIZED"):
+            depths.append(0)
+        elif depths and token.is_word("SELECT"):
+            depths[-1] = max(depths[-1], token.depth)
+    remedy = "store partial results in a temporary table"
+    if len(depths) > MAX_COMMON_TABLES:
         raise errors.Refused(
-            f"the statement has {count} common table expressions, and at most {MAX_COMMON_TABLES} are possible;"
-            " store partial results in a temporary table"
+            f"the statement has {len(depths)} common table expressions, and at most {MAX_COMMON_TABLES} are possible;"
+            f" {remedy}"
+        )
+    if sum(depths) > MAX_SUBQUERY_LEVELS:
+        raise errors.Refused(
+            f"the statement's common table expressions have {sum(depths)} levels of subqueries together, and at most"
+            f" {MAX_SUBQUERY_LEVELS} are possible; {remedy}"
         )

@@ -212,6 +212,18 @@ def test_a_statement_has_up_to_2000_common_table_expressions(member):
         db.execute(chain(2001))
 
 
+def test_common_table_expressions_have_up_to_4000_levels_of_subqueries(member):
+    def chain(length):
+        links = listed(f"{b} AS ({'SELECT x FROM (' * 9}SELECT x FROM {a}{')' * 10}" for a, b in pairs[:length])
+        return f"WITH c0 (x) AS (VALUES (1)), {links} SELECT x FROM c{length}"
+
+    db, pairs = dbaccessor.connect(**member), list(itertools.pairwise(names(402)))
+
+    assert db.execute(chain(400)).scalar() == 1
+    with pytest.raises(dbapi.ProgrammingError, match="4010 levels of subqueries"):
+        db.execute(chain(401))
+
+
 def test_a_search_has_up_to_50000_negations(member):
     db = dbaccessor.connect(**member)
     db.executescript("CREATE VIRTUAL TABLE t USING fts5(a); INSERT INTO t VALUES ('a')")
