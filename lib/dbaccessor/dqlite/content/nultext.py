@@ -2,7 +2,7 @@
 
 A client cannot see that a text was cut, and a check of each row on the node would need the GIL for each row. So the
 ways in are closed: parameters (`dbaccessor.dqlite.parameters`), statements that spell such a text, and imported files.
-A statement that turns a stored or bound blob into text escapes this.
+A statement that turns a blob into text in another way escapes this.
 """
 
 from __future__ import annotations
@@ -14,7 +14,9 @@ from typing import Final
 from dbaccessor import errors
 from dbaccessor.dqlite.tokens import Token, quoted
 
-_ZERO: Final = re.compile(r"0+|0[xX]0+")
+_ZERO: Final = re.compile(r"0[0_]*|0[xX]0+")
+# An argument of unistr() with an escape for NUL.
+_ZERO_ESCAPE: Final = re.compile(r"(?:[^\\]|\\.)*?\\(?:u?0{4}|\+0{6}|U0{8})", re.DOTALL)
 _ZERO_BYTE: Final = re.compile(r"(..)*00")
 # The result of these functions and clauses does not contain the text.
 _MEASURES: Final = ("INSTR", "HEX", "LENGTH", "OCTET_LENGTH", "UNICODE", "TYPEOF", "CHECK", "EXISTS")
@@ -27,7 +29,11 @@ _VALUES: Final = ("SELECT", "DISTINCT", "ALL", "VALUES", "SET", "RETURNING", "TH
 def check_statement(tokens: Sequence[Token]) -> None:
     """Raise Refused if the statement spells a text with NUL that it may store or return. Searching for one is fine."""
     for position, token in enumerate(tokens):
-        if token.is_word("CHAR", "X") and _spells_nul(tokens, position) and not _is_consumed(tokens, position):
+        if (
+            token.is_word("CHAR", "UNISTR", "X")
+            and _spells_nul(tokens, position)
+            and not _is_consumed(tokens, position)
+        ):
             raise errors.Refused("the statement makes a text with NUL, which the node would cut there: use a blob")
 
 
@@ -38,7 +44,7 @@ def finder(table: str, columns: Sequence[str]) -> str:
 
 
 def _spells_nul(tokens: Sequence[Token], at: int) -> bool:
-    """Return whether `char(…, 0, …)` begins here, or a blob with a zero byte that CAST or || turns into text."""
+    """Return whether char() or unistr() makes a NUL here, or CAST or || turns a blob with a zero byte into text."""
     words = [token.text if token.kind != "quoted" else "" for token in tokens[max(at - 2, 0) : at + 5]]
     words = [""] * (2 - min(at, 2)) + words + [""] * 4
     if tokens[at].text == "X":
@@ -48,6 +54,8 @@ def _spells_nul(tokens: Sequence[Token], at: int) -> bool:
     if words[3] != "(":
         return False
     arguments = _arguments(tokens, at + 1)
+    if tokens[at].text == "UNISTR":
+        return any(token.kind == "quoted" and _ZERO_ESCAPE.match(token.text) for token in arguments[0])
     # CHAR(0) can also be the type of a column or of a CAST. Then it follows a name, or AS.
     is_type = at > 0 and tokens[at - 1].kind in ("word", "quoted") and (words[1] == "AS" or words[1] not in _VALUES)
     return not is_type and any(len(each) == 1 and _ZERO.fullmatch(each[0].text) for each in arguments)

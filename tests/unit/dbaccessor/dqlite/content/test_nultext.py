@@ -47,3 +47,16 @@ def test_statement_that_yields_nul_is_refused(sql: str):
 )
 def test_statement_that_only_looks_for_nul_is_accepted(sql: str):
     assert nultext.check_statement(tokens.split(sql)) is None
+
+
+@pytest.mark.parametrize(
+    "value", ["char(0_0)", r"unistr('a\0000')", r"unistr('\\\u0000')", r"unistr('\+000000')", r"unistr('\U00000000')"]
+)
+def test_nul_in_the_syntax_of_a_newer_sqlite_is_refused(value: str):
+    with pytest.raises(errors.Refused, match="text with NUL"):
+        nultext.check_statement(tokens.split(f"SELECT {value}"))
+
+
+@pytest.mark.parametrize("value", ["char(0_65)", r"unistr('\\0000')", r"unistr('\U00000041\+000041\u00e90000')"])
+def test_other_escapes_are_accepted(value: str):
+    assert nultext.check_statement(tokens.split(f"SELECT {value}")) is None
