@@ -179,11 +179,18 @@ def check_database(name: str, path: Path) -> None:
             found = pagecheck.damage(lambda sql: (database.execute(sql).fetchone() or (None,))[0])
             (page_bytes,) = database.execute("PRAGMA page_size").fetchone()
     except (sqlite3.Error, UnicodeError) as error:
-        raise BadArchive(f"the database {name} cannot be opened: {error}") from error
+        raise BadArchive(f"the database {name} cannot be opened: {explained(error)}") from error
     if found is not None:
         raise BadArchive(f"the database {name} is damaged: {found}")
     if page_bytes != PAGE_BYTES:
         raise BadArchive(f"the database {name} has pages of {page_bytes} bytes, and a node needs {PAGE_BYTES}")
+
+
+def explained(error: Exception) -> str:
+    """Return the error's text. SQLite calls a schema malformed also if only a newer version can parse it."""
+    if isinstance(error, sqlite3.Error) and str(error).startswith("malformed database schema"):
+        return f"{error}; if that is newer SQL, use a Python whose SQLite is newer than {sqlite3.sqlite_version}"
+    return str(error)
 
 
 def open_database(path: Path) -> sqlite3.Connection:

@@ -40,7 +40,7 @@ def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path
             _refuse_nul(database)
             _adapt(database)
     except (sqlite3.Error, UnicodeError, errors.Refused, archive.BadArchive) as error:
-        raise errors.Refused(f"{source} cannot be imported: {error}") from error
+        raise errors.Refused(f"{source} cannot be imported: {archive.explained(error)}") from error
     size = copy.stat().st_size
     with copy.open("rb") as content, backup.open("wb") as out:
         entry = Entry(name=name, size=size, sha256=hashlib.file_digest(content, "sha256").hexdigest())
@@ -203,11 +203,12 @@ def _declare_original_types(database: sqlite3.Connection) -> None:
         return [(columntypes.as_declared(row[0]), *row[1:3], *row[4:]) for row in found]
 
     query = "SELECT rowid, name, sql FROM sqlite_schema WHERE type = 'table' AND rootpage AND instr(sql, '(0)')"
-    tables = database.execute(query).fetchall()
+    # A table that Python's SQLite cannot parse has no columns, and stays as it is.
+    tables = [table for table in database.execute(query).fetchall() if columns(table[1])]
     before = [columns(name) for _, name, _ in tables]
     database.execute("BEGIN").execute("PRAGMA writable_schema = ON")
     for row, _, sql in tables:
         database.execute("UPDATE sqlite_schema SET sql = ? WHERE rowid = ?", (columntypes.undo(sql, split(sql)), row))
-    database.execute("PRAGMA writable_schema = RESET")
+    database.execute("PRAGMA writable_schema = RESET").execute("PRAGMA writable_schema = ON")
     if [columns(name) for _, name, _ in tables] == before:
         database.execute("COMMIT")

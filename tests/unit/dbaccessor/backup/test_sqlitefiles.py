@@ -135,6 +135,16 @@ def test_restore_rewrites_a_large_database_only_if_that_gains_room(
     assert (sqlitefiles.compact("main", path).stat().st_size < size) == is_rewritten
 
 
+def test_import_names_this_sqlite_if_it_cannot_parse_the_schema(tmp_path):
+    with connect(tmp_path / "source") as database:
+        database.executescript(
+            "CREATE TABLE t (n); PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = sql || ' OF THE FUTURE'"
+        )
+
+    with pytest.raises(errors.Refused, match=f"use a Python whose SQLite is newer than {sqlite3.sqlite_version}"):
+        sqlitefiles.to_backup(tmp_path / "source", "main", MANIFEST, tmp_path)
+
+
 def test_import_refuses_a_damaged_page(tmp_path):
     source = awkwardcontent.write(tmp_path / "plain", "CREATE TABLE t AS SELECT zeroblob(9000)")
     with source.open("r+b") as file:
