@@ -42,10 +42,19 @@ if sys.argv[1] == "old":
     db.execute("CREATE INDEX i ON t (concat(n, 'x'))")
     db.execute("CREATE VIEW v AS SELECT group_concat(n ORDER BY n DESC) FROM t")
     db.execute("INSERT INTO t VALUES (1), (2)")
+    db.execute("CREATE TABLE event (at DATETIME)")
     command("backup", "old", "backup.tar.gz")
     command("export", "old", "plain.sqlite")
     command("restore", "--new-cluster", "--member", "127.87.0.2", "new", "backup.tar.gz")
 print(db.execute("SELECT * FROM v").scalar())
+"""
+PRICES = """
+import dbaccessor
+db = dbaccessor.connect("data", "127.87.0.3", autocommit=True, start_seconds=120, local_reads=False)
+db.execute("CREATE TABLE IF NOT EXISTS price (amount REAL, label AS ('EUR ' || amount) UNIQUE)")
+db.execute("INSERT OR IGNORE INTO price VALUES (0.1 + 0.2)")
+print(db.execute("SELECT sqlite_version()").scalar())
+print(*db.execute("SELECT max(label), count(*) FROM price").fetchone(), db.execute("PRAGMA integrity_check").scalar())
 """
 
 
@@ -129,6 +138,17 @@ def test_a_schema_that_python_s_sqlite_cannot_parse_is_backed_up_and_restored(wh
 
     for directory in ("old", "new"):
         assert subprocess.check_output([python, "-c", NEWER_SQL, directory], cwd=tmp_path, env={}) == b"2,1\n"
+    assert b"CREATE TABLE event (at DATETIME)" in (tmp_path / "plain.sqlite").read_bytes()
+
+
+def test_an_index_on_the_text_of_a_real_keeps_its_rows_when_the_wheel_takes_over(wheel, tmp_path):
+    (old, before), (new, after) = (
+        subprocess.check_output([python, "-c", PRICES], cwd=tmp_path, env={}, text=True).splitlines()
+        for python in (sys.executable, installed(tmp_path, wheel))
+    )
+
+    assert old != new
+    assert before == after == "EUR 0.3 1 ok"
 
 
 @pytest.mark.parametrize("source", ["{}", "git+file://{}"])

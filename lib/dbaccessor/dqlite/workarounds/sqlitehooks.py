@@ -41,6 +41,9 @@ _PRAGMAS: Final = (
     # Overwrite deleted rows only in pages that are written anyway. Debian's SQLite overwrites every freed page.
     b"PRAGMA secure_delete = FAST;"
 )
+# SQLite 3.53 turns a real into text with up to 17 digits, and 3.40 with 15. An index on such a text would lose its rows
+# in an upgrade, and members would disagree. A SQLite without this option prints 15.
+_DBCONFIG_FP_DIGITS, _REAL_DIGITS = 1023, 15
 _DBSTATUS_CACHE_USED: Final = 1
 _DBSTATUS_DEFERRED_FKS: Final = 10
 _TRACE_CLOSE: Final = 8
@@ -68,6 +71,8 @@ class Hooks:
         self._exec = declare("exec", c_int, c_char_p, c_void_p, c_void_p, c_void_p)
         self._commit_hook = declare("commit_hook", c_void_p, c_void_p, c_void_p)
         self._autocheckpoint = declare("wal_autocheckpoint", c_int, c_int)
+        self._db_config = library.sqlite3_db_config
+        self._db_config.argtypes = c_void_p, c_int  # The other arguments are variadic.
         self._db_status = declare("db_status", c_int, c_int, c_void_p, c_void_p, c_int)
         self._create_function = declare("create_function", c_int, c_char_p, c_int, c_int, *[c_void_p] * 4)
         self._db_of = declare("context_db_handle", c_void_p)
@@ -97,6 +102,7 @@ class Hooks:
     def attach(self, db: int) -> int:
         """Set up the new connection at the address `db`. Return SQLite's result code: an error fails the opening."""
         self._commit_hook(db, self._on_commit, db)
+        self._db_config(db, _DBCONFIG_FP_DIGITS, _REAL_DIGITS, None)
         for name, count, function in (
             (interrupts.FUNCTION, 1, self._on_token),
             (interrupts.WRITER_FUNCTION, 1, self._on_writer_token),
