@@ -21,8 +21,8 @@ _TYPES = ("", "INTEGER", "TEXT", "REAL", "BLOB", "NUMERIC", "VARCHAR(5)", "BOOLE
 _STRICT_TYPES = ("INT", "TEXT", "REAL", "BLOB", "ANY", "ANY", "ANY")
 _DEFAULTS = ("0", "-1.5", "'x'", "x'00ff'", "true", "NULL", "'7'", "9e999", "(1 + 1)", "plain")
 _EXPRESSIONS = (
-    *("{}", "typeof({})", "length({})", "{} + 1", "{} * 0.1", "hex({})", "{} IS NULL", "quote({}) || 'é'", "abs({})"),
-    *("json_extract(quote({}), '$.a')", "json_valid(quote({}))", "{} COLLATE NOCASE", "coalesce({}, 'none')"),
+    *("{}", "typeof({})", "length({})", "{} + 1", "{} * 0.1", "hex({})", "{} IS NULL", "hex({}) || 'é'", "abs({})"),
+    *("json_extract(hex({}), '$.a')", "json_valid(quote({}))", "{} COLLATE NOCASE", "coalesce({}, 'none')"),
     *("quote({}) REGEXP '[1-5]'", "CASE WHEN {} > 0 THEN 'y' END", "date(quote({}))", "{} IN (1, 'a', NULL)"),
 )
 _CONDITIONS = ("{} IS NOT 3", "length({}) < 9000", "typeof({}) != 'real'", "hex({}) REGEXP '^[0-9A-F]*$'", "{} > ''")

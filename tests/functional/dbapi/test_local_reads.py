@@ -24,7 +24,7 @@ from dbaccessor.database import lastwrite
 from dbaccessor.database.groupcommit import Batch
 from dbaccessor.localreads import board, levels
 from dbaccessor.localreads.attachment import Attachment
-from dbaccessor.localreads.queries import CopyConnection
+from dbaccessor.localreads.queries import BUILD, CopyConnection
 from embeddedmembers import Members
 
 NUMBERS = "WITH RECURSIVE n (i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n WHERE i < 2500) "
@@ -98,6 +98,13 @@ class Pair:
 @pytest.fixture
 def pair(three, answers):
     return Pair(three, answers)
+
+
+@pytest.fixture
+def one_sqlite(pair):
+    with contextlib.closing(sqlite3.connect(":memory:")) as python:
+        if python.execute(BUILD).fetchone() != tuple(pair.remote.execute(BUILD).fetchone()):
+            pytest.skip("the members have another SQLite than Python, so only plain queries are local")
 
 
 def test_a_local_read_sees_each_write_of_another_machine(three, pair, answers, monkeypatch):
@@ -183,6 +190,7 @@ def outcome(db, sql, values=()):
         return type(error), str(error), error.sqlite_errorcode
 
 
+@pytest.mark.usefixtures("one_sqlite")
 @pytest.mark.parametrize("text_factory", [str, bytes])
 def test_values_and_errors_are_those_of_the_leader(pair, text_factory):
     pair.local.text_factory = pair.remote.text_factory = text_factory
@@ -395,6 +403,7 @@ os.wait()
 """
 
 
+@pytest.mark.usefixtures("one_sqlite")
 def test_django_shares_one_proof_for_a_request_also_after_a_fork(pair):
     line = [sys.executable, "-c", DJANGO, json.dumps(pair.arguments)]
 

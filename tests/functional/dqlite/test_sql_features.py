@@ -48,7 +48,7 @@ def test_returning_gives_the_rows_the_count_and_the_id(play):
         assert (result.last_insert_id, result.rows_affected) == (2, 2)
         assert [dict(row) for row in result.returned] == [{"id": 1, "name": "a"}, {"id": 2, "name": "b"}]
         async with db.transaction() as tx:
-            assert (await tx.query("UPDATE t SET name = 'c' WHERE id = 0x1RETURNING *")).one() == (1, "c")
+            assert (await tx.query("UPDATE t SET name = 'c' WHERE id = (0x1)RETURNING *")).one() == (1, "c")
             assert not await tx.query("DELETE FROM t WHERE id = 9 RETURNING id")
             with pytest.raises(errors.ConstraintFailed):
                 await tx.query("INSERT INTO t (name) VALUES ('x'), ('b') RETURNING id")
