@@ -55,7 +55,9 @@ class Deployment:
         status = self.juju.status()
         self.machines.learn(status)
         units = status.apps[APP].units if APP in status.apps else {}
-        assert not [name for name, unit in units.items() if unit.is_error], "a hook has failed"
+        # Juju also shows an error until it retries a hook that a power cut has interrupted. Its log tells them apart.
+        if any(unit.is_error for unit in units.values()):
+            assert not (ON_LOCALJUJU or self.failed_hooks()), "a hook has failed"
         if self._writes:
             self.writers.run_on(name for name, unit in units.items() if unit.is_active and not unit.juju_status.life)
         return units
