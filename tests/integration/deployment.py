@@ -137,7 +137,9 @@ class Deployment:
 
     def failed_hooks(self) -> list[str]:
         log = self.juju.cli("debug-log", "--replay", "--no-tail", "--level", "WARNING").splitlines()
-        return [line for line in log if line.startswith("unit-") and ("Traceback" in line or "(via hook" in line)]
+        # Juju 4.0.12 may restart its uniter when a storage is detached. It then cancels the hook, and retries it.
+        ours = (line for line in log if line.startswith("unit-") and not line.endswith("failed: context canceled"))
+        return [line for line in ours if "Traceback" in line or "(via hook" in line]
 
 
 def until(what: str, fact: Callable[[], Any]) -> Any:
