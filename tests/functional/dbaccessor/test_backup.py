@@ -385,7 +385,7 @@ def test_a_restore_killed_at_any_step_leaves_the_old_data_or_the_new(tmp_path: P
         cluster.form(1)
         insert(cluster, [0], [9])
         cluster.kill(0)
-        done = hactl("restore", file, "--into", cluster.state_dir(0), "--put-aside", crash=step)
+        done = hactl("restore", file, "--into", cluster.state_dir(0), "--put-aside", "--force", crash=step)
         crashed = done.returncode == -signal.SIGKILL
         assert crashed or done.returncode == 0, done.stderr
         cluster.start(0)
