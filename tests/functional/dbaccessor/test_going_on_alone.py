@@ -18,6 +18,8 @@ from rows import read, write
 
 # Addresses of clusters that run beside each other in one test.
 BLOCKS = (91, 92, 93)
+# Without a charm, an empty member may have a disk that is not mounted yet, so the survivor waits for it.
+UNDER_THE_CHARM = {"application": "controller"}
 
 
 @pytest.mark.long
@@ -209,6 +211,7 @@ def test_survivor_of_two_kills_writes_within_five_seconds(tmp_path):
 
 @pytest.mark.long
 def test_two_fresh_controllers_in_place_of_two_dead_ones_heal_the_cluster(cluster):
+    cluster.settings |= UNDER_THE_CHARM
     cluster.form(3)
     write(cluster, 0, 1, 2, value=1)
 
@@ -224,6 +227,7 @@ def test_two_fresh_controllers_in_place_of_two_dead_ones_heal_the_cluster(cluste
 
 @pytest.mark.long
 def test_unjoined_new_controller_does_not_block_the_survivor(cluster):
+    cluster.settings |= UNDER_THE_CHARM
     cluster.form(3)
     write(cluster, 0, 1, 2, value=1)
     cluster.configure(range(4), told=[3])  # The leader's does not name it yet, and refuses it.
