@@ -72,13 +72,15 @@ class Connector:
 
     async def to_leader(self, *, deadline: float) -> Connection:
         """Return a new connection to the leader. Raises NotReady if none is reached by `deadline` (event loop time)."""
-        reason = ""
+        failed = reason = ""
         with self._searching():
             while name := await self._next_leader(deadline):
                 try:
                     return await self._reach(name, deadline)
                 except (OSError, errors.DbAccessorError) as error:
-                    reason = str(error)
+                    # The deadline cuts the last attempt short. That must not hide why this leader has refused before.
+                    if name != failed or retry.left(deadline):
+                        failed, reason = name, str(error)
             raise self._no_leader(reason)
 
     async def find_leader(self, *, deadline: float) -> str:

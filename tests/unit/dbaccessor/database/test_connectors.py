@@ -273,3 +273,27 @@ def test_slow_leader_is_asked_once_while_others_are_polled():
             assert slow.questions == 1
 
     asyncio.run(play())
+
+
+@pytest.mark.parametrize(
+    ("last_leader", "reason"),
+    [("controller-1-1", "takes no more clients"), ("controller-2-2", "controller-2-2 could not be reached in time")],
+)
+def test_the_deadline_does_not_hide_why_the_same_leader_refused(last_leader, reason, monkeypatch):
+    own = OwnNode("controller-1-1")
+    monkeypatch.setattr(Conversation, "ask", Questions().ask)
+
+    async def play() -> None:
+        connector, deadline = member(own), soon(2)
+
+        async def refuse(name, token):
+            if soon(1) < deadline:
+                raise errors.NotReady("takes no more clients")
+            own.follows = last_leader
+            await asyncio.sleep(60)
+
+        monkeypatch.setattr(connector.dialer, "open_client", refuse)
+        with pytest.raises(errors.NotReady, match=reason):
+            await connector.to_leader(deadline=deadline)
+
+    jumpingloop.run(play())
