@@ -4,7 +4,8 @@ Other processes can write the file too. So `update` first locks agent.conf.lock,
 current content.
 
 Some machine images write the initial agent.conf again at a reboot, which undoes all later changes. So agentd keeps a
-backup of the content with which it last logged in.
+backup of the content with which it last logged in. If agent.conf fails and the backup works, the backup replaces it, so
+the backup must also get the addresses and authorities that come after the login.
 """
 
 from __future__ import annotations
@@ -76,11 +77,19 @@ class AgentConfFile:
     def _copy(self) -> Path:
         return self.path.with_name(f"{self.path.name}.last-good")
 
-    def update(self, change: Callable[[AgentConf], AgentConf], *, limit_seconds: float = 5.0) -> tuple[AgentConf, bool]:
-        """Replace the content by `change(content)`. Return the result, and whether it differs. Raises BadAgentConf."""
+    def update(
+        self, change: Callable[[AgentConf], AgentConf], *, with_backup: bool = False, limit_seconds: float = 5.0
+    ) -> tuple[AgentConf, bool]:
+        """Replace the content by `change(content)`. Return the result, and whether it differs. Raises BadAgentConf.
+
+        `with_backup` first makes the same change to the backup. A copy of the file would not do: its password may have
+        been reverted since the login.
+        """
         with self._lock(limit_seconds):
             before = self.read()
             after = change(before)
+            if with_backup and (backup := self.last_good()) is not None:
+                self._change_backup(backup, after if backup.text == before.text else change(backup))
             try:
                 if after.text == before.text:
                     if stat.S_IMODE(self.path.stat().st_mode) & 0o077:  # The password must be private to the owner.
@@ -91,6 +100,13 @@ class AgentConfFile:
                 raise BadAgentConf(f"{self.path} cannot be written: {error.strerror}") from error
             self._last = after
             return after, True
+
+    def _change_backup(self, before: AgentConf, after: AgentConf) -> None:
+        try:
+            if after.text != before.text:
+                self._replace(self._copy, after.text.encode())
+        except OSError as error:
+            log.warning("%s cannot be written: %s", self._copy, error.strerror)
 
     @contextlib.contextmanager
     def _lock(self, limit_seconds: float) -> Iterator[None]:

@@ -116,8 +116,7 @@ class Updater:
             await self._prove(((connection.address,),), wanted)
         except DialError as error:
             raise BadAgentConf(f"new authorities are not trusted yet: {error}") from error
-        await asyncio.to_thread(self._file.update, lambda c: agentconf.with_authorities(c, published))
-        await asyncio.to_thread(self._file.keep)
+        await asyncio.to_thread(self._file.update, lambda c: agentconf.with_authorities(c, published), with_backup=True)
         log.info("%s trusts new authorities", conf.tag)
 
     async def _take_addresses(self, connection: Connection) -> str | None:
@@ -143,7 +142,9 @@ class Updater:
         await self._put(wanted)
 
     async def _put(self, groups: Groups) -> None:
-        conf, written = await asyncio.to_thread(self._file.update, lambda c: agentconf.with_servers(c, groups))
+        conf, written = await asyncio.to_thread(
+            self._file.update, lambda c: agentconf.with_servers(c, groups), with_backup=True
+        )
         if written:
             self._writes += 1
             log.info("%s: controllers are at %s", conf.tag, ", ".join(map(str, conf.apiaddresses)))

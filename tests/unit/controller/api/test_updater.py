@@ -14,7 +14,7 @@ import pytest
 
 import jumpingloop
 from controller.api import messages
-from controller.api.agent import updater
+from controller.api.agent import agentconf, updater
 from controller.api.agent.agentconf import AgentConf, BadAgentConf
 from controller.api.agent.caller import Caller, Timeouts
 from controller.api.agent.conffile import AgentConfFile
@@ -365,3 +365,50 @@ def test_bridge_network_is_usable_if_the_controller_answered_there(tmp_path: Pat
         await story.until(lambda: host(3) in story.listed, "the new list")
 
     play(tmp_path, script)
+
+
+async def publish_another_address(story: Story) -> None:
+    story.world.at[host(2, 2)] = story.world.controllers[2]
+    story.world.publish([host(0)], [host(1)], [host(2), host(2, 2)])
+    await story.until(lambda: story.updater.report()["writes"] == 1, "the new address")
+
+
+def test_an_outage_does_not_bring_back_the_addresses_of_the_last_login(tmp_path: Path, monkeypatch, caplog):
+    async def script(story: Story) -> None:
+        await story.settled()
+        await publish_another_address(story)
+        last_good = story.file.last_good
+
+        def end_the_outage() -> AgentConf | None:
+            """The agent reads the copy when no address has answered."""
+            for controller in story.world.controllers:
+                controller.alive = True
+            return last_good()
+
+        monkeypatch.setattr(story.file, "last_good", end_the_outage)
+        for controller in story.world.controllers:
+            controller.die()
+        await story.until(lambda: story.caller.report()["connections"] == 2, "the next login")
+        assert host(2, 2) in story.listed
+
+    play(tmp_path, script)
+
+    assert "was an old version" not in caplog.text
+
+
+@pytest.mark.parametrize("changes", ["addresses", "authorities"])
+def test_the_copy_follows_the_controllers_but_not_a_reverted_file(tmp_path: Path, changes: str):
+    async def script(story: Story) -> None:
+        await story.settled()
+        story.file.update(lambda conf: agentconf.with_passwords(conf, "", "no longer valid"))
+        if changes == "addresses":
+            await publish_another_address(story)
+        else:
+            story.world.certified_by.add("the next one")
+            story.world.authorities = "the next one"
+            await story.until(lambda: "next" in story.conf.cacert, "the new authority")
+
+    story = play(tmp_path, script)
+
+    copy = story.file.last_good()
+    assert (copy.apiaddresses, copy.cacert, copy.apipassword) == (story.conf.apiaddresses, story.conf.cacert, "first")
