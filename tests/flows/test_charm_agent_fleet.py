@@ -37,6 +37,7 @@ SILENCE_SECONDS = 4.0
 # Until hooks have run, a node has joined or left, and the list is published.
 PUBLISHED_SECONDS = 120.0
 MEMBERS = 3
+HOLD = "/var/lib/ha-controller/held"
 
 _ENROL = """
 import json, sys
@@ -182,16 +183,16 @@ class Run:
     def lose_the_quorum(self) -> None:
         *stopped, left = self.rng.sample(sorted(self.addresses), MEMBERS)
         self.note_cut_off(*stopped)
-        # Killed first: one that stops in order gives its vote away, and then the last one may go on alone.
-        kill = "systemctl kill --kill-whom=main --signal=SIGKILL ha-controller; systemctl stop ha-controller"
+        # Killed, because an orderly stop gives the vote away. The hold keeps systemd and hooks from starting it again.
+        kill = f"touch {HOLD}; systemctl kill --kill-whom=main --signal=SIGKILL ha-controller"
         for unit in stopped:
-            done = self.client.exec(unit, ["sh", "-c", kill])
+            done = self.client.exec(unit, ["sh", "-c", f"{kill}; systemctl stop ha-controller"])
             assert done.returncode == 0, done
         pulserun.until(lambda: self.hactl("status", unit=left).returncode == 4, 30, "no quorum")
         # What is waited for is an outage of some length: agents are turned away meanwhile.
         select.select([], [], [], self.rng.uniform(1, 6))
         for unit in stopped:
-            assert self.client.exec(unit, ["systemctl", "start", "ha-controller"]).returncode == 0
+            assert self.client.exec(unit, ["sh", "-c", f"rm {HOLD}; systemctl start ha-controller"]).returncode == 0
         pulserun.until(lambda: self.hactl("status", unit=left).returncode != 4, 60, "a quorum again")
 
     def readdress_one(self) -> None:
