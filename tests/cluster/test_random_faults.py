@@ -27,6 +27,8 @@ def test_random_faults_cause_no_lost_write_or_stale_read(tmp_path: Path, seed: i
     again = f"HA_CONTROLLER_SEEDS={seed} python -m pytest tests/cluster/test_random_faults.py; history in {tmp_path}"
     # Half of the runs are under TLS, as units always are.
     with Cluster(tmp_path, block=60, tls=seed % 2 == 0) as cluster, Clients(tmp_path / "history", seed) as clients:
+        # As under the charm. Without one, a member that is added while there is no quorum needs an operator.
+        cluster.settings["application"] = "controller"
         stage = LoopbackStage(cluster, clients, tmp_path / "history")
         stage.load(seed)
         stage.form(3)
