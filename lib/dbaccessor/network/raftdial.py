@@ -119,7 +119,8 @@ class RaftDialer:
             raise
         dialer.saw(controller_of(name))
         ours, theirs = localnode.socket_pair()
-        repeats = Repeats(_REPEAT_PAUSE * dialer.timing.election_seconds, on_message=on_message)
+        timing = dialer.timing
+        repeats = Repeats(_REPEAT_PAUSE * timing.election_seconds, timing.lag_seconds, on_message=on_message)
         # The other controller's proxy sets the aliases too, unless it runs an earlier version, as during a refresh.
         aliases = Aliases()
         pump = Pump(stream, ours, node=False, passing=lambda data: aliases.rewrite(repeats.without(data)))

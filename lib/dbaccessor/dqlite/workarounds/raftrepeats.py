@@ -7,6 +7,10 @@ hundred of several megabytes each. The follower must read them all before it ack
 A connection either delivers all bytes in order or ends, so one copy is enough. But after `pause_seconds`, the next copy
 is forwarded, because the acknowledgement may be lost, and because the follower must hear from its leader.
 
+A follower whose disk fails never acknowledges. The duplicates then grow with the log, until the library queues them
+faster than they can be dropped, and the queue keeps every new entry in the leader's memory. So the connection ends
+after `patience_seconds` of duplicates. The library then discards its queue, and connects again at once.
+
 Versions: seen with 1.18.7
 Test: tests/unit/dbaccessor/dqlite/test_raftrepeats.py
 Remove when: the library does not send entries again while their first copy is on its way
@@ -31,11 +35,13 @@ class Repeats:
     def __init__(
         self,
         pause_seconds: float,
+        patience_seconds: float,
         clock: Callable[[], float] = time.monotonic,
         on_message: Callable[[Message], None] = lambda _: None,
     ) -> None:
         self._on_message = on_message
         self._pause_seconds = pause_seconds
+        self._patience_seconds = patience_seconds
         self._clock = clock
         self._messages = Messages()
         self._passes = True
@@ -43,9 +49,13 @@ class Repeats:
         # Identifies the last large message: its term, and the log index before its entries.
         self._last: tuple[int, ...] = ()
         self._passed_at = float("-inf")  # The time at which payload was last forwarded.
+        self._repeated_since: float | None = None  # The time at which the first duplicate of `_last` came.
 
     def without(self, data: memoryview) -> memoryview:
-        """Take the leader's next bytes, in pieces of any size. Return the bytes to send to the follower now."""
+        """Take the leader's next bytes, in pieces of any size. Return the bytes to send to the follower now.
+
+        Raises ConnectionAbortedError if the connection has to end.
+        """
         if not self._is_known:
             return data
         kept = bytearray()
@@ -67,4 +77,12 @@ class Repeats:
         if message.kind != protocol.APPEND_ENTRIES or message.payload_bytes < _LARGE_BYTES:
             return True
         last, self._last = self._last, message.words[:2]
-        return last != self._last or self._clock() >= self._passed_at + self._pause_seconds
+        if last != self._last:
+            self._repeated_since = None
+            return True
+        now = self._clock()
+        if self._repeated_since is None:
+            self._repeated_since = now
+        if now >= self._repeated_since + self._patience_seconds:
+            raise ConnectionAbortedError("the follower does not acknowledge entries")
+        return now >= self._passed_at + self._pause_seconds

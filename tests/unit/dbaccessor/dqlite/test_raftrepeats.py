@@ -11,12 +11,12 @@ from hypothesis import strategies as st
 import rafttalk
 from dbaccessor.dqlite.workarounds.raftrepeats import Repeats
 
-PAUSE = 0.1
+PAUSE, PATIENCE = 0.1, 60
 LOG = rafttalk.append_entries(3, 40_000, 40_000)
 
 
 def passed(data: bytes, *cuts: int) -> bytes:
-    repeats = Repeats(PAUSE)
+    repeats = Repeats(PAUSE, PATIENCE)
     ends = [0, *sorted(cuts), len(data)]
     return b"".join(bytes(repeats.without(memoryview(data)[a:b])) for a, b in itertools.pairwise(ends))
 
@@ -45,7 +45,7 @@ def test_one_copy_of_repeated_entries_passes_for_any_chunking(data: st.DataObjec
 
 def test_repeated_entries_pass_again_after_the_pause():
     clock = [0.0]
-    repeats = Repeats(PAUSE, lambda: clock[0])
+    repeats = Repeats(PAUSE, PATIENCE, lambda: clock[0])
     repeats.without(memoryview(rafttalk.opening(8)))
 
     def passes(now: float) -> bool:
@@ -53,6 +53,32 @@ def test_repeated_entries_pass_again_after_the_pause():
         return len(repeats.without(memoryview(LOG))) > 0
 
     assert [at for at in (0.0, 0.015, 0.09, 0.11, 0.12, 0.3) if passes(at)] == [0.0, 0.11, 0.3]
+
+
+def send_at(*schedule):
+    clock = [0.0]
+    repeats = Repeats(PAUSE, PATIENCE, lambda: clock[0])
+    for clock[0], data in [(0.0, rafttalk.opening(8)), *schedule]:
+        sent = bytes(repeats.without(memoryview(data)))
+    return sent
+
+
+def test_the_connection_ends_if_the_entries_are_never_acknowledged():
+    grown = rafttalk.append_entries(3, 40_000, 40_000, 8)
+    schedule = [(0, LOG), (1, LOG), (2, rafttalk.heartbeat(3)), (PATIENCE, grown)]
+    assert send_at(*schedule) == grown
+
+    with pytest.raises(ConnectionAbortedError):
+        send_at(*schedule, (PATIENCE + 1, grown))
+
+
+def test_the_time_for_the_first_copy_does_not_count_against_the_follower():
+    assert send_at((0, LOG[:1000]), (5 * PATIENCE, LOG[1000:]), (5 * PATIENCE + 1, LOG)) == LOG
+
+
+def test_a_follower_that_makes_progress_keeps_its_connection():
+    later = rafttalk.append_entries(3, 80_000, after=11)
+    assert send_at((0, LOG), (1, LOG), (PATIENCE, later), (PATIENCE + 1, later), (2 * PATIENCE, later)) == later
 
 
 @pytest.mark.parametrize("other", [rafttalk.append_entries(4, 80_000), rafttalk.append_entries(3, 80_000, after=11)])
