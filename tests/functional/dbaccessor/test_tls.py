@@ -280,7 +280,7 @@ def test_connections_of_a_removed_controller_close_within_seconds(cluster: Clust
             while asyncio.get_running_loop().time() < deadline:
                 await removed.query("SELECT 1")
                 await asyncio.sleep(0.1)
-        assert set(cluster.roles(0)) == {0, 1}
+        await asyncio.to_thread(cluster.wait, lambda: set(cluster.roles(0)) == {0, 1}, "the member is removed")
         await kept.query("SELECT 1")
         kept.close()
 

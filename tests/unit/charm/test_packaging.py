@@ -285,7 +285,10 @@ def test_the_assembled_charm_s_own_python_runs_the_charm_and_controllerd(packed:
     with zipfile.ZipFile(packed) as archive:
         archive.extractall(tmp_path)
         for entry in archive.infolist():
-            assert not stat.S_ISLNK(entry.external_attr >> 16) or entry.filename == "venv/bin/python"
+            if stat.S_ISLNK(entry.external_attr >> 16):  # zipfile has made a plain file of it.
+                assert entry.filename == "venv/bin/python"
+                (tmp_path / entry.filename).unlink()
+                (tmp_path / entry.filename).symlink_to(archive.read(entry).decode())
     (tmp_path / "dispatch").chmod(0o755)
     # The first run of dispatch links the interpreter; without Juju the first hook command is as far as it gets.
     plain = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"}
