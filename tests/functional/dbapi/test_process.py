@@ -332,8 +332,8 @@ def test_a_user_without_root_runs_a_member_before_and_after_root_has_used_its_di
         stack.callback(dbaccessor.close_all)
         os.chown(name, NOBODY, NOBODY)
         data, backup = Path(name, "new", "data"), f"{name}/backup.tar"
-        if subprocess.run([sys.executable, dbaccessor.__file__], user=NOBODY, cwd="/").returncode:
-            pytest.skip("another user cannot read this checkout")
+        if subprocess.run(["env", sys.executable, dbaccessor.__file__], user=NOBODY, cwd="/").returncode:
+            pytest.skip("another user cannot run this Python, or read this checkout")
         dbaccessor.connect(data, ADDRESS, autocommit=True).execute("CREATE TABLE t AS SELECT 7")
         dbaccessor.close_all()
         as_root_too()
