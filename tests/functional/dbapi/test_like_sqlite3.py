@@ -172,6 +172,7 @@ def test_executemany_leaves_the_rows_that_sqlite3_leaves(same, sql):
 
         db.execute(TABLE)
         yield outcome(db.executemany, sql, [(n,) for n in (1, 2, 3, 4, 2, 5)])
+        yield outcome(db.executemany, sql, [(name,) for name in "abcde"])  # No error, so the batch stands.
         with contextlib.suppress(LookupError, sqlite3.IntegrityError):
             db.executemany(sql, rows())
         yield db.execute("SELECT * FROM t ORDER BY id").fetchall()
