@@ -73,7 +73,7 @@ def main():
     connect(":memory:").execute("SELECT 1")  # Our own modules import the real sqlite3 now.
     sys.modules["sqlite3"] = ours = types.ModuleType("sqlite3")
     vars(ours).update(connect=connect, Row=sqlite3.Row, __getattr__=lambda name: getattr(dbapi, name))
-    test.__path__.append(sys.argv[1])
+    test.__path__.insert(0, sys.argv[1])  # This Python may bring tests of another patch release.
     found = list(cases(unittest.defaultTestLoader.loadTestsFromNames(f"test.test_sqlite3.{name}" for name in MODULES)))
     result = unittest.TestSuite(found).run(Result())
 
