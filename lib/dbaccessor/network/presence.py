@@ -92,7 +92,9 @@ class Presence:
         self.proxy = Proxy(
             on_request, self._hello, terms=terms, data_dir=data_dir, on_refused=on_refused, succession=early
         )
-        self.raft_dialer = RaftDialer(self.dialer, self.proxy.thread, lambda: functools.partial(self._sent, terms()))
+        self.raft_dialer = RaftDialer(
+            self.dialer, self.proxy.thread, lambda: functools.partial(self._sent, terms()), self._stored_by
+        )
         self.proxy.thread.background.append(lambda: newterm.catch_up(self._asked, lambda: self.dialer.timing))
         if early is not None:
             self.proxy.thread.background.append(lambda: early.watch(terms))
@@ -284,6 +286,11 @@ class Presence:
     def _asked(self) -> tuple[int, int] | None:
         terms = self._terms()
         return (terms.dqlite_id, terms.asked_in) if terms is not None and terms.asked_in else None
+
+    def _stored_by(self, follower: int) -> int:
+        terms = self._terms()
+        acknowledged = None if terms is None else terms.progress.stored.get(follower)
+        return 0 if acknowledged is None else acknowledged.last_index
 
     def _sent(self, terms: Terms | None, message: Message) -> None:
         """Take note of a raft message from the node before it is forwarded. An OSError ends its connection instead.

@@ -40,9 +40,17 @@ class RaftDialer:
     """Opens raft connections with the addresses, identity and certificates of `dialer`. Create before `thread` runs.
 
     `watch` is called for each new connection. Its result gets each message that the node sends on it, on that thread.
+    `stored` returns the last index that the node with a Dqlite id has acknowledged, or 0.
     """
 
-    def __init__(self, dialer: Dialer, thread: ProxyThread, watch: Callable[[], Callable[[Message], None]]) -> None:
+    def __init__(
+        self,
+        dialer: Dialer,
+        thread: ProxyThread,
+        watch: Callable[[], Callable[[Message], None]],
+        stored: Callable[[int], int] = lambda _: 0,
+    ) -> None:
+        self._stored = stored
         self.dialer = dialer
         self._watch = watch
         self._thread = thread
@@ -119,8 +127,12 @@ class RaftDialer:
             raise
         dialer.saw(controller_of(name))
         ours, theirs = localnode.socket_pair()
-        timing = dialer.timing
-        repeats = Repeats(_REPEAT_PAUSE * timing.election_seconds, timing.lag_seconds, on_message=on_message)
+        repeats = Repeats(
+            _REPEAT_PAUSE * dialer.timing.election_seconds,
+            dialer.timing.lag_seconds,
+            on_message=on_message,
+            stored=lambda: self._stored(answer.dqlite_id),
+        )
         # The other controller's proxy sets the aliases too, unless it runs an earlier version, as during a refresh.
         aliases = Aliases()
         pump = Pump(stream, ours, node=False, passing=lambda data: aliases.rewrite(repeats.without(data)))

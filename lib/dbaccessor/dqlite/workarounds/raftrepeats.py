@@ -9,7 +9,8 @@ is forwarded, because the acknowledgement may be lost, and because the follower 
 
 A follower whose disk fails never acknowledges. The duplicates then grow with the log, until the library queues them
 faster than they can be dropped, and the queue keeps every new entry in the leader's memory. So the connection ends
-after `patience_seconds` of duplicates. The library then discards its queue, and connects again at once.
+after `patience_seconds` of duplicates. The library then discards its queue, and connects again at once. Duplicates of
+acknowledged entries do not count: on a slow link, the entries that the follower needs next are queued behind them.
 
 Versions: seen with 1.18.7
 Test: tests/unit/dbaccessor/dqlite/test_raftrepeats.py
@@ -30,7 +31,10 @@ _LARGE_BYTES: Final = 64 * 1024
 
 
 class Repeats:
-    """Filters one connection. `on_message` gets each message, dropped or not, so that no second parser is needed."""
+    """Filters one connection. `on_message` gets each message, dropped or not, so that no second parser is needed.
+
+    `stored` returns the last index that the follower has acknowledged.
+    """
 
     def __init__(
         self,
@@ -38,7 +42,9 @@ class Repeats:
         patience_seconds: float,
         clock: Callable[[], float] = time.monotonic,
         on_message: Callable[[Message], None] = lambda _: None,
+        stored: Callable[[], int] = lambda: 0,
     ) -> None:
+        self._stored = stored
         self._on_message = on_message
         self._pause_seconds = pause_seconds
         self._patience_seconds = patience_seconds
@@ -46,16 +52,19 @@ class Repeats:
         self._messages = Messages()
         self._passes = True
         self._is_known = True
+        self._has_given_up = False
         # Identifies the last large message: its term, and the log index before its entries.
         self._last: tuple[int, ...] = ()
         self._passed_at = float("-inf")  # The time at which payload was last forwarded.
-        self._repeated_since: float | None = None  # The time at which the first duplicate of `_last` came.
+        self._repeated_since: float | None = None  # Since when `_last` is repeated without an acknowledgement.
 
     def without(self, data: memoryview) -> memoryview:
         """Take the leader's next bytes, in pieces of any size. Return the bytes to send to the follower now.
 
         Raises ConnectionAbortedError if the connection has to end.
         """
+        if self._has_given_up:  # The last call has returned the end of the message before.
+            raise ConnectionAbortedError("the follower does not acknowledge entries")
         if not self._is_known:
             return data
         kept = bytearray()
@@ -74,6 +83,8 @@ class Repeats:
         return memoryview(kept)
 
     def _is_news(self, message: Message) -> bool:
+        if self._has_given_up:
+            return False
         if message.kind != protocol.APPEND_ENTRIES or message.payload_bytes < _LARGE_BYTES:
             return True
         last, self._last = self._last, message.words[:2]
@@ -81,8 +92,7 @@ class Repeats:
             self._repeated_since = None
             return True
         now = self._clock()
-        if self._repeated_since is None:
+        if self._repeated_since is None or self._stored() > message.words[1]:
             self._repeated_since = now
-        if now >= self._repeated_since + self._patience_seconds:
-            raise ConnectionAbortedError("the follower does not acknowledge entries")
-        return now >= self._passed_at + self._pause_seconds
+        self._has_given_up = now >= self._repeated_since + self._patience_seconds
+        return not self._has_given_up and now >= self._passed_at + self._pause_seconds

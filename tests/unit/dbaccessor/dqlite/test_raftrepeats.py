@@ -55,9 +55,9 @@ def test_repeated_entries_pass_again_after_the_pause():
     assert [at for at in (0.0, 0.015, 0.09, 0.11, 0.12, 0.3) if passes(at)] == [0.0, 0.11, 0.3]
 
 
-def send_at(*schedule):
+def send_at(*schedule, stored=0):
     clock = [0.0]
-    repeats = Repeats(PAUSE, PATIENCE, lambda: clock[0])
+    repeats = Repeats(PAUSE, PATIENCE, lambda: clock[0], stored=lambda: stored)
     for clock[0], data in [(0.0, rafttalk.opening(8)), *schedule]:
         sent = bytes(repeats.without(memoryview(data)))
     return sent
@@ -69,7 +69,21 @@ def test_the_connection_ends_if_the_entries_are_never_acknowledged():
     assert send_at(*schedule) == grown
 
     with pytest.raises(ConnectionAbortedError):
-        send_at(*schedule, (PATIENCE + 1, grown))
+        send_at(*schedule, (PATIENCE + 1, grown[:1000]), (PATIENCE + 1, grown[1000:]))
+
+
+def test_the_last_copy_arrives_whole_before_the_connection_ends():
+    following = LOG + rafttalk.heartbeat(3)
+    assert send_at((0, LOG), (1, LOG[:1000]), (PATIENCE + 1, LOG[1000:] + following)) == LOG[1000:]
+
+
+def test_duplicates_of_acknowledged_entries_do_not_end_the_connection():
+    entries = rafttalk.append_entries(3, 80_000, after=11)
+    schedule = [(at * PATIENCE, entries) for at in range(5)]
+
+    assert send_at(*schedule, stored=12) == entries
+    with pytest.raises(ConnectionAbortedError):
+        send_at(*schedule, stored=11)
 
 
 def test_the_time_for_the_first_copy_does_not_count_against_the_follower():
