@@ -89,7 +89,7 @@ class AgentConfFile:
             before = self.read()
             after = change(before)
             if with_backup and (backup := self.last_good()) is not None:
-                self._change_backup(backup, after if backup.text == before.text else change(backup))
+                self._change_backup(backup, (lambda _: after) if backup.text == before.text else change)
             try:
                 if after.text == before.text:
                     if stat.S_IMODE(self.path.stat().st_mode) & 0o077:  # The password must be private to the owner.
@@ -101,12 +101,12 @@ class AgentConfFile:
             self._last = after
             return after, True
 
-    def _change_backup(self, before: AgentConf, after: AgentConf) -> None:
+    def _change_backup(self, before: AgentConf, change: Callable[[AgentConf], AgentConf]) -> None:
         try:
-            if after.text != before.text:
+            if (after := change(before)).text != before.text:
                 self._replace(self._copy, after.text.encode())
-        except OSError as error:
-            log.warning("%s cannot be written: %s", self._copy, error.strerror)
+        except (BadAgentConf, OSError) as error:
+            log.warning("%s cannot be changed: %s", self._copy, error)
 
     @contextlib.contextmanager
     def _lock(self, limit_seconds: float) -> Iterator[None]:

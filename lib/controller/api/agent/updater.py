@@ -136,14 +136,14 @@ class Updater:
         if agentconf.has_servers(conf, wanted):
             return
         if answered not in new:
-            old = tuple(tuple(a for a in group if a not in new) for group in conf.controllers)
-            await self._put((*wanted, *old))
+            # The backup keeps its own old addresses, because those of a reverted file may be obsolete.
+            await self._put(lambda c: (*wanted, *(tuple(a for a in old if a not in new) for old in c.controllers)))
             await self._prove(wanted, conf)
-        await self._put(wanted)
+        await self._put(lambda _: wanted)
 
-    async def _put(self, groups: Groups) -> None:
+    async def _put(self, groups: Callable[[AgentConf], Groups]) -> None:
         conf, written = await asyncio.to_thread(
-            self._file.update, lambda c: agentconf.with_servers(c, groups), with_backup=True
+            self._file.update, lambda c: agentconf.with_servers(c, groups(c)), with_backup=True
         )
         if written:
             self._writes += 1

@@ -19,7 +19,7 @@ from controller.api.agent.agentconf import AgentConf, BadAgentConf
 from controller.api.agent.caller import Caller, Timeouts
 from controller.api.agent.conffile import AgentConfFile
 from controller.api.agent.updater import Updater
-from controller.api.dial import Pace
+from controller.api.dial import DialError, Pace
 from controller.api.interfaces import Interface
 from controller.api.scopes import HostPort
 from fakecontrollers import World, host
@@ -412,3 +412,27 @@ def test_the_copy_follows_the_controllers_but_not_a_reverted_file(tmp_path: Path
 
     copy = story.file.last_good()
     assert (copy.apiaddresses, copy.cacert, copy.apipassword) == (story.conf.apiaddresses, story.conf.cacert, "first")
+
+
+def test_a_copy_that_cannot_be_changed_does_not_hold_up_the_file(tmp_path: Path, caplog):
+    async def script(story: Story) -> None:
+        await story.settled()
+        text = story.conf.text.replace("apiaddresses:", "apiaddresses: &all") + "also: *all\n"
+        story.file.path.with_name("agent.conf.last-good").write_text(text)
+        await publish_another_address(story)
+        assert host(2, 2) in story.listed
+
+    play(tmp_path, script)
+
+    assert "agent.conf.last-good cannot be changed" in caplog.text
+
+
+def test_the_copy_keeps_its_own_addresses_until_the_new_ones_answer(tmp_path: Path):
+    async def script(story: Story) -> None:
+        await story.settled()
+        story.file.update(lambda conf: agentconf.with_servers(conf, ((host(8),),)))
+        with pytest.raises(DialError):
+            await story.updater._write(((host(9),),), host(0))
+        assert set(story.file.last_good().apiaddresses) == {host(0), host(1), host(2), host(9)}
+
+    play(tmp_path, script)
