@@ -165,5 +165,5 @@ class OwnCluster:
         status = self.status(member)
         cluster = status.get("cluster") or {}
         members = [f"{m['name']} {m['role']}" for m in cluster.get("members", ())]
-        shown = {key: cluster.get(key) for key in ("epoch", "leader", "health", "problem")}
+        shown = {key: cluster.get(key) for key in ("epoch", "leader", "health", "problem", "advice")}
         return f"{status.get('state')}: {status.get('reason')}; {status.get('waits')}; {shown}; {members}"
