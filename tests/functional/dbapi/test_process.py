@@ -332,6 +332,7 @@ def test_a_user_without_root_runs_a_member_before_and_after_root_has_used_its_di
         stack.callback(dbaccessor.close_all)
         os.chown(name, NOBODY, NOBODY)
         data, backup = Path(name, "new", "data"), f"{name}/backup.tar"
+        # If the user may not run this Python, `env` exits with 126. Without it, subprocess would raise.
         if subprocess.run(["env", sys.executable, dbaccessor.__file__], user=NOBODY, cwd="/").returncode:
             pytest.skip("another user cannot run this Python, or read this checkout")
         dbaccessor.connect(data, ADDRESS, autocommit=True).execute("CREATE TABLE t AS SELECT 7")

@@ -63,7 +63,7 @@ class Repeats:
 
         Raises ConnectionAbortedError if the connection has to end.
         """
-        if self._has_given_up:  # The last call has returned the end of the message before.
+        if self._has_given_up:  # Raise one call late, so that the follower gets the last forwarded message whole.
             raise ConnectionAbortedError("the follower does not acknowledge entries")
         if not self._is_known:
             return data
