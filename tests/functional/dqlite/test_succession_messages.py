@@ -92,18 +92,19 @@ def test_lead_now_with_wrong_leader_or_log_is_ignored(three: Processes):
 
 def test_node_with_lost_vote_file_does_not_vote_twice(three: Processes):
     def newest(index: int) -> tuple[int, int, int, str]:
-        files = [three.directory(index) / name for name in ("metadata1", "metadata2")]
-        return max((*struct.unpack("<4Q", f.read_bytes())[1:], f.name) for f in files if f.exists())
+        """Return the version, the term, the vote and the name of the newer file. A file is empty when it is created."""
+        contents = {file.name: file.read_bytes() for file in three.directory(index).glob("metadata[12]")}
+        return max((*struct.unpack("<4Q", content)[1:], name) for name, content in contents.items() if content)
 
     async def asked_for_a_vote(left: int, candidate: int, term: int) -> int:
-        """Return the vote of the node in this term, 0 for none."""
+        """Return the vote of the node in this term. The node writes it a moment after the term."""
         say(three, left, candidate, rafttalk.message(3, rafttalk.words(term, three.ids[candidate], 10**6, term - 1, 1)))
 
-        async def has_heard() -> bool:
-            return newest(left)[1] == term
+        async def has_voted() -> bool:
+            _, stored_term, vote, _ = newest(left)
+            return stored_term == term and vote != 0
 
-        await until(has_heard, "the term of the request")
-        await asyncio.sleep(0.05)  # The vote is written a moment after the term.
+        await until(has_voted, "a vote in the term of the request")
         return newest(left)[2]
 
     async def play() -> None:
