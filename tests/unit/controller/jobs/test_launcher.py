@@ -142,7 +142,11 @@ def test_job_is_killed_at_the_deadline_while_its_supervisor_hangs_too(trial):
         os.kill(left_the_group, signal.SIGKILL)  # Only systemd would find it.
         for pid in in_reach:
             os.kill(pid, signal.SIGSTOP)
-        trial.assert_gone_in_time(in_reach)
+        try:
+            trial.assert_gone_in_time(in_reach)
+        finally:  # A stopped process never ends by itself.
+            for pid in filter(jobfiles.is_alive, in_reach):
+                os.kill(pid, signal.SIGKILL)
 
     assert trial.run(SPREADS + "    time.sleep(60)", hang).was_stopped
 
