@@ -36,4 +36,7 @@ def doubt(view: View, controller_ids: Iterable[str]) -> str | None:
     """Return a sentence that names those of these controllers that show no entries, but may have some elsewhere."""
     peers = map(view.peer, naturalorder.sort(controller_ids))
     doubtful = [peer.controller_id for peer in peers if shows_no_entries(peer) and not has_no_entries(peer, view)]
-    return f"controller {', '.join(doubtful)} answers without its data, which may be newer" if doubtful else None
+    if not doubtful:
+        return None
+    who = "controller" if len(doubtful) == 1 else "each of controllers"
+    return f"{who} {', '.join(doubtful)} answers without its data, which may be newer"

@@ -26,7 +26,8 @@ def test_empty_disks_are_no_witnesses(view):
     action = decide(view)
 
     assert isinstance(action, Wait)
-    assert "answers without its data" in action.reason and "mount its disk" in action.remedy
+    who = "controller 1" if view is TWO else "each of controllers 1, 2"
+    assert f"{who} answers without its data" in action.reason and "mount its disk" in action.remedy
 
 
 @VIEWS
