@@ -2,7 +2,8 @@
 
 The agents are tasks of one process in the run's network (tests/support/agentfleet.py). That process also watches their
 files: none is ever empty, torn, rewritten without a change, or left with only dead addresses. This module causes the
-faults. Each agent must be connected and hold the published list within five seconds of its publication.
+faults, one at a time. Each agent must be connected and hold the published list within five seconds of its publication,
+or of the moment at which a controller serves again.
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ SILENCE_SECONDS = 4.0
 # Until hooks have run, a node has joined or left, and the list is published.
 PUBLISHED_SECONDS = 120.0
 MEMBERS = 3
+HEALTHY, DEGRADED, NO_QUORUM = 0, 3, 4  # Exit codes of `hactl status`.
 HOLD = "/var/lib/ha-controller/held"
 
 _ENROL = """
@@ -129,6 +131,15 @@ class Run:
 
         pulserun.until(published, PUBLISHED_SECONDS, f"{self.wanted()} to be published")
 
+    def wait_until_serving(self, *units: str) -> None:
+        """A member votes some seconds before its controller serves. Until it serves, no agent can log in there."""
+
+        def serving(unit: str) -> bool:
+            done = self.hactl("status", "--format", "json", unit=unit)
+            return done.returncode in (HEALTHY, DEGRADED) and json.loads(done.stdout)["state"] == "serving"
+
+        pulserun.until(lambda: all(map(serving, units)), 60, f"{', '.join(units)} to serve")
+
     # What must hold.
 
     def fleet(self) -> Fleet:
@@ -188,12 +199,12 @@ class Run:
         for unit in stopped:
             done = self.client.exec(unit, ["sh", "-c", f"{kill}; systemctl stop ha-controller"])
             assert done.returncode == 0, done
-        pulserun.until(lambda: self.hactl("status", unit=left).returncode == 4, 30, "no quorum")
+        pulserun.until(lambda: self.hactl("status", unit=left).returncode == NO_QUORUM, 30, "no quorum")
         # What is waited for is an outage of some length: agents are turned away meanwhile.
         select.select([], [], [], self.rng.uniform(1, 6))
         for unit in stopped:
             assert self.client.exec(unit, ["sh", "-c", f"rm {HOLD}; systemctl start ha-controller"]).returncode == 0
-        pulserun.until(lambda: self.hactl("status", unit=left).returncode != 4, 60, "a quorum again")
+        self.wait_until_serving(left)
 
     def readdress_one(self) -> None:
         unit = self.rng.choice(sorted(self.addresses))
@@ -238,6 +249,8 @@ class Run:
         while time.monotonic() < end or round_:
             round_ = round_ or self.rng.sample(faults, len(faults))
             fault = round_.pop()
+            # The agents settle as soon as one controller serves. A fault at that time could leave them none.
+            self.wait_until_serving(*self.addresses)
             self.cut_off = {}
             print(f"{fault.__name__}:")
             fault()

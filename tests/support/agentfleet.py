@@ -59,9 +59,9 @@ class Watcher:
                 group.create_task(agent.run())
             while True:
                 dead = frozenset(msgspec.json.decode((self._folder / "dead.json").read_bytes(), type=list[str]))
+                # Without yielding: a hundred turns of a loop that is busy with handshakes would take seconds.
                 for tag in self._paths:
                     self._poll(tag, dead)
-                    await asyncio.sleep(0)  # The agents are tasks of this very loop.
                 self._fleet.looks += 1
                 self._show()
                 await asyncio.sleep(_POLL_SECONDS)
