@@ -130,6 +130,8 @@ class FormerManager:
             raise errors.NotReady("another one was faster")
         mine = Responsibility(key, token, self._holder, self._incarnation, self._clock.boottime)
         self._hold(mine, new, sent)
+        if not mine.seconds_left:
+            raise errors.NotReady("the answer came after the lease had run out")
         self._held[key] = new, mine
         return mine
 

@@ -312,6 +312,31 @@ def test_at_most_one_holder_acts_with_mixed_releases():
     play(4, Refresh)
 
 
+@pytest.mark.parametrize("former", [False, True], ids=["this release", "the first release"])
+def test_a_claim_that_is_answered_after_its_duration_grants_nothing(former: bool):
+    class Chosen(Refresh):
+        def manage(self, way: FaultyStore, holder: str, clock: Clock):
+            return FormerManager(way, holder, TIMING, clock) if former else Faults.manage(self, way, holder, clock)
+
+    run = Chosen()
+    run.begin(seed=1, count=0)
+    run.controllers.append(sleeper := Controller(run, "0", 1.0))
+    for _ in range(1000):
+        if run.table.history:
+            break
+        run.world.run(0.0001)
+    # Its claim is stored, and the answer is on its way. The claim's timeout stands still with the monotonic clock.
+    sleeper.process.pause(suspended=True)
+    key = run.table.history[0].key
+    run.controllers.append(other := Controller(run, "1", 1.0))
+    run.world.run(max(DURATIONS) + 1)
+    assert other.valid(key)
+
+    run.teardown()  # Wakes the sleeper.
+
+    assert key not in sleeper.holds
+
+
 @pytest.mark.long
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("faults", [Faults, Refresh])
