@@ -79,6 +79,8 @@ def test_install_upgrade_join_and_remove(cluster: Cluster, tmp_path):
     cluster.configure(range(4))
     cluster.start(2, 3)
     cluster.wait(lambda: all(loaded(cluster, n) == ["census-2.dist-info"] for n in range(4)), "all have version 2", 120)
+    # A controller unpacks the wheels before it restarts with them.
+    cluster.wait(lambda: hactl.run(cluster.state_dir(0), "workers").stdout.count("up to date") == 4, "the last restart")
     assert_counts(cluster, 3)
 
     assert hactl.ask(cluster.state_dir(3), "remove-workers", "Census", "ballast")["installed"] == []
