@@ -22,9 +22,9 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from demo import pace
 from localjuju.client import Client
 
+import crowding
 import pulserun
 from agentfleet import Fleet
 
@@ -156,7 +156,7 @@ class Run:
         began, limit_seconds = time.monotonic(), seconds
         while late := self.late():
             if time.monotonic() - began > limit_seconds == seconds:
-                limit_seconds *= pace.slowness()  # One process does the handshakes of a hundred machines.
+                limit_seconds *= crowding.stretch()  # One process does the handshakes of a hundred machines.
             assert self._process is not None
             assert self._process.poll() is None, "the fleet's process has ended"
             some = dict(list(late.items())[:3])

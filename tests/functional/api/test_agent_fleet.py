@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from demo import pace
 
+import crowding
 from apicontroller import Controllers, agent_conf
 from controller.api.agent import agentconf
 from controller.api.agent.runner import Agent
@@ -173,9 +173,7 @@ class Fleet:
         began, limit_seconds = loop.time(), self.limit_seconds
         while late := self.late():
             if loop.time() - began > limit_seconds == self.limit_seconds:
-                # `slowness` does not see the time that other tests take from this one.
-                crowding = max(1.0, os.getloadavg()[0] / len(os.sched_getaffinity(0)))
-                limit_seconds *= crowding * await asyncio.to_thread(pace.slowness)
+                limit_seconds *= await asyncio.to_thread(crowding.stretch)
             assert loop.time() - began < limit_seconds, f"{len(late)} are late: {dict(list(late.items())[:3])}"
             await asyncio.sleep(_POLL_SECONDS)
         self.slowest = max(self.slowest, loop.time() - began)
