@@ -27,6 +27,7 @@ from localjuju.client import Client
 import crowding
 import pulserun
 from agentfleet import Fleet
+from controller.control.failure import DEGRADED, HEALTHY, NO_QUORUM
 
 ROOT = Path(__file__).parents[2]
 APP = "controller"
@@ -38,7 +39,6 @@ SILENCE_SECONDS = 4.0
 # Until hooks have run, a node has joined or left, and the list is published.
 PUBLISHED_SECONDS = 120.0
 MEMBERS = 3
-HEALTHY, DEGRADED, NO_QUORUM = 0, 3, 4  # Exit codes of `hactl status`.
 HOLD = "/var/lib/ha-controller/held"
 
 _ENROL = """

@@ -19,6 +19,7 @@ from rows import read, write
 
 # Addresses of clusters that run beside each other in one test.
 BLOCKS = (91, 92, 93)
+# The longest that the others may have been silent by a survivor's clock before it goes on alone.
 HOLD_SECONDS = timing.for_latency(timing.LATENCY_DEFAULT_MS).hold_seconds
 # Without a charm, an empty member may have a disk that is not mounted yet, so the survivor waits for it.
 UNDER_THE_CHARM = {"application": "controller"}
@@ -242,9 +243,6 @@ def test_unjoined_new_controller_does_not_block_the_survivor(cluster):
     cluster.wait(lambda: cluster.roles(0) == {0: "voter", 3: "voter"}, "the survivor and the fresh one are voters", 60)
     assert cluster.epoch(0) == 2
     assert read(cluster, 0, 3) == [1]
-
-
-# The longest that the others may have been silent by its own clock before it would go on alone.
 
 
 @pytest.mark.long
