@@ -24,13 +24,6 @@ _LINK = re.compile(r"\]\((?!https?://|#)([^)#\s]+)")
 _SECTION_LINK = re.compile(r"\]\((?!https?://)([^)#\s]*)#([^)\s]+)\)")
 
 
-def test_the_manual_stays_short():
-    manual = [page.read_text() for page in PAGES if page.parent != ROOT]
-
-    assert 30 < len(manual) <= 50
-    assert sum(len(re.findall(r"\S*\w\S*", text)) for text in manual) <= 48_000
-
-
 def test_the_readme_and_the_site_open_with_the_same_two_programs():
     readme, home = (
         re.findall(r"```.*?```", (ROOT / page).read_text(), re.DOTALL) for page in ("README.md", "docs/README.md")

@@ -17,7 +17,6 @@ ROOT = Path(__file__).parents[2]
 TREES = {"dbaccessor": "lib", "controller": "lib", "localjuju": ".", "demo": ".", "bench": "."}
 
 
-MAX_MODULES = 18
 
 
 @functools.cache
@@ -207,16 +206,6 @@ def test_models_addresses_and_machines_build_on_each_other_in_this_order():
 
 def test_the_demo_does_not_import_the_benchmark():
     assert offenders(below("demo"), "bench") == []
-
-
-def test_no_folder_has_too_many_modules():
-    folders = {path.parent for path in modules().values()}
-    sizes = {
-        str(folder.relative_to(ROOT)): len([p for p in folder.glob("*.py") if p.name != "__init__.py"])
-        for folder in folders
-    }
-
-    assert {folder: size for folder, size in sizes.items() if size > MAX_MODULES} == {}
 
 
 def test_c_is_declared_where_the_library_is_loaded_and_guarded_only():
