@@ -10,6 +10,8 @@ from collections.abc import Callable
 from ctypes import CFUNCTYPE, POINTER, c_char_p, c_double, c_int, c_int64, c_void_p
 from typing import Any, Final
 
+from dbaccessor import errors
+
 _UTF8, _DETERMINISTIC = 1, 0x800
 _INTEGER, _FLOAT, _TEXT, _NULL = 1, 2, 3, 5
 _TRANSIENT: Final = -1  # SQLite copies the value.
@@ -107,7 +109,8 @@ class Functions:
                 case _:
                     raise TypeError(f"this {type(value).__name__} cannot be stored")
         except BaseException as error:  # noqa: BLE001  # It must not reach C.
-            self._return_error(context, f"{name}() failed: {error!r}".encode(errors="replace"), -1)
+            reason = str(error) if isinstance(error, errors.Refused) else repr(error)
+            self._return_error(context, f"{name}() failed: {reason}".encode(errors="replace"), -1)
 
 
 FUNCTIONS: Final = Functions()

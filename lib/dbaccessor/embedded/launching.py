@@ -38,7 +38,7 @@ def launch(
 
     `no_fork` keeps other threads from forking while a child would inherit the launcher's pipes. Raises Refused.
     """
-    command = [_interpreter(), "-P", launcher.__file__, str(state_dir)]
+    command = [interpreter(), "-P", launcher.__file__, str(state_dir)]
     try:
         with no_fork:
             process = subprocess.Popen(
@@ -71,7 +71,7 @@ def last_words(state_dir: Path) -> str:
     return ""
 
 
-def _interpreter() -> str:
+def interpreter() -> str:
     """Return this program's Python. Under uWSGI and mod_wsgi, `sys.executable` is the server, or another Python."""
     name = f"python{sys.version_info.major}.{sys.version_info.minor}"
     folders = (Path(sys.exec_prefix, "bin"), Path(sys.base_exec_prefix, "bin"))

@@ -6,12 +6,26 @@ import contextlib
 import sqlite3
 import types
 import zoneinfo
+from collections.abc import Callable
 
 import django
 from django.conf import settings
 from django.db.backends.sqlite3 import _functions
 
 from dbaccessor.dqlite.functions import FUNCTIONS
+from dbaccessor.frameworks.matching import search
+
+
+def _regexp(pattern: str | None, value: object) -> bool | None:
+    return None if pattern is None or value is None else search.is_found(pattern, str(value))
+
+
+def _create_function(name: str, count: int, fn: Callable[..., object], *, deterministic: bool = False) -> None:
+    """Define one of Django's functions, with a bound if one call of it could stop the member."""
+    if name == "regexp":
+        fn = _regexp
+    FUNCTIONS.create_function(name, count, fn, deterministic=deterministic)
+
 
 if django.VERSION < (5,):
     # Django 4.2 asks its settings whether to use pytz, but a member's process has no settings.
@@ -21,7 +35,7 @@ if django.VERSION < (5,):
 with contextlib.closing(sqlite3.connect(":memory:")) as _local:
     _functions.register(
         types.SimpleNamespace(
-            create_function=FUNCTIONS.create_function,
+            create_function=_create_function,
             create_aggregate=FUNCTIONS.create_aggregate,
             execute=_local.execute,
         )

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import re
-
 from dbaccessor.dqlite.functions import FUNCTIONS
+from dbaccessor.frameworks.matching import search
 
 
 def _regexp(pattern: str, text: str | None) -> bool | None:
-    return None if text is None else re.search(pattern, text) is not None
+    return None if text is None else search.is_found(pattern, text)
 
 
 FUNCTIONS.create_function("regexp", 2, _regexp, deterministic=True)

@@ -1,0 +1,1 @@
+"""Regular expressions with the results of `re`, and with a time limit."""

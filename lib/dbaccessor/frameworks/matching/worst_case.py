@@ -1,0 +1,76 @@
+"""The worst case of a regular expression: an upper bound for the steps of a search that tries every alternative."""
+
+from __future__ import annotations
+
+import bisect
+import math
+import re
+from typing import Any, Final, NamedTuple
+
+# This many steps take a few milliseconds.
+MAX_STEPS: Final = 1_000_000
+# The lengths of text that are considered. Each is about a fifth above the one before.
+_LENGTHS: Final = sorted({int(1.2**power) for power in range(76)})
+
+
+class _Cost(NamedTuple):
+    """A part of a pattern matches at one position in at most `ways` ways. Finding all of them takes `steps`."""
+
+    ways: float
+    steps: float
+
+
+_UNBOUNDED: Final = _Cost(math.inf, math.inf)
+
+
+def quick_length(pattern: str | bytes) -> int:
+    """Return a length of text up to which a search for this valid pattern is certainly quick, or -1."""
+    try:
+        tree = vars(re)["_parser"].parse(pattern)
+        quick = bisect.bisect_left(_LENGTHS, MAX_STEPS, key=lambda length: _search_steps(tree, length))
+    except (LookupError, AttributeError, RecursionError):  # The parser is private, so another Python may lack it.
+        return -1
+    return _LENGTHS[quick - 1] if quick else -1
+
+
+def _search_steps(tree: Any, length: int) -> float:
+    steps = _of_sequence(tree, length).steps
+    is_anchored = len(tree) and str(tree[0][1]).startswith("AT_BEGINNING") and not tree.state.flags & re.MULTILINE
+    return steps + length if is_anchored else steps * (length + 1)
+
+
+def _of_sequence(parts: Any, length: int) -> _Cost:
+    ways = 1.0
+    steps = 1.0
+    for kind, argument in parts:
+        cost = _of_part(str(kind), argument, length)
+        steps += ways * cost.steps
+        ways *= cost.ways
+    return _Cost(ways, steps)
+
+
+def _of_part(kind: str, argument: Any, length: int) -> _Cost:
+    match kind, argument:
+        case "LITERAL" | "NOT_LITERAL" | "ANY" | "AT", _:
+            return _Cost(1, 1)
+        case "IN", [*members]:
+            return _Cost(1, 1 + len(members))
+        case ("SUBPATTERN" | "ASSERT" | "ASSERT_NOT", (*_, body)):
+            return _of_sequence(body, length)
+        case "BRANCH", (_, branches):
+            costs = [_of_sequence(branch, length) for branch in branches]
+            return _Cost(sum(cost.ways for cost in costs), sum(cost.steps for cost in costs))
+        case "MAX_REPEAT" | "MIN_REPEAT", (fewest, most, body):
+            # After the required rounds, a round that takes no character ends the repetition.
+            return _of_repetition(_of_sequence(body, length), fewest, min(most, fewest + length + 1))
+        case _:
+            return _UNBOUNDED
+
+
+def _of_repetition(body: _Cost, fewest: int, most: int) -> _Cost:
+    if body.ways == 1:
+        return _Cost(most - fewest + 1, (most + 1) * body.steps)
+    if (most + 1) * math.log(body.ways) > 2 * math.log(MAX_STEPS):
+        return _UNBOUNDED
+    paths = [body.ways**rounds for rounds in range(most + 1)]
+    return _Cost(sum(paths[fewest:]), 1 + sum(paths[:-1]) * body.steps)
