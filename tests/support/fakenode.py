@@ -15,6 +15,7 @@ from dataclasses import dataclass
 
 from dbaccessor import errors
 from dbaccessor.database.database import Database
+from dbaccessor.dqlite import one_schema
 from dbaccessor.dqlite.connection import Connection
 from dbaccessor.dqlite.content import marks
 from dbaccessor.network.raftterms import TermReport
@@ -70,6 +71,8 @@ def rows(*values: int, done: bool = True) -> bytes:
     return message(7, body + (b"\xff" if done else b"\xee") * 8)
 
 
+# The client sends these around the statements that a test is about.
+_ROUTINE = ("PRAGMA cache_spill = OFF", one_schema.REFRESH_SQL, "SAVEPOINT one_schema", "RELEASE one_schema")
 _ANCHOR = message(7, words(3) + text("n") * 3 + words(0x111, 1, 1, 1) + b"\xff" * 8)
 DATABASE = message(4, words(0))
 EMPTY = message(8, words(0))
@@ -183,8 +186,8 @@ class FakeNode:
             while True:
                 count, kind, _schema, _extra = struct.unpack("<IBBH", await reader.readexactly(8))
                 body = await reader.readexactly(8 * count)
-                asked = Request(kind, _text_of(kind, body))
-                if asked.text == "PRAGMA cache_spill = OFF":  # Part of opening a connection, and no test's subject.
+                asked = Request(kind, _text_of(kind, body).replace(f"; {one_schema.REFRESH_SQL}", ""))
+                if asked.text in _ROUTINE:
                     writer.write(result())
                     continue
                 if asked.text in (marks.NEWEST, marks.FIND):  # There is an anchor, which is gone when it is needed.

@@ -17,8 +17,6 @@ ROOT = Path(__file__).parents[2]
 TREES = {"dbaccessor": "lib", "controller": "lib", "localjuju": ".", "demo": ".", "bench": "."}
 
 
-
-
 @functools.cache
 def modules() -> dict[str, Path]:
     """Every module of ours: dotted name -> file. Those of src/ are named src.<module>."""

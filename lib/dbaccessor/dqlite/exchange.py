@@ -12,10 +12,10 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator, Callable
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from dbaccessor import errors
-from dbaccessor.dqlite import statements, wire
+from dbaccessor.dqlite import one_schema, statements, wire
 from dbaccessor.dqlite.content.marks import Anchor
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.results import NO_COLUMNS, NO_ROWS, Result, Rows, Sink
@@ -32,14 +32,14 @@ KEEP_PAGES = wire.Request(RequestType.EXEC_SQL, (0, "PRAGMA cache_spill = OFF"))
 # The protocol does not say whether a transaction is open. But if one is, BEGIN fails with these words.
 PROBE_TRANSACTION = wire.Request(RequestType.EXEC_SQL, (0, "BEGIN"))
 IN_TRANSACTION = "within a transaction"
-# Some pragmas answer from the connection's cached schema, which lacks what other connections have created.
-READ_SCHEMA = "SELECT 1 FROM sqlite_schema LIMIT 1"
 _MARKS = {"BEGIN IMMEDIATE": wire.LOCKS, "COMMIT": wire.UNLOCKS, "ROLLBACK": wire.UNLOCKS}
 
 _MEMBERS, _COUNTS = wire.encode(MEMBERS), wire.encode(STILL_LEADS)
 # libdqlite's error for a write with RETURNING that was sent as EXEC_SQL. After this error the connection still holds
 # the write lock, so `expect` closes it.
 _ROWS_YIELDED = "rows yielded"
+# Before a statement of such a width, the node is asked for its columns.
+_DESCRIBED = (Width.UNKNOWN, Width.EXCEEDS)
 
 _R = TypeVar("_R", bound=wire.Response)
 
@@ -70,6 +70,13 @@ class Question(Call):
         super().__init__(statement, statement.bind(params))
 
 
+class _Plan(NamedTuple):
+    """The request for a call. If it renames the columns, `columns` has their real names."""
+
+    request: bytes
+    columns: tuple[str, ...] | None = None
+
+
 class Exchange:
     """One connection to the node `name`. `dialled_as` is the caller's cluster and epoch at the time of connecting.
 
@@ -90,6 +97,7 @@ class Exchange:
         self.anchored_at = 0.0
         self._token = token
         self._is_enlarged = False
+        self._knows_schema = False  # Whether the schema was refreshed since the transaction began.
 
     # A driver has the next five methods, and may replace the two after them.
 
@@ -252,22 +260,24 @@ class Exchange:
         if statement.kind is Kind.READ or statement.returning:
             raise errors.Refused(f"{statement.verb} yields rows: run it with query(), not execute()")
         call = Call(statement, statement.bind(params))
+        if statement.kind is Kind.CONTROL:
+            self._knows_schema = False
         async with self.conversation(True, deadline_seconds):
             self.send(call.request)
             return Result.of(statement, self.expect(await self.receive(), wire.Result, changes=True))
 
     async def run(self, call: Call, *, deadline_seconds: float | None = None) -> Result:
-        """Run a query, or a write within a transaction. The rows are in `Result.returned`."""
-        request, columns = await self._request_for(call, deadline_seconds)
-        async with self.conversation(False, deadline_seconds):
-            self.send(request)
-            return await self.read_result(call.statement, columns)
+        """Run a statement in the transaction that `execute` has begun. The rows are in `Result.returned`."""
+        outcome, _ = await self._perform(call, deadline_seconds, in_transaction=True)
+        return _result(outcome)
 
-    async def read_result(self, statement: Statement, columns: tuple[str, ...] | None = None) -> Result:
+    async def read_result(
+        self, statement: Statement, columns: tuple[str, ...] | None = None, sink: Sink | None = None
+    ) -> Result:
         rows = NO_ROWS
         if statement.kind is Kind.READ or statement.returning:
             try:
-                rows = await self.read_rows()
+                rows = await self.read_rows(sink)
             except errors.DbAccessorError:
                 if statement.returning and self.usable:
                     await self.receive()
@@ -318,41 +328,108 @@ class Exchange:
 
     async def answer(self, question: Question, *, deadline_seconds: float | None = None) -> Rows:
         """Send a prepared question, and return its rows as `query` does."""
-        request, columns = await self._request_for(question, deadline_seconds)
-        rows = await self._rows(request, deadline_seconds)
-        return rows if columns is None else Rows(columns, rows.rows)
+        outcome, _ = await self._perform(question, deadline_seconds)
+        return _result(outcome).returned
 
     async def stream(self, question: Question, sink: Sink, *, deadline_seconds: float) -> tuple[str, ...]:
         """Pass the rows to `sink` as they arrive, and return the column names. Until then, the query can fail."""
-        request, columns = await self._request_for(question, deadline_seconds)
-        rows = await self._rows(request, deadline_seconds, sink)
-        return columns or rows.columns
+        outcome, _ = await self._perform(question, deadline_seconds, sink=sink)
+        return _result(outcome).returned.columns
 
-    async def _rows(self, request: bytes, deadline_seconds: float | None, sink: Sink | None = None) -> Rows:
+    async def _rows(self, request: bytes, deadline_seconds: float | None) -> Rows:
         async with self.conversation(False, deadline_seconds):
             self.send(request)
-            return await self.read_rows(sink)
+            return await self.read_rows()
 
-    async def _request_for(self, question: Call, seconds: float | None) -> tuple[bytes, tuple[str, ...] | None]:
-        if question.statement.verb == "PRAGMA":
-            await self._rows(_encode_query(READ_SCHEMA, ()), seconds)
-        sql, columns = await self._narrow(question.statement, seconds)
-        return question.request if columns is None else _encode_query(sql, question.params), columns
+    async def _perform(
+        self,
+        call: Call,
+        seconds: float | None,
+        *,
+        in_transaction: bool = False,
+        sink: Sink | None = None,
+        sent: Callable[[], None] | None = None,
+    ) -> tuple[Result | errors.DbAccessorError, tuple[Member, ...]]:
+        """Run a statement with the requests of `one_schema` around it. With `sent`, also return the members.
 
-    async def _narrow(self, statement: Statement, seconds: float | None) -> tuple[str, tuple[str, ...] | None]:
-        """Return what `widerows.narrow` returns. Send only those requests of `widerows` that the statement needs."""
+        An error is returned if the connection can go on after it. Any exception closes the connection.
+        """
+        statement = call.statement
+        await self._enlarge_for(statement, seconds)
+        before = after = b""
+        if statement.width in _DESCRIBED and statement.kind is Kind.READ and not in_transaction:
+            before = one_schema.HOLD
+            after = one_schema.RELEASE
+        elif statement.uses_schema and not (in_transaction and self._knows_schema):
+            before = one_schema.REFRESH
+        async with self.conversation(False, seconds):
+            try:
+                self.queries_behind = statement.kind is Kind.READ or statement.returning
+                answers = await self._run_between(before, call, after, sink, sent)
+                self.queries_behind = False
+                self._knows_schema |= bool(before)
+            except BaseException:
+                self.close()
+                raise
+        return answers
+
+    async def _run_between(
+        self, before: bytes, call: Call, after: bytes, sink: Sink | None, sent: Callable[[], None] | None
+    ) -> tuple[Result | errors.DbAccessorError, tuple[Member, ...]]:
+        """`before` and `after` are each one request that must succeed, or empty."""
+        plan: _Plan | errors.Refused = _Plan(call.request)
+        if call.statement.width in _DESCRIBED:
+            plan = await self._plan(before, call)
+            before = b""
+        request = plan.request if isinstance(plan, _Plan) else b""
+        # The node lists the members first, and then runs the query, which fails if the node has stepped down.
+        self.send((b"" if sent is None else _MEMBERS) + before + request + after)
+        members: tuple[Member, ...] = ()
+        if sent is not None:
+            sent()
+            members = self.expect(await self.receive(), wire.Members, changes=False).members
+        await self._read_success(before)
+        outcome: Result | errors.DbAccessorError
+        try:
+            outcome = await self.read_result(call.statement, plan.columns, sink) if isinstance(plan, _Plan) else plan
+        except errors.DbAccessorError as error:
+            if self.querying or not self.usable:
+                raise
+            outcome = error
+        if after and not isinstance(released := await self.receive(), wire.Result):
+            _result(outcome)  # An error that has ended the transaction says more than "no such savepoint".
+            self.expect(released, wire.Result, changes=False)
+        return outcome, members
+
+    async def _read_success(self, request: bytes) -> None:
+        if request:
+            self.expect(await self.receive(), wire.Result, changes=False)
+
+    async def _plan(self, before: bytes, call: Call) -> _Plan | errors.Refused:
+        """Ask the node for the statement's columns. Return what to send, or why nothing may be sent."""
+        statement = call.statement
+        self.send(before + _encode_query(widerows.QUERY, (statement.sql,)))
+        await self._read_success(before)
+        names = await self._read_description()
+        try:
+            sql, columns = _narrow(statement, names)
+        except errors.Refused as refusal:
+            return refusal
+        return _Plan(call.request if columns is None else _encode_query(sql, call.params), columns)
+
+    async def _read_description(self) -> Rows | None:
+        """Return the answer to a query of `widerows`. None from a node of an earlier version, which lacks that."""
+        try:
+            return await self.read_rows()
+        except errors.Refused as error:
+            if widerows.FUNCTION not in str(error):
+                raise
+            return None
+
+    async def _enlarge_for(self, statement: Statement, seconds: float | None) -> None:
         if statement.width is not Width.FITS and not self._is_enlarged:
             await self._rows(_encode_query(widerows.ENLARGE, ()), seconds)
             self._is_enlarged = True
-        if statement.width in (Width.FITS, Width.MANY):
-            return statement.sql, None
-        try:
-            described = (await self._rows(_encode_query(widerows.QUERY, (statement.sql,)), seconds)).scalar()
-        except errors.Refused as error:  # A node of an earlier version lacks the function.
-            if statement.width is Width.EXCEEDS:
-                raise widerows.too_long() from error
-            return statement.sql, None
-        return widerows.narrow(statement.sql, described, is_query=not statement.returning)
 
     async def answer_as_leader(
         self, question: Call, sent: Callable[[], None], *, deadline_seconds: float | None = None
@@ -362,22 +439,8 @@ class Exchange:
         This takes one round trip. `sent` is called as soon as the requests are sent. If the node refuses the statement,
         return the Refused error in place of the rows. Raises what `still_leads` raises.
         """
-        request, columns = await self._request_for(question, deadline_seconds)
-        async with self.conversation(False, deadline_seconds):
-            # The node lists the members first, and then runs the query, which fails if the node has stepped down.
-            self.send(_MEMBERS + request)
-            sent()
-            self.querying = question.statement.kind is Kind.READ or question.statement.returning
-            members = await self.receive()
-            if not isinstance(members, wire.Members):
-                self.close()
-            told = self.expect(members, wire.Members, changes=False).members
-            try:
-                return await self.read_result(question.statement, columns), told
-            except errors.Refused as refused:
-                if not self.usable:
-                    raise
-                return refused, told
+        outcome, members = await self._perform(question, deadline_seconds, sent=sent)
+        return outcome if isinstance(outcome, errors.Refused) else _result(outcome), members
 
     async def still_leads(self, *, deadline_seconds: float | None = None) -> None:
         """Raise NotReady or NotLeader unless this node has led without a break since `open_database`.
@@ -389,7 +452,29 @@ class Exchange:
     async def vet_batch(self, write: str, ask: str, argument: str, deadline_seconds: float | None) -> str:
         """Return the text to send for the query `ask`. Raises Refused for what the protocol cannot carry."""
         _encode_query(max(write, ask, key=len), (argument,))
-        return (await self._narrow(statements.read(ask), deadline_seconds))[0]
+        statement = statements.read(ask)
+        await self._enlarge_for(statement, deadline_seconds)
+        if statement.width not in _DESCRIBED:
+            return ask
+        async with self.conversation(False, deadline_seconds):
+            self.send(_encode_query(widerows.QUERY, (ask,)))
+            names = await self._read_description()
+        return _narrow(statement, names)[0]
+
+
+def _narrow(statement: Statement, names: Rows | None) -> tuple[str, tuple[str, ...] | None]:
+    """Return what `widerows.narrow` returns. Raises Refused."""
+    if names is not None:
+        return widerows.narrow(statement.sql, names.scalar(), is_query=not statement.returning)
+    if statement.width is Width.EXCEEDS:
+        raise widerows.too_long()
+    return statement.sql, None
+
+
+def _result(outcome: Result | errors.DbAccessorError) -> Result:
+    if isinstance(outcome, errors.DbAccessorError):
+        raise outcome
+    return outcome
 
 
 def _encode_query(sql: str, values: tuple[Value, ...]) -> bytes:

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.dqlite import parameters
+from dbaccessor.dqlite import one_schema, parameters
 from dbaccessor.dqlite.content import nultext, owntables
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.tokens import Token, split, split_script
@@ -63,6 +63,7 @@ class Statement:
     width: Width = field(kw_only=True)
     searches: bool = field(kw_only=True)
     """True if the statement has MATCH, so that any of its texts may be a full-text query."""
+    uses_schema: bool = field(kw_only=True)
 
     @property
     def counts_rows(self) -> bool:
@@ -216,6 +217,7 @@ def _read(sql: str) -> Statement:
         temporary=_is_temporary(verb, tokens),
         width=widerows.estimate(sql, "RETURNING" if returning else verb, tokens) if has_columns else Width.FITS,
         searches=any(word.text == "MATCH" for word in words),
+        uses_schema=one_schema.is_needed(verb, tokens),
     )
 
 

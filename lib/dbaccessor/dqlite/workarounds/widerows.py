@@ -9,7 +9,8 @@ Each part of a result begins with the names. If they fill its 4 KiB, the node re
 never releases the statement's locks. Only the node knows what `*` stands for. So before such a statement, the client
 asks the node for the names, through an SQL function that `sqlitehooks` provides.
 
-A table that is widened between the two requests escapes this check.
+Both requests see the same schema (`dbaccessor.dqlite.one_schema`). Only a group commit asks before its transaction, so
+a table that is widened in between escapes its check.
 
 Versions: all
 Test: tests/functional/dbapi/test_limits.py

@@ -1,0 +1,32 @@
+"""Deliberate bugs in the rule that a result belongs to one schema, and to its own caller."""
+
+from teeth.change import Change
+
+_MIGRATIONS = "tests/functional/dbapi/test_migrations.py"
+
+CHANGES = (
+    Change(
+        "a migration comes between a result's names and its rows",
+        "dbaccessor.dqlite.exchange:Exchange._run_between",
+        "lambda self, before, call, after, *more: original(self, one_schema.REFRESH, call, b'', *more)",
+        f"{_MIGRATIONS}::test_names_match_values_with_a_migration_before_each_request",
+    ),
+    Change(
+        "a pooled connection answers from a view that was replaced",
+        "dbaccessor.dqlite.one_schema:is_needed",
+        "lambda verb, tokens: verb != 'SELECT'",
+        f"{_MIGRATIONS}::test_a_view_without_a_table_is_never_stale",
+    ),
+    Change(
+        "a pooled connection refuses a value for a new column",
+        "dbaccessor.dqlite.one_schema:is_needed",
+        "lambda verb, tokens: verb != 'INSERT'",
+        f"{_MIGRATIONS}::test_a_write_is_compiled_with_the_newest_schema",
+    ),
+    Change(
+        "a connection returns to the pool within its read transaction",
+        "dbaccessor.dqlite.one_schema:RELEASE",
+        "REFRESH",
+        f"{_MIGRATIONS}::test_a_refused_query_leaves_no_old_state_on_its_connection",
+    ),
+)
