@@ -24,6 +24,7 @@ from dbaccessor.localreads import board
 from dbaccessor.localreads.board import Board, Offer
 from dbaccessor.localreads.logtail import Gap
 from dbaccessor.localreads.replica import Replica
+from dbaccessor.localreads.walfile import WalFile
 from dbaccessor.network.raftterms import Terms
 from dbaccessor.state import store, unixsockets
 from dbaccessor.state.identity import Identity
@@ -127,7 +128,7 @@ class CopyKeeper:
                 caller, request = desk.receive(tick_at - time.monotonic())
                 if request[:1] == board.CHECK_MARK:
                     file = replica.files.get(request[1:].decode(errors="replace"))
-                    desk.answer(caller, file is not None and file.is_in_place())
+                    desk.answer(caller, file is not None and _is_intact(file))
                     continue
                 if len(request) == board.ADVANCE.size:
                     replica.advance(*board.ADVANCE.unpack(request)[1:])
@@ -144,11 +145,19 @@ class CopyKeeper:
         self._size_bytes = replica.size_bytes
         replica.advance(*self.terms.indexes.committed)
         files = replica.files.values()
-        if not (self._home / board.SOCKET).exists() or not all(file.is_in_place() for file in files):
+        if not (self._home / board.SOCKET).exists() or not all(map(_is_intact, files)):
             raise _Obstacle(BUILDING)
         replica.checkpoint()
         if any(file.log_bytes > max(MAX_LOG_BYTES, 2 * self._size_bytes) for file in files):
             raise _Obstacle(BUILDING)
+
+
+def _is_intact(file: WalFile) -> bool:
+    """Return False if a file is deleted or replaced. Raises OSError if another program has written to one."""
+    if not file.is_in_place():
+        return False
+    file.check_unchanged()
+    return True
 
 
 class _Desk:

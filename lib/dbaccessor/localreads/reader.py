@@ -26,7 +26,7 @@ from dbaccessor.dqlite import sqlfunctions, statements
 from dbaccessor.dqlite.rows import Rows
 from dbaccessor.dqlite.statements import Statement
 from dbaccessor.dqlite.values import Value
-from dbaccessor.localreads import board, queries
+from dbaccessor.localreads import board, queries, walfile
 from dbaccessor.localreads.attachment import Attachment
 from dbaccessor.localreads.queries import CopyConnection, Definitions
 from dbaccessor.member.reporting import statussocket
@@ -52,6 +52,8 @@ _OF_THE_FILES: Final = (5, 8, 10, 11, 14, 15)
 class _Idle(NamedTuple):
     key: tuple[Attachment, str, Definitions, tuple[str, ...]]
     connection: CopyConnection
+    path: str
+    stamp: tuple[int, int] | None = None  # That of the file when the keeper last vouched for it.
 
 
 class LocalReader:
@@ -142,20 +144,22 @@ class LocalReader:
     def _take(self, attachment: Attachment, database: str, definitions: Definitions) -> _Idle | None:
         key = attachment, database, definitions, sqlfunctions.wanted()
         with self._lock:
-            for idle in self._idle:
-                if idle.key == key:
-                    self._idle.remove(idle)
-                    return idle
-        with _forks.opening():
-            is_other_build = self._accepted is not None and not definitions
-            connection = CopyConnection(board.file_of(attachment.folder, database), definitions, is_other_build)
-            _forks.connections.add(connection)
-        with contextlib.ExitStack() as failure:
-            failure.callback(connection.close)
-            if not attachment.has_files(database):
-                return None
-            failure.pop_all()
-        return _Idle(key, connection)
+            idle = next((each for each in self._idle if each.key == key), None)
+            if idle is not None:
+                self._idle.remove(idle)
+        if idle is None:
+            path = board.file_of(attachment.folder, database)
+            with _forks.opening():
+                is_other_build = self._accepted is not None and not definitions
+                idle = _Idle(key, CopyConnection(path, definitions, is_other_build), str(path))
+                _forks.connections.add(idle.connection)
+        vouched = None
+        try:
+            vouched = _vouch_for(idle)
+            return vouched
+        finally:
+            if vouched is None:
+                idle.connection.close()
 
     def _give_back(self, idle: _Idle) -> None:
         with self._lock:
@@ -224,6 +228,18 @@ class LocalReader:
             if said is None or not said.on:
                 return said or LocalReads(False, f"the member in {self._state_dir} keeps no copy", lasting=True)
         return LocalReads(False, f"the copy in {self._state_dir} cannot be reached: {error}")
+
+
+def _vouch_for(idle: _Idle) -> _Idle | None:
+    """Return the connection if its files are the keeper's. Only the keeper can tell a checkpoint from another write."""
+    attachment, database, *_ = idle.key
+    try:
+        stamp = walfile.stamp_of(idle.path)
+    except (FileNotFoundError, NotADirectoryError, PermissionError):
+        return None
+    if stamp == idle.stamp:
+        return idle
+    return idle._replace(stamp=stamp) if attachment.has_files(database) else None
 
 
 @functools.lru_cache(256)

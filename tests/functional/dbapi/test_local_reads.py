@@ -426,6 +426,19 @@ def test_a_deleted_copy_gives_no_old_answer_and_is_built_again(three, pair, patt
     assert pair.until_local(lambda: (reader.close_idle(), pair.value())[1]) == 1
 
 
+def test_an_overwritten_copy_answers_no_query_and_is_built_again(three, pair, answers):
+    pair.remote.execute("UPDATE t SET a = 1")
+    pair.until_local(pair.value)
+    path = board.file_of(pair.local._session.reader._attachment.folder, pair.name)
+    answers.clear()
+
+    subprocess.run(["dd", "if=/dev/zero", f"of={path}", "seek=8", "count=1", "conv=notrunc", "status=none"], check=True)
+
+    assert (pair.value(), answers) == (1, [])
+    three.wait_for_status(three.follower, lambda _: not path.exists())
+    assert pair.until_local(pair.value) == 1
+
+
 @pytest.mark.long
 def test_one_member_says_why_its_reads_go_to_the_leader(tmp_path):
     arguments = {"directory": tmp_path, "address": f"127.84.{os.getpid() % 250}.1", "local_reads": True}

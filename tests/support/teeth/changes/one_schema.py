@@ -2,6 +2,8 @@
 
 from teeth.change import Change
 
+_LOCAL = "tests/functional/dbapi/test_local_reads.py"
+_COPY = "tests/unit/dbaccessor/localreads"
 _MIGRATIONS = "tests/functional/dbapi/test_migrations.py"
 
 CHANGES = (
@@ -28,5 +30,17 @@ CHANGES = (
         "dbaccessor.dqlite.one_schema:RELEASE",
         "REFRESH",
         f"{_MIGRATIONS}::test_a_refused_query_leaves_no_old_state_on_its_connection",
+    ),
+    Change(
+        "another program commits to the copy",
+        "dbaccessor.localreads.walfile:WalFile._take_write_lock",
+        "lambda self: None",
+        f"{_COPY}/test_walfile.py::test_another_sqlite_cannot_write_before_or_after_a_checkpoint",
+    ),
+    Change(
+        "a copy that another program has overwritten is served",
+        "dbaccessor.localreads.walfile:WalFile.check_unchanged",
+        "lambda self: None",
+        f"{_LOCAL}::test_an_overwritten_copy_answers_no_query_and_is_built_again",
     ),
 )

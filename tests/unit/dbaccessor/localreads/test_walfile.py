@@ -95,11 +95,46 @@ def test_a_replaced_file_is_not_in_place(source: Source, end: str):
     assert not source.copy.is_in_place()
 
 
-def test_a_schema_with_newer_sql_does_not_stop_checkpoints(source: Source):
-    source.write("INSERT INTO t VALUES (zeroblob(5e6))")
+def test_a_schema_with_newer_sql_does_not_stop_checkpoints(source: Source, tmp_path: Path):
     source.write("PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = 'CREATE TABLE t (a) OF THE FUTURE'")
-    with contextlib.closing(WalFile(source.path)) as copy:
-        copy.commit({1: source.first_page})
+    with contextlib.closing(WalFile(Path(shutil.copy(tmp_path / "source", tmp_path / "later")))) as copy:
+        for _ in range(walfile._CHECKPOINT_FRAMES):
+            copy.commit({1: source.first_page})
         copy.checkpoint_if_due()
 
         assert copy.log_bytes == 0
+
+
+def insert_from_outside(path: Path) -> None:
+    with contextlib.closing(sqlite3.connect(path, timeout=0, isolation_level=None)) as other:
+        other.execute("INSERT INTO t VALUES ('from outside')")
+
+
+def test_another_sqlite_cannot_write_before_or_after_a_checkpoint(source: Source):
+    for _ in range(2):
+        with pytest.raises(sqlite3.OperationalError, match="database is locked"):
+            insert_from_outside(source.path)
+        source.write("INSERT INTO t VALUES (zeroblob(5e6))")
+        source.copy.checkpoint_if_due()
+
+    with source.reader() as db:
+        assert source.is_shown_by(db)
+
+
+def test_a_commit_that_gets_the_lock_during_a_checkpoint_is_noticed(source: Source, monkeypatch):
+    source.write("INSERT INTO t VALUES (zeroblob(5e6))")
+    take = source.copy._take_write_lock
+    monkeypatch.setattr(source.copy, "_take_write_lock", lambda: (insert_from_outside(source.path), take()))
+
+    with pytest.raises(OSError, match="another program has changed"):
+        source.copy.checkpoint_if_due()
+
+
+@pytest.mark.parametrize("end", ["", "-wal", "-shm"])
+def test_no_commit_goes_on_top_of_bytes_that_another_program_has_written(source: Source, end: str):
+    source.write("INSERT INTO t VALUES (1)")
+    with Path(f"{source.path}{end}").open("r+b") as file:
+        file.write(b"other")
+
+    with pytest.raises(OSError, match="another program has changed"):
+        source.write("INSERT INTO t VALUES (2)")
