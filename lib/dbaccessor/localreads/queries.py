@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from dbaccessor import errors
-from dbaccessor.dqlite import sqlfunctions
+from dbaccessor.dqlite import one_schema, sqlfunctions
 from dbaccessor.dqlite.rows import Rows
 from dbaccessor.dqlite.statements import Statement
 from dbaccessor.dqlite.values import InvalidText, Value
@@ -44,6 +44,7 @@ _COLUMNS: Final = (
 _SPECIAL_COLUMNS: Final = f"{_COLUMNS} upper(c.type) IN ('BOOLEAN', 'DATE', 'DATETIME', 'TIMESTAMP')"
 # Reading one converts a value to the column's type, and so may print a number.
 _VIRTUAL_COLUMNS: Final = f"{_COLUMNS} c.hidden = 2"
+_ANY_VIEW: Final = "SELECT 1 FROM sqlite_schema WHERE type = 'view' LIMIT 1"
 # Two SQLites count as the same if this gives the same row on both.
 BUILD: Final = (
     "SELECT sqlite_version(), x'61' LIKE 'a', 'a' LIKE 'A', upper('ä'), CAST(0.1 + 0.2 AS TEXT),"
@@ -88,6 +89,8 @@ class CopyConnection:
         self.is_open = True
         self._schema_version = None
         self._is_like_the_leader = False
+        self._has_views = False
+        self._has_definitions = bool(definitions)
         self._sqlite = db = sqlite3.connect(f"{path.as_uri()}?mode=ro", 0.1, uri=True, check_same_thread=False)
         try:
             db.execute("PRAGMA query_only = ON")
@@ -99,7 +102,6 @@ class CopyConnection:
         except BaseException:
             db.close()
             raise
-        db.set_authorizer(guard.authorize)
         watch = guard.watch()
         next(watch)
         db.set_progress_handler(watch.__next__, _PROGRESS_STEPS)
@@ -126,6 +128,7 @@ class CopyConnection:
             given = statement.as_given(values)
             if self._is_other_build and any(map(_is_real, values)):
                 raise sqlite3.NotSupportedError("the leader's SQLite may convert this value in another way")
+            self._refresh_schema()
             self._require_portable(statement.sql, given)
             cursor = self._sqlite.execute(statement.sql, given)
             first = self._fetch(cursor)
@@ -193,6 +196,16 @@ class CopyConnection:
         if self._is_other_build and not self._is_portable[sql]:
             raise sqlite3.NotSupportedError("the leader's SQLite may compute another result")
 
+    def _refresh_schema(self) -> None:
+        """Notice a migration that the query itself might miss (`dbaccessor.dqlite.one_schema`).
+
+        Without views, a query opens a table or fails. Without definitions, the leader answers a query that fails.
+        """
+        if self._has_views or self._has_definitions or self._guard.has_compiled:
+            self._sqlite.execute(one_schema.REFRESH_SQL)
+            if self._guard.has_compiled:
+                self._check_schema()
+
     def _check_schema(self) -> None:
         """Call this after SQLite has compiled a statement, which it does again after each change of the schema."""
         self._guard.allows_all = True
@@ -203,6 +216,9 @@ class CopyConnection:
                 self._is_like_the_leader = not self._sqlite.execute(_SPECIAL_COLUMNS).fetchall()
                 if self._is_other_build:
                     self._guard.denied_columns = set(self._sqlite.execute(_VIRTUAL_COLUMNS))
+                self._has_views = bool(self._sqlite.execute(_ANY_VIEW).fetchall())
+                # This also makes SQLite compile the cached statements again, even those that open no table.
+                self._sqlite.set_authorizer(self._guard.authorize)
             self._schema_version, self._guard.has_compiled = version, False
         finally:
             self._guard.allows_all = False

@@ -43,4 +43,10 @@ CHANGES = (
         "lambda self: None",
         f"{_LOCAL}::test_an_overwritten_copy_answers_no_query_and_is_built_again",
     ),
+    Change(
+        "the copy answers from a view that was replaced",
+        "dbaccessor.localreads.queries:CopyConnection._refresh_schema",
+        "lambda self: None",
+        f"{_COPY}/test_queries.py::test_a_cached_query_follows_a_view_without_a_table",
+    ),
 )

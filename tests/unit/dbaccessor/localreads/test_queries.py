@@ -143,3 +143,24 @@ def test_a_large_result_comes_in_parts_and_frees_its_connection_when_dropped(run
     assert not run.ended
     del rows
     assert len(run.ended) == 1
+
+
+@pytest.mark.parametrize("between", ["SELECT 1", "SELECT a FROM t", "SELECT missing FROM t"])
+def test_a_cached_query_follows_a_view_without_a_table(run, writer, between: str):
+    for name in "xyz":
+        writer.executescript(
+            f"DROP VIEW IF EXISTS v; CREATE VIEW v AS SELECT column1 AS {name} FROM (VALUES ('{name}'))"
+        )
+        with contextlib.suppress(sqlite3.OperationalError):
+            run(between)
+
+        assert [dict(run("SELECT * FROM v").one()) for _ in range(3)] == [{name: name}] * 3
+
+
+def test_a_cached_query_follows_the_columns_of_its_table(run, writer):
+    run("SELECT * FROM t")
+
+    writer.executescript("ALTER TABLE t ADD b DEFAULT 2; ALTER TABLE t DROP a")
+    writer.execute(f"{NUMBERS} INSERT INTO t SELECT 2 FROM n LIMIT {PART_ROWS}")
+
+    assert list(map(dict, run("SELECT * FROM t"))) == [{"b": 2}] * (PART_ROWS + 1)
