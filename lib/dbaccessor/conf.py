@@ -21,6 +21,10 @@ FILE_NAME = "controller.conf"
 SCHEMA = 1
 
 LEASE_DEFAULT_SECONDS: Final = 5
+MAX_VALUE_KEY: Final = "max-value-mib"
+# The range of `max-value-mib`: from the largest request, so that every parameter fits, to SQLite's own limit of 1 GB.
+MIN_VALUE_MIB: Final = 64
+MAX_VALUE_MIB: Final = 954
 # Juju's name for the space with all subnets that belong to no other space.
 DEFAULT_SPACE: Final = "alpha"
 # The largest number that the database can store.
@@ -93,7 +97,8 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
       `docs/contribute/decisions.md`.
     - `generation` rises when one of the values in `covered()` changes. It stays the same when only other keys change:
       the advisory keys, `leaving`, `units`, and the keys of this controller alone (`controller_id`, the ports, the
-      latency, `lease_seconds`, `tls`, `application`, `metrics`, `provisional_address`, `failure_domain`, `listen`).
+      latency, `lease_seconds`, `tls`, `application`, `metrics`, `provisional_address`, `failure_domain`, `listen`,
+      `max_value_mib`).
     - `provisional_address` is this controller's address while `db_bind_addresses` has none for it. The charm sets it
       when a unit must join although Juju's leader unit may be unable to publish.
     - `failure_domain` names the zone or rack of this controller, "" if it is unknown. Voters spread over domains.
@@ -147,6 +152,11 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     def listen_address(self) -> str | None:
         own = self.own_address
         return None if own is None else listen_address(own, self.listen, self.dqlite_port)
+
+    @property
+    def max_value_mib(self) -> int | None:
+        """The longest value while this controller leads, None for the default. In `extra`, the charm preserves it."""
+        return self.extra.get(MAX_VALUE_KEY)
 
     @property
     def others(self) -> dict[str, str]:
@@ -301,6 +311,8 @@ def _check(conf: ControllerConf) -> None:
         raise BadConf(f"network-latency-ms is {conf.network_latency_ms}, not between 1 and 10000")
     if not 1 <= conf.lease_seconds <= 3600:
         raise BadConf(f"lease-seconds is {conf.lease_seconds}, not between 1 and 3600")
+    if conf.max_value_mib is not None and not _is_value_limit(conf.max_value_mib):
+        raise BadConf(f"{MAX_VALUE_KEY} is not a whole number between {MIN_VALUE_MIB} and {MAX_VALUE_MIB}")
     _check_addresses(conf)
     for key, ids in (("db-unresolved", conf.db_unresolved), ("departed", conf.departed)):
         both = naturalorder.sort(set(ids) & set(conf.db_bind_addresses))
@@ -315,6 +327,10 @@ def _check(conf: ControllerConf) -> None:
             ipaddress.ip_network(subnet)
         except ValueError as error:
             raise BadConf(f"management-space: {subnet!r} is no subnet: {error}") from error
+
+
+def _is_value_limit(given: object) -> bool:
+    return isinstance(given, int) and MIN_VALUE_MIB <= given <= MAX_VALUE_MIB
 
 
 def _check_addresses(conf: ControllerConf) -> None:

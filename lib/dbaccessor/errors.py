@@ -70,6 +70,7 @@ INTERRUPT: Final = 9
 IOERR: Final = 10
 NOT_FOUND: Final = 12
 FULL: Final = 13
+TOO_BIG: Final = 18
 CONSTRAINT: Final = 19
 RANGE: Final = 25
 ROW: Final = 100
@@ -77,6 +78,7 @@ CORRUPT_VTAB: Final = 11 | 1 << 8
 CORRUPT_INDEX: Final = 11 | 3 << 8
 TOO_LARGE: Final = CONSTRAINT | 2 << 8  # SQLITE_CONSTRAINT_COMMITHOOK, see `dqlite.workarounds.commitlimit`.
 RUNAWAY: Final = IOERR | 100 << 8  # Ours: TOO_LARGE before the COMMIT, see `dqlite.growth.runaway`.
+READER_ENDED: Final = IOERR | 101 << 8  # Ours, see `dqlite.workarounds.walwatch`.
 NOT_LEADER: Final = IOERR | 40 << 8
 LEADERSHIP_LOST: Final = IOERR | 41 << 8
 
@@ -97,6 +99,14 @@ INCONSISTENT: Final = {
 _FULL = (
     "a database has at most 5 GiB: delete rows, or move tables to another database; if it is smaller, make room in the"
     " leader's temporary directory"
+)
+_TOO_BIG = (
+    "the statement builds or reads a value or row above the limit: check its joins and aggregates, or raise"
+    " max-value-mib on all members (by default at least 128, at most 954)"
+)
+_READER_ENDED = (
+    "the leader has ended this read, because other clients wrote 128 MiB meanwhile, and the write-ahead log cannot be"
+    " emptied during a read: split it into shorter reads, or run it when less is written"
 )
 _NO_RETURNING = (
     "the transaction was rolled back, because the leader's libdqlite cannot run RETURNING; install the wheel, which has"
@@ -134,6 +144,10 @@ def from_failure(code: int, text: str, *, changes: bool) -> DbAccessorError:
         return NotReady(message, code=code)
     if code in (TOO_LARGE, RUNAWAY):
         return Refused(_TOO_LARGE, code=TOO_LARGE)
+    if code == TOO_BIG:
+        return Refused(f"{message}; {_TOO_BIG}", code=code)
+    if code == READER_ENDED:
+        return Refused(_READER_ENDED, code=code)
     if code == FULL:
         return Refused(f"{message}; {_FULL}", code=code)
     if code in INCONSISTENT:  # The statement ended before any commit, and the connection is closed.

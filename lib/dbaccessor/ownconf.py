@@ -40,6 +40,7 @@ def write(
     network_latency_ms: int = timing.LATENCY_DEFAULT_MS,
     failure_domain: str = "",
     listen: str | None = None,
+    max_value_mib: int | None = None,
     changes: conf.Changes | None = None,
     kept: Iterable[str] = (),
     forgotten: Iterable[str] = (),
@@ -54,6 +55,7 @@ def write(
     - `found` lets this controller create the cluster, unless its state directory belongs to a cluster already. Without
       `found`, a controller with an empty disk waits for the others and joins them.
     - `failure_domain` names this controller's zone or rack. The voters spread over the members' domains.
+    - `max_value_mib` limits the length of a value (docs/reference/limits.md).
     - `changes`, `kept` and `forgotten` are only for `dbaccessor.connect` and `serve`.
 
     If a value in `ControllerConf.covered` has changed, the file's `generation` number is raised above every earlier one
@@ -89,6 +91,9 @@ def write(
     if controller_id not in {*addresses, *gone}:
         raise BadConf(f"controller {controller_id} is not among the members: name its own address as well")
     exists = (old is not None and old.bootstrapped) or identity is not None or cluster in members.held
+    extra = {**(old.extra if old else {}), conf.MAX_VALUE_KEY: max_value_mib}
+    if max_value_mib is None:
+        del extra[conf.MAX_VALUE_KEY]
     new = msgspec.structs.replace(
         old or ControllerConf(controller_id=controller_id, generation=0, cluster_uuid=cluster),
         controller_id=controller_id,
@@ -102,6 +107,7 @@ def write(
         network_latency_ms=network_latency_ms,
         failure_domain=failure_domain,
         listen=listen,
+        extra=extra,
         changes=changes,
         kept=tuple(sorted(addresses.keys() & set(kept))) or None,
     )

@@ -215,6 +215,7 @@ def test_c_is_declared_where_the_library_is_loaded_and_guarded_only():
             "native",
             "functions",
             "growth.runaway",
+            "workarounds.client_connections",
             "workarounds.walguard",
             "workarounds.sqlitehooks",
             "workarounds.snapshotcheck",

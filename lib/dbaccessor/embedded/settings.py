@@ -44,6 +44,7 @@ class Options(TypedDict, total=False):
     failure_domain: str | None
     network_latency_ms: int | str | None
     local_reads: bool | str | None
+    max_value_mib: int | str | None
 
 
 @dataclass(frozen=True)
@@ -65,6 +66,7 @@ class Settings:
     network_latency_ms: int = timing.LATENCY_DEFAULT_MS
     listen: str | None = None
     local_reads: bool = True
+    max_value_mib: int | None = None
 
     @property
     def listed_id(self) -> str:
@@ -142,6 +144,7 @@ class Settings:
             network_latency_ms=self.network_latency_ms,
             failure_domain=self.failure_domain,
             listen=self.listen,
+            max_value_mib=self.max_value_mib,
             changes=listed.changes,
             kept=assigned.kept,
             # An address that has stood in for an id is no member that has departed.
@@ -171,6 +174,7 @@ def parse(directory: Location | None, address: str | None, members: Members, **o
     if own is not None:  # The list may spell the common port out, or leave it away.
         own = next((a for a in addresses.values() if hostport.split(a, port) == hostport.split(own, port)), own)
     cluster, listen = _text("cluster", options.get("cluster")), options.get("listen")
+    value_mib = _number("max_value_mib", options.get("max_value_mib"), 0, conf.MAX_VALUE_MIB, conf.MIN_VALUE_MIB)
     settings = Settings(
         _directory(directory),
         own,
@@ -186,6 +190,7 @@ def parse(directory: Location | None, address: str | None, members: Members, **o
         ),
         listen=None if listen in (None, "") else str(_address("listen", listen)),
         local_reads=_switch("local_reads", options.get("local_reads"), Settings.local_reads),
+        max_value_mib=value_mib or None,
     )
     if problem := _problem(settings):
         raise errors.Refused(problem)
@@ -265,12 +270,12 @@ def _text(argument: str, given: object) -> str:
     return "" if given is None else str(given)
 
 
-def _number(argument: str, given: object, default: int, highest: int) -> int:
+def _number(argument: str, given: object, default: int, highest: int, lowest: int = 1) -> int:
     if given is None or given == "":
         return default
     text = str(given).strip()
-    if not (text.isascii() and text.isdigit() and len(text) < 10 and 1 <= int(text) <= highest):
-        raise errors.Refused(f"`{argument}` is {repr(given)[:60]}: give a whole number from 1 to {highest}")
+    if not (text.isascii() and text.isdigit() and len(text) < 10 and lowest <= int(text) <= highest):
+        raise errors.Refused(f"`{argument}` is {repr(given)[:60]}: give a whole number from {lowest} to {highest}")
     return int(text)
 
 

@@ -12,7 +12,9 @@ import django
 from django.conf import settings
 from django.db.backends.sqlite3 import _functions
 
+from dbaccessor import errors
 from dbaccessor.dqlite.functions import FUNCTIONS
+from dbaccessor.dqlite.growth import value_limit
 from dbaccessor.frameworks.matching import search
 
 
@@ -20,10 +22,25 @@ def _regexp(pattern: str | None, value: object) -> bool | None:
     return None if pattern is None or value is None else search.is_found(pattern, str(value))
 
 
+def _with_length_limit(fn: Callable[..., object], repeated: int) -> Callable[..., object]:
+    """Refuse a result before Python builds it. `fn` repeats one of its arguments as often as the second one says."""
+
+    def limited(*arguments: object) -> object:
+        match arguments[repeated], arguments[1]:
+            case (str(part) | bytes(part), int(times)) | (int(times), str(part) | bytes(part)):
+                if len(part) * times > value_limit.choose(0):
+                    raise errors.from_failure(errors.TOO_BIG, "string or blob too big", changes=False)
+        return fn(*arguments)
+
+    return limited
+
+
 def _create_function(name: str, count: int, fn: Callable[..., object], *, deterministic: bool = False) -> None:
     """Define one of Django's functions, with a bound if one call of it could stop the member."""
     if name == "regexp":
         fn = _regexp
+    elif name in ("REPEAT", "LPAD", "RPAD"):
+        fn = _with_length_limit(fn, 0 if name == "REPEAT" else 2)
     FUNCTIONS.create_function(name, count, fn, deterministic=deterministic)
 
 

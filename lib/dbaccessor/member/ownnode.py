@@ -17,6 +17,7 @@ from dbaccessor.dqlite import localnode
 from dbaccessor.dqlite.localnode import LocalNode, Probe
 from dbaccessor.dqlite.node import Node
 from dbaccessor.dqlite.workarounds import commitlimit
+from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
 from dbaccessor.dqlite.workarounds.wallength import WalIndexes
 from dbaccessor.member.raftwatch import RaftWatch
 from dbaccessor.network.raftterms import Terms
@@ -114,15 +115,20 @@ class OwnNode:
         self._silent_since = math.inf
         log.info("node %s runs", identity.name)
 
+    async def ask(self) -> Probe | None:
+        """Return how the node sees the cluster. None if it does not run, or does not answer at once."""
+        return await self.local.probe(_PROBE_SECONDS) if self.local is not None else None
+
     async def poll(self) -> None:
         """Ask the node how it sees the cluster, and keep its answer in `probe`."""
         before = self.probe
-        self.probe = await self.local.probe(_PROBE_SECONDS) if self.local is not None else None
+        self.probe = await self.ask()
         if self.probe is None:
             return
         if before is None or before.leader != self.probe.leader:
             self.leader_since = time.monotonic()
         commitlimit.limit_bytes = commitlimit.choose(self._latency_ms, alone=len(self.probe.members) == 1)
+        CONNECTIONS.raise_limits()
 
     def pace_snapshots(self) -> None:
         """Adapt the time of the node's next snapshot to its files. Blocks, and any thread may call it."""

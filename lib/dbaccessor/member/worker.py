@@ -27,7 +27,9 @@ from dbaccessor.backup.archive import Manifest
 from dbaccessor.conf import FILE_NAME, ControllerConf
 from dbaccessor.database.confirm import Confirmer
 from dbaccessor.database.connectors import MemberConnector
+from dbaccessor.dqlite.growth import value_limit
 from dbaccessor.dqlite.roles.manager import RoleManager
+from dbaccessor.dqlite.workarounds.blocked_loop import BlockedLoopWatch
 from dbaccessor.dqlite.workarounds.snapshotwriting import SnapshotWriting
 from dbaccessor.dqlite.workarounds.walwatch import WalWatch
 from dbaccessor.member import forks
@@ -207,7 +209,8 @@ class Worker:
             notify=request_hook,
         )
         snapshots = SnapshotWriting(store.data_dir, own.pace_snapshots)
-        self._beside = (peers, self._addresses, roles, records, duties, self.charm_hooks, wal, snapshots)
+        blocked = BlockedLoopWatch(own.ask)
+        self._beside = (peers, self._addresses, roles, records, duties, self.charm_hooks, wal, snapshots, blocked)
 
     async def run(self) -> None:
         """Run the node until cancelled. Raises only errors that need an operator or a new process."""
@@ -322,6 +325,7 @@ class Worker:
             self._conf_due = now + _CONF_SECONDS
             if self._roster.read_conf():
                 self._peers.ask_now()
+            value_limit.setting_mib = None if self.conf is None else self.conf.max_value_mib
 
     def _on_call(self, hello: Hello) -> None:
         self._peers.record_call(hello)

@@ -52,6 +52,7 @@ _OPTIONS: Final[dict[str, tuple[type, str]]] = {
     "departed": (str, "the ids of removed members, with commas"),
     "failure_domain": (str, "this member's zone"),
     "network_latency_ms": (int, "default: 60"),
+    "max_value_mib": (int, "the longest value; default: the largest of 128, a commit's limit and the database's size"),
     "local_reads": (str, "false keeps no copy for the queries of this machine's programs; default: true"),
 }
 

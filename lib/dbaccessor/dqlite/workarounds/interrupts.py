@@ -23,6 +23,8 @@ from typing import Final
 
 FUNCTION: Final = "ha_controller_token"
 WRITER_FUNCTION: Final = "ha_controller_writer_token"
+# SQLite has one error for all interrupts. This query then fails with READER_ENDED if `walwatch` has caused it.
+ASK_CAUSE: Final = f"SELECT {FUNCTION}(0)"
 # The node ends most closed connections at once. Leave a writer alone for this many repeats, so that these need no help.
 WRITER_GRACE_REPEATS: Final = 3
 # SQLite forgets an interrupt if the query has not begun yet. So repeat it, for up to five minutes.

@@ -8,7 +8,7 @@ Its own checkpoints, after replication, remain. Restarting each former leader is
 outlasts an election timeout, so two voters can restart each other again and again.
 tests/functional/dbaccessor/test_deposed_leader.py fails without this hook.
 
-The hooks cost one call of Python per COMMIT of a write, and two per connection of a client. `runaway` adds its own.
+The hooks cost one call of Python per COMMIT of a write, and three per connection of a client. `runaway` adds its own.
 
 As in `walguard`, the callbacks run on the node's threads. The calls into SQLite keep the GIL, because they are quick
 and never block. Only compiling releases it.
@@ -27,10 +27,12 @@ from collections.abc import Callable
 from ctypes import CFUNCTYPE, POINTER, c_char_p, c_int, c_int64, c_uint, c_void_p
 from typing import Any, Final
 
+from dbaccessor import errors
 from dbaccessor.dqlite import batch
 from dbaccessor.dqlite.functions import FUNCTIONS
 from dbaccessor.dqlite.growth import runaway, sizelimit
 from dbaccessor.dqlite.workarounds import commitlimit, interrupts, widerows
+from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
 
 log = logging.getLogger(__name__)
 
@@ -66,6 +68,7 @@ class Hooks:
             return ctypes.PYFUNCTYPE(result, c_void_p, *arguments)((f"sqlite3_{name}", library))
 
         FUNCTIONS.load(declare)
+        CONNECTIONS.load(library, declare)
         FUNCTIONS.create_function(commitlimit.FUNCTION, 0, lambda: commitlimit.limit_bytes)
         self._runaway = runaway.Guard(declare, self._is_too_large)
         self._exec = declare("exec", c_int, c_char_p, c_void_p, c_void_p, c_void_p)
@@ -86,6 +89,7 @@ class Hooks:
         self._column_type = declare("column_decltype", c_char_p, c_int)
         self._result_blob = declare("result_blob", None, c_char_p, c_int, c_void_p)
         self._result_error = declare("result_error", None, c_char_p, c_int)
+        self._result_code = declare("result_error_code", None, c_int)
         self._prepare = CFUNCTYPE(c_int, c_void_p, c_char_p, c_int, c_void_p, c_void_p)(("sqlite3_prepare_v2", library))
         self._finalize = CFUNCTYPE(c_int, c_void_p)(("sqlite3_finalize", library))
         self._on_describe = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))(self._describe)
@@ -101,6 +105,7 @@ class Hooks:
 
     def attach(self, db: int) -> int:
         """Set up the new connection at the address `db`. Return SQLite's result code: an error fails the opening."""
+        CONNECTIONS.note_opening(db)
         self._commit_hook(db, self._on_commit, db)
         self._db_config(db, _DBCONFIG_FP_DIGITS, _REAL_DIGITS, None)
         for name, count, function in (
@@ -162,7 +167,9 @@ class Hooks:
 
     def _take_reader_token(self, context: int, _count: int, arguments: Any) -> None:
         db = self._db_of(context)
-        self._take_token(db, self._integer(arguments[0]), lambda: self._interrupt(db))
+        self._take_token(db, self._integer(arguments[0]), lambda: self._interrupt(db), writes=False)
+        if CONNECTIONS.is_ended(db):
+            self._result_code(context, errors.READER_ENDED)
 
     def _take_writer_token(self, context: int, _count: int, arguments: Any) -> None:
         db, repeats = self._db_of(context), itertools.count()
@@ -176,17 +183,19 @@ class Hooks:
             if self._autocommit_offset is not None and not _byte_at(db, self._autocommit_offset):
                 self._interrupt(db)
 
-        self._take_token(db, self._integer(arguments[0]), interrupt)
+        self._take_token(db, self._integer(arguments[0]), interrupt, writes=True)
         self._runaway.attach(db, commitlimit.limit_bytes)
 
-    def _take_token(self, db: int, token: int, interrupt: Callable[[], None]) -> None:
+    def _take_token(self, db: int, token: int, interrupt: Callable[[], None], *, writes: bool) -> None:
         if token and db not in self._tokens:
             self._trace(db, _TRACE_CLOSE, self._on_close, None)
             self._tokens[db] = token
             interrupts.add(token, interrupt)
+            CONNECTIONS.add(db, token, writes=writes)
 
     def _drop_token(self, _event: int, _context: int, db: int, _unused: int) -> int:
         interrupts.remove(self._tokens.pop(db, 0))
+        CONNECTIONS.remove(db)
         self._abandoned.discard(db)
         return 0
 

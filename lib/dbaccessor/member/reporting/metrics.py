@@ -37,7 +37,7 @@ class Metrics:
         self._actions = Counter({(action, "done"): 0 for action in _ACTIONS})
         self._refused: Counter[str] = Counter()
         self._confirms = Counter({"beside": 0, "after": 0, "unconfirmed": 0})
-        self._relieved = Counter({"handover": 0, "restart": 0})
+        self._relieved = Counter({"reader": 0, "handover": 0, "restart": 0})
 
     @contextmanager
     def action(self, name: str) -> Iterator[None]:

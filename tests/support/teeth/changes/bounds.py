@@ -2,11 +2,49 @@
 
 from teeth.change import Change
 
+_CLIENTS = "tests/functional/dqlite/test_client_connections.py"
+
 CHANGES = (
     Change(
         "a slow REGEXP runs in the member's own process, without a time limit",
         "dbaccessor.frameworks.matching.worst_case:quick_length",
         "lambda pattern: 1 << 30",
         "tests/unit/dbaccessor/frameworks/test_search.py::test_a_search_ends_at_its_limit_and_the_next_one_works",
+    ),
+    Change(
+        "one value of 1 GB fills the leader's memory",
+        "dbaccessor.dqlite.growth.value_limit:choose",
+        "lambda database_bytes: MAX_BYTES",
+        f"{_CLIENTS}::test_the_default_length_covers_every_stored_value_and_no_more",
+    ),
+    Change(
+        "a long value that is stored cannot be read",
+        "dbaccessor.dqlite.workarounds.client_connections:ClientConnections._database_bytes",
+        "lambda self, db: 0",
+        f"{_CLIENTS}::test_the_default_length_covers_every_stored_value_and_no_more",
+    ),
+    Change(
+        "a slow read deposes the leader",
+        "dbaccessor.dqlite.workarounds.client_connections:ClientConnections.long_reads",
+        "lambda self, min_frames: []",
+        f"{_CLIENTS}::test_a_slow_query_ends_at_a_huge_log_and_the_leader_stays",
+    ),
+    Change(
+        "an ended transaction goes on with newer data",
+        "dbaccessor.dqlite.workarounds.client_connections:ClientConnections._lock_index",
+        "lambda self, file, *rest: self._ended_files.clear() or original(self, file, *rest)",
+        f"{_CLIENTS}::test_an_ended_transaction_reads_no_newer_data_and_other_databases_go_on",
+    ),
+    Change(
+        "short reads are ended as if they were one slow read",
+        "dbaccessor.dqlite.workarounds.client_connections:ClientConnections._lock_index",
+        "lambda self, *arguments: self._original_lock(*arguments)",
+        f"{_CLIENTS}::test_many_short_reads_do_not_count_as_one_slow_read",
+    ),
+    Change(
+        "a deposed leader waits for a slow statement, and does not vote",
+        "dbaccessor.dqlite.workarounds.blocked_loop:_interrupt",
+        "lambda tokens: None",
+        f"{_CLIENTS}::test_a_slow_statement_ends_only_when_its_leader_has_stepped_down",
     ),
 )

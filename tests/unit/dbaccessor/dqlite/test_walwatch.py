@@ -10,6 +10,7 @@ import pytest
 
 import jumpingloop
 from dbaccessor import errors
+from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS, Read
 from dbaccessor.dqlite.workarounds.wallength import WalIndexes
 from dbaccessor.dqlite.workarounds.walwatch import HUGE_FRAMES, LONG_FRAMES, WalWatch
 
@@ -20,7 +21,9 @@ class Told(WalIndexes):
         self._lengths = list(lengths)
 
     def frames(self) -> int | None:
-        return self._lengths.pop(0) if len(self._lengths) > 1 else self._lengths[0]
+        length = self._lengths.pop(0)
+        self._lengths = self._lengths or [length and length + 1]
+        return length
 
 
 def watched(
@@ -30,7 +33,7 @@ def watched(
     looks: int = 10,
     pause: float = 0.0,
 ) -> tuple[list[str], Any]:
-    """Return the actions of a watch that saw these lengths, the last one for ever."""
+    """Return the actions of a watch that saw these lengths, and then one more frame at each look."""
     done: list[str] = []
 
     async def give_leadership_away() -> str:
@@ -53,7 +56,7 @@ def watched(
     return done, watch
 
 
-@pytest.mark.parametrize("lengths", [(None,), (0, 900, 1500), (LONG_FRAMES - 1,)])
+@pytest.mark.parametrize("lengths", [(None,), (0, 900, 1500), (LONG_FRAMES - 10,)])
 def test_short_wal_causes_no_action(lengths: tuple[int | None, ...]):
     assert watched(*lengths)[0] == []
 
@@ -62,14 +65,25 @@ def test_briefly_long_wal_causes_no_action():
     assert watched(LONG_FRAMES, LONG_FRAMES, 12)[0] == []
 
 
+def test_a_long_wal_that_does_not_grow_causes_no_action():
+    assert watched(*[HUGE_FRAMES] * 10)[0] == []
+
+
+def test_slow_reads_that_cannot_be_ended_cause_a_handover_once_the_wal_has_doubled(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(CONNECTIONS, "long_reads", lambda _: [Read(token=1, polls=9, frames=HUGE_FRAMES)])
+
+    assert watched(HUGE_FRAMES)[0] == ["reader"]
+    assert watched(HUGE_FRAMES, 2 * HUGE_FRAMES)[0] == ["reader", "handover"]
+
+
 def test_persistently_long_wal_causes_one_handover():
     done, watch = watched(LONG_FRAMES)
     assert done == ["handover"]
-    assert watch.frames == LONG_FRAMES
+    assert watch.frames == LONG_FRAMES + 9
 
 
 def test_without_a_successor_only_a_huge_wal_restarts_the_node():
-    assert watched(HUGE_FRAMES - 1, heir="")[0] == []
+    assert watched(HUGE_FRAMES - 10, heir="")[0] == []
     assert watched(*[LONG_FRAMES] * 5, HUGE_FRAMES, heir="")[0] == ["stopped", "restart"]
     assert watched(HUGE_FRAMES, heir="")[0] == ["stopped", "restart"]
 

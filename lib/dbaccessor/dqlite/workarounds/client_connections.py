@@ -1,0 +1,254 @@
+"""The SQLite connections of a node's clients, which the member inspects and ends from its own thread.
+
+libdqlite says neither which client runs a statement nor which one keeps a checkpoint away. `sqlitehooks` therefore adds
+each connection that has a token (`interrupts`). SQLite holds a connection's mutex while a statement runs, so this
+module only ever tries that mutex.
+
+To tell one long read from many short ones, `long_reads` intercepts the connection's next read lock. A connection
+that still reads, and has taken no new lock, is in the same read. This costs nothing while the log is short.
+
+Versions: seen with 1.18.7
+Test: tests/functional/dqlite/test_client_connections.py
+Remove when: the library limits the length of a value, and `walwatch` and `blocked_loop` are gone
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import threading
+import time
+from collections.abc import Callable, Iterator
+from ctypes import CFUNCTYPE, POINTER, PYFUNCTYPE, byref, c_char_p, c_int, c_int64, c_void_p
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple
+
+from dbaccessor import errors
+from dbaccessor.dqlite.growth import sizelimit, value_limit
+
+_LIMIT_LENGTH: Final = 0
+_FCNTL_FILE_POINTER: Final = 7
+_FCNTL_VFS_POINTER: Final = 27
+_FCNTL_JOURNAL_POINTER: Final = 28
+_FIRST_READ_LOCK: Final = 3
+_TAKE_SHARED: Final = 2 | 4  # SQLITE_SHM_LOCK and SQLITE_SHM_SHARED.
+_FRAME_BYTES: Final = sizelimit.PAGE_BYTES + 24
+_SHM_LOCK: Final = (c_int, c_void_p, c_int, c_int, c_int)
+_FILE_SIZE: Final = CFUNCTYPE(c_int, c_void_p, c_void_p)
+_ON_ROW: Final = CFUNCTYPE(c_int, c_void_p, c_int, POINTER(c_char_p), c_void_p)
+
+
+class _Methods(ctypes.Structure):
+    """Version 2 of sqlite3_io_methods."""
+
+    _fields_ = (
+        ("version", c_int),
+        ("before", c_void_p * 5),
+        ("file_size", c_void_p),
+        ("between", c_void_p * 7),
+        ("shm_lock", c_void_p),
+        ("after", c_void_p * 2),
+    )
+
+
+class Read(NamedTuple):
+    """A query or read-only transaction that has lasted for `polls` calls of `long_reads`, on a log of `frames`."""
+
+    token: int
+    polls: int
+    frames: int
+
+
+@dataclass
+class _Connection:
+    """`db`, `mutex`, `file` and `log` are addresses in SQLite. `loop_clock` counts the CPU time of the node's loop."""
+
+    token: int
+    writes: bool
+    db: int
+    mutex: int
+    file: int
+    log: int
+    loop_clock: int
+    limit_bytes: int
+    polls: int = 0
+
+
+class ClientConnections:
+    """`note_opening`, `add`, `remove` and `is_ended` run on the node's threads, and the others on the member's loop."""
+
+    def __init__(self) -> None:
+        # How many connections the nodes have opened, and the CPU clock of the loop that has opened the last one.
+        self.openings = 0
+        self.loop_clock: int | None = None
+        self._loop_clocks: dict[int, int] = {}  # By the address of the node's VFS.
+        self._open: dict[int, _Connection] = {}
+        self._ended_files: set[int] = set()
+        # Our copies of the tables of file methods by the original's address, and the reverse.
+        self._copies: dict[int, _Methods] = {}
+        self._originals: dict[int, int] = {}
+        self._on_lock = CFUNCTYPE(*_SHM_LOCK)(self._lock_index)
+        # Keeps SQLite from freeing a connection while the member's thread uses it.
+        self._lock = threading.Lock()
+
+    def load(self, library: ctypes.PyDLL, declare: Callable[..., Any]) -> None:
+        """Look SQLite's functions up. Only `exec` releases the GIL, because it may wait for a checkpoint."""
+        self._exec = CFUNCTYPE(c_int, c_void_p, c_char_p, c_void_p, c_void_p, c_void_p)(("sqlite3_exec", library))
+        self._file_control = declare("file_control", c_int, c_char_p, c_int, c_void_p)
+        self._limit = declare("limit", c_int, c_int, c_int)
+        self._mutex_of = declare("db_mutex", c_void_p)
+        self._try_mutex = declare("mutex_try", c_int)
+        self._leave_mutex = declare("mutex_leave", None)
+        self._transaction_state = declare("txn_state", c_int, c_char_p)
+        self._next_statement = declare("next_stmt", c_void_p, c_void_p)
+        self._is_unfinished = declare("stmt_busy", c_int)
+        self._interrupt = declare("interrupt", None)
+
+    def note_opening(self, db: int) -> None:
+        """Call this for every new connection. libdqlite opens all of them on the thread of its loop."""
+        self.openings += 1
+        self.loop_clock = time.pthread_getcpuclockid(threading.get_ident())
+        self._loop_clocks[self._pointer(db, _FCNTL_VFS_POINTER)] = self.loop_clock
+
+    def add(self, db: int, token: int, *, writes: bool) -> None:
+        """Take a client's connection, and limit its values. The node's own connections must read any stored value."""
+        limit_bytes = value_limit.choose(self._database_bytes(db))
+        self._limit(db, _LIMIT_LENGTH, limit_bytes)
+        if mutex := self._mutex_of(db):
+            file = self._pointer(db, _FCNTL_FILE_POINTER)
+            log = self._pointer(db, _FCNTL_JOURNAL_POINTER)
+            loop_clock = self._loop_clocks[self._pointer(db, _FCNTL_VFS_POINTER)]
+            with self._lock:
+                self._open[db] = _Connection(token, writes, db, mutex, file, log, loop_clock, limit_bytes)
+
+    def remove(self, db: int) -> None:
+        """Call this before SQLite frees the connection."""
+        with self._lock:
+            if connection := self._open.pop(db, None):
+                self._ended_files.discard(connection.file)
+
+    def is_ended(self, db: int) -> bool:
+        return db in self._open and self._open[db].file in self._ended_files
+
+    def raise_limits(self) -> None:
+        """Let open connections follow a limit that has risen, so that they can read what newer connections store."""
+        limit_bytes = value_limit.choose(0)
+        with self._lock:
+            for connection in self._open.values():
+                if connection.limit_bytes < limit_bytes:
+                    with self._holding(connection) as is_held:
+                        if is_held:
+                            self._limit(connection.db, _LIMIT_LENGTH, limit_bytes)
+                            connection.limit_bytes = limit_bytes
+
+    def running(self) -> dict[int, list[int]]:
+        """Return the tokens of the connections that run a statement now, by the CPU clock of their node's loop."""
+        found: dict[int, list[int]] = {}
+        with self._lock:
+            for connection in self._open.values():
+                with self._holding(connection) as is_held:
+                    if not is_held:
+                        found.setdefault(connection.loop_clock, []).append(connection.token)
+        return found
+
+    def long_reads(self, min_frames: int) -> list[Read]:
+        """Return the reads that have lasted since the previous call, on the databases with so long a log."""
+        found = []
+        with self._lock:
+            for connection in self._open.values():
+                frames = 0 if connection.writes else _file_bytes(connection.log) // _FRAME_BYTES
+                if frames < min_frames or not self._is_reading(connection):
+                    connection.polls = 0
+                elif self._is_intercepted(connection):
+                    connection.polls += 1
+                    found.append(Read(connection.token, connection.polls, frames))
+                else:
+                    connection.polls = 0
+                    self._intercept(connection)
+        return found
+
+    def end_read(self, token: int) -> None:
+        """End a read of `long_reads`, unless it is over. Each later read on its connection gets READER_ENDED."""
+        with self._lock:
+            for connection in self._open.values():
+                if connection.token == token and self._is_reading(connection) and self._is_intercepted(connection):
+                    self._ended_files.add(connection.file)
+                    with self._holding(connection) as is_held:
+                        if is_held and not self._has_unfinished_statement(connection.db):
+                            self._exec(connection.db, b"ROLLBACK", None, None, None)
+                        else:
+                            self._interrupt(connection.db)
+
+    @contextlib.contextmanager
+    def _holding(self, connection: _Connection) -> Iterator[bool]:
+        """Hold the connection's mutex if it is free, and yield whether it was."""
+        is_held = not self._try_mutex(connection.mutex)
+        try:
+            yield is_held
+        finally:
+            if is_held:
+                self._leave_mutex(connection.mutex)
+
+    def _is_reading(self, connection: _Connection) -> bool:
+        with self._holding(connection) as is_held:
+            return not is_held or self._transaction_state(connection.db, b"main") > 0
+
+    def _has_unfinished_statement(self, db: int) -> bool:
+        statement = None
+        while statement := self._next_statement(db, statement):
+            if self._is_unfinished(statement):
+                return True
+        return False
+
+    def _is_intercepted(self, connection: _Connection) -> bool:
+        return _methods_of(connection.file) in self._originals
+
+    def _intercept(self, connection: _Connection) -> None:
+        original = _methods_of(connection.file)
+        if original not in self._copies:
+            copy = _Methods.from_buffer_copy(_Methods.from_address(original))
+            self._original_lock = PYFUNCTYPE(*_SHM_LOCK)(copy.shm_lock)
+            copy.shm_lock = ctypes.cast(self._on_lock, c_void_p)
+            self._copies[original] = copy
+            self._originals[ctypes.addressof(copy)] = original
+        c_void_p.from_address(connection.file).value = ctypes.addressof(self._copies[original])
+
+    def _lock_index(self, file: int, offset: int, count: int, flags: int) -> int:
+        # libdqlite tries the checkpoint lock before each statement, and aborts the process if that fails unexpectedly.
+        if offset >= _FIRST_READ_LOCK and flags == _TAKE_SHARED:
+            if file in self._ended_files:
+                return errors.READER_ENDED  # Otherwise a transaction that was rolled back would go on with newer data.
+            methods = _methods_of(file)
+            c_void_p.from_address(file).value = self._originals.get(methods, methods)
+        return int(self._original_lock(file, offset, count, flags))
+
+    def _database_bytes(self, db: int) -> int:
+        """Return the size with the write-ahead log's new pages, or the largest possible size if SQLite fails."""
+        size_bytes = sizelimit.MAX_BYTES
+
+        def take(_context: int, _count: int, values: Any, _names: int) -> int:
+            nonlocal size_bytes
+            size_bytes = int(values[0]) * sizelimit.PAGE_BYTES
+            return 0
+
+        self._exec(db, b"PRAGMA page_count", _ON_ROW(take), None, None)
+        return size_bytes
+
+    def _pointer(self, db: int, operation: int) -> int:
+        address = c_void_p()
+        self._file_control(db, b"main", operation, byref(address))
+        return address.value or 0
+
+
+def _methods_of(file: int) -> int:
+    return c_void_p.from_address(file).value or 0
+
+
+def _file_bytes(file: int) -> int:
+    size = c_int64()
+    if file and (methods := _methods_of(file)):
+        _FILE_SIZE(_Methods.from_address(methods).file_size)(file, byref(size))
+    return size.value
+
+
+CONNECTIONS: Final = ClientConnections()
