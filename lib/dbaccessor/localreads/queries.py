@@ -269,7 +269,12 @@ class _Guard:
 
 def translate(error: sqlite3.Error) -> errors.DbAccessorError:
     """Return the error that the leader would have given."""
-    return errors.from_failure(getattr(error, "sqlite_errorcode", errors.ERROR), str(error), changes=False)
+    code = getattr(error, "sqlite_errorcode", errors.ERROR)
+    if code == errors.FULL:
+        return errors.Refused(
+            f"{error} (code {code}); the query has filled this machine's temporary directory", code=code
+        )
+    return errors.from_failure(code, str(error), changes=False)
 
 
 def _is_real(value: Value) -> bool:

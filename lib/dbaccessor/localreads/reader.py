@@ -47,6 +47,8 @@ _STARTING: Final = LocalReads(False, "this process is not connected to the copy 
 _FORKED: Final = "this process was forked during a local read"
 # SQLite's codes for trouble with the files, not with the query: BUSY, READONLY, IOERR, CORRUPT, CANTOPEN and PROTOCOL.
 _OF_THE_FILES: Final = (5, 8, 10, 11, 14, 15)
+# A query that fails in one of these ways would only exhaust the leader's memory or disk too.
+_TOO_COSTLY: Final = (sqlite3.SQLITE_TOOBIG, sqlite3.SQLITE_FULL)
 
 
 class _Idle(NamedTuple):
@@ -90,8 +92,8 @@ class LocalReader:
     ) -> Rows | None:
         """Return a result with all that was committed before `since`, or None if the leader must answer.
 
-        Raises NotReady after `seconds`, or once `is_given_up`. With `definitions`, which the leader lacks, it raises
-        the query's error too.
+        Raises NotReady after `seconds`, or once `is_given_up`. Raises Refused if a value is too big, or the disk is
+        full. With `definitions`, which the leader lacks, it raises any error of the query.
         """
         attachment, accepted = self.attachment(), self._accepted
         if attachment is None or statement.verb not in VERBS or database == CONTROLLER:
@@ -111,7 +113,8 @@ class LocalReader:
                 if definitions:
                     raise errors.Refused(f"the query needs a local read, but {problem}") from error
                 _warn_once(problem)
-            if definitions and getattr(error, "sqlite_errorcode", 0) & 0xFF not in _OF_THE_FILES:
+            code = getattr(error, "sqlite_errorcode", 0) & 0xFF
+            if code in _TOO_COSTLY or (definitions and code not in _OF_THE_FILES):
                 raise queries.translate(error) from error
             log.debug("the leader answers %r: %s", statement.sql, error)
             return None

@@ -270,6 +270,21 @@ def test_an_interrupted_stream_does_not_look_complete(pair, monkeypatch):
         cursor.fetchall()
 
 
+@pytest.mark.parametrize(
+    ("script", "words"),
+    [
+        ("SELECT zeroblob(3e9)", "too big"),
+        ("PRAGMA max_page_count = 1; CREATE TABLE t (a)", "this machine's temporary"),
+    ],
+)
+def test_a_query_that_is_too_costly_for_the_copy_spares_the_leader(pair, monkeypatch, script, words):
+    with contextlib.closing(sqlite3.connect(":memory:")) as failing:
+        monkeypatch.setattr(CopyConnection, "_fetch", lambda *_: failing.executescript(script))
+
+        with pytest.raises(dbapi.DatabaseError, match=words):
+            pair.until_local(pair.value)
+
+
 def test_a_schema_that_this_sqlite_cannot_read_is_named(pair, monkeypatch, caplog):
     def fail(self):
         raise sqlite3.DatabaseError('malformed database schema (v) - near "ORDER": syntax error')
