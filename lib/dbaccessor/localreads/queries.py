@@ -12,7 +12,8 @@ import re
 import sqlite3
 import sys
 import time
-from collections.abc import Callable, Generator, Iterator, Sequence
+import weakref
+from collections.abc import Callable, Generator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -63,17 +64,63 @@ class PartWithInvalidText(list[tuple[Any, ...]]):
     """No other part has an InvalidText."""
 
 
+class Parts:
+    """Iterates over the parts of a running query, which keeps the copy's files open."""
+
+    def __init__(self, parts: Generator[Part]) -> None:
+        self._parts = parts
+        self._is_closed = False
+
+    def __iter__(self) -> Parts:
+        return self
+
+    def __next__(self) -> Part:
+        part = next(self._parts, None)
+        if self._is_closed:
+            self._parts.close()
+            raise errors.Refused("the connection was closed before all rows were fetched")
+        if part is None:
+            raise StopIteration
+        return part
+
+    def close(self) -> None:
+        """End the query. If another thread is fetching a part, that thread ends it."""
+        self._is_closed = True
+        try:
+            self._parts.close()
+        except ValueError as error:
+            if "already executing" not in str(error):
+                raise
+
+
 class Streamed(Rows):
     """A result that is still being read. Take either `parts` or `rows`. Both may raise DbAccessorError."""
 
-    parts: Iterator[Part]
+    parts: Parts
 
-    def __init__(self, columns: tuple[str, ...], parts: Iterator[Part]) -> None:
+    def __init__(self, columns: tuple[str, ...], parts: Parts) -> None:
         vars(self).update(columns=columns, parts=parts)
 
     @functools.cached_property
     def rows(self) -> tuple[tuple[Any, ...], ...]:
         return tuple(itertools.chain.from_iterable(self.parts))
+
+
+class OpenResults:
+    """The results that their owner must end when it closes. Thread-safe. It keeps no result alive."""
+
+    def __init__(self) -> None:
+        self._parts: weakref.WeakValueDictionary[int, Parts] = weakref.WeakValueDictionary()
+
+    def add(self, rows: Rows) -> Rows:
+        if isinstance(rows, Streamed):
+            self._parts[id(rows.parts)] = rows.parts
+        return rows
+
+    def close(self) -> None:
+        for reference in self._parts.valuerefs():
+            if (parts := reference()) is not None:
+                parts.close()
 
 
 class CopyConnection:
@@ -150,9 +197,9 @@ class CopyConnection:
             return Rows(columns, tuple(first))
         parts = self._stream(cursor, first, guard.deadline - time.monotonic(), done)
         next(parts)  # From now on, the generator cleans up even if it is dropped.
-        return Streamed(columns, parts)
+        return Streamed(columns, Parts(parts))
 
-    def _stream(self, cursor: sqlite3.Cursor, part: Part, seconds: float, done: Callable[[], None]) -> Iterator[Part]:
+    def _stream(self, cursor: sqlite3.Cursor, part: Part, seconds: float, done: Callable[[], None]) -> Generator[Part]:
         try:
             yield ()
             while len(part) == PART_ROWS:

@@ -71,6 +71,7 @@ class LocalReader:
         # If the leader's SQLite is another build, the statements that it has accepted. Otherwise None.
         self._accepted: set[int] | None = None
         self._idle: list[_Idle] = []
+        self._results = queries.OpenResults()
         self._lock = threading.RLock()  # The garbage collector may end a result while this thread holds it.
         self._closed = threading.Event()
         # Wakes the thread. An Event would stay locked for good if a signal handler raised within its `set`.
@@ -106,7 +107,8 @@ class LocalReader:
         try:
             if (idle := self._take(attachment, database, definitions)) is None:
                 return None
-            return idle.connection.run(statement, values, seconds, is_given_up, lambda: self._give_back(idle))
+            rows = idle.connection.run(statement, values, seconds, is_given_up, lambda: self._give_back(idle))
+            return self._results.add(rows)
         except sqlite3.Error as error:
             if str(error).startswith("malformed database schema"):
                 problem = f"this Python's SQLite {sqlite3.sqlite_version} cannot read the schema of {database}: {error}"
@@ -138,6 +140,7 @@ class LocalReader:
         self._closed.set()
         self._wanted.put(False)
         self._thread.join()
+        self._results.close()
 
     def close_idle(self) -> None:
         with self._lock:

@@ -12,7 +12,7 @@ from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.statements import Kind, Statement
 from dbaccessor.dqlite.values import Value
 from dbaccessor.localreads import levels
-from dbaccessor.localreads.queries import Definitions
+from dbaccessor.localreads.queries import Definitions, OpenResults
 from dbaccessor.localreads.reader import VERBS, LocalReader
 
 _PAUSE_SECONDS: Final = 0.002
@@ -25,6 +25,7 @@ class LocalSession(Session):
         super().__init__(reader.client, database, limits, foreign_keys=foreign_keys)
         self.reader = reader
         self._stale_seconds = stale_seconds
+        self._results = OpenResults()
         self._left_leader_at = -math.inf  # No later read may see less than the leader has shown.
 
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
@@ -32,13 +33,17 @@ class LocalSession(Session):
             since = max(levels.moment(self._stale_seconds), self._left_leader_at)
             rows = self.reader.read(self._database, statement, values, since, self._limits.statement_seconds)
             if rows is not None:
-                return Result(None, 0, rows)
+                return Result(None, 0, self._results.add(rows))
         try:
             result = super().run(statement, values)
         finally:
             self._left_leader_at = levels.now()
         self.reader.note_accepted(statement)
         return result
+
+    def close_results(self) -> None:
+        """End the queries whose rows are not all fetched."""
+        self._results.close()
 
     def run_here(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result | str:
         """Run a query that needs the program's own functions, and so waits for the copy. Or return why it cannot."""
@@ -54,4 +59,4 @@ class LocalSession(Session):
                 reason = state.reason or f"it is behind, or lacks the database {self._database}"
                 raise errors.NotReady(f"this query needs the local copy, which is not ready: {reason}")
             time.sleep(_PAUSE_SECONDS)
-        return Result(None, 0, rows)
+        return Result(None, 0, self._results.add(rows))

@@ -14,7 +14,7 @@ import pytest
 
 from dbaccessor import errors
 from dbaccessor.dqlite import statements
-from dbaccessor.localreads.queries import PART_ROWS, CopyConnection, Streamed
+from dbaccessor.localreads.queries import PART_ROWS, CopyConnection, OpenResults, Streamed
 
 NUMBERS = "WITH RECURSIVE n (i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n) "
 
@@ -164,3 +164,14 @@ def test_a_cached_query_follows_the_columns_of_its_table(run, writer):
     writer.execute(f"{NUMBERS} INSERT INTO t SELECT 2 FROM n LIMIT {PART_ROWS}")
 
     assert list(map(dict, run("SELECT * FROM t"))) == [{"b": 2}] * (PART_ROWS + 1)
+
+
+def test_a_closed_result_frees_its_connection_and_does_not_look_complete(run):
+    results = OpenResults()
+    rows = results.add(run(f"{NUMBERS} SELECT i FROM n"))
+
+    results.close()
+
+    assert len(run.ended) == 1
+    with pytest.raises(errors.Refused, match="closed before all rows were fetched"):
+        next(rows.parts)
