@@ -16,6 +16,7 @@ from typing import NamedTuple, TypeVar
 
 from dbaccessor import errors
 from dbaccessor.dqlite import one_schema, statements, wire
+from dbaccessor.dqlite.content import nultext
 from dbaccessor.dqlite.content.marks import Anchor
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.results import NO_COLUMNS, NO_ROWS, Result, Rows, Sink
@@ -38,8 +39,6 @@ _MEMBERS, _COUNTS = wire.encode(MEMBERS), wire.encode(STILL_LEADS)
 # libdqlite's error for a write with RETURNING that was sent as EXEC_SQL. After this error the connection still holds
 # the write lock, so `expect` closes it.
 _ROWS_YIELDED = "rows yielded"
-# Before a statement of such a width, the node is asked for its columns.
-_DESCRIBED = (Width.UNKNOWN, Width.EXCEEDS)
 
 _R = TypeVar("_R", bound=wire.Response)
 
@@ -357,7 +356,7 @@ class Exchange:
         statement = call.statement
         await self._enlarge_for(statement, seconds)
         before = after = b""
-        if statement.width in _DESCRIBED and statement.kind is Kind.READ and not in_transaction:
+        if statement.needs_description and statement.kind is Kind.READ and not in_transaction:
             before = one_schema.HOLD
             after = one_schema.RELEASE
         elif statement.uses_schema and not (in_transaction and self._knows_schema):
@@ -378,7 +377,7 @@ class Exchange:
     ) -> tuple[Result | errors.DbAccessorError, tuple[Member, ...]]:
         """`before` and `after` are each one request that must succeed, or empty."""
         plan: _Plan | errors.Refused = _Plan(call.request)
-        if call.statement.width in _DESCRIBED:
+        if call.statement.needs_description:
             plan = await self._plan(before, call)
             before = b""
         request = plan.request if isinstance(plan, _Plan) else b""
@@ -395,7 +394,7 @@ class Exchange:
         except errors.DbAccessorError as error:
             if self.querying or not self.usable:
                 raise
-            outcome = error
+            outcome = nultext.explain(error)
         if after and not isinstance(released := await self.receive(), wire.Result):
             _result(outcome)  # An error that has ended the transaction says more than "no such savepoint".
             self.expect(released, wire.Result, changes=False)
@@ -454,7 +453,7 @@ class Exchange:
         _encode_query(max(write, ask, key=len), (argument,))
         statement = statements.read(ask)
         await self._enlarge_for(statement, deadline_seconds)
-        if statement.width not in _DESCRIBED:
+        if not statement.needs_description:
             return ask
         async with self.conversation(False, deadline_seconds):
             self.send(_encode_query(widerows.QUERY, (ask,)))
@@ -463,12 +462,17 @@ class Exchange:
 
 
 def _narrow(statement: Statement, names: Rows | None) -> tuple[str, tuple[str, ...] | None]:
-    """Return what `widerows.narrow` returns. Raises Refused."""
-    if names is not None:
-        return widerows.narrow(statement.sql, names.scalar(), is_query=not statement.returning)
-    if statement.width is Width.EXCEEDS:
-        raise widerows.too_long()
-    return statement.sql, None
+    """Return what `widerows.narrow` returns, with a guard against NUL where it is needed. Raises Refused."""
+    if names is None:
+        if statement.width is Width.EXCEEDS:
+            raise widerows.too_long()
+        if statement.may_yield_nul:
+            raise nultext.refusal()
+        return statement.sql, None
+    narrowed = widerows.narrow(statement.sql, names.scalar(), is_query=not statement.returning)
+    if statement.may_yield_nul and (columns := widerows.decode(names.scalar())):
+        return nultext.guarded(statement.sql, len(columns)), columns
+    return narrowed
 
 
 def _result(outcome: Result | errors.DbAccessorError) -> Result:

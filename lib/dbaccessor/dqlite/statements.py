@@ -64,11 +64,18 @@ class Statement:
     searches: bool = field(kw_only=True)
     """True if the statement has MATCH, so that any of its texts may be a full-text query."""
     uses_schema: bool = field(kw_only=True)
+    may_yield_nul: bool = field(kw_only=True)
+    """True for a query that must run as `nultext.guarded`."""
 
     @property
     def counts_rows(self) -> bool:
         """Return whether the node counts the rows that this statement changes. If not, it reports a stale count."""
         return self.verb in _COUNTED
+
+    @functools.cached_property
+    def needs_description(self) -> bool:
+        """Return whether the node must be asked for the result's columns before the statement is sent."""
+        return self.width in (Width.UNKNOWN, Width.EXCEEDS) or self.may_yield_nul
 
     @functools.cached_property
     def embeddable(self) -> bool:
@@ -201,7 +208,9 @@ def _read(sql: str) -> Statement:
     if verb == "EXPLAIN" and re.match("EXPLAIN (QUERY PLAN )?PRAGMA", " ".join(word.text for word in words[:4])):
         raise errors.Refused("EXPLAIN PRAGMA is not possible: SQLite executes many pragmas while it compiles them")
     _check_hidden_writes(tokens)
-    nultext.check_statement(tokens)
+    may_yield_nul = verb != "EXPLAIN" and nultext.may_yield(tokens)
+    if may_yield_nul and verb not in ("SELECT", "VALUES"):
+        raise nultext.refusal()
     owntables.check_statement(sql, tokens)
     _check_common_tables(tokens)
     returning = verb in _COUNTED and any(word.text == "RETURNING" for word in words)
@@ -218,6 +227,7 @@ def _read(sql: str) -> Statement:
         width=widerows.estimate(sql, "RETURNING" if returning else verb, tokens) if has_columns else Width.FITS,
         searches=any(word.text == "MATCH" for word in words),
         uses_schema=one_schema.is_needed(verb, tokens),
+        may_yield_nul=may_yield_nul,
     )
 
 

@@ -99,6 +99,8 @@ class LocalReader:
         attachment, accepted = self.attachment(), self._accepted
         if attachment is None or statement.verb not in VERBS or database == CONTROLLER:
             return None
+        if statement.may_yield_nul and not definitions:
+            return None  # The copy would return a text that the leader refuses.
         if not definitions and (_is_adapted(values) or (accepted is not None and hash(statement.sql) not in accepted)):
             return None
         self._used_at = time.monotonic()

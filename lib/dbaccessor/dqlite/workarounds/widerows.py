@@ -79,7 +79,7 @@ def narrow(sql: str, described: bytes | None, *, is_query: bool) -> tuple[str, t
 
     `described` is the node's answer to QUERY.
     """
-    names = () if described is None else tuple(described.decode(errors="replace").split("\0"))
+    names = decode(described)
     if _fit(names):
         return sql, None
     if len(names) > MAX_COLUMNS:
@@ -88,6 +88,11 @@ def narrow(sql: str, described: bytes | None, *, is_query: bool) -> tuple[str, t
         raise too_long()
     short = ", ".join(f"c{n}" for n in range(len(names)))
     return f"WITH wide_result({short}) AS ({sql[: split(sql)[-1].end]}) SELECT * FROM wide_result", names
+
+
+def decode(described: bytes | None) -> tuple[str, ...]:
+    """Return the names or types in a value of FUNCTION. A statement with an error has none."""
+    return () if described is None else tuple(described.decode(errors="replace").split("\0"))
 
 
 def too_long() -> errors.Refused:

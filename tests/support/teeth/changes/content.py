@@ -58,8 +58,8 @@ def changed(path, folder, only=None, skims=False):
     ),
     Change(
         "a text with NUL that a statement makes is cut",
-        "dbaccessor.dqlite.content.nultext:check_statement",
-        "lambda tokens: None",
+        "dbaccessor.dqlite.content.nultext:may_yield",
+        "lambda tokens: False",
         "tests/functional/dbapi/test_whole_content.py::test_statement_that_would_lose_content_is_refused",
     ),
     Change(

@@ -5,7 +5,6 @@ from contextlib import closing
 
 import pytest
 
-from dbaccessor import errors
 from dbaccessor.dqlite import tokens
 from dbaccessor.dqlite.content import nultext
 
@@ -21,15 +20,19 @@ from dbaccessor.dqlite.content import nultext
         "SELECT CASE WHEN 1 THEN upper(char(0)) END",
         "INSERT INTO t VALUES (char(0)) ON CONFLICT DO NOTHING RETURNING a",
         "UPDATE t SET a = (SELECT char(0) WHERE 1) RETURNING a",
+        "UPDATE t SET a = a = 1, a = 'x' || char(0) WHERE (a) = 1 RETURNING a",
+        "UPDATE t SET (a) = (char(0)) RETURNING a",
+        "UPDATE t SET a = iif(a = 1, char(0), 2) || (a = 1) RETURNING a",
+        "SELECT char(0) || CASE (1) = 1 WHEN 1 THEN 2 END",
+        "SELECT max(char(0)), count(*) = 1",
     ],
 )
-def test_statement_that_yields_nul_is_refused(sql: str):
+def test_statement_that_yields_nul_is_found(sql: str):
     with closing(sqlite3.connect(":memory:")) as database:
         database.executescript("CREATE TABLE t (a); INSERT INTO t VALUES (1)")
         assert "\0" in database.execute(sql).fetchall()[0][0]
 
-    with pytest.raises(errors.Refused, match="text with NUL.*use a blob"):
-        nultext.check_statement(tokens.split(sql))
+    assert nultext.may_yield(tokens.split(sql))
 
 
 @pytest.mark.parametrize(
@@ -41,22 +44,25 @@ def test_statement_that_yields_nul_is_refused(sql: str):
         "SELECT char(10), char(100, 20), 'char(0)', CAST(x'1001' AS TEXT), x'00', CAST(x'00' AS INTEGER)",
         "CREATE TABLE t (a CHAR(0) CHECK (a != char(0)), x DEFAULT x'00')",
         "SELECT CAST(a AS CHAR(0)), x, char FROM t",
+        "INSERT INTO t SELECT count(DISTINCT a || char(0) || b) FROM u",
+        "UPDATE t SET a = b || char(0) || t.c = ?, b = upper(char(0)) NOT IN (1, 2)",
+        "UPDATE t SET a = b = char(0), b = iif(b = f(c) || char(0), 1, 2), c = c != char(0)",
+        "CREATE VIEW v AS SELECT a IN ('', char(0)), a IS NOT char(0) FROM t",
         "SELECT x",
         "SELECT char(",
     ],
 )
 def test_statement_that_only_looks_for_nul_is_accepted(sql: str):
-    assert nultext.check_statement(tokens.split(sql)) is None
+    assert not nultext.may_yield(tokens.split(sql))
 
 
 @pytest.mark.parametrize(
     "value", ["char(0_0)", r"unistr('a\0000')", r"unistr('\\\u0000')", r"unistr('\+000000')", r"unistr('\U00000000')"]
 )
-def test_nul_in_the_syntax_of_a_newer_sqlite_is_refused(value: str):
-    with pytest.raises(errors.Refused, match="text with NUL"):
-        nultext.check_statement(tokens.split(f"SELECT {value}"))
+def test_nul_in_the_syntax_of_a_newer_sqlite_is_found(value: str):
+    assert nultext.may_yield(tokens.split(f"SELECT {value}"))
 
 
 @pytest.mark.parametrize("value", ["char(0_65)", r"unistr('\\0000')", r"unistr('\U00000041\+000041\u00e90000')"])
 def test_other_escapes_are_accepted(value: str):
-    assert nultext.check_statement(tokens.split(f"SELECT {value}")) is None
+    assert not nultext.may_yield(tokens.split(f"SELECT {value}"))
