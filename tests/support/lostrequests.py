@@ -3,6 +3,7 @@
 import pytest
 
 from dbaccessor.blocking.link import Link
+from dbaccessor.blocking.stream import Disconnected
 from dbaccessor.dqlite.connection import Connection
 
 MARK = b"INSERT INTO schema_commit_mark"
@@ -30,7 +31,7 @@ def lose(monkeypatch):
                     await receive(link)
                 link.close()
                 then(link)
-                raise EOFError("lost")
+                raise Disconnected("lost")
 
             monkeypatch.setattr(driver, "send", send)
             monkeypatch.setattr(driver, "receive", receive)

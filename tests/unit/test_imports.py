@@ -156,7 +156,7 @@ FOLDERS += ["blocking", "accessor", "localreads", "authority", "ownconf", "proce
 FOLDERS += ["embedded", "dbapi", "frameworks", "shell"]
 # On top: what every folder may import. The other modules on top are what programs import, and import the folders.
 FOUNDATION = ["errors", "epoch", "status", "decoding", "timing", "ticks"]
-FOUNDATION += ["conf", "files", "naturalorder", "plaintext", "text", "transports"]
+FOUNDATION += ["conf", "files", "interruptions", "naturalorder", "plaintext", "text", "transports"]
 
 
 def test_imports_between_the_folders_of_dbaccessor_go_one_way():

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager
+import contextlib
 from typing import Any, Literal, Protocol
 
-from dbaccessor import errors
-from dbaccessor.dbapi.connection import LEGACY_TRANSACTION_CONTROL, Connection
+from dbaccessor import errors, interruptions
+from dbaccessor.dbapi.block import Block
+from dbaccessor.dbapi.connection import LEGACY_TRANSACTION_CONTROL, Connection, exclusive
 from dbaccessor.dqlite import tokens
 from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.statements import Kind, Statement
@@ -66,25 +67,29 @@ class JobSession:
         return result
 
     def commit(self) -> None:
-        if self._end():
-            self._channel.ask("commit")
+        self._end("commit")
 
     def roll_back(self) -> None:
-        try:
-            if self._end():
-                self._channel.ask("rollback")
-        except errors.DbAccessorError:
-            self._channel.close()
+        with contextlib.suppress(errors.DbAccessorError):
+            self._end("rollback")
 
     def abandon(self) -> None:
         self.in_transaction = self._has_begun = False
         self._channel.close()
 
-    def _end(self) -> bool:
-        """Forget the transaction, and return whether the database knows of it."""
-        has_begun, self.in_transaction, self._has_begun = self._has_begun, False, False
-        self.uncommitted.discard(self._mark)
-        return has_begun
+    def spoil(self) -> None:
+        self._channel.close()
+
+    def _end(self, step: Step) -> None:
+        try:
+            self.in_transaction = False
+            self.uncommitted.discard(self._mark)
+            if self._has_begun:
+                self._has_begun = False
+                self._channel.ask(step)
+        except BaseException:
+            self.abandon()
+            raise
 
 
 class JobConnection(Connection):
@@ -92,27 +97,36 @@ class JobConnection(Connection):
 
     def __init__(self, session: JobSession, *, autocommit: bool) -> None:
         super().__init__(session, autocommit=autocommit or LEGACY_TRANSACTION_CONTROL)
-        self._blocks: list[AbstractContextManager[Connection]] = []  # An open block keeps other threads out.
+        self._blocks: list[Block[Connection]] = []  # An open block keeps other threads out.
 
     def __enter__(self) -> Connection:
-        if self.autocommit is True:
-            (block := self.transaction()).__enter__()
-            self._blocks.append(block)
+        if self.autocommit is not True:
+            return super().__enter__()
+        block = self.transaction()
+        interruptions.guard(self, lambda: self._abort(block))
+        block.__enter__()
+        self._blocks.append(block)
         return self
 
+    def _abort(self, block: Block[Connection]) -> None:
+        if block in self._blocks:
+            self._blocks.remove(block)
+        block.abort()
+
+    @interruptions.GuardedExit
     def __exit__(self, *failure: Any) -> None:
         if self._blocks:
             self._blocks.pop().__exit__(*failure)
         else:
             super().__exit__(*failure)
 
+    @exclusive
     def _run_script(self, script: str) -> None:
-        with self._using():
-            if not (self.autocommit is True and self.in_transaction):
-                super()._run_script(script)
-                return
-            for sql in tokens.split_script(script):
-                self._run(sql, ())
+        if not (self.autocommit is True and self.in_transaction):
+            super()._run_script(script)
+            return
+        for sql in tokens.split_script(script):
+            self._run(sql, ())
 
     def close(self) -> None:
         with self._lock:

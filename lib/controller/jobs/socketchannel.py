@@ -8,7 +8,7 @@ from typing import Any, BinaryIO, Final
 
 from controller.jobs import messages
 from controller.jobs.connection import Step
-from dbaccessor import errors
+from dbaccessor import errors, interruptions
 from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.rows import Rows
 from dbaccessor.dqlite.values import Value
@@ -25,6 +25,7 @@ class SocketChannel:
     def __init__(self, dial: socket.socket) -> None:
         self._dial = dial
         self._open: tuple[socket.socket, BinaryIO] | None = None
+        self._is_asking = False
 
     def ask(self, step: Step, sql: str = "", values: tuple[Value, ...] = ()) -> Result:
         request = messages.line([step, sql, messages.encode_values(values)])
@@ -34,9 +35,10 @@ class SocketChannel:
             answer, rows = self._exchange(request)
         except (OSError, ValueError) as error:
             self.close()
+            interruptions.pass_on(error)
             kind = errors.Indefinite if step in ("alone", "commit") else errors.NotReady
             raise kind(f"the connection to controllerd has ended: {error}") from error
-        except BaseException:  # A signal has cut the exchange short, so the next answer would be this one's.
+        except BaseException:  # The transaction must not keep the write lock.
             self.close()
             raise
         if "error" in answer:
@@ -44,11 +46,15 @@ class SocketChannel:
         return Result(answer["id"], answer["count"], Rows(tuple(answer["columns"]), tuple(rows)))
 
     def _exchange(self, request: bytes) -> tuple[dict[str, Any], list[tuple[Value, ...]]]:
+        if self._is_asking:  # An exception has cut the last exchange short, so the next answer would be that one's.
+            self.close()
+        self._is_asking = True
         stream, lines = self._open or self._connect()
         stream.sendall(request)
         rows: list[tuple[Value, ...]] = []
         while isinstance(answer := json.loads(lines.readline()), list):
             rows += map(messages.decode_values, answer)
+        self._is_asking = False
         return answer, rows
 
     def _connect(self) -> tuple[socket.socket, BinaryIO]:

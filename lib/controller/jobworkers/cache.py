@@ -25,7 +25,7 @@ _LIB: Final = Path(__file__).parents[2]
 # What `controller.jobs.supervisor` and `controller.jobs.runner` import.
 _RUNTIME: Final = (
     *("controller/__init__.py", "controller/jobs/*.py", "dbaccessor/dbapi/*.py", "dbaccessor/text/*.py"),
-    *(f"dbaccessor/{name}.py" for name in ("__init__", "errors", "plaintext", "transports")),
+    *(f"dbaccessor/{name}.py" for name in ("__init__", "errors", "interruptions", "plaintext", "transports")),
     *(f"dbaccessor/dqlite/{folder}*.py" for folder in ("", "content/", "workarounds/")),
     *(f"dbaccessor/frameworks/{name}.py" for name in ("__init__", "asyncconnection", "dialect")),
     *(f"dbaccessor/localreads/{name}.py" for name in ("__init__", "queries")),

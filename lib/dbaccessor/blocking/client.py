@@ -16,10 +16,11 @@ from concurrent.futures import CancelledError, Future
 from typing import TypeVar
 
 from dbaccessor import errors
-from dbaccessor.blocking import dialing, loopthread
+from dbaccessor.blocking import dialing, loopthread, shield
 from dbaccessor.blocking.link import Link, finish
 from dbaccessor.blocking.turns import Turns
 from dbaccessor.blocking.voters import BlockingProof, Voters
+from dbaccessor.blocking.wait_queue import WaitQueue
 from dbaccessor.database import confirm, pool
 from dbaccessor.database.connectors import OutsideConnector
 from dbaccessor.database.instruments import Namespace
@@ -49,6 +50,8 @@ class Client:
         self._confirmer = confirm.Confirmer(connector)
         self.databases = Databases(connector, self._confirmer, defaultdict(Namespace))
         self.turns: defaultdict[Hashable, Turns] = defaultdict(Turns)
+        # For each database, the threads that wait for its write lock.
+        self.lock_queues: defaultdict[str, WaitQueue] = defaultdict(WaitQueue)
         # For each database, a function that tells whether a link's write lock belongs to a lost transaction.
         self.lock_claims: dict[str, Callable[[Link], bool]] = {}
         self._voters = Voters(connector.dialer)
@@ -58,6 +61,7 @@ class Client:
         # The links with an open transaction, each with the time for which it may be idle.
         self._writing: dict[Link, float] = {}
         self._closed = threading.Event()
+        self._submitting = threading.RLock()
         self._loop_thread = loopthread.LoopThread("dbaccessor-client")
         self._loop = self._loop_thread.loop
         self._heartbeat = threading.Thread(target=self._keep_links, name="dbaccessor-heartbeat", daemon=True)
@@ -73,19 +77,19 @@ class Client:
         async def run() -> _T:
             return await work()
 
-        with self._lock:
+        with self._submitting:
             self.require_open()
             return asyncio.run_coroutine_threadsafe(run(), self._loop)
 
     def call(self, work: Callable[[], Awaitable[_T]]) -> _T:
         """Do what `submit` does, and wait for the result."""
-        future = self.submit(work)
+        return shield.run(lambda: self._call(work))
+
+    def _call(self, work: Callable[[], Awaitable[_T]]) -> _T:
         try:
-            return loopthread.result(future)
+            return loopthread.result(self.submit(work))
         except CancelledError:
             raise errors.Refused(_CLOSED) from None
-        finally:
-            future.cancel()
 
     def take(self, database: str, writes: bool, deadline: float) -> Link:
         """Return an idle or new link to the leader. Raises NotReady, NotLeader or NoDatabase."""
@@ -96,7 +100,7 @@ class Client:
                 if link.dialled_as == self.connector.identity:
                     return link
                 link.close()
-        link = self._dial(database, deadline)
+        link = shield.run(lambda: self._dial(database, deadline))
         finish(link.prepare(database, writes=writes, deadline_seconds=deadline - time.monotonic()))
         return link
 
@@ -149,7 +153,7 @@ class Client:
                 task.cancel()
             await asyncio.gather(*tasks, asyncio.sleep(0), return_exceptions=True)
 
-        with self._lock:
+        with self._submitting:
             closing = self.submit(close)
             self._closed.set()
         loopthread.result(closing)
@@ -160,13 +164,13 @@ class Client:
 
     def _dial(self, database: str, deadline: float) -> Link:
         try:
-            name = self.call(lambda: self.connector.find_leader(deadline=deadline))
+            name = self._call(lambda: self.connector.find_leader(deadline=deadline))
         except errors.NotReady as error:
             if trouble := self._trouble():
                 raise errors.NotReady(f"{error}; {trouble}") from error
             raise
         # Opening would create a misspelled database, which no backup would contain.
-        self.call(lambda: self.databases.require(database, deadline))
+        self._call(lambda: self.databases.require(database, deadline))
         dialer, token = self.connector.dialer, interrupts.new_token()
         caller = dialer.caller
         try:
@@ -188,11 +192,13 @@ class Client:
                 writing = self._writing.copy()
             for link, idle_limit_seconds in writing.items():
                 link.beat(idle_limit_seconds)
+                if not link.usable:
+                    self._writing.pop(link, None)
             self._close_idle(lambda link: time.monotonic() - link.used_at > pool.IDLE_SECONDS)
 
     def _close_idle(self, is_meant: Callable[[Link], bool]) -> None:
         with self._lock:
-            for idle in self._idle.values():
+            for idle in list(self._idle.values()):
                 for link in list(filter(is_meant, idle)):
                     idle.remove(link)
                     link.close()

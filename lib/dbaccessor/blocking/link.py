@@ -5,13 +5,13 @@ A link always passes the leader's proxy, which reads the rest of an answer if th
 
 from __future__ import annotations
 
-import select
 import socket
 import threading
 import time
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar, cast
 
+from dbaccessor.blocking.stream import Disconnected, Stream
 from dbaccessor.database import pool
 from dbaccessor.dqlite import exchange, wire
 from dbaccessor.dqlite.connection import SLOW_SECONDS
@@ -41,26 +41,27 @@ class Link(Exchange):
     As in sqlite3, a result may have any size.
     """
 
+    failures = (Disconnected, wire.ProtocolError)
+
     def __init__(
         self, stream: socket.socket, name: str, dialled_as: object, find_leader: Callable[[], str], token: int = 0
     ) -> None:
         super().__init__(name, dialled_as, token)
         self.used_at = time.monotonic()
         self.has_failed = False  # Whether the node has ended the connection, or has stopped answering.
-        self._stream = stream
+        self.is_reserved = False  # It stays set if an exception cuts a request short.
+        self._stream = Stream(stream)
         self._find_leader = find_leader
         self._decoder = wire.Decoder()
-        self._lock = threading.RLock()
+        self._beating = threading.RLock()
         self._unsent = wire.HELLO
         self._unread_beats = 0
         self._deadline = 0.0
-        self._led_at = 0.0  # When the present request began, or the node last said that it leads.
-        stream.settimeout(SLOW_SECONDS)
 
     def close(self) -> None:
         """Close the connection. The node rolls an open transaction back."""
-        with self._lock:
-            self.usable = False
+        self.usable = False
+        with self._beating:
             self._stream.close()
 
     def beat(self, idle_limit_seconds: float) -> None:
@@ -68,47 +69,52 @@ class Link(Exchange):
 
         If the link has not been used for longer than the limit, close it instead.
         """
-        if not self._lock.acquire(blocking=False):
-            return
-        try:
+        with self._beating:
+            if self.is_reserved or not self.usable:
+                return
             if time.monotonic() - self.used_at > idle_limit_seconds:
                 self.close()
-            if self.usable:
+                return
+            self.is_reserved = True  # Under gevent, a signal handler can raise here too.
+            try:
                 self._take_what_has_arrived()
-                self._stream.sendall(_HEARTBEAT)
+                self._stream.send_at_once(_HEARTBEAT)
                 self._unread_beats += 1
-        except (OSError, EOFError):
-            self.has_failed = True
-            self.close()
-        finally:
-            self._lock.release()
+            except Disconnected:
+                self.has_failed = True
+                self.close()
+            self.is_reserved = False
 
     async def reserve(self, changes: bool, deadline_seconds: float | None) -> None:
-        self._lock.acquire()
+        with self._beating:
+            if self.is_reserved:  # The answer to an earlier request may still arrive.
+                self.close()
+            self.is_reserved = True
         if changes and self.usable:
             # Notice an ended connection before sending. Afterwards, the outcome would be unknown.
             try:
                 self._take_what_has_arrived()
-            except (OSError, EOFError):
+            except Disconnected:
                 self.has_failed = True
                 self.close()
-        self._led_at = time.monotonic()
-        self._deadline = self._led_at + (_DEFAULT_SECONDS if deadline_seconds is None else deadline_seconds)
+        self.asked_at = self.led_at = time.monotonic()
+        self._deadline = self.asked_at + (_DEFAULT_SECONDS if deadline_seconds is None else deadline_seconds)
 
     def release(self) -> None:
         self.used_at = time.monotonic()
-        self._lock.release()
+        self.is_reserved = False
 
     def explain(self, error: Exception) -> str:
         self.has_failed = True
         return f"{self.name}: {error}"
 
     def send(self, data: bytes) -> None:
-        rest, self._unsent = memoryview(self._unsent + data), b""
+        rest = memoryview(self._unsent + data)
+        self._unsent = b""
         while rest:
-            try:
-                rest = rest[self._stream.send(rest[:_CHUNK_BYTES]) :]
-            except TimeoutError:
+            sent = self._stream.send(rest[:_CHUNK_BYTES], SLOW_SECONDS)
+            rest = rest[sent:]
+            if not sent:
                 self._check_slow()
 
     async def receive(self) -> wire.Response:
@@ -116,34 +122,27 @@ class Link(Exchange):
             self._check_deadline()
         while True:
             if (response := self._decoder.next()) is None:
-                try:
-                    self._read()
-                except TimeoutError:
+                if data := self._stream.receive(_CHUNK_BYTES, SLOW_SECONDS):
+                    self._decoder.feed(data)
+                else:
                     self._check_slow()
             elif self._unread_beats:
                 self._unread_beats -= 1
             else:
                 return response
 
-    def _read(self) -> None:
-        if not (data := self._stream.recv(_CHUNK_BYTES)):
-            raise EOFError("the node ended the connection")
-        self._decoder.feed(data)
-
     def _take_what_has_arrived(self) -> None:
-        readable = select.poll()
-        readable.register(self._stream, select.POLLIN)
-        while readable.poll(0):
-            self._read()
+        while data := self._stream.receive(_CHUNK_BYTES, 0):
+            self._decoder.feed(data)
 
     def _check_deadline(self) -> None:
         if time.monotonic() >= self._deadline:
             self.is_late = True
-            raise TimeoutError("no answer in time")
+            raise Disconnected("no answer in time")
 
     def _check_slow(self) -> None:
         self._check_deadline()
         if (leader := self._find_leader()) == self.name:
-            self._led_at = time.monotonic()
-        elif pool.is_lost(leader, time.monotonic() - self._led_at):
-            raise ConnectionAbortedError(f"it does not answer, and {leader or 'no member'} leads")
+            self.led_at = time.monotonic()
+        elif pool.is_lost(leader, time.monotonic() - self.led_at):
+            raise Disconnected(f"it does not answer, and {leader or 'no member'} leads")

@@ -7,18 +7,23 @@ committed only by a majority.
 
 from __future__ import annotations
 
+import contextlib
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import TypeVar
 
 from dbaccessor import errors
 from dbaccessor.blocking.client import Client
 from dbaccessor.blocking.link import Link, finish
+from dbaccessor.blocking.route import Limits as Limits
+from dbaccessor.blocking.route import SessionRoute
 from dbaccessor.blocking.turns import Turns
+from dbaccessor.blocking.wait_queue import Place
 from dbaccessor.database import lastwrite, retry
 from dbaccessor.database.failover.journal import Outcome
 from dbaccessor.database.failover.replay import NO_LOCK, Failover
+from dbaccessor.database.sharedcommit import Share
 from dbaccessor.dqlite.exchange import Call
 from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.statements import Kind, Statement
@@ -30,52 +35,42 @@ _ROLLBACK_SECONDS = 1.0
 _RECENT_SECONDS = 0.1
 # A statement waits this long for its turn. It then asks for the write lock by itself, and learns what is wrong.
 _TURN_SECONDS = 1.0
+# A thread leaves the queue for the write lock this long before its deadline, so that the leader can say what is wrong.
+_LAST_ATTEMPT_SECONDS = 1.5
+_INTERRUPTED = "an exception has interrupted one of its statements"
 
 _T = TypeVar("_T")
 
 
-@dataclass(frozen=True)
-class Limits:
-    wait_seconds: float  # For a leader, for the write lock, and for a commit.
-    statement_seconds: float
-    idle_seconds: float  # Between two statements of a transaction.
+@dataclass
+class _Transaction:
+    """A transaction of the program, from `Session.begin` until `commit` or `roll_back`."""
 
+    idle_seconds: float
+    work: Failover[Link] | None = None  # None until its first statement has run, and after it has ended.
+    failure: str | None = None  # Why it cannot go on. An exception must not skip this, so each statement sets it first.
 
-class _Route:
-    """The `failover.route.Route` of a session. Its coroutines block."""
+    def claims_lock(self, other: Link) -> bool:
+        """Return whether the transaction is lost, and can still be replayed. Any thread may call this."""
+        if (work := self.work) is None:
+            return False
+        if (own := work.link) is not None:
+            is_lost = not own.usable or own.name != other.name
+            if not is_lost or time.monotonic() - own.used_at >= self.idle_seconds:
+                return False
+        return self.work is not None  # It may have ended just now, and have given up its link for that reason.
 
-    def __init__(self, client: Client, database: str, limits: Limits) -> None:
-        self.proof = client.proof()
-        self._client = client
-        self._database = database
-        self._limits = limits
-
-    def wait_deadline(self) -> float:
-        return time.monotonic() + self._limits.wait_seconds
-
-    def statement_deadline(self) -> float:
-        return time.monotonic() + self._limits.statement_seconds
-
-    def is_closed(self) -> bool:
-        return False  # A closed client raises Refused.
-
-    async def pause(self, seconds: float) -> None:
-        time.sleep(seconds)  # noqa: ASYNC251
-
-    async def take(self, deadline: float) -> Link:
-        return self._client.take(self._database, True, deadline)
-
-    def hold(self, link: Link) -> None:
-        self._client.keep_alive(link, self._limits.idle_seconds)
-
-    def give_back(self, link: Link) -> None:
-        if link.has_failed:
-            self._client.distrust(link.name)
-        self._client.give_back(link, self._database, True)
+    def check_alive(self) -> None:
+        """Raise NotReady if the transaction is lost. A later statement must not begin a new one unnoticed."""
+        link = None if self.work is None else self.work.link
+        if link is not None and not link.usable and time.monotonic() - link.used_at > self.idle_seconds:
+            self.failure = f"it was idle for {self.idle_seconds:g} s"
+        if self.failure is not None:
+            raise errors.NotReady(f"the transaction was rolled back, so call rollback() and repeat it: {self.failure}")
 
 
 class Session:
-    """Not thread-safe. Raises the errors of `dbaccessor.errors`."""
+    """Not thread-safe. Raises the errors of `dbaccessor.errors`, and passes on any other exception."""
 
     def __init__(self, client: Client, database: str, limits: Limits, *, foreign_keys: bool) -> None:
         self.foreign_keys = foreign_keys
@@ -86,137 +81,201 @@ class Session:
         self._client = client
         self._database = database
         self._limits = limits
-        self._route = _Route(client, database, limits)
-        self._work: Failover[Link] | None = None  # None until the transaction's first statement.
-        self._failure: BaseException | None = None  # What has ended the transaction before `commit` or `roll_back`.
+        self._route = SessionRoute(client, database, limits)
+        self._transaction = _Transaction(limits.idle_seconds)  # The open transaction, or else the last one.
 
     def begin(self) -> None:
         if self.in_transaction:
             raise errors.Refused("cannot start a transaction within a transaction", code=errors.ERROR)
+        self._clean_up()
+        self._transaction = _Transaction(self._limits.idle_seconds)
         self.in_transaction = True
 
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         """Run a statement in the transaction. Without a transaction, a write is committed at once."""
-        call = Call(statement, values)
-        if self.in_transaction:
-            outcome = self._run_in_transaction(call)
-        elif statement.kind is Kind.READ:
-            outcome = self._retry(lambda deadline: self._read(call, deadline))
-        else:
-            patience_seconds = min(_TURN_SECONDS, self._limits.wait_seconds, self._lock_seconds())
-            try:
-                turns = self._turns()
-                outcome = turns.commit(call, patience_seconds, self._begin_group, lambda: self._write_alone(call))
-            finally:
-                lastwrite.note()
+        outcome = self._guarded(lambda: self._run(Call(statement, values)))
         if isinstance(outcome, errors.Refused):
             raise outcome
         return outcome
 
     def commit(self) -> None:
-        """End the transaction, if there is one. Only Indefinite leaves it open whether it was committed."""
-        try:
-            self._check_alive()
-            if self._work is not None:
-                finish(self._work.commit())
-                self._work.release()
-        finally:
-            if self._work is not None:
-                lastwrite.note()
-            self.roll_back()
+        """End the transaction, if there is one. Of our errors, only Indefinite leaves open whether it is committed."""
+        if self.in_transaction:
+            self._guarded(self._commit)
 
     def roll_back(self) -> None:
         """End the transaction, if there is one. Never fails: the node also rolls back when the link closes."""
-        try:
-            if self._work is not None and self._work.link is not None and self._work.link.usable:
-                finish(self._work.link.execute("ROLLBACK", deadline_seconds=_ROLLBACK_SECONDS))
-                self._work.release()
-        except errors.DbAccessorError:
-            pass
-        finally:
-            self.abandon()
+        self._guarded(self._roll_back)
 
     def abandon(self) -> None:
         """End the transaction without a request."""
-        self._drop_link()
-        self.in_transaction, self._failure = False, None
+        self.in_transaction = False
+        self._clean_up()
+
+    def spoil(self) -> None:
+        """Roll back what the transaction has done, and let its later statements and its commit fail."""
+        if self._transaction.work is not None:
+            self._transaction.failure = _INTERRUPTED
+        self._clean_up()
+
+    def _guarded(self, step: Callable[[], _T]) -> _T:
+        """Run `step`, and free the write lock unless the transaction goes on.
+
+        A signal handler may raise within the cleanup too. So that runs a second time, and again before the next step.
+        """
+        try:
+            self._clean_up()
+            try:
+                return step()
+            finally:
+                self._clean_up()
+        except BaseException:
+            self._clean_up()
+            raise
+
+    def _clean_up(self) -> None:
+        transaction = self._transaction
+        if not self.in_transaction or transaction.failure is not None or transaction.work is None:
+            transaction.work = None
+            self._route.close_borrowed()
+
+    def _run(self, call: Call) -> Outcome:
+        if self.in_transaction:
+            return self._run_in_transaction(self._transaction, call)
+        if call.statement.kind is Kind.READ:
+            return self._retry(lambda deadline: self._read(call, deadline), _Retries(self._limits.wait_seconds))
+        try:
+            return self._write(call)
+        finally:
+            lastwrite.note()
+
+    def _commit(self) -> None:
+        self.in_transaction = False
+        self._transaction.check_alive()
+        if (work := self._transaction.work) is not None:
+            try:
+                finish(work.commit())
+            except errors.Refused:
+                self._roll_back()
+                raise
+            finally:
+                lastwrite.note()
+            self._transaction.work = None
+            work.release()
+
+    def _roll_back(self) -> None:
+        self.in_transaction = False
+        if (work := self._transaction.work) is not None:
+            self._transaction.work = None
+            _roll_back(work)
 
     def _read(self, call: Call, deadline: float) -> Outcome:
-        link = self._client.take(self._database, False, deadline)
+        route = self._route
+        link = route.borrow(deadline, writes=False)
         try:
-            return finish(
-                self._route.proof.run(link, call, self._route.statement_deadline(), self._limits.wait_seconds)
-            )
+            outcome = finish(route.proof.run(link, call, route.statement_deadline(), self._limits.wait_seconds))
         except (errors.NotReady, errors.NotLeader):
-            link.close()
             self._client.distrust(link.name)
             raise
-        finally:
-            self._client.give_back(link, self._database, False)
+        route.give_back(link)
+        return outcome
+
+    def _write(self, call: Call) -> Outcome:
+        """Commit one statement, if possible together with those of other threads."""
+        patience_seconds = min(_TURN_SECONDS, self._limits.wait_seconds, self._lock_seconds())
+        outcome = self._turns().commit(call, patience_seconds, self._begin_group, lambda: self._write_alone(call))
+        if isinstance(outcome, Share):
+            finish(outcome.settle(self._route))
+            outcome = outcome.result()
+        return outcome or self._write_alone(call)
 
     def _turns(self) -> Turns:
         return self._client.turns[self._database, self.foreign_keys, self._limits]
 
     def _begin_group(self) -> Failover[Link]:
         work = Failover(self._route, replays=False, foreign_keys=self.foreign_keys)
-        self._retry(lambda deadline: self._lock(work, deadline))
+        self._under_lock(work, lambda _: None)
         return work
 
     def _write_alone(self, call: Call) -> Outcome:
         # The caller has seen nothing yet, so a lost statement is not replayed, but simply run again.
         work = Failover(self._route, replays=False, foreign_keys=self.foreign_keys)
-        return self._write_at_once(work, call) or self._retry(
-            lambda deadline: self._write(work, call, deadline), lambda: work.is_hopeless
-        )
+
+        def write(link: Link) -> Outcome:
+            outcome = finish(work.run_first(link, call, self._limits.wait_seconds))
+            if isinstance(outcome, Result):
+                finish(work.commit())
+                work.release()
+            else:
+                _roll_back(work)
+            return outcome
+
+        return self._write_at_once(work, call) or self._under_lock(work, write)
 
     def _write_at_once(self, work: Failover[Link], call: Call) -> Result | None:
-        if not call.statement.embeddable or (link := self._client.take_recent(self._database, _RECENT_SECONDS)) is None:
+        if not call.statement.embeddable or not self._client.lock_queues[self._database].is_empty():
+            return None
+        if (link := self._route.borrow_recent(_RECENT_SECONDS)) is None:
             return None
         if self._is_claimed(link):
             self._route.give_back(link)
             return None
-        try:
-            result = finish(work.commit_at_once(link, call))
-            work.release()
-            return result
-        finally:
-            work.release(close=True)
+        result = finish(work.commit_at_once(link, call))
+        work.release()
+        return result
 
-    def _write(self, work: Failover[Link], call: Call, deadline: float) -> Outcome:
+    def _run_in_transaction(self, transaction: _Transaction, call: Call) -> Outcome:
+        transaction.check_alive()
         try:
-            if isinstance(outcome := self._run_first(work, call, deadline), Result):
-                self.commit()
-            return outcome
-        finally:
-            self.roll_back()
+            if transaction.work is None:
+                return self._run_first(transaction, call)
+            transaction.failure = _INTERRUPTED
+            outcome = finish(transaction.work.run(call))
+        except errors.DbAccessorError as error:
+            if transaction.work is not None:  # Otherwise nothing has happened yet.
+                transaction.failure = str(error)
+            raise
+        transaction.failure = None
+        return outcome
 
-    def _run_in_transaction(self, call: Call) -> Outcome:
-        self._check_alive()
-        try:
-            if self._work is not None:
-                return finish(self._work.run(call))
-            work = Failover(self._route, replays=True, foreign_keys=self.foreign_keys)
-            outcome = self._retry(lambda deadline: self._run_first(work, call, deadline))
-            if isinstance(outcome, errors.Refused) and not finish(work.persist(self._is_in_transaction)):
+    def _run_first(self, transaction: _Transaction, call: Call) -> Outcome:
+        """Take the write lock, and run the statement. The transaction keeps the link once the outcome is confirmed."""
+        seconds = self._limits.wait_seconds
+        work = Failover(self._route, replays=True, foreign_keys=self.foreign_keys)
+        outcome = self._under_lock(work, lambda link: finish(work.run_first(link, call, seconds)))
+        transaction.failure = _INTERRUPTED
+        transaction.work = work
+        self._client.lock_claims[self._database] = transaction.claims_lock
+        if isinstance(outcome, errors.Refused):
+            goes_on = finish(work.persist(lambda link: link.is_in_transaction(deadline_seconds=seconds)))
+            if not goes_on:
                 raise outcome
-            return outcome
-        except BaseException as error:
-            if self._work is not None:  # Otherwise nothing has happened yet.
-                self._failure = error
-                self._drop_link()
-            raise
+        transaction.failure = None
+        return outcome
 
-    async def _is_in_transaction(self, link: Link) -> bool:
-        return await link.is_in_transaction(deadline_seconds=self._limits.wait_seconds)
+    def _under_lock(self, work: Failover[Link], step: Callable[[Link], _T]) -> _T:
+        """Take the write lock, and run `step`. Repeat both after each error that says that nothing was done.
 
-    def _run_first(self, work: Failover[Link], call: Call, deadline: float) -> Outcome:
-        """Take the write lock, and run the statement. Afterwards, a link is kept only if the outcome is confirmed."""
-        self._work = work
-        try:
-            return finish(work.run_first(self._lock(work, deadline), call, self._limits.wait_seconds))
-        except BaseException:
-            self._drop_link()
-            raise
+        Only the first thread of the queue asks the leader. The leader has a queue too, but it sends a waiter away after
+        a second, and that one would then lose its place.
+        """
+        queue = self._client.lock_queues[self._database]
+        patience_seconds = min(self._limits.wait_seconds, self._lock_seconds()) - _LAST_ATTEMPT_SECONDS
+        last_attempt_at = time.monotonic() + patience_seconds
+        retries = _Retries(self._limits.wait_seconds, self._lock_seconds())
+
+        def lock(place: Place) -> Link:
+            queue.wait(place, last_attempt_at - time.monotonic())
+            return self._retry(lambda deadline: self._lock(work, deadline), retries)
+
+        while True:
+            link = queue.join(lock)
+            try:
+                return step(link)
+            except errors.LATER as error:
+                work.release(close=True)
+                if work.is_hopeless or not retries.pause_after(error):
+                    raise
 
     def _lock(self, work: Failover[Link], deadline: float) -> Link:
         """Begin the transaction, unless this process has lost one: a write before its replay may fail that."""
@@ -224,58 +283,51 @@ class Session:
         if self._is_claimed(link):
             finish(work.roll_back())
             raise errors.NotReady(f"{NO_LOCK}: database is locked by a transaction of this process", code=errors.BUSY)
-        if work.replays:
-            self._client.lock_claims[self._database] = self._claims
         return link
 
     def _is_claimed(self, link: Link) -> bool:
         claims = self._client.lock_claims.get(self._database)
         return claims is not None and claims(link)
 
-    def _claims(self, other: Link) -> bool:
-        """Return whether this session's transaction is lost, and can still be replayed. Any thread may call this."""
-        if (work := self._work) is None or not work.replays:
-            return False
-        if (own := work.link) is None:
-            return True
-        is_lost = not own.usable or own.name != other.name
-        return is_lost and time.monotonic() - own.used_at < self._limits.idle_seconds
-
-    def _check_alive(self) -> None:
-        """Raise NotReady if the transaction is lost. A later statement must not begin a new one unnoticed."""
-        link = None if self._work is None else self._work.link
-        if link is not None and not link.usable and time.monotonic() - link.used_at > self._limits.idle_seconds:
-            self._failure = errors.NotReady(f"it was idle for {self._limits.idle_seconds:g} s")
-            self._drop_link()
-        if self._failure is not None:
-            reason = str(self._failure) or type(self._failure).__name__
-            raise errors.NotReady(f"the transaction was rolled back, so call rollback() and repeat it: {reason}")
-
-    def _drop_link(self) -> None:
-        work, self._work = self._work, None
-        if work is not None:
-            work.release(close=True)
-
-    def _retry(self, attempt: Callable[[float], _T], given_up: Callable[[], bool] = bool) -> _T:
+    def _retry(self, attempt: Callable[[float], _T], retries: _Retries) -> _T:
         """Call `attempt` with the deadline, and again after each error that says that nothing was done."""
-        deadline, pauses = self._after(self._limits.wait_seconds), None
-        lock_deadline = self._after(self._lock_seconds())
         while True:
             try:
-                return attempt(deadline)
+                return attempt(retries.deadline)
             except errors.LATER as error:
-                pauses = pauses or retry.pauses()
-                is_locked = error.code == errors.BUSY and NO_LOCK in str(error)
-                pause = next(pauses)
-                if given_up() or time.monotonic() + pause >= (lock_deadline if is_locked else deadline):
+                self._route.close_borrowed()
+                if not retries.pause_after(error):
                     raise
-                if is_locked:  # The leader has answered.
-                    deadline = self._after(self._limits.wait_seconds)
-            time.sleep(pause)
 
     def _lock_seconds(self) -> float:
         return self._limits.wait_seconds if self.lock_seconds is None else self.lock_seconds
 
-    @staticmethod
-    def _after(seconds: float) -> float:
-        return time.monotonic() + seconds
+
+class _Retries:
+    """The deadlines and pauses of one call. `deadline` ends its wait for a leader."""
+
+    def __init__(self, wait_seconds: float, lock_seconds: float = 0) -> None:
+        self.deadline = time.monotonic() + wait_seconds
+        self._lock_deadline = time.monotonic() + lock_seconds
+        self._wait_seconds = wait_seconds
+        self._pauses: Iterator[float] | None = None
+
+    def pause_after(self, error: errors.DbAccessorError) -> bool:
+        """Wait until the next attempt is due. Return False at once if there is none."""
+        self._pauses = self._pauses or retry.pauses()
+        pause = next(self._pauses)
+        is_locked = error.code == errors.BUSY and NO_LOCK in str(error)
+        if time.monotonic() + pause >= (self._lock_deadline if is_locked else self.deadline):
+            return False
+        if is_locked:  # The leader has answered.
+            self.deadline = time.monotonic() + self._wait_seconds
+        time.sleep(pause)
+        return True
+
+
+def _roll_back(work: Failover[Link]) -> None:
+    """Keep the link for the next caller if it answers a ROLLBACK. Otherwise `Session._clean_up` closes it."""
+    if work.link is not None and work.link.usable:
+        with contextlib.suppress(errors.DbAccessorError):
+            finish(work.link.execute("ROLLBACK", deadline_seconds=_ROLLBACK_SECONDS))
+            work.release()

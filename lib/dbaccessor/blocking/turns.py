@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable
 
 from dbaccessor.blocking.link import Link, finish
+from dbaccessor.blocking.wait_queue import Place, WaitQueue
 from dbaccessor.database.failover.journal import Outcome
 from dbaccessor.database.failover.replay import Failover
 from dbaccessor.database.sharedcommit import Group, Groups, Share
@@ -22,52 +23,47 @@ class Turns:
 
     def __init__(self) -> None:
         self._groups = Groups()
-        self._changed = threading.Condition()
-        self._holder: Share | None = None
+        self._queue = WaitQueue()
+        self._lock = threading.RLock()  # Guards the members of the groups.
         # The threads of the last group are about to come back. They join while the next one takes the write lock.
         self._expects_others = False
 
     def commit(
         self, call: Call, patience_seconds: float, begin: Callable[[], Failover[Link]], alone: Callable[[], Outcome]
-    ) -> Outcome:
-        """Commit the statement in a group, for which `begin` takes the write lock. Or else return `alone()`."""
-        with self._changed:
-            share = self._groups.join(call, time.monotonic(), math.inf)
-        if share is None:
-            return alone()
-        group = share.group
-        try:
-            self._wait(share, patience_seconds)
-            if self._holder is share:
-                if not share.is_wanted:
-                    return alone()
+    ) -> Share | Outcome | None:
+        """Commit the statement in a group, for which `begin` takes the write lock, and return its share.
+
+        If it has the turn and no other statement waits, return `alone()`. Return None if nothing was done.
+        """
+
+        def take_turn(place: Place) -> Share | Outcome | None:
+            with self._lock:
+                share = self._groups.join(call, time.monotonic(), math.inf, place.presence.locked)
+            if share is None:
+                return None
+            group = share.group
+            has_turn = self._queue.wait(place, patience_seconds)
+            with self._lock:
+                is_sent = group.is_sent
+                is_single = len(group.shares) == 1 and not self._expects_others
+                if not is_sent and (is_single or not has_turn):
+                    share.leave()
+            if is_sent:
+                # The thread that commits the group is further ahead, and each of its steps has a deadline.
+                self._queue.wait(place, math.inf)
+            elif not has_turn:
+                return None
+            elif is_single:
+                return alone()
+            else:
                 self._commit(group, begin())
-        finally:
-            with self._changed:
-                share.leave()
-                if self._holder is share:
-                    self._holder, group.is_done = None, group.is_sent
-                    self._changed.notify_all()
-        return share.result() or alone()
+            return share
+
+        return self._queue.join(take_turn)
 
     def _commit(self, group: Group, work: Failover[Link]) -> None:
-        try:
-            with self._changed:
-                group.is_sent, self._expects_others = True, len(group.shares) > 1
-            finish(self._groups.commit(work, group.shares, time.monotonic()))
-        finally:
-            work.release(close=True)
-
-    def _wait(self, share: Share, seconds: float) -> None:
-        """Wait for the turn, or for the end of the group. Leave the group if the statement is to run alone."""
-        group = share.group
-        with self._changed:
-            self._changed.wait_for(lambda: self._holder is None or group.is_sent, seconds)
-            if group.is_sent:
-                self._changed.wait_for(lambda: group.is_done)  # Each step of the holder has a deadline.
-            elif self._holder is None:
-                self._holder = share
-                if len(group.shares) == 1 and not self._expects_others:
-                    share.leave()
-            else:
-                share.leave()
+        with self._lock:
+            group.shares = [share for share in group.shares if share.is_wanted]
+            group.is_sent = True
+            self._expects_others = len(group.shares) > 1
+        finish(self._groups.commit(work, group.shares, time.monotonic()))

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import random
-import socket
 import threading
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from dbaccessor import errors
-from dbaccessor.blocking import dialing
+from dbaccessor.blocking import dialing, shield
+from dbaccessor.blocking.stream import Disconnected, Stream
 from dbaccessor.database import confirm, readproof
 from dbaccessor.database.connectors import Connector
 from dbaccessor.dqlite.exchange import Call, Exchange
@@ -21,6 +21,8 @@ from dbaccessor.network import raftterms
 from dbaccessor.network.dial import Dialer, DialError
 from dbaccessor.network.raftterms import TermReport
 
+# One voter is dialled at a time. If an exception keeps that dial from starting, the next one begins after this long.
+_DIAL_SECONDS = 5.0
 _DIAL_PAUSE_SECONDS = 0.1
 _PAUSE_AFTER_FAILURE_SECONDS = 1.0
 
@@ -29,7 +31,7 @@ _PAUSE_AFTER_FAILURE_SECONDS = 1.0
 class _Voter:
     name: str
     dialled_as: object
-    stream: socket.socket
+    stream: Stream
 
 
 class Poll:
@@ -44,8 +46,8 @@ class Poll:
     def begin(self) -> None:
         self._asked = True
         for voter in self._voters:
-            with contextlib.suppress(OSError):  # `confirmed_by` notices it.
-                voter.stream.send(raftterms.QUESTION)
+            with contextlib.suppress(Disconnected):  # `confirmed_by` notices it.
+                voter.stream.send_at_once(raftterms.QUESTION)
 
     def confirmed_by(self) -> set[str]:
         """Return the voters that have seen no later term. Call this or `close`."""
@@ -53,12 +55,11 @@ class Poll:
         for voter in voters:
             try:
                 if self._asked:
-                    report = TermReport(
-                        *raftterms.ANSWER.unpack(dialing.read_exactly(voter.stream, raftterms.ANSWER.size))
-                    )
+                    answer = voter.stream.receive_exactly(raftterms.ANSWER.size, readproof.BESIDE_SECONDS)
+                    report = TermReport(*raftterms.ANSWER.unpack(answer))
                     if readproof.confirms(report, self._term):
                         confirmed.add(voter.name)
-            except (OSError, EOFError):
+            except Disconnected:
                 voter.stream.close()  # Its late answer must never count for another read.
             else:
                 self._give_back.append(voter)
@@ -76,7 +77,7 @@ class Voters:
     def __init__(self, dialer: Dialer) -> None:
         self._dialer = dialer
         self._idle: list[_Voter] = []
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()  # A signal handler may read while its thread holds it.
         self._dial_from = 0.0
         self._closed = False
 
@@ -89,16 +90,16 @@ class Voters:
             for voter in self._idle[::-1]:
                 if len(taken) == needed:
                     break
-                if voter.name not in taken:
+                if voter.name not in taken and voter in self._idle:
                     self._idle.remove(voter)
                     if voter.name != leader and voter.name in voters and voter.dialled_as == link.dialled_as:
                         taken[voter.name] = voter
                     else:
                         voter.stream.close()
             if len(taken) < needed and time.monotonic() >= self._dial_from:
-                self._dial_from = float("inf")
+                self._dial_from = time.monotonic() + _DIAL_SECONDS
                 name = random.choice(sorted(voters - {leader} - taken.keys()))
-                threading.Thread(target=self._dial, args=(name,), name="dbaccessor-dial", daemon=True).start()
+                shield.start(lambda: self._dial(name))
         return Poll(list(taken.values()), term, self._idle)
 
     def close(self) -> None:
@@ -111,8 +112,7 @@ class Voters:
     def _dial(self, name: str) -> None:
         caller, pause = self._dialer.caller, _PAUSE_AFTER_FAILURE_SECONDS
         with contextlib.suppress(DialError):
-            stream = dialing.open_socket(self._dialer, caller, name, "terms")
-            stream.settimeout(readproof.BESIDE_SECONDS)
+            stream = Stream(dialing.open_socket(self._dialer, caller, name, "terms"))
             self._idle.append(_Voter(name, caller, stream))
             pause = _DIAL_PAUSE_SECONDS
             if self._closed:

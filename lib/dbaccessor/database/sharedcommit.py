@@ -7,12 +7,13 @@ any that the group could not commit, is left to its caller, which runs it alone.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from dbaccessor import errors
 from dbaccessor.database.failover.replay import Failover
+from dbaccessor.database.failover.route import Route
 from dbaccessor.dqlite.exchange import Call
 from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.workarounds.widerows import Width
@@ -33,7 +34,13 @@ class Group:
     shares: list[Share] = field(default_factory=list)
     size: int = 0
     is_sent: bool = False  # From then on, `shares` does not change.
-    is_done: bool = False
+
+
+class _Unsettled(NamedTuple):
+    """The result of a statement, which holds only if `work` has committed."""
+
+    result: Result
+    work: Failover[Any]
 
 
 @dataclass(eq=False)
@@ -43,19 +50,31 @@ class Share:
     call: Call
     group: Group
     deadline: float
-    outcome: Result | errors.Indefinite | None = None
-    is_wanted: bool = True
+    is_awaited: Callable[[], bool]
+    outcome: Result | errors.Indefinite | _Unsettled | None = None
+    has_left: bool = False
+
+    @property
+    def is_wanted(self) -> bool:
+        return not self.has_left and self.is_awaited()
 
     def leave(self) -> None:
         """Keep the statement from being committed, if it is not too late."""
-        self.is_wanted = False
+        self.has_left = True
         if not self.group.is_sent and self in self.group.shares:
             self.group.shares.remove(self)
+
+    async def settle(self, route: Route[Any]) -> None:
+        """Ask the leader for the outcome if the group's committer was interrupted. Raises Indefinite."""
+        if isinstance(outcome := self.outcome, _Unsettled):
+            self.outcome = outcome.result if await outcome.work.has_committed(route) else None
 
     def result(self) -> Result | None:
         """Return None if the caller must run the statement alone. Raises Indefinite."""
         if isinstance(self.outcome, errors.Indefinite):
             raise self.outcome
+        if isinstance(self.outcome, _Unsettled):
+            raise errors.Indefinite(_INTERRUPTED)
         return self.outcome
 
 
@@ -66,8 +85,10 @@ class Groups:
         self._open: Group | None = None
         self._rests_until = 0.0
 
-    def join(self, call: Call, now: float, deadline: float) -> Share | None:
-        """Return None if the statement must run alone."""
+    def join(
+        self, call: Call, now: float, deadline: float, is_awaited: Callable[[], bool] = lambda: True
+    ) -> Share | None:
+        """Return None if the statement must run alone. `is_awaited` tells whether its caller still waits."""
         statement, size, group = call.statement, len(call.request), self._open
         if not statement.counts_rows or statement.width is not Width.FITS or size > MAX_BYTES:
             return None
@@ -76,8 +97,9 @@ class Groups:
         if group is None or group.is_sent or len(group.shares) >= MAX_STATEMENTS or group.size + size > MAX_BYTES:
             group = self._open = Group()
         group.size += size
-        group.shares.append(Share(call, group, deadline))
-        return group.shares[-1]
+        share = Share(call, group, deadline, is_awaited)
+        group.shares.append(share)
+        return share
 
     def cut(self) -> None:
         """Begin a new group, so that later statements overtake no writer that waits now."""
@@ -107,8 +129,8 @@ class Groups:
 
 
 async def _commit(work: Failover[Any], results: Mapping[Share, Result]) -> None:
-    for share in results:
-        share.outcome = errors.Indefinite(_INTERRUPTED)
+    for share, result in results.items():
+        share.outcome = _Unsettled(result, work)
     try:
         await work.commit()
     except errors.DbAccessorError as error:

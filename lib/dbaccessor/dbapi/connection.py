@@ -9,12 +9,13 @@ import logging
 import os
 import re
 import threading
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable
 from types import EllipsisType
-from typing import Any, Final
+from typing import Any, Final, TypeVar, cast
 
-from dbaccessor import errors
+from dbaccessor import errors, interruptions
 from dbaccessor.dbapi import batching, conversion, dumps, exceptions, pragmas, rewriting
+from dbaccessor.dbapi.block import Block
 from dbaccessor.dbapi.cursor import Cursor
 from dbaccessor.dbapi.extensions import Extensions
 from dbaccessor.dbapi.transactions import LocalQueries, Session, Transactions
@@ -45,6 +46,34 @@ _INTERRUPTED: Final = (
     "this call has interrupted another one on the same connection, and nothing was done: in a signal handler, only set"
     " a flag, or raise an exception"
 )
+
+_Method = TypeVar("_Method", bound=Callable[..., Any])
+
+
+def exclusive(method: _Method) -> _Method:
+    """Let a method of `Connection` keep other threads out, and raise the exceptions of PEP 249.
+
+    This is no context manager, because an exception within one that is written in Python would leave the lock held.
+    """
+
+    @functools.wraps(method)
+    def locked(self: Connection, *arguments: Any, **keywords: Any) -> Any:
+        self._check_open()
+        with self._lock:
+            transactions = self._transactions
+            if transactions.is_waiting:  # Each call would take the other's answer, even for a COMMIT.
+                raise exceptions.ProgrammingError(_INTERRUPTED)
+            try:
+                transactions.forget_ended()
+                return method(self, *arguments, **keywords)
+            except errors.DbAccessorError as error:
+                raise exceptions.translate(error) from error
+            finally:
+                transactions.is_waiting = False
+                if self._closed:
+                    self._session.abandon()
+
+    return cast(_Method, locked)
 
 
 class Connection(Extensions):
@@ -77,7 +106,7 @@ class Connection(Extensions):
         self._thread = threading.get_ident() if check_same_thread else None
         self._lock = threading.RLock()
         self._pid = os.getpid()
-        self._closed = self._in_script = False
+        self._closed = False
         self._has_only_ddl = False  # Whether sqlite3 would have begun no transaction for the statements so far.
         self._began_unlike_sqlite3 = False  # Whether it would have begun none for the first of them.
         self._level: str | EllipsisType | None = ...
@@ -151,37 +180,68 @@ class Connection(Extensions):
         return self.cursor().executescript(script)
 
     def commit(self) -> None:
-        """End the transaction. After any error except CommitInDoubt, it has been rolled back."""
+        """End the transaction. After any error except CommitInDoubt, it has been rolled back.
+
+        After an error, each further `commit` raises it again, until `rollback`, a write or a new transaction.
+        """
         self._end("COMMIT")
 
     def rollback(self) -> None:
         self._end("ROLLBACK")
 
-    @contextlib.contextmanager
-    def transaction(self) -> Iterator[Connection]:
+    def transaction(self) -> Block[Connection]:
         """Commit when the block ends, and roll back when it raises. Within a transaction, this is a savepoint.
 
         Its reads run under the write lock too. Other threads that use this connection wait until the block has ended.
         """
+        return Block(self._block)
+
+    def _block(self) -> Generator[Connection]:
+        self._check_open()
         with self._lock:
-            if not self.in_transaction:
+            if self._transactions.is_waiting:
+                raise exceptions.ProgrammingError(_INTERRUPTED)
+            yield from self._savepoint_block() if self.in_transaction else self._transaction_block()
+
+    def _transaction_block(self) -> Generator[Connection]:
+        try:
+            try:
                 self._run("BEGIN", ())
-                try:
-                    yield self
-                except BaseException:
-                    self.rollback()
-                    raise
+                yield self
                 self.commit()
-                return
+            except BaseException:
+                self.rollback()
+                raise
+        except BaseException:
+            self._abandon()  # A signal handler may have interrupted the rollback.
+            raise
+
+    def _savepoint_block(self) -> Generator[Connection]:
+        is_released = False
+        try:
             self._run("SAVEPOINT block", ())
             try:
                 yield self
             except BaseException:
-                with contextlib.suppress(exceptions.Unavailable):  # Then the whole transaction is rolled back.
+                try:
                     self._run("ROLLBACK TO block", ())
                     self._run("RELEASE block", ())
+                    is_released = True
+                except exceptions.Unavailable as lost:  # The whole transaction is rolled back.
+                    interruptions.pass_on(lost)
                 raise
             self._run("RELEASE block", ())
+            is_released = True
+        finally:
+            if not is_released and not self.is_inherited:
+                self._session.spoil()  # Otherwise a part of the block could be committed.
+
+    def _abandon(self) -> None:
+        """Roll back without a request, unless the caller has no right to use the connection now."""
+        if not self.is_inherited:
+            with self._lock:
+                if not self._transactions.is_waiting:
+                    self._transactions.abandon()
 
     def close(self) -> None:
         """Roll back what is not committed. A member in this process keeps running."""
@@ -189,14 +249,17 @@ class Connection(Extensions):
             self._check_thread()
             with self._lock:
                 was_closed, self._closed = self._closed, True
-                if not was_closed and not self._transactions.is_waiting:  # Otherwise `_using` rolls back.
+                if not was_closed and not self._transactions.is_waiting:  # Otherwise `exclusive` rolls back.
                     self._warn_of_lost_ddl()
                     self._transactions.wait_for(self._session.roll_back)
 
     def __enter__(self) -> Connection:
         self._check_open()
+        interruptions.guard(self, self._abandon)
+        self._transactions.accept_failed_commit()
         return self
 
+    @interruptions.GuardedExit
     def __exit__(self, kind: object, *_: object) -> None:
         """Commit, or roll back after an exception. As in sqlite3, the connection stays open."""
         (self.commit if kind is None else self.rollback)()
@@ -208,69 +271,62 @@ class Connection(Extensions):
 
     # The methods for `Cursor`.
 
-    def _run(self, sql: str, parameters: Parameters) -> tuple[Result, bool]:
+    @exclusive
+    def _run(self, sql: str, parameters: Parameters, *, in_script: bool = False) -> tuple[Result, bool]:
         """Return the statement's result, and whether this has a count of rows."""
-        with self._using():
-            self._check_length(sql)
-            edits: list[rewriting.Edit] = []
-            if len(sql) <= statements.MAX_SHORT_CHARACTERS and (statement := _plain_query(sql)) is not None:
-                self._check_statement(statement)
-            elif (answer := self._answer_here(sql)) is not None:
-                return answer, False
-            else:
-                statement, edits = self._read(sql)
-            values = conversion.bind(statement, parameters)
-            self._begin_for(statement)
-            if self._tracer is not None:
-                self._trace(rewriting.expanded(sql, statement, values))
-            if statement.kind is Kind.CONTROL:
-                self._transactions.control(statement.verb, sql)
-                return _NOTHING, False
-            if name := self._python_callee(statement):
-                result = self._run_with_python(name, statement, values, is_alone=not self.in_transaction)
-            else:
-                result = self._transactions.run(statement, values)
-            if edits:
-                columns = tuple(rewriting.original_name(name, sql, edits) for name in result.returned.columns)
-                result = dataclasses.replace(result, returned=Rows(columns, result.returned.rows))
-            return result, statement.counts_rows
-
-    def _run_many(self, sql: str, many: Iterable[Parameters]) -> int:
-        with self._using():
-            self._check_length(sql)
+        self._check_length(sql)
+        edits: list[rewriting.Edit] = []
+        if len(sql) <= statements.MAX_SHORT_CHARACTERS and (statement := _plain_query(sql)) is not None:
+            self._check_statement(statement)
+        elif (answer := self._answer_here(sql)) is not None:
+            return answer, False
+        else:
             statement, edits = self._read(sql)
-            if statement.kind is not Kind.WRITE:
-                raise errors.Refused(f"executemany() can only run statements that write, not {statement.verb}")
-            with (
-                self.transaction() if self.commits_each_write and not self.in_transaction else contextlib.nullcontext()
-            ):
-                if edits or self._tracer is not None or not statement.counts_rows:
-                    return sum(self._run(sql, parameters)[0].rows_affected for parameters in many)
-                return self._run_batches(statement, many)
+        values = conversion.bind(statement, parameters)
+        self._begin_for(statement, in_script=in_script)
+        if self._tracer is not None:
+            self._trace(rewriting.expanded(sql, statement, values))
+        if statement.kind is Kind.CONTROL:
+            self._transactions.control(statement.verb, sql)
+            return _NOTHING, False
+        if name := self._python_callee(statement):
+            result = self._run_with_python(name, statement, values, is_alone=not self.in_transaction)
+        else:
+            result = self._transactions.run(statement, values)
+        if edits:
+            columns = tuple(rewriting.original_name(name, sql, edits) for name in result.returned.columns)
+            result = dataclasses.replace(result, returned=Rows(columns, result.returned.rows))
+        return result, statement.counts_rows
 
+    @exclusive
+    def _run_many(self, sql: str, many: Iterable[Parameters]) -> int:
+        self._check_length(sql)
+        statement, edits = self._read(sql)
+        if statement.kind is not Kind.WRITE:
+            raise errors.Refused(f"executemany() can only run statements that write, not {statement.verb}")
+        with self.transaction() if self.commits_each_write and not self.in_transaction else contextlib.nullcontext():
+            if edits or self._tracer is not None or not statement.counts_rows:
+                return sum(self._run(sql, parameters)[0].rows_affected for parameters in many)
+            return self._run_batches(statement, many)
+
+    @exclusive
     def _run_script(self, script: str) -> None:
-        with self._using():
-            self._check_length(script)
+        self._check_length(script)
+        if self.in_transaction:
             self.commit()
-            self._in_script = True
-            try:
-                for sql in tokens.split_script(script):
-                    self._run(sql, ())
-            finally:
-                self._in_script = False
+        for sql in tokens.split_script(script):
+            self._run(sql, (), in_script=True)
 
+    @exclusive
     def _declared_types(self, sql: str) -> list[str]:
         """Return the declared type of each result column, or no types. This costs a request."""
-        with self._using() as session:
-            if pragmas.parse(sql) or (statement := statements.read(sql)).verb in ("PRAGMA", "EXPLAIN"):
-                return []
-            try:
-                found = self._transactions.wait_for(session.run, _TYPES, (statement.sql,)).returned.scalar()
-            except errors.Refused as error:
-                raise exceptions.NotSupportedError(
-                    f"PARSE_DECLTYPES needs a leader of 0.4.0 or later: {error}"
-                ) from error
-            return [] if found is None else list(found.decode(errors="replace").split("\0"))
+        if pragmas.parse(sql) or (statement := statements.read(sql)).verb in ("PRAGMA", "EXPLAIN"):
+            return []
+        try:
+            found = self._transactions.wait_for(self._session.run, _TYPES, (statement.sql,)).returned.scalar()
+        except errors.Refused as error:
+            raise exceptions.NotSupportedError(f"PARSE_DECLTYPES needs a leader of 0.4.0 or later: {error}") from error
+        return [] if found is None else list(found.decode(errors="replace").split("\0"))
 
     def _check_open(self) -> None:
         if self._pid != os.getpid():
@@ -313,7 +369,7 @@ class Connection(Extensions):
             raise exceptions.NotSupportedError(_STORED_LIKE.format("this definition"))
         return statements.read(rewriting.apply(sql, edits)) if edits else statement, edits
 
-    def _begin_for(self, statement: Statement) -> None:
+    def _begin_for(self, statement: Statement, *, in_script: bool = False) -> None:
         if statement.kind is Kind.READ and not (self.serializable or self._began_unlike_sqlite3):
             return
         is_ddl = statement.kind is Kind.WRITE and not statement.counts_rows
@@ -321,12 +377,12 @@ class Connection(Extensions):
             self.commit()
         self._began_unlike_sqlite3 &= self.in_transaction
         self._has_only_ddl &= self.in_transaction and (is_ddl or statement.kind is Kind.READ)
-        if self.in_transaction or self._in_script or self.commits_each_write or statement.kind is Kind.CONTROL:
+        if self.in_transaction or in_script or self.commits_each_write or statement.kind is Kind.CONTROL:
             return
         only_for_rows = self._autocommit == LEGACY_TRANSACTION_CONTROL and self._level is not ...
         if self.serializable or (statement.counts_rows if only_for_rows else statement.kind is not Kind.READ):
             self._trace(f"BEGIN {self.isolation_level or ''}")
-            self._session.begin()
+            self._transactions.begin()
             is_default = self._autocommit == LEGACY_TRANSACTION_CONTROL and not self.serializable
             self._has_only_ddl = self._began_unlike_sqlite3 = is_ddl and is_default
 
@@ -369,25 +425,11 @@ class Connection(Extensions):
             settings.values["case_sensitive_like"] = 1
         return rows
 
+    @exclusive
     def _end(self, verb: str) -> None:
-        with self._using():
-            if self.in_transaction:
-                self._trace(verb)
-            self._transactions.control(verb, verb)
-
-    @contextlib.contextmanager
-    def _using(self) -> Iterator[Session]:
-        self._check_open()
-        with self._lock:
-            if self._transactions.is_waiting:  # Each call would take the other's answer, even for a COMMIT.
-                raise exceptions.ProgrammingError(_INTERRUPTED)
-            try:
-                yield self._session
-            except errors.DbAccessorError as error:
-                raise exceptions.translate(error) from error
-            finally:
-                if self._closed:
-                    self._session.abandon()
+        if self.in_transaction:
+            self._trace(verb)
+        self._transactions.control(verb, verb)
 
 
 @functools.lru_cache(256)

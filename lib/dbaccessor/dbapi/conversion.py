@@ -9,6 +9,7 @@ import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
+from dbaccessor import interruptions
 from dbaccessor.dbapi.exceptions import OperationalError, ProgrammingError
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.statements import Statement
@@ -29,8 +30,10 @@ def bind(statement: Statement, given: Parameters) -> tuple[Value, ...]:
     if isinstance(given, Mapping):
         adapted = {}
         for name in filter(None, statement.parameters):
-            with contextlib.suppress(KeyError):
+            try:
                 adapted[name[1:]] = given[name[1:]]
+            except KeyError as error:  # `Statement.bind` names the missing value.
+                interruptions.pass_on(error)
         return statement.bind({name: _adapt(value) for name, value in adapted.items()})
     if not hasattr(given, "__getitem__"):
         raise ProgrammingError("parameters are of unsupported type")

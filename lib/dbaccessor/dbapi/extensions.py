@@ -10,6 +10,7 @@ import sqlite3
 from collections.abc import Callable
 from typing import Any, Final, NoReturn
 
+from dbaccessor import interruptions
 from dbaccessor.dbapi import exceptions, rewriting
 from dbaccessor.dbapi.transactions import LocalQueries
 from dbaccessor.dqlite import parameters, statements
@@ -150,8 +151,10 @@ class Extensions:
 
     def _trace(self, sql: str) -> None:
         if self._tracer is not None:
-            with contextlib.suppress(Exception):  # As in sqlite3.
+            try:
                 self._tracer(sql)
+            except Exception as error:  # noqa: BLE001  # As in sqlite3, the callback's own errors are ignored.
+                interruptions.pass_on(error)
 
     def _define(self, method: str, name: str, implementation: object, *count: int, **options: bool) -> None:
         self._check_open()

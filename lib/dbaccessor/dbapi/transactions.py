@@ -17,6 +17,7 @@ from dbaccessor.dqlite.values import Value
 from dbaccessor.localreads.queries import Definitions
 
 _READONLY: Final = 8
+_INTERRUPTED_COMMIT: Final = errors.Indefinite("an exception has interrupted it, so its outcome is unknown")
 _TEMPORARY: Final = "a temporary table, view or trigger lasts only until its transaction ends"
 _NAMED: Final = "SELECT 1 FROM main.sqlite_schema WHERE type IN ('table', 'view') AND name = ? COLLATE NOCASE"
 _CHANGED_BY_DROP: Final = (
@@ -40,6 +41,7 @@ class Session(Protocol):
     def commit(self) -> None: ...
     def roll_back(self) -> None: ...
     def abandon(self) -> None: ...
+    def spoil(self) -> None: ...
 
 
 @runtime_checkable
@@ -65,19 +67,61 @@ class Transactions:
         self._changes = 0
         self._session = session
         self._savepoints: list[str] = []  # Only if the first one has begun the transaction.
+        self._has_begun = False  # Whether these attributes still describe a transaction, which may have ended by now.
+        self._commit_error: errors.DbAccessorError | None = None  # From a failed commit until a rollback or new work.
 
     def counters(self) -> dict[str, int | None]:
         """Return what these SQL functions would return on one SQLite connection. None if the node has not told it."""
         rowid = self.inserted.last_insert_id
         return {"LAST_INSERT_ROWID": rowid, "CHANGES": self._changes, "TOTAL_CHANGES": self.total_changes}
 
-    def end(self, how: Callable[[], None]) -> None:
-        """`how` is the session's `commit` or `roll_back`."""
+    def begin(self) -> None:
+        self.forget_ended()
+        self._has_begun = True
+        self._session.begin()
+        self.accept_failed_commit()
+
+    def commit(self) -> None:
+        """End the transaction. If that fails, each further commit fails too, until a rollback or new work.
+
+        SQLite keeps a transaction open after a busy COMMIT, so programs call `commit` again. Here it has ended, and a
+        commit of nothing would tell them that their rows are stored.
+        """
         if self._session.in_transaction:
+            self._commit_error = _INTERRUPTED_COMMIT
+            try:
+                self.wait_for(self._session.commit)
+            except errors.DbAccessorError as error:
+                # The error itself would keep the connection alive, through its traceback.
+                self._commit_error = type(error)(str(error), code=error.code)
+                raise
+            self._commit_error = None
+            self.forget_ended()
+        elif (failed := self._commit_error) is not None:
+            message = f"the last commit has failed and has ended its transaction, so call rollback(): {failed}"
+            raise type(failed)(message, code=failed.code)
+
+    def roll_back(self) -> None:
+        self.wait_for(self._session.roll_back)
+        self.accept_failed_commit()
+        self.forget_ended()
+
+    def abandon(self) -> None:
+        """Roll back without a request."""
+        self._session.abandon()
+        self.accept_failed_commit()
+
+    def accept_failed_commit(self) -> None:
+        """Note that the program has moved on from a failed commit, so that its next commit is about later work."""
+        self._commit_error = None
+
+    def forget_ended(self) -> None:
+        """Reset what belonged to a transaction that has ended. An exception may have skipped this at its end."""
+        if self._has_begun and not self._session.in_transaction:
             self.settings.end_transaction()
             self._savepoints.clear()
             self.has_inserted = False
-        self.wait_for(how)
+            self._has_begun = False
 
     def wait_for(self, request: Callable[..., _T], *arguments: object) -> _T:
         """Call a method of the session that sends something."""
@@ -88,12 +132,14 @@ class Transactions:
             self.is_waiting = False
 
     def control(self, verb: str, sql: str) -> None:
-        if verb != "BEGIN":
-            self.end(self._session.roll_back if verb == "ROLLBACK" else self._session.commit)
-            return
-        self._session.begin()
-        if any(token.is_word("IMMEDIATE", "EXCLUSIVE") for token in tokens.split(sql)):
-            self._roll_back_if_fails(statements.read("SELECT 1"), ())
+        if verb == "ROLLBACK":
+            self.roll_back()
+        elif verb != "BEGIN":
+            self.commit()
+        elif self._session.in_transaction or not _asks_for_lock(sql):
+            self.begin()
+        else:
+            self._begin_with(statements.read("SELECT 1"), ())
 
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         """Run a statement in the open transaction, or else by itself."""
@@ -105,10 +151,10 @@ class Transactions:
             self._protect_children(statements.dropped_table(statement.sql))
         if statement.kind is Kind.SAVEPOINT and (self._savepoints or not self._session.in_transaction):
             return self._run_savepoint(statement)
+        if statement.kind is Kind.WRITE:
+            self.accept_failed_commit()
         if statement.kind is Kind.WRITE and not self._session.in_transaction and self.settings.unsent():
-            self._session.begin()
-            result = self._roll_back_if_fails(statement, values)
-            self.end(self._session.commit)
+            result = self._begin_with(statement, values, then=self.commit)
         else:
             result = self._send(statement, values)
         if statement.counts_rows:
@@ -129,30 +175,42 @@ class Transactions:
                 self.settings.note_sent(name)
         return self.wait_for(self._session.run, statement, values)
 
-    def _roll_back_if_fails(self, statement: Statement, values: tuple[Value, ...]) -> Result:
+    def _begin_with(self, statement: Statement, values: tuple[Value, ...], then: Callable[[], object] = bool) -> Result:
+        """Begin a transaction, and run its first statement and `then`. After any exception, no transaction is open."""
         try:
-            return self._send(statement, values)
+            try:
+                self.begin()
+                result = self._send(statement, values)
+                then()
+            except errors.DbAccessorError:
+                self.roll_back()
+                raise
         except BaseException:
-            self.end(self._session.roll_back)
+            self.abandon()
             raise
+        return result
 
     def _run_savepoint(self, statement: Statement) -> Result:
         """As in SQLite, a savepoint outside a transaction begins one, and its RELEASE commits."""
         name = tokens.split(statement.sql)[-1].text.upper()
-        if self._session.in_transaction:
+        if not self._session.in_transaction:
+            if statement.verb != "SAVEPOINT":
+                raise errors.Refused(f"no such savepoint: {name.lower()}", code=errors.ERROR)
+            return self._begin_with(statement, (), then=lambda: self._savepoints.append(name))
+        try:
             result = self._send(statement, ())
-        elif statement.verb == "SAVEPOINT":
-            self._session.begin()
-            result = self._roll_back_if_fails(statement, ())
-        else:
-            raise errors.Refused(f"no such savepoint: {name.lower()}", code=errors.ERROR)
-        if statement.verb == "SAVEPOINT":
-            self._savepoints.append(name)
-        elif name in self._savepoints:
-            newest = max(at for at, each in enumerate(self._savepoints) if each == name)
-            del self._savepoints[newest + (statement.verb == "ROLLBACK") :]
-            if not self._savepoints:
-                self.end(self._session.commit)
+            if statement.verb == "SAVEPOINT":
+                self._savepoints.append(name)
+            elif name in self._savepoints:
+                newest = max(at for at, each in enumerate(self._savepoints) if each == name)
+                del self._savepoints[newest + (statement.verb == "ROLLBACK") :]
+                if not self._savepoints:
+                    self.commit()
+        except errors.DbAccessorError:
+            raise
+        except BaseException:
+            self._session.spoil()  # It is no longer known which RELEASE must commit.
+            raise
         return result
 
     def _check_temporary(self, statement: Statement) -> None:
@@ -171,3 +229,7 @@ class Transactions:
                     f"dropping {table} would delete or change rows of {child}: send PRAGMA foreign_keys = OFF before"
                     f" the transaction, or empty {child} first"
                 )
+
+
+def _asks_for_lock(begin: str) -> bool:
+    return any(token.is_word("IMMEDIATE", "EXCLUSIVE") for token in tokens.split(begin))

@@ -11,7 +11,7 @@ if it could. Only `dbaccessor.member.leader.changegate` changes members and role
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
 from dbaccessor import errors
@@ -83,6 +83,9 @@ class Exchange:
     `receive`, `expect`, `read_rows` and `read_result` inside a `conversation`.
     """
 
+    failures: tuple[type[Exception], ...] = (OSError, EOFError, wire.ProtocolError)
+    """What `send` and `receive` raise if the connection fails."""
+
     def __init__(self, name: str, dialled_as: object, token: int) -> None:
         self.name = name
         self.dialled_as = dialled_as
@@ -94,6 +97,8 @@ class Exchange:
         self.foreign_keys = True
         self.anchor: Anchor | None = None  # The newest mark at the time `anchored_at`.
         self.anchored_at = 0.0
+        self.asked_at = 0.0  # When the present request began.
+        self.led_at = 0.0  # The last moment at which the node is known to have led.
         self._token = token
         self._is_enlarged = False
         self._knows_schema = False  # Whether the schema was refreshed since the transaction began.
@@ -111,7 +116,7 @@ class Exchange:
         raise NotImplementedError
 
     async def receive(self) -> wire.Response:
-        """Return the next response. Raises EOFError, OSError and ProtocolError."""
+        """Return the next response. Raises one of `failures`."""
         raise NotImplementedError
 
     def close(self) -> None:
@@ -124,28 +129,9 @@ class Exchange:
     def check_result_size(self) -> None:
         """Raise Refused if the rows that have arrived are too many to keep in memory."""
 
-    @contextlib.asynccontextmanager
-    async def conversation(self, changes: bool, deadline_seconds: float | None) -> AsyncIterator[None]:
+    def conversation(self, changes: bool, deadline_seconds: float | None) -> _Conversation:
         """Reserve the connection for one request and its whole response. Set `changes` if it may commit something."""
-        await self.reserve(changes, deadline_seconds)
-        try:
-            if not self.usable:
-                raise errors.NotReady("the connection is closed")
-            yield
-        except errors.DbAccessorError:
-            if self.querying:
-                self.close()  # The caller stops reading, but the rest of the response is still to come.
-            raise
-        except (OSError, EOFError, wire.ProtocolError) as error:
-            self.close()
-            if isinstance(error, wire.TooLarge) and not changes:
-                raise errors.Refused(str(error)) from error
-            raise (errors.Indefinite if changes else errors.NotReady)(self.explain(error)) from error
-        except BaseException:
-            self.close()
-            raise
-        finally:
-            self.release()
+        return _Conversation(self, changes, deadline_seconds)
 
     async def ask(
         self, request: wire.Request, expected: type[_R], deadline_seconds: float | None, *, changes: bool = False
@@ -479,6 +465,38 @@ def _result(outcome: Result | errors.DbAccessorError) -> Result:
     if isinstance(outcome, errors.DbAccessorError):
         raise outcome
     return outcome
+
+
+class _Conversation(NamedTuple):
+    """The context manager of `Exchange.conversation`.
+
+    A generator would not do. After an exception within contextlib, the garbage collector would end it much later.
+    """
+
+    link: Exchange
+    changes: bool
+    deadline_seconds: float | None
+
+    async def __aenter__(self) -> None:
+        await self.link.reserve(self.changes, self.deadline_seconds)
+        if not self.link.usable:
+            self.link.release()
+            raise errors.NotReady("the connection is closed")
+
+    async def __aexit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        link = self.link
+        is_complete = error is None or (isinstance(error, errors.DbAccessorError) and not link.querying)
+        if not is_complete:
+            link.close()
+        link.release()
+        if isinstance(error, link.failures):
+            raise self._translate(error) from error
+
+    def _translate(self, error: Exception) -> errors.DbAccessorError:
+        if isinstance(error, wire.TooLarge) and not self.changes:
+            return errors.Refused(str(error))
+        kind = errors.Indefinite if self.changes else errors.NotReady
+        return kind(self.link.explain(error))
 
 
 def _encode_query(sql: str, values: tuple[Value, ...]) -> bytes:

@@ -12,7 +12,7 @@ import sqlite3
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, cast
 
-from dbaccessor import errors
+from dbaccessor import errors, interruptions
 from dbaccessor.dqlite.tokens import Token
 from dbaccessor.dqlite.values import Value
 
@@ -63,7 +63,8 @@ def _look_up(params: Mapping[str, Argument], name: str | None) -> Argument:
         raise errors.Refused("the values are in a dict, but a parameter has no name: give a tuple or a list")
     try:
         return params[name[1:]]
-    except KeyError:
+    except KeyError as error:
+        interruptions.pass_on(error)
         raise errors.Refused(f"no value is given for the parameter {name}") from None
 
 

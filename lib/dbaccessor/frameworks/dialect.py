@@ -109,6 +109,14 @@ class Dialect(SQLiteDialect):
         finally:
             connection.serializable = serializable
 
+    def do_commit(self, dbapi_connection: Any) -> None:
+        """SQLAlchemy itself refuses a second commit, and puts the connection back into its pool without a rollback."""
+        try:
+            dbapi_connection.commit()
+        except Exception:
+            dbapi_connection.rollback()
+            raise
+
     def is_disconnect(self, e: Exception, connection: Any, cursor: Any) -> bool:
         return isinstance(e, dbapi.ProgrammingError) and "closed database" in str(e)
 

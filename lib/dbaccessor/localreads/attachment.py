@@ -9,13 +9,15 @@ import os
 import random
 import socket
 import threading
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
-from dbaccessor import decoding
+from dbaccessor import decoding, interruptions
 from dbaccessor.blocking import dialing
+from dbaccessor.blocking.stream import Disconnected, Stream
 from dbaccessor.dqlite.raft import readindex
 from dbaccessor.dqlite.raft.readindex import ReadIndex
 from dbaccessor.localreads import board, levels, proof
@@ -41,17 +43,18 @@ class Attachment:
         self.is_closed = False
         self._dialer = dialer
         self._caller = dialer.caller
-        self._lock = threading.Lock()
-        self._leader: socket.socket
+        self._lock = threading.RLock()  # A signal handler may read while its thread holds it.
+        self._is_asking = False
+        self._leader: Stream
         self._leader_name = ""
         self._keeper_is_late = False
-        self._witnesses: dict[str, socket.socket] = {}
+        self._witnesses: dict[str, Stream] = {}
         self._fresh_at = -math.inf  # The copy has all that was committed before this moment.
         with contextlib.ExitStack() as opened:
             self._keeper = opened.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET))
             unixsockets.connect(self._keeper, state_dir / board.FOLDER, board.SOCKET, _LEADER_SECONDS)
             self._offer, self._board = _receive_offer(self._keeper)
-            self._keeper.settimeout(_KEEPER_SECONDS)
+            self._keeper_stream = Stream(self._keeper)
             self._opened = opened.pop_all()
         self.folder = state_dir / board.FOLDER / self._offer.folder
 
@@ -61,7 +64,6 @@ class Attachment:
         if (self._caller.cluster_uuid, self._caller.epoch) != (offer.cluster_uuid, offer.epoch):
             raise DialError(f"the copy is of epoch {offer.epoch}, and the leader is in epoch {self._caller.epoch}")
         self._leader, self._leader_name = self._open(leader, is_leader=True), leader
-        self._leader.settimeout(_LOOK_SECONDS)
         others = sorted(offer.voters - {leader, offer.name})
         for name in random.sample(others, len(others)):
             if self._has_majority():
@@ -77,71 +79,66 @@ class Attachment:
 
     def is_offered(self) -> bool:
         """Return whether the keeper still feeds this copy."""
-        with self._lock:
-            return not self.is_closed and self._keeper_runs()
+        return self._converse(self._keeper_runs)
 
     def is_fresh(self, since: float) -> bool:
         """Return whether the copy has all that was committed before the moment `since`. Asks if necessary."""
         if self._fresh_at <= since:
-            is_held: list[bool] = []
-            try:
-                # One call into C takes the lock and notes that. So a signal handler cannot raise between the two.
-                is_held.extend(map(self._lock.acquire, [True], [self._dialer.timing.ask_seconds]))
-                # The threads that have waited share the next question.
-                if is_held == [True] and self._fresh_at <= since and not self.is_closed:
-                    self._prove()
-            except BaseException as error:
-                if is_held == [True]:
-                    self.is_closed = True  # Before any call, in which a signal handler may raise.
-                    self._close()
-                if not isinstance(error, OSError | EOFError):
-                    raise
-            finally:
-                if is_held == [True]:
-                    self._lock.release()
+            # The threads that have waited for the lock share the next question.
+            self._converse(lambda: self._fresh_at > since or self._prove())
         return self._fresh_at > since and (self._dialer.caller is self._caller or self._dialer.caller == self._caller)
 
     def has_files(self, database: str) -> bool:
         """Return whether the names of this database's files have led to the keeper's until now."""
-        with self._lock, contextlib.ExitStack() as failure, contextlib.suppress(OSError, EOFError):
-            failure.callback(self._close)
-            is_yes = self._ask_keeper(board.CHECK_MARK + database.encode())
-            failure.pop_all()
-            return is_yes
-        return False
+        return self._converse(lambda: self._ask_keeper(board.CHECK_MARK + database.encode()))
 
-    def _prove(self) -> None:
+    def _converse(self, ask: Callable[[], bool]) -> bool:
+        """Return what `ask` returns, or False if the connections cannot be used. Each of its waits has a deadline."""
+        with self._lock:
+            if self._is_asking:  # A question was interrupted, and its answer may still arrive.
+                self.is_closed = True
+            if self.is_closed:
+                return False
+            self._is_asking = True
+            try:
+                answer = ask()
+            except Disconnected:
+                self._close()
+                return False
+            self._is_asking = False
+            return answer
+
+    def _prove(self) -> bool:
         began, offer = levels.now(), self._offer
-        self._leader.send(raftterms.QUESTION)
+        self._leader.send_at_once(raftterms.QUESTION)
         for witness in self._witnesses.values():
-            witness.send(raftterms.QUESTION)
+            witness.send_at_once(raftterms.QUESTION)
         own_term = self._board.newest_term
         # The term counts only if the member's process still ran afterwards: another process would not update it.
         if own_term < 0 or not self._keeper_runs():
-            raise EOFError("the copy is withdrawn")
+            raise Disconnected("the copy is withdrawn")
         answer = self._receive_answer(began + _LEADER_SECONDS, own_term)
         terms = {self._leader_name: answer.term, offer.name: own_term}
         for name, witness in self._witnesses.items():
-            terms[name] = raftterms.ANSWER.unpack(dialing.read_exactly(witness, raftterms.ANSWER.size))[0]
+            report = witness.receive_exactly(raftterms.ANSWER.size, self._dialer.timing.ask_seconds)
+            terms[name] = raftterms.ANSWER.unpack(report)[0]
         if not answer.term or not proof.is_confirmed(answer.term, terms, offer.voters):
-            raise EOFError("there is a newer leader")
+            raise Disconnected("there is a newer leader")
         position = self._board.position
         if 0 < position < answer.needed <= proof.applied(answer, offer.voters, position):
             self._ask_keeper(board.ADVANCE.pack(board.ADVANCE_MARK, answer.term, answer.needed))
             position = self._board.position
         if position >= answer.needed:
             self._fresh_at = began
+        return position >= answer.needed
 
     def _receive_answer(self, deadline: float, own_term: int) -> ReadIndex:
         data = b""
         while len(data) < readindex.ANSWER.size:
-            try:
-                if not (more := self._leader.recv(readindex.ANSWER.size - len(data))):
-                    raise EOFError("the leader has ended the connection")
-                data += more
-            except TimeoutError:
-                if levels.now() >= deadline or self._board.newest_term != own_term:
-                    raise
+            more = self._leader.receive(readindex.ANSWER.size - len(data), _LOOK_SECONDS)
+            if not more and (levels.now() >= deadline or self._board.newest_term != own_term):
+                raise Disconnected("the leader does not answer")
+            data += more
         return _decode(data)
 
     def _keeper_runs(self) -> bool:
@@ -150,15 +147,16 @@ class Attachment:
             while os.read(self._keeper.fileno(), 1) and self._keeper_is_late:
                 self._keeper_is_late = False
         except OSError as error:
+            interruptions.pass_on(error)
             return isinstance(error, BlockingIOError)
         return False
 
     def _ask_keeper(self, request: bytes) -> bool:
         """Return False while the keeper is busy. `_keeper_runs` drops its late answer."""
         if not self._keeper_is_late:
-            self._keeper.send(request, socket.MSG_NOSIGNAL)
-            with contextlib.suppress(TimeoutError):
-                return dialing.read_exactly(self._keeper, 1) == board.YES
+            self._keeper_stream.send_at_once(request)
+            if answer := self._keeper_stream.receive(1, _KEEPER_SECONDS):
+                return answer == board.YES
             self._keeper_is_late = True
         return False
 
@@ -166,10 +164,9 @@ class Attachment:
         asked = (self._leader_name, self._offer.name, *self._witnesses)
         return proof.is_confirmed(0, dict.fromkeys(asked, 0), self._offer.voters)
 
-    def _open(self, name: str, *, is_leader: bool) -> socket.socket:
+    def _open(self, name: str, *, is_leader: bool) -> Stream:
         stream = dialing.open_socket(self._dialer, self._caller, name, "read-index" if is_leader else "terms")
-        stream.settimeout(self._dialer.timing.ask_seconds)
-        return self._opened.enter_context(stream)
+        return Stream(self._opened.enter_context(stream))
 
     def _close(self) -> None:
         self.is_closed = True

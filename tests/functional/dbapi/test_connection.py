@@ -5,6 +5,7 @@ import contextlib
 import gc
 import os
 import sqlite3
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -87,6 +88,83 @@ def test_after_sqlite_has_rolled_back_nothing_runs_until_rollback(db):
     assert names(db) == []
 
 
+def fail_at_a_deferred_key(db):
+    db.executescript("PRAGMA foreign_keys = ON; CREATE TABLE child (t REFERENCES t DEFERRABLE INITIALLY DEFERRED)")
+    db.execute("INSERT INTO child VALUES (7)")
+    return dbapi.IntegrityError
+
+
+def fail_at_the_idle_limit(db):
+    db.execute(INSERT, ("lost",))
+    link = db._session._transaction.work.link
+    link.used_at -= 3600
+    link.beat(60)
+    return dbapi.Unavailable
+
+
+@pytest.mark.parametrize("fail", [fail_at_a_deferred_key, fail_at_the_idle_limit])
+def test_a_failed_commit_keeps_failing_until_rollback(db, fail):
+    error = fail(db)
+
+    for commit in (db.commit, db.commit, lambda: db.execute("COMMIT"), lambda: db.executescript("END")):
+        with pytest.raises(error):
+            commit()
+        assert (names(db), db.in_transaction) == ([], False)
+    db.rollback()
+    db.commit()
+
+
+@pytest.mark.parametrize("method", ["execute", "executescript"])
+def test_new_work_after_a_failed_commit_needs_no_rollback(db, other, method):
+    with pytest.raises(fail_at_the_idle_limit(db)):
+        db.commit()
+
+    getattr(db, method)("INSERT INTO t (name) VALUES ('new')")
+    db.commit()
+
+    assert names(other) == ["new"]
+
+
+def test_a_transaction_block_decorates_a_function_and_works_in_an_exit_stack(db, other):
+    add = other.transaction()(lambda name: other.execute(INSERT, (name,)) and other.in_transaction)
+
+    assert add("a") and add("b")
+    with contextlib.ExitStack() as stack:
+        stack.enter_context(block := other.transaction()).execute(INSERT, ("c",))
+        assert hasattr(block, "__exit__") and hasattr(other, "__exit__")
+
+    assert names(db) == ["a", "b", "c"]
+
+
+def test_threads_get_the_write_lock_in_the_order_in_which_they_ask(db, empty):
+    """Each one asks again at once after its commit."""
+    queue = db._session._client.lock_queues["main"]
+    count, rounds, order = 4, 3, []
+
+    def wait_for_queue(length):
+        deadline = time.monotonic() + 20
+        while sum(place.presence.locked() for place in queue._places.copy()) < length:
+            assert time.monotonic() < deadline
+            time.sleep(0.002)
+
+    def write(number):
+        with contextlib.closing(dbaccessor.connect(**empty, wait_seconds=30)) as own:
+            for _ in range(rounds):
+                with own:
+                    own.execute(INSERT, (None,))
+                    order.append(number)
+                    wait_for_queue(min(count - 1, count * rounds - len(order)))
+
+    db.execute("BEGIN IMMEDIATE")
+    with ThreadPoolExecutor(count) as threads:
+        for number in range(count):
+            threads.submit(write, number)
+            wait_for_queue(number + 1)
+        db.rollback()
+
+    assert order == [*range(count)] * rounds and len(names(db)) == len(order)
+
+
 def test_executemany_with_autocommit_is_one_transaction(db, other):
     with pytest.raises(dbapi.IntegrityError):
         other.executemany(INSERT, [("a",), ("a",)])
@@ -100,7 +178,7 @@ def test_a_write_right_after_another_takes_one_request_and_is_as_atomic(db, othe
     monkeypatch.setattr(session, "_RECENT_SECONDS", 60)
     other.execute(INSERT, ("a",))
     with monkeypatch.context() as patched:
-        patched.setattr(session.Session, "_write", None)
+        patched.setattr(session.Session, "_under_lock", None)
         cursor = other.execute("INSERT INTO t (name) VALUES (:b), (:b || :c)", {"b": "b", "c": "c"})
     assert (cursor.lastrowid, cursor.rowcount, names(db)) == (3, 2, ["a", "b", "bc"])
 

@@ -166,13 +166,13 @@ def test_a_replay_with_another_rowid_than_the_program_has_read_commits_nothing(d
 @pytest.mark.parametrize("is_idle_too_long", [False, True])
 def test_a_lost_transaction_keeps_the_write_lock_within_its_process(empty, db, other, is_idle_too_long):
     db.execute(ADD)
-    db._session._work.link.close()
+    db._session._transaction.work.link.close()
 
     with contextlib.closing(dbaccessor.connect(**empty, autocommit=True, timeout=0.05)) as beside:
         with pytest.raises(dbapi.Unavailable, match="database is locked"):
             beside.execute(ADD)
         if is_idle_too_long:
-            db._session._work.link.used_at -= 3600
+            db._session._transaction.work.link.used_at -= 3600
         else:
             db.commit()
         beside.execute(ADD)
@@ -182,7 +182,7 @@ def test_a_lost_transaction_keeps_the_write_lock_within_its_process(empty, db, o
 
 def test_a_write_that_gives_way_to_a_replay_is_not_in_doubt(empty, db, lose):
     db.execute(ADD)
-    db._session._work.link.close()
+    db._session._transaction.work.link.close()
     lost = lose(b"ROLLBACK", arrives=True)
 
     beside = dbaccessor.connect(**empty, autocommit=True, timeout=0.05)

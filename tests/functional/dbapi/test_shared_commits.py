@@ -46,10 +46,11 @@ def in_threads(arguments, script):
     ):
         turns = blocker._session._turns()
         turns._expects_others = True
+        turns._groups.cut()
         blocker.execute("BEGIN IMMEDIATE")
         for sql in script:
             calls.append(threads.submit(run, sql))
-            while turns._holder is None or len(turns._holder.group.shares) < len(calls):
+            while turns._groups._open is None or len(turns._groups._open.shares) < len(calls):
                 assert time.monotonic() < deadline
                 time.sleep(0.002)
     return [call.exception() or call.result() for call in calls]

@@ -175,3 +175,16 @@ def test_tasks_write_at_once_and_a_cancelled_one_releases_the_lock(engine, url):
 def test_a_wrong_url_is_explained(url, reason):
     with pytest.raises(sa.exc.ArgumentError, match=reason):
         sa.create_engine(f"dbaccessor:{url}")
+
+
+def test_a_failed_commit_does_not_fail_the_next_user_of_its_pooled_connection(engine):
+    with engine.connect() as connection:
+        connection.exec_driver_sql("DELETE FROM item")
+        connection.connection.driver_connection._session.spoil()
+        with pytest.raises(sa.exc.OperationalError):
+            connection.commit()
+        with pytest.raises(sa.exc.PendingRollbackError):
+            connection.commit()
+
+    with engine.begin() as connection:
+        assert connection.exec_driver_sql("SELECT count(*) FROM item").scalar() == 2

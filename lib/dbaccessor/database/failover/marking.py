@@ -81,22 +81,29 @@ async def resolve(route: Route[Any], mark: Mark, dialled_as: object, doubt: erro
 async def _ask(route: Route[Any], mark: Mark, dialled_as: object, deadline: float) -> wire.Result | None:
     link = await route.take(deadline)
     try:
-        found = await link.query(marks.FIND, mark.key, deadline_seconds=route.proof.left(deadline))
-        own = next((row for row in found.rows if row[0] == mark.id), None)
-        if own is not None and own[1] is not None:
-            return wire.Result(own[2], own[1])
-        if link.dialled_as != dialled_as:
-            raise errors.Refused("a new epoch has begun, whose data may lack what the old one has committed")
-        if not found.rows:
-            raise errors.Refused("the marks of that time are deleted")
-        if own is None:
-            await _make_void(route, link, mark, deadline)
-        return None
+        counts = await _look_for(route, link, mark, dialled_as, deadline)
     except BaseException:
         link.close()
-        raise
-    finally:
         route.give_back(link)
+        raise
+    route.give_back(link)
+    return counts
+
+
+async def _look_for(
+    route: Route[Any], link: Exchange, mark: Mark, dialled_as: object, deadline: float
+) -> wire.Result | None:
+    found = await link.query(marks.FIND, mark.key, deadline_seconds=route.proof.left(deadline))
+    own = next((row for row in found.rows if row[0] == mark.id), None)
+    if own is not None and own[1] is not None:
+        return wire.Result(own[2], own[1])
+    if link.dialled_as != dialled_as:
+        raise errors.Refused("a new epoch has begun, whose data may lack what the old one has committed")
+    if not found.rows:
+        raise errors.Refused("the marks of that time are deleted")
+    if own is None:
+        await _make_void(route, link, mark, deadline)
+    return None
 
 
 async def _make_void(route: Route[Any], link: Exchange, mark: Mark, deadline: float) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 from dbaccessor import errors
 from dbaccessor.database.failover import journal, marking
@@ -52,6 +52,8 @@ class Failover(Generic[_L]):
         self._dialled_as: object = None
         self._wrote = self._temporary = self._must_confirm = False
         self._lost_commits = 0
+        self._sent_mark: Mark | None = None
+        self._has_sent_unmarked_commit = False
 
     @property
     def is_hopeless(self) -> bool:
@@ -96,6 +98,15 @@ class Failover(Generic[_L]):
     async def commit(self) -> None:
         """Only Indefinite leaves it open whether the transaction is committed."""
         await self.persist(self._commit)
+
+    async def has_committed(self, route: Route[Any]) -> bool:
+        """Find out over another caller's route what an interrupted `commit` has done. Raises Indefinite."""
+        doubt = errors.Indefinite("the thread that was committing this statement was interrupted")
+        if self._has_sent_unmarked_commit:
+            raise doubt
+        if self._sent_mark is None:
+            return False
+        return await marking.resolve(route, self._sent_mark, self._dialled_as, doubt) is not None
 
     async def commit_at_once(self, link: _L, call: Call) -> Result | None:
         """Try to commit an `embeddable` statement in one round trip. None means that nothing was done.
@@ -191,6 +202,7 @@ class Failover(Generic[_L]):
         mark = Mark(link.anchor) if self._wrote and link.anchor is not None else None
         try:
             if mark is not None:
+                self._sent_mark = mark
                 try:
                     await marking.commit_with(link, mark.insert(), self._proof.left(deadline))
                     return
@@ -201,6 +213,7 @@ class Failover(Generic[_L]):
                     mark = link.anchor = None
             if self._must_confirm:  # Without a mark, the commit may change no page, and then needs no majority.
                 await self._proof.confirm(link, deadline=deadline)
+            self._has_sent_unmarked_commit = True
             # If COMMIT succeeds, the node has led since BEGIN: a node that loses leadership closes the database.
             await link.execute("COMMIT", deadline_seconds=self._proof.left(deadline))
         except errors.Indefinite as error:

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from dbaccessor.blocking import voters
+from dbaccessor.blocking.stream import Stream
 from dbaccessor.database.readproof import Known
 from dbaccessor.network import raftterms
 
@@ -19,9 +20,8 @@ def pool(monkeypatch):
     """Voters with one connection, to b. `pool.far` is its other end."""
     monkeypatch.setattr(voters.Voters, "_dial", lambda *_: None)
     near, far = socket.socketpair()
-    near.settimeout(0.01)
     made = voters.Voters(None)
-    made._idle.append(voters._Voter("b", "epoch 1", near))
+    made._idle.append(voters._Voter("b", "epoch 1", Stream(near)))
     made.far = far
     with near, far:
         yield made

@@ -127,9 +127,7 @@ def test_an_exception_of_a_signal_handler_leaves_no_lock_behind(machine: Machine
                 signal.setitimer(signal.ITIMER_VIRTUAL, 0.001)
                 while True:
                     machine.attachment.is_fresh(0)
-            is_left = machine.attachment._lock.locked()
-            machine.attachment._lock = threading.Lock()
-            assert not is_left
+            assert not machine.attachment._lock._is_owned()
     finally:
         signal.signal(signal.SIGVTALRM, before)
 

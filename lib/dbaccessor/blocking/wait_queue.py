@@ -1,0 +1,66 @@
+"""A first-come, first-served queue of threads, which a thread may leave at any line.
+
+A thread is in the queue only while it holds a lock of its own, and Python itself releases that at the end of a `with`
+statement. So the others never depend on a cleanup that an exception could cut short.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+# A waiting thread also looks by itself, because the one before it may be interrupted before it rings the bell.
+_LOOK_SECONDS: Final = 0.1
+
+_T = TypeVar("_T")
+
+
+class Place:
+    """One thread's place in the queue."""
+
+    def __init__(self) -> None:
+        self.presence = threading.Lock()
+        self.bell = threading.Lock()
+        self.bell.acquire()
+
+
+class WaitQueue:
+    """Needs no lock, because each call on a dictionary is atomic."""
+
+    def __init__(self) -> None:
+        self._places: dict[Place, None] = {}
+        self._sleepers: dict[Place, bool] = {}
+
+    def join(self, work: Callable[[Place], _T]) -> _T:
+        """Take the last place, and keep it while `work` runs."""
+        place = Place()
+        try:
+            with place.presence:
+                self._places[place] = None
+                self._sleepers[place] = True
+                return work(place)
+        finally:
+            if (first := self._first()) is not None and self._sleepers.pop(first, False):
+                first.bell.release()
+
+    def wait(self, place: Place, seconds: float) -> bool:
+        """Wait until `place` is the first one. Return False if that takes longer than `seconds`."""
+        deadline = time.monotonic() + seconds
+        while self._first() is not place:
+            if (left := deadline - time.monotonic()) <= 0:
+                return False
+            place.bell.acquire(timeout=min(left, _LOOK_SECONDS))
+        return True
+
+    def is_empty(self) -> bool:
+        return self._first() is None
+
+    def _first(self) -> Place | None:
+        for place in self._places.copy():
+            if place.presence.locked():
+                return place
+            self._sleepers.pop(place, None)
+            self._places.pop(place, None)
+        return None

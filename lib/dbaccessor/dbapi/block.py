@@ -1,0 +1,49 @@
+"""The context manager that `Connection.transaction` returns."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from collections.abc import Callable, Generator
+from typing import Any, Generic, ParamSpec, TypeVar
+
+from dbaccessor import interruptions
+
+_P = ParamSpec("_P")
+_R = TypeVar("_R")
+_T = TypeVar("_T")
+
+
+class Block(Generic[_T]):
+    """Does what `contextlib.contextmanager` does, but the generator always ends with the `with` statement.
+
+    If a signal handler raises within contextlib, the generator lives as long as that exception. Its transaction would
+    stay open meanwhile, and swallow the statements of the program's `except` clause.
+    """
+
+    def __init__(self, make_steps: Callable[[], Generator[_T]]) -> None:
+        self._make_steps = make_steps
+        self._steps = steps = make_steps()
+        self._manager = contextlib.contextmanager(lambda: steps)()
+
+    def __enter__(self) -> _T:
+        interruptions.guard(self, self.abort)
+        return self._manager.__enter__()
+
+    @interruptions.GuardedExit
+    def __exit__(self, *failure: Any) -> None:
+        self._manager.__exit__(*failure)
+
+    def abort(self) -> None:
+        """End the block as an exception would, unless it has ended."""
+        self._steps.close()
+
+    def __call__(self, function: Callable[_P, _R]) -> Callable[_P, _R]:
+        """As a decorator, run each call of the function in a block of its own."""
+
+        @functools.wraps(function)
+        def in_block(*arguments: _P.args, **keywords: _P.kwargs) -> _R:
+            with Block(self._make_steps):
+                return function(*arguments, **keywords)
+
+        return in_block
