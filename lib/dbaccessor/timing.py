@@ -15,6 +15,8 @@ from typing import Final
 LATENCY_DEFAULT_MS: Final = 60
 # A node may need several attempts, a second apart, to connect to its leader and answer it.
 _MUTE_SECONDS = 5.0
+# Before a member's data is replaced, that member counts as absent only after this much silence.
+ABSENT_SECONDS = 10.0
 
 
 @dataclass(frozen=True)

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import dataclasses
+import hashlib
 import uuid
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
+
+import msgspec
 
 from dbaccessor.backup import archive, checking, original, sqlitefiles
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.dqlite import localnode, node
 from dbaccessor.dqlite.growth import sizelimit
 from dbaccessor.dqlite.raft import newlog
+from dbaccessor.network.inquiry import Inquiry
 from dbaccessor.recover import comparison, newcluster
 from dbaccessor.recover.newcluster import CannotRecover, Target
 from dbaccessor.schema.namespaces import CONTROLLER
@@ -38,11 +42,13 @@ def restore(
     progress: Callable[[str], None],
     member: str | None = None,
     keep_name: bool = False,
+    inquiry: Inquiry | None = None,
 ) -> Restored:
     """Restore `file` into the state directory `into`, which the caller has locked.
 
     If `into` has no controller.conf, the data goes to the controller `member`, by default to the one that made `file`.
-    With `keep_name`, a new cluster may have the name of the backup's, and differ from it only by its id.
+    With `keep_name`, a new cluster may have the name of the backup's, and differ from it only by its id. Pass the
+    `inquiry` of an earlier `prepare`, so that a silent member is waited for only once.
 
     Raises BadArchive, CannotRecover or OSError. After an error, nothing has changed. The only exception is a
     CannotRecover whose text says that the restore stopped half way.
@@ -57,6 +63,7 @@ def restore(
         member=member,
         keep_name=keep_name,
         skims=True,
+        inquiry=inquiry,
     )
     rows: dict[str, dict[str, int]] = {}
     warnings: list[str] = []
@@ -77,7 +84,8 @@ def restore(
         return () if new_cluster else _left_behind(content.members, manifest, where, force)
 
     number = manifest.epoch.number + 1
-    restored = newcluster.begin_anew(where, "restore", number, build, f"{file} cannot be restored")
+    digest = hashlib.sha256(msgspec.json.encode(manifest)).hexdigest()
+    restored = newcluster.begin_anew(where, "restore", number, build, f"{file} cannot be restored", backup=digest)
     return Restored(restored, rows, tuple(warnings))
 
 
@@ -87,7 +95,9 @@ def _left_behind(members: Iterable[Known], manifest: Manifest, where: Target, fo
     A spare machine must not do that to members that were merely out of reach when `prepare` asked them. So without
     `force`, these are only the members that the directory has known. An earlier restore gave it their id, too.
     """
-    all_of_them = _is_charm(where.store.state_dir) or (force and where.cluster_id == manifest.epoch.cluster_id)
+    all_of_them = newcluster.is_charm(where.store.state_dir) or (
+        force and where.cluster_id == manifest.epoch.cluster_id
+    )
     names = {member.name for member in where.store.members().known}
     return tuple(m for m in members if m.controller_id != where.controller_id and (all_of_them or m.name in names))
 
@@ -114,6 +124,7 @@ def prepare(
     member: str | None = None,
     keep_name: bool = False,
     skims: bool = False,
+    inquiry: Inquiry | None = None,
 ) -> tuple[Manifest, Target]:
     """Check whether `restore` can work, and return what it restores, and where.
 
@@ -125,8 +136,9 @@ def prepare(
     where = _new_cluster(into, saved, keep_name) if new_cluster else _same_cluster(into, saved, force)
     if where.store.has_files() and not put_aside:
         raise CannotRecover(f"{into} holds data: to move this data to {into / 'aside'}, add --put-aside")
-    where = newcluster.ask_other_controllers(where, force=force)
-    if objection := original.objection(manifest, members, where):
+    inquiry = inquiry or Inquiry()
+    where = newcluster.ask_other_controllers(where, inquiry, force=force)
+    if objection := original.objection(manifest, members, where, inquiry):
         raise CannotRecover(
             f"{objection}: to make a separate copy, add --new-cluster; to replace their data, stop them all first, or"
             " add --force"
@@ -157,7 +169,7 @@ def _same_cluster(into: Path, saved: Identity, force: bool) -> Target:
     if here is None or here.cluster_uuid != where.cluster_uuid:
         return where
     is_import = not saved.epoch.number
-    if not (force or is_import or _is_charm(into) or comparison.may_be_one_cluster(here, saved)):
+    if not (force or is_import or newcluster.is_charm(into) or comparison.may_be_one_cluster(here, saved)):
         raise CannotRecover(
             f"the backup has the cluster id {saved.epoch.cluster_id}, but {into} has {here.epoch.cluster_id}: check"
             " that it is the right backup, and then add --new-cluster or --force"
@@ -165,17 +177,12 @@ def _same_cluster(into: Path, saved: Identity, force: bool) -> Target:
     return dataclasses.replace(where, cluster_id=here.epoch.cluster_id)
 
 
-def _is_charm(into: Path) -> bool:
-    configuration = newcluster.configuration_of(into)
-    return configuration is not None and bool(configuration.application)
-
-
 def _new_cluster(into: Path, saved: Identity, keep_name: bool) -> Target:
     """Return a target that continues the directory's cluster, which must not be the backup's, or that begins one."""
     configuration = newcluster.configuration_of(into)
     named = configuration.cluster_uuid if configuration is not None else ""
     # Only by its name do the charm and a cloud's instances know their cluster.
-    keep_name = keep_name and not _is_charm(into)
+    keep_name = keep_name and not newcluster.is_charm(into)
     if named == saved.cluster_uuid and not keep_name:
         raise CannotRecover(f"the configuration in {into} names the backup's own cluster: omit --new-cluster")
     wanted = named or (saved.cluster_uuid if keep_name else str(uuid.uuid4()))

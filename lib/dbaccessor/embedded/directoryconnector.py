@@ -15,7 +15,10 @@ from dbaccessor.tls.handshake import Keyring
 
 
 class DirectoryConnector(FollowingConnector):
-    """Accepts a leader only if its cluster has the directory's id, and has admitted the directory's member."""
+    """Accepts a leader only if its cluster has the directory's id, and has admitted the directory's member.
+
+    The leader must be in the directory's epoch, or in a later one, which the directory's member is bound to join.
+    """
 
     def __init__(
         self,
@@ -42,4 +45,7 @@ class DirectoryConnector(FollowingConnector):
         listed = {controller_of(member.name) for member in answer.members}
         if own is None or (own.state == "joining" and answer.leading and own.controller_id not in listed):
             return f"is of a cluster that the member in {directory} has not joined"
+        own_epoch = own.superseded or own.epoch
+        if epoch != own_epoch and epoch.number <= own_epoch.number:
+            return f"is in epoch {epoch}, but the data in {directory} is of epoch {own_epoch}"
         return None

@@ -22,6 +22,7 @@ from dbaccessor.dqlite import node as dqlite_node
 from dbaccessor.dqlite import nodedir
 from dbaccessor.dqlite.raft import disklog
 from dbaccessor.dqlite.workarounds import datacopy, newterm
+from dbaccessor.member import epoch_inquiry
 from dbaccessor.member.leaderproof import LeaderProof
 from dbaccessor.member.monitor import Monitor
 from dbaccessor.member.ownnode import OwnNode
@@ -31,10 +32,10 @@ from dbaccessor.member.waits import Departure, StatusRecord
 from dbaccessor.network.dial import RefusedByPeer
 from dbaccessor.network.preamble import MembershipRequest
 from dbaccessor.network.presence import Presence
-from dbaccessor.policy import actions
+from dbaccessor.policy import actions, tentative_epoch
 from dbaccessor.state import diskchanges
 from dbaccessor.state.diskhealth import Disk
-from dbaccessor.state.identity import Epoch, Identity
+from dbaccessor.state.identity import Epoch, Identity, Tentative
 from dbaccessor.state.store import Store
 
 log = logging.getLogger(__name__)
@@ -69,6 +70,7 @@ class Executor:
         # The error that leaves an interrupted change on disk to a new process, or "". If set, exit at `_ends_at`.
         self._needs_new_process, self._ends_at = "", 0.0
         self._has_started = False
+        self._inquiry_wait: actions.Wait | None = None  # Why the last inquiry has decided nothing.
 
     def complete_change(self) -> None:
         """Complete or undo an interrupted change on disk. Otherwise the data would seem to belong to another node.
@@ -105,6 +107,8 @@ class Executor:
         match action:
             case actions.Bootstrap():
                 await self._bootstrap(action)
+            case actions.Inquire():
+                await self._inquire(action)
             case actions.Start():
                 self.status_record.set_state("starting", action.reason)
                 await self._start_node()
@@ -124,6 +128,30 @@ class Executor:
                 log.warning("data put aside in %s: %s", where, action.reason)
             case actions.Reconfigure():
                 await self.go_on_alone(action)
+
+    async def _inquire(self, action: actions.Inquire) -> None:
+        identity = self.monitor.identity
+        assert identity is not None
+        wait = self._inquiry_wait or actions.Wait(tentative_epoch.TOPIC, action.reason)
+        self.status_record.decided(wait, self.monitor.problems(), leader=False, running=False, announced=False)
+        verdict = await epoch_inquiry.ask(self.presence, self._conf, identity, self.departure)
+        match verdict:
+            case tentative_epoch.Announce():
+                log.info("announces epoch %s: %s", identity.epoch, verdict.reason)
+                announced = msgspec.structs.replace(identity, tentative=None)
+                self.store.save_identity(announced)
+                self.monitor.become(announced)
+            case tentative_epoch.Withdraw():
+                refusal = tentative_epoch.withdrawn(verdict.reason)
+                log.error("%s; %s", refusal.reason, refusal.remedy)
+                withdrawn = msgspec.structs.replace(identity, tentative=Tentative(objection=verdict.reason))
+                self.monitor.become(withdrawn)  # This comes first, so that it holds even if the disk is full.
+                self.store.save_identity(withdrawn)
+            case actions.Wait():
+                self._inquiry_wait = verdict
+                raise errors.NotReady(f"{verdict.reason}; {verdict.remedy}")
+            case _:
+                await self.carry_out(verdict)
 
     async def _bootstrap(self, action: actions.Bootstrap) -> None:
         conf = self._conf

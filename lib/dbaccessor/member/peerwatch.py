@@ -174,7 +174,14 @@ class PeerWatch:
             if silent is not None and record.unanswered < _QUESTIONS:
                 silent = 0.0
             absence = self.absences().get(controller_id, "")
-            return Peer(controller_id, silent_seconds=silent, absence=absence, distrusted=record.distrusted)
+            last = None if controller_id in self.ended() else record.answer
+            return Peer(
+                controller_id,
+                silent_seconds=silent,
+                absence=absence,
+                distrusted=record.distrusted,
+                last_epoch=last.epoch if last is not None and own.includes(last.cluster_uuid, last.epoch) else None,
+            )
         same = own.includes(answer.cluster_uuid, answer.epoch, answer.name, answer.dropped)
         return Peer(
             controller_id,

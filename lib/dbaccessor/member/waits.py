@@ -79,7 +79,9 @@ class StatusRecord:
             elif announced:
                 self.set_state("serving", action.reason)
         elif isinstance(action, actions.Serve):
-            if announced:
+            if action.is_split:
+                self.set_state("waiting", action.reason)
+            elif announced:
                 self.set_state("serving", action.reason)
             else:
                 writes = problems.registry or "writes its row into the database"

@@ -124,7 +124,7 @@ class Dialer:
     `keyring` holds the certificates; None switches TLS off. `on_answer` gets every answer, and must be thread-safe.
     Each question for an identity names the `dropped` members, because they may not know this controller's address.
     Without TLS, only loopback addresses are dialled, unless `may_leave_in_clear` is set. `address`, `process` and
-    `barred` are as in this controller's Answer.
+    `barred` are as in this controller's Answer. With `hides_epoch`, a Hello names no cluster, and supersedes no member.
     """
 
     caller: Caller
@@ -138,6 +138,7 @@ class Dialer:
     address: str = ""
     process: str = ""
     barred: tuple[str, ...] = ()
+    hides_epoch: bool = False
     _seen: dict[str, float] = field(default_factory=dict)
 
     @property
@@ -154,6 +155,8 @@ class Dialer:
 
     def encode(self, hello: Hello) -> bytes:
         """Return the frame for this Hello, which then also says where and in which process the caller runs."""
+        if self.hides_epoch:
+            hello = msgspec.structs.replace(hello, cluster_uuid="", epoch=None, dropped=())
         return preamble.encode(msgspec.structs.replace(hello, address=self.address, process=self.process))
 
     def saw(self, controller_id: str) -> None:

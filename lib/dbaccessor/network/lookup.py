@@ -35,12 +35,17 @@ class NeedsTls(Unresolved):
     """Without TLS, only loopback addresses may be used, and the host has none."""
 
 
+class Unfinished(Unresolved):
+    """DNS has not answered, or has failed. So the name may well exist."""
+
+
 @dataclass
 class _Name:
     done: futures.Future[None] = field(default_factory=futures.Future)
     began_at: float = -math.inf
     ips: tuple[str, ...] = ()
     problem: str = "DNS has not answered"
+    is_certain: bool = False  # Whether the last finished lookup has found the name, or that it does not exist.
     # When each IP address and port last led to no member, or to the wrong one.
     failed_at: dict[tuple[str, int], float] = field(default_factory=dict)
 
@@ -79,6 +84,21 @@ async def resolve(address: str, common_port: int, seconds: float, *, local_only:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(wait_seconds):
                 await asyncio.wrap_future(name.done)
+    return _endpoints(place, local_only)
+
+
+async def resolve_anew(address: str, common_port: int, seconds: float, *, local_only: bool) -> list[Endpoint]:
+    """Do what `resolve` does, but use no earlier lookup. Raises Unfinished if DNS does not decide within `seconds`."""
+    place = _parse(address, common_port)
+    if place.is_name:
+        name = _look_up(place.host, 0)
+        try:
+            async with asyncio.timeout(seconds):
+                await asyncio.wrap_future(name.done)
+        except TimeoutError:
+            raise Unfinished(f"DNS has not answered for {place.host} within {seconds:g} s") from None
+        if not name.is_certain:
+            raise Unfinished(f"the lookup of {place.host} has failed: {name.problem}")
     return _endpoints(place, local_only)
 
 
@@ -138,6 +158,7 @@ def _look_up(host: str, max_age_seconds: float) -> _Name:
         threading.Thread(target=_ask_resolver, args=(host, name, done), name="dbaccessor-lookup", daemon=True).start()
     except RuntimeError as error:  # The interpreter is exiting, or has no room for a thread.
         name.problem = str(error)
+        name.is_certain = False
         done.set_result(None)
     return name
 
@@ -147,9 +168,11 @@ def _ask_resolver(host: str, name: _Name, done: futures.Future[None]) -> None:
         found = dict.fromkeys(str(entry[4][0]) for entry in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM))
         name.problem = "its address names no machine"
         name.ips = tuple(ip for ip in found if not HostPort(ip).is_wildcard)
+        name.is_certain = True
     except OSError as error:
         name.problem = error.strerror or str(error)
-        if error.errno in _UNKNOWN_NAME:
+        name.is_certain = error.errno in _UNKNOWN_NAME
+        if name.is_certain:
             name.ips = ()
     finally:
         done.set_result(None)

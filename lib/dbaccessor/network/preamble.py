@@ -130,6 +130,8 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
       processes that it refuses (`dbaccessor.member.addresswatch`).
     - `changes`: the members that commands have added or removed; None if the controller does not follow commands.
     - `entry`: the entry that the Hello asks for (`dbaccessor.dqlite.raft.logcomparison`).
+    - `tentative_epoch`: the epoch that the controller wants to announce (`dbaccessor.policy.tentative_epoch`).
+    - `backup`: the digest of the backup from which the controller has begun its epoch, or "".
     """
 
     accepted: bool
@@ -166,6 +168,8 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     process: str = ""
     sightings: tuple[Sighting, ...] = ()
     barred: tuple[str, ...] = ()
+    tentative_epoch: Epoch | None = None
+    backup: str = ""
 
 
 class Outcome(msgspec.Struct, frozen=True):

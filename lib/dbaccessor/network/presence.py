@@ -110,6 +110,7 @@ class Presence:
     def become(self, identity: Identity | None) -> None:
         """Use this identity from now on. Call `publish` afterwards."""
         self.identity = identity
+        self.dialer.hides_epoch = identity is not None and identity.tentative is not None
         self.heard_epoch = None
         self.cluster = owncluster.of(self._conf, identity, self._nodes)
         self._update_caller()
@@ -143,6 +144,16 @@ class Presence:
             # Files without an identity may be this cluster's. Then no other node may continue as if they were gone.
             held = conf.cluster_uuid if conf is not None and conf.bootstrapped and state.holds_data else ""
             state = Answer(accepted=True, cluster_uuid=held, holds_data=bool(held), gave_up_data=state.gave_up_data)
+        elif identity.tentative is not None:
+            state = Answer(
+                accepted=True,
+                cluster_uuid=identity.cluster_uuid,
+                holds_data=state.holds_data,
+                dropped=state.dropped,
+                version=state.version,
+                tentative_epoch=identity.epoch if state.holds_data and not identity.tentative.objection else None,
+                backup=identity.backup,
+            )
         else:
             state = msgspec.structs.replace(
                 state,
@@ -151,6 +162,7 @@ class Presence:
                 dqlite_id=identity.dqlite_id,
                 name=identity.name,
                 superseded=identity.superseded,
+                backup=identity.backup,
             )
         if conf is not None:
             state = msgspec.structs.replace(

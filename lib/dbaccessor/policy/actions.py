@@ -18,10 +18,21 @@ class Wait:
 
 @dataclass(frozen=True)
 class Serve:
-    """The node runs: leave it running. `notice` is a problem that an operator should see anyway."""
+    """The node runs: leave it running. `notice` is a problem that an operator should see anyway.
+
+    With `is_split`, another listed member has a second history of the cluster, so this one must not count as ready.
+    """
 
     reason: str
     notice: Wait | None = None
+    is_split: bool = False
+
+
+@dataclass(frozen=True)
+class Inquire:
+    """Ask the other members whether this node may announce its tentative epoch, and act on their answers."""
+
+    reason: str
 
 
 @dataclass(frozen=True)
@@ -93,4 +104,4 @@ class Reconfigure:
     new_id: bool = False
 
 
-Action = Wait | Serve | Bootstrap | Start | Join | PutAside | Forget | Supersede | Reconfigure
+Action = Wait | Serve | Inquire | Bootstrap | Start | Join | PutAside | Forget | Supersede | Reconfigure

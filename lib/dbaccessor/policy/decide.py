@@ -21,8 +21,8 @@ import dataclasses
 
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite import quorum
-from dbaccessor.policy import afterreboot, copieddata, epochs, goingalone, owncluster, remedies
-from dbaccessor.policy.actions import Action, Bootstrap, Forget, Join, PutAside, Serve, Start, Supersede, Wait
+from dbaccessor.policy import afterreboot, copieddata, epochs, goingalone, owncluster, remedies, tentative_epoch
+from dbaccessor.policy.actions import Action, Bootstrap, Forget, Inquire, Join, PutAside, Serve, Start, Supersede, Wait
 from dbaccessor.policy.situation import Peer, Running, View
 from dbaccessor.state.identity import Identity
 
@@ -152,6 +152,9 @@ def _same_cluster(identity: Identity, conf: ControllerConf) -> bool:
 def _stopped(view: View, conf: ControllerConf, identity: Identity) -> Action:
     if conf.own_address is None:
         return Wait("bind-address", *remedies.no_address(conf))
+    if identity.tentative is not None:
+        objection = identity.tentative.objection
+        return tentative_epoch.withdrawn(objection) if objection else Inquire(tentative_epoch.ASKING)
     if not view.peers_asked:
         return Wait("peers", "asking the other members whether a newer epoch exists")
     if mixed := owncluster.start_problem(view, conf, identity):
@@ -259,6 +262,8 @@ def _running(view: View, conf: ControllerConf, identity: Identity, running: Runn
     if running.out_of_reach and (led := _led_by_another(view, identity)):
         leader = led[0].leader
         return Join(leader, f"{identity.name} is so far behind that it copies the data of {leader}", anew=True)
+    if (running.leader or running.silent_seconds < view.hold_seconds) and (split := _split(view, conf, identity)):
+        return Serve(split.reason, split, is_split=True)
     if running.leader:
         notice = epochs.rival_notice(view, identity) or owncluster.notice(view)
         if notice is None and (later := epochs.later_epoch(conf, identity)):
@@ -272,3 +277,13 @@ def _running(view: View, conf: ControllerConf, identity: Identity, running: Runn
         remedy = f"if this stays, see the log and restart {remedies.of(conf).process}"
         return Wait("node", "this controller's node does not answer", remedy)
     return goingalone.go_on_alone(view, conf, identity, running)
+
+
+def _split(view: View, conf: ControllerConf, identity: Identity) -> Wait | None:
+    """Return a Wait if the listed members have two histories. The charm reports that in the unit's status instead."""
+    if conf.application:
+        return None
+    if rival := epochs.rival_notice(view, identity) or epochs.silent_rival_notice(view, identity):
+        return rival
+    is_foreign_led = any(view.peer(member).leader for member in view.foreign)
+    return owncluster.start_problem(view, conf, identity) if is_foreign_led else None

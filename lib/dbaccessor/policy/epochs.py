@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dbaccessor import timing
 from dbaccessor.conf import ControllerConf
 from dbaccessor.policy import remedies
 from dbaccessor.policy.actions import Wait
@@ -38,4 +39,12 @@ def rival_notice(view: View, identity: Identity) -> Wait | None:
                 f"controller {peer.controller_id} and this one are in rival epochs {peer.epoch} and {identity.epoch}",
                 f"decide which data counts, with {remedies.of(view.conf).recover}",
             )
+    return None
+
+
+def silent_rival_notice(view: View, identity: Identity) -> Wait | None:
+    """Return a Wait if a peer was in a rival epoch a moment ago. A few missed answers do not end a split."""
+    for peer in view.peers:
+        if rival_of(identity.epoch, peer.last_epoch) and (peer.silent_seconds or 0) < timing.ABSENT_SECONDS:
+            return Wait("epoch", *remedies.split(view.conf, [peer.controller_id]))
     return None

@@ -57,9 +57,11 @@ def of(conf: ControllerConf | None, identity: Identity | None, nodes: Iterable[s
 
 def notice(view: View) -> Wait | None:
     """Return a Wait that names the listed members whose data belongs to another cluster, None if there are none."""
-    if not view.foreign:
-        return None
-    named = ", ".join(naturalorder.sort(view.foreign))
+    return beside_foreign(view.foreign) if view.foreign else None
+
+
+def beside_foreign(foreign: Iterable[str]) -> Wait:
+    named = ", ".join(naturalorder.sort(foreign))
     return Wait("cluster", f"controller {named} has the data of another cluster with the same name", _REMEDY)
 
 

@@ -65,6 +65,7 @@ class Peer:
     - `gave_up_data`: it has no identity, and its disk records that it gave up its data of this cluster
     - `absence`: what it announced before it went silent (`dbaccessor.status.Absence`). This only words the status
     - `distrusted`: it runs, but one of the two refuses the other's certificate. This too only words the status
+    - `last_epoch`: its epoch of this cluster before it went silent; None if it has provably stopped
     """
 
     controller_id: str
@@ -84,6 +85,7 @@ class Peer:
     gave_up_data: bool = False
     absence: str = ""
     distrusted: bool = False
+    last_epoch: Epoch | None = None
 
 
 @dataclass(frozen=True)

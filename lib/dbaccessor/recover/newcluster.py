@@ -17,11 +17,12 @@ from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite import node, nodedir
 from dbaccessor.dqlite.raft import disklog
 from dbaccessor.network import dial
+from dbaccessor.network.inquiry import Inquiry, ask_briefly
 from dbaccessor.network.preamble import Answer
 from dbaccessor.recover import comparison
 from dbaccessor.recover.comparison import Candidate, Plan
 from dbaccessor.state import directorylock, diskchanges
-from dbaccessor.state.identity import Identity, Known, controller_of, new_epoch
+from dbaccessor.state.identity import Identity, Known, Tentative, controller_of, new_epoch
 from dbaccessor.state.store import NewerFile, Store
 from dbaccessor.tls import certfiles, handshake
 
@@ -35,6 +36,7 @@ class Target:
     """The controller that gets the recovered data. `epoch_number` is the highest known epoch number.
 
     The new epoch supersedes the members of the cluster with the id `cluster_id`. With "", it begins a new cluster.
+    With `is_forced`, it supersedes them even if they serve.
     """
 
     store: Store
@@ -42,6 +44,7 @@ class Target:
     cluster_uuid: str
     epoch_number: int = 0
     cluster_id: str = ""
+    is_forced: bool = False
 
 
 @contextlib.contextmanager
@@ -102,6 +105,11 @@ def configuration_of(into: Path) -> ControllerConf | None:
     return reader.conf
 
 
+def is_charm(into: Path) -> bool:
+    configuration = configuration_of(into)
+    return configuration is not None and bool(configuration.application)
+
+
 def carry_out(plan: Plan, where: Target) -> Identity:
     """Recover the chosen data into the target, which the caller has locked (`owning`). Returns the new identity."""
     chosen = plan.chosen
@@ -127,6 +135,7 @@ def begin_anew(
     build: Callable[[Path, Identity], tuple[Known, ...]],
     failure: str,
     log_ended_at: int = 0,
+    backup: str = "",
 ) -> Identity:
     """Replace the target's data by what `build` writes. The target becomes the only member, in epoch `number` or later.
 
@@ -139,6 +148,8 @@ def begin_anew(
         epoch=new_epoch(max(number, where.epoch_number + 1), where.cluster_id),
         state="member",
         log_ended_at=log_ended_at,
+        tentative=None if is_charm(where.store.state_dir) else Tentative(is_forced=where.is_forced),
+        backup=backup,
     )
     try:
         return diskchanges.replace_data(where.store, operation, identity, lambda staging: build(staging, identity))
@@ -175,22 +186,27 @@ def supersede(others: Sequence[Candidate], winner: Identity) -> None:
 
 
 def ask_other_controllers(
-    where: Target, candidates: Sequence[Candidate] = (), *, chosen: Candidate | None = None, force: bool
+    where: Target,
+    inquiry: Inquiry,
+    candidates: Sequence[Candidate] = (),
+    *,
+    chosen: Candidate | None = None,
+    force: bool,
 ) -> Target:
     """Ask the other controllers for their epochs. Return the target with the highest epoch number that is known now.
 
-    Raises CannotRecover if any of them follows a leader or has a newer log than `chosen`, or if this controller has no
-    valid certificate to ask with. `force` skips these three checks. Controllers that do not answer are ignored.
+    Raises CannotRecover if any of them follows a leader, has a newer log than `chosen`, or can neither be asked nor
+    counts as absent (`dbaccessor.network.inquiry`). `force` skips these checks.
     """
+    where = dataclasses.replace(where, is_forced=force)
     configuration = configuration_of(where.store.state_dir)
     addresses = dict(where.store.members().addresses)
     for candidate in candidates:
         addresses |= candidate.members.addresses
     addresses |= {k.controller_id: k.address for k in comparison.members_known(candidates) if k.address}
-    port, own = conf.ControllerConf(controller_id="", generation=0).dqlite_port, ""
-    if configuration is not None:
-        addresses.update(configuration.others)
-        port, own = configuration.dqlite_port, configuration.own_address or ""
+    settings = configuration or ControllerConf(controller_id="", generation=0)
+    addresses.update(settings.others)
+    own = settings.own_address
     asked = {i: a for i, a in addresses.items() if i != where.controller_id and a and a != own}
     keyring = None
     certificates = where.store.state_dir / certfiles.DIRECTORY
@@ -200,7 +216,11 @@ def ask_other_controllers(
             if force:
                 return where
             raise CannotRecover(f"the others cannot be asked for their leader: {problem}; --force does not ask them")
-    answers = asyncio.run(_answers(asked, port, where.cluster_uuid, keyring))
+    book = dial.AddressBook(port=settings.dqlite_port)
+    dialer = dial.Dialer(dial.Caller(), book, timing.for_latency(settings.network_latency_ms), keyring=keyring)
+    findings = asyncio.run(ask_briefly(dialer, asked) if force else inquiry.ask_until_settled(dialer, asked))
+    found = (answer for _, answer in findings.answers if answer.cluster_uuid == where.cluster_uuid)
+    answers = {answer.controller_id: answer for answer in sorted(found, key=lambda answer: answer.controller_id)}
     leaders = {i: controller_of(answer.leader) for i, answer in answers.items() if answer.leader}
     if leaders and not force:
         followed = (f"controller {i} is in touch with the leader, controller {leader}" for i, leader in leaders.items())
@@ -208,9 +228,13 @@ def ask_other_controllers(
             f"{'; '.join(followed)}: that cluster lives, and this command would end it; start this controller to let "
             "it join, or stop the others first, or say --force"
         )
+    # The charm renews certificates by itself, so a unit with an outdated one must not block a recovery.
+    listed = () if settings.application else asked if configuration is None else configuration.others
+    if doubt := findings.doubt(listed):
+        raise CannotRecover(f"{doubt}: repair that and try again; or, if it is off, say --force")
     if chosen is not None and not force:
         _refuse_newer(chosen, answers)
-    heard = [e.number for a in answers.values() for e in (a.epoch, a.superseded) if e is not None]
+    heard = [e.number for a in answers.values() for e in (a.epoch, a.superseded, a.tentative_epoch) if e is not None]
     return dataclasses.replace(where, epoch_number=max([where.epoch_number, *heard]))
 
 
@@ -224,16 +248,3 @@ def _refuse_newer(chosen: Candidate, answers: Mapping[str, Answer]) -> None:
                 f"controller {controller_id} has a newer log: it ends at {last}, the one of {chosen.path} at"
                 f" {chosen.reach}: recover there, or say --force"
             )
-
-
-async def _answers(
-    addresses: Mapping[str, str], port: int, cluster_uuid: str, keyring: handshake.Keyring | None
-) -> dict[str, Answer]:
-    dialer = dial.Dialer(dial.Caller(), dial.AddressBook(port=port), timing.for_latency())
-    dialer.keyring = keyring
-    answers = await asyncio.gather(*(dialer.ask(a) for a in addresses.values()), return_exceptions=True)
-    return {
-        controller_id: answer
-        for controller_id, answer in zip(addresses, answers, strict=True)
-        if isinstance(answer, Answer) and answer.cluster_uuid == cluster_uuid
-    }

@@ -92,7 +92,7 @@ def restore(directory: Path, file: Path, target: Target) -> str:
         for name, tables in done.rows.items()
         if name != namespaces.CONTROLLER
     ]
-    next_step = f"start member {done.identity.controller_id} in {directory}, and then the others"
+    next_step = f"start member {done.identity.controller_id} in {directory}, and the others once it runs"
     return "\n".join([*counts, *done.warnings, next_step])
 
 

@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from dbaccessor.network.inquiry import Inquiry
 from dbaccessor.recover import comparison, newcluster
 from dbaccessor.recover.comparison import Candidate, Plan
 from dbaccessor.recover.newcluster import Target
@@ -33,7 +34,7 @@ class Result(NamedTuple):
     done: Identity | None = None
 
 
-def plan(request: Request, *, strict: bool = False) -> Result:
+def plan(request: Request, *, strict: bool = False, inquiry: Inquiry | None = None) -> Result:
     """Return what would be done. Changes nothing. Raises CannotRecover and OSError.
 
     The other controllers may object, for example because one follows a leader. That is a warning, unless `strict`.
@@ -48,7 +49,9 @@ def plan(request: Request, *, strict: bool = False) -> Result:
         )
     where = newcluster.target(place, found.chosen.identity)
     try:
-        where = newcluster.ask_other_controllers(where, found.candidates, chosen=found.chosen, force=request.force)
+        where = newcluster.ask_other_controllers(
+            where, inquiry or Inquiry(), found.candidates, chosen=found.chosen, force=request.force
+        )
     except newcluster.CannotRecover as error:
         if strict:
             raise
@@ -66,13 +69,14 @@ def apply(
     `stopped` gets the state directories that may change, and keeps their processes stopped. `record` gets the state
     directory and the source of its new data, while the directory is still locked.
     """
-    found, where, _ = plan(request, strict=True)  # A refused command stops nothing.
+    inquiry = Inquiry()
+    found, where, _ = plan(request, strict=True, inquiry=inquiry)  # A refused command stops nothing.
     states = [c.state_dir for c in found.candidates if c.state_dir is not None]
     changed = [*states, *([request.into] if request.into is not None else [])]
     if where is not None:
         interrupts.describe(newcluster.outcome_in(where.store.state_dir))
     with stopped(changed), newcluster.owning(changed):
-        found, where, _ = plan(request, strict=True)
+        found, where, _ = plan(request, strict=True, inquiry=inquiry)
         if where is None or found.chosen is None:
             return Result(found)
         done = newcluster.carry_out(found, where)

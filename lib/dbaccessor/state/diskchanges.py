@@ -74,7 +74,7 @@ def go_on_alone(store: Store, identity: Identity, dropping: tuple[str, ...], new
         store.save_journal(journal)
         # Record the directory's current fingerprint, so that a copied directory counts as the original from now on.
         alone = msgspec.structs.replace(identity, epoch=epoch, state="member", fingerprint=store.fingerprint())
-        store.save_identity(msgspec.structs.replace(alone, log_ended_at=last.index))
+        store.save_identity(msgspec.structs.replace(alone, log_ended_at=last.index, backup=""))
     except OSError:
         if store.identity() == identity:
             finish(store)

@@ -22,6 +22,16 @@ def new_epoch(number: int, cluster_id: str = "") -> Epoch:
     return Epoch(number, f"{cluster_id or secrets.token_hex(8)}-{secrets.token_hex(8)}")
 
 
+class Tentative(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
+    """Marks an epoch that its member has not announced (`dbaccessor.policy.tentative_epoch`).
+
+    `is_forced` says that the command had `--force`. `objection` is why the epoch is withdrawn for good, or "".
+    """
+
+    is_forced: bool = False
+    objection: str = ""
+
+
 class Identity(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     """`state` is "joining" until the leader has confirmed the membership, then "member", and "left" after leaving."""
 
@@ -33,6 +43,8 @@ class Identity(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     fingerprint: str = ""
     superseded: Epoch | None = None
     log_ended_at: int = 0  # The index at which the log ended when this node was last forced to be the only member.
+    tentative: Tentative | None = None
+    backup: str = ""  # The digest of the backup from which this node has begun its epoch.
     schema: int = SCHEMA
 
     @property

@@ -185,8 +185,10 @@ def test_rival_epochs_wait_until_recover_chooses_one(cluster):
     cluster.wait(
         lambda: any(w["for"] == "epoch" for w in cluster.status(0).get("waits", [])), "the rivals see each other"
     )
-    cluster.wait(lambda: cluster.serving(0), "one of them serves")
-    assert "the cluster has split" in cluster.status(0)["cluster"]["problem"]
+    cluster.wait(lambda: "the cluster has split" in cluster.status(0)["cluster"]["problem"], "the split is reported")
+    assert not cluster.serving(0)
+    saved = hactl("--state-dir", cluster.state_dir(0), "backup", cluster.state_dir(0) / "side.tar")
+    assert saved.returncode == 0, saved.stderr
     cluster.terminate(0)
     cluster.terminate(1)
 

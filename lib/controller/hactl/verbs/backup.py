@@ -140,15 +140,17 @@ def restore(
       hactl restore /root/ha-2026-11-22.tar --put-aside
     """
     from dbaccessor.backup import restoring
+    from dbaccessor.network.inquiry import Inquiry
     from dbaccessor.recover import newcluster
 
+    inquiry = Inquiry()
     place = into if into is not None else context.obj
     require_access([place])
     try:
         # Find every reason to refuse before controllerd is stopped. Otherwise the restore's own checksums suffice.
         skims = not (dry_run or unitservice.uses([place]))
         manifest, where = restoring.prepare(
-            file, place, put_aside=put_aside, new_cluster=new_cluster, force=force, skims=skims
+            file, place, put_aside=put_aside, new_cluster=new_cluster, force=force, skims=skims, inquiry=inquiry
         )
         if workers := _workers_in(file):
             output.warn(f"the backup has workers, which every controller will run: {', '.join(workers)}")
@@ -159,7 +161,13 @@ def restore(
         interrupts.describe(newcluster.outcome_in(place))
         with unitservice.stopped([place]), newcluster.owning([place]):
             done = restoring.restore(
-                file, place, put_aside=put_aside, new_cluster=new_cluster, force=force, progress=output.warn
+                file,
+                place,
+                put_aside=put_aside,
+                new_cluster=new_cluster,
+                force=force,
+                progress=output.warn,
+                inquiry=inquiry,
             )
             text = f"restore {file.name}, made {manifest.made} by {manifest.version}"
             events.spool(place, events.new(events.Kind.RESTORE, text, unixhttp.actor()))

@@ -248,6 +248,26 @@ def test_a_joiner_does_not_choose_between_two_epochs_of_one_number():
     assert action.topic == "epoch"
 
 
+def test_a_split_lasts_until_the_rival_is_absent():
+    def is_split(peer: Peer, application: str = "", foreign: str = "") -> bool:
+        view = View(
+            conf=conf(application=application),
+            disk=GOOD,
+            running=Running("voter", NAMES[0]),
+            peers=(peer,),
+            foreign=frozenset(foreign),
+        )
+        return decide(view).is_split
+
+    rival = member("1", leader=NAMES[1], epoch=E1_OTHER)
+
+    assert is_split(rival)
+    assert is_split(Peer("1", silent_seconds=9, last_epoch=E1_OTHER))
+    assert is_split(Peer("1", answers=True, leader=NAMES[1]), foreign="1")
+    assert not is_split(Peer("1", silent_seconds=10, last_epoch=E1_OTHER))
+    assert not is_split(rival, application="controller")
+
+
 def test_a_rival_epoch_is_shown_while_serving():
     peers = (member("1", leader=NAMES[1], epoch=E1_OTHER),)
     action = decide(View(conf=conf(), disk=GOOD, running=Running("voter", NAMES[0]), peers=peers))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from pathlib import Path
 
 import msgspec
@@ -9,6 +10,7 @@ import pytest
 import yaml
 
 from dbaccessor.dqlite import node
+from dbaccessor.network.inquiry import Inquiry
 from dbaccessor.recover import newcluster
 from dbaccessor.recover.comparison import Candidate, Plan
 from dbaccessor.state.identity import Epoch, Journal
@@ -94,3 +96,25 @@ def test_journal_of_a_newer_version_raises_cannot_recover_and_stays(tmp_path: Pa
         pytest.fail("it is owned")
 
     assert store.journal() is not None
+
+
+def test_a_failed_lookup_refuses_the_command_unless_it_is_forced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    def fail(*_, **__):
+        raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure")
+
+    monkeypatch.setattr(socket, "getaddrinfo", fail)
+    write_conf(tmp_path, tls="off", **{"db-bind-addresses": {"0": "127.0.0.1", "1": "other.test"}})
+    where = newcluster.target(tmp_path, ME)
+
+    with pytest.raises(newcluster.CannotRecover, match=r"controller 1 cannot be asked .* say --force"):
+        newcluster.ask_other_controllers(where, Inquiry(), force=False)
+    assert newcluster.ask_other_controllers(where, Inquiry(), force=True).is_forced
+
+
+@pytest.mark.parametrize(("application", "is_tentative"), [("", True), ("controller", False)])
+def test_the_new_epoch_is_tentative_except_under_the_charm(tmp_path: Path, application: str, is_tentative: bool):
+    write_conf(tmp_path, application=application)
+
+    done = newcluster.begin_anew(newcluster.target(tmp_path, ME), "restore", 2, lambda *_: (), "it failed")
+
+    assert (done.tentative is not None) == is_tentative

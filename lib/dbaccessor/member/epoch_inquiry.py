@@ -1,0 +1,58 @@
+"""Asks the other members at the first start on restored data, and lets `policy.tentative_epoch` judge the answers."""
+
+from __future__ import annotations
+
+import asyncio
+
+from dbaccessor import errors
+from dbaccessor.conf import ControllerConf
+from dbaccessor.member.waits import Departure
+from dbaccessor.network import inquiry
+from dbaccessor.network.preamble import Answer
+from dbaccessor.network.presence import Presence
+from dbaccessor.policy import tentative_epoch
+from dbaccessor.policy.tentative_epoch import Other, Verdict
+from dbaccessor.state.identity import Identity
+
+_STOP_CHECK_SECONDS = 0.1
+
+
+async def ask(presence: Presence, conf: ControllerConf, identity: Identity, departure: Departure) -> Verdict:
+    """Return what becomes of the tentative epoch. Raises NotReady as soon as this member is told to stop."""
+    if conf.application:
+        return tentative_epoch.Announce("under the charm, restored data replaces that of the other units")
+    presence.use_latency(conf.network_latency_ms)
+    is_forced = identity.tentative is not None and identity.tentative.is_forced
+    ask_all = inquiry.ask_briefly if is_forced else inquiry.Inquiry().ask
+    asking = asyncio.create_task(ask_all(presence.dialer, presence.targets()))
+    try:
+        while not asking.done():
+            await asyncio.wait({asking}, timeout=_STOP_CHECK_SECONDS)
+            if departure.stopping:
+                raise errors.NotReady("this controller was told to stop")
+    finally:
+        asking.cancel()
+        await asyncio.wait({asking})
+    findings = asking.result()
+    others = [
+        other
+        for member, answer in findings.answers
+        if (other := _read(answer, presence)) is not None and (member in conf.others or not other.is_foreign)
+    ]
+    return tentative_epoch.judge(identity, others, findings.doubt(conf.others))
+
+
+def _read(answer: Answer, presence: Presence) -> Other | None:
+    """Return None if the answer shows no data of a cluster with this name, or is this member's own."""
+    epoch = answer.tentative_epoch or answer.epoch
+    if epoch is None or answer.cluster_uuid != presence.cluster.name or answer.process == presence.dialer.process:
+        return None
+    is_included = presence.cluster.includes(answer.cluster_uuid, epoch, answer.name, answer.dropped)
+    return Other(
+        answer.controller_id,
+        epoch,
+        is_tentative=answer.tentative_epoch is not None,
+        is_foreign=not is_included and answer.name not in presence.dialer.dropped,
+        has_leader=bool(answer.leader),
+        backup=answer.backup,
+    )

@@ -1,0 +1,103 @@
+"""Decides whether a member may announce the epoch that a restore, an import or a recovery has given it. Pure.
+
+Every member that hears of the epoch gives up its data. So the epoch is *tentative* until the member has asked the
+others again at its start: the member names it only in a field that supersedes nothing, and its node does not run.
+
+Of two such members that reach each other, at most one announces its epoch. Each listens before it asks, so at least one
+sees the other. That one either gives way for good, or waits until the other has given way.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from dbaccessor import naturalorder
+from dbaccessor.policy import epochs, owncluster
+from dbaccessor.policy.actions import PutAside, Supersede, Wait
+from dbaccessor.state.identity import Epoch, Identity
+
+TOPIC = "restore"
+ASKING = "asks the other members whether they still serve, before the restored data replaces theirs"
+
+
+@dataclass(frozen=True)
+class Other:
+    """A member that has answered with data of a cluster of this name. `backup` is as in its Identity."""
+
+    controller_id: str
+    epoch: Epoch
+    is_tentative: bool = False
+    is_foreign: bool = False
+    has_leader: bool = False
+    backup: str = ""
+
+
+@dataclass(frozen=True)
+class Announce:
+    reason: str = "no other member objects to the restored data"
+
+
+@dataclass(frozen=True)
+class Withdraw:
+    """Never announce the epoch. If the member merely waited, the others' next election would cost them their data."""
+
+    reason: str
+
+
+Verdict = Announce | Withdraw | PutAside | Supersede | Wait
+
+
+def judge(identity: Identity, others: Sequence[Other], doubt: str | None) -> Verdict:
+    """Return what becomes of the tentative epoch. `doubt` names a member that may serve, but has not answered."""
+    if yielding := _give_way(identity, others):
+        return yielding
+    if objection := _objection(identity, others):
+        return Withdraw(objection)
+    for other in others:
+        if other.is_tentative:
+            reason = f"controller {other.controller_id} was restored too, and has not given way yet"
+            return Wait(TOPIC, reason, "if this stays, see its status")
+        if other.is_foreign:
+            return owncluster.beside_foreign([other.controller_id])
+    if doubt is not None:
+        return Wait(TOPIC, doubt, "repair that, or repeat the restore or recovery with --force")
+    return Announce()
+
+
+def withdrawn(objection: str) -> Wait:
+    return Wait(
+        TOPIC,
+        f"the restored data is not used, because {objection}",
+        "to keep the others' data, stop this member, move its state directory away, and start it again;"
+        " to replace their data, repeat the restore or recovery with --force",
+    )
+
+
+def _give_way(identity: Identity, others: Sequence[Other]) -> PutAside | Supersede | None:
+    for other in others:
+        if not (other.is_tentative or other.is_foreign) and other.epoch.number > identity.epoch.number:
+            return Supersede(other.epoch, f"epoch {other.epoch} exists; the restored data is of {identity.epoch}")
+        # This loses no write: the node has never run on its data, and the other member began with the same.
+        if identity.backup and other.backup == identity.backup and _goes_first(other, identity):
+            return PutAside(f"controller {other.controller_id} was restored from the same backup, and goes first")
+    return None
+
+
+def _objection(identity: Identity, others: Sequence[Other]) -> str | None:
+    is_forced = identity.tentative is not None and identity.tentative.is_forced
+    for other in others:
+        if other.is_foreign and not other.is_tentative:
+            continue
+        if _goes_first(other, identity):
+            return f"controller {other.controller_id} has begun epoch {other.epoch} with other data"
+        if other.has_leader and not is_forced:
+            return f"controller {other.controller_id} still served in epoch {other.epoch} when this member started"
+    return None
+
+
+def _goes_first(other: Other, identity: Identity) -> bool:
+    """The higher epoch number goes first, then the epoch that is announced, and then the lower controller id."""
+    if not epochs.rival_of(identity.epoch, other.epoch):
+        return other.epoch.number > identity.epoch.number
+    return not other.is_tentative or naturalorder.key(other.controller_id) < naturalorder.key(identity.controller_id)
