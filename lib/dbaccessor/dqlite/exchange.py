@@ -19,7 +19,7 @@ from dbaccessor.dqlite import one_schema, statements, wire
 from dbaccessor.dqlite.content import nultext
 from dbaccessor.dqlite.content.marks import Anchor
 from dbaccessor.dqlite.parameters import Parameters
-from dbaccessor.dqlite.results import NO_COLUMNS, NO_ROWS, Result, Rows, Sink
+from dbaccessor.dqlite.results import NO_COLUMNS, NO_ROWS, Result, Rows, Sink, TypedResult
 from dbaccessor.dqlite.statements import Kind, Statement
 from dbaccessor.dqlite.wire import Member, RequestType, Value
 from dbaccessor.dqlite.workarounds import interrupts, widerows
@@ -74,6 +74,7 @@ class _Plan(NamedTuple):
 
     request: bytes
     columns: tuple[str, ...] | None = None
+    declared_types: tuple[str, ...] | None = None
 
 
 class Exchange:
@@ -376,7 +377,7 @@ class Exchange:
         await self._read_success(before)
         outcome: Result | errors.DbAccessorError
         try:
-            outcome = await self.read_result(call.statement, plan.columns, sink) if isinstance(plan, _Plan) else plan
+            outcome = await self._read_planned(call.statement, plan, sink) if isinstance(plan, _Plan) else plan
         except errors.DbAccessorError as error:
             if self.querying or not self.usable:
                 raise
@@ -386,6 +387,12 @@ class Exchange:
             self.expect(released, wire.Result, changes=False)
         return outcome, members
 
+    async def _read_planned(self, statement: Statement, plan: _Plan, sink: Sink | None) -> Result:
+        result = await self.read_result(statement, plan.columns, sink)
+        if plan.declared_types is None:
+            return result
+        return TypedResult(result.last_insert_id, result.rows_affected, result.returned, plan.declared_types)
+
     async def _read_success(self, request: bytes) -> None:
         if request:
             self.expect(await self.receive(), wire.Result, changes=False)
@@ -393,14 +400,17 @@ class Exchange:
     async def _plan(self, before: bytes, call: Call) -> _Plan | errors.Refused:
         """Ask the node for the statement's columns. Return what to send, or why nothing may be sent."""
         statement = call.statement
-        self.send(before + _encode_query(widerows.QUERY, (statement.sql,)))
+        queries = (widerows.QUERY, widerows.TYPES_QUERY) if statement.wants_types else (widerows.QUERY,)
+        self.send(before + b"".join(_encode_query(query, (statement.sql,)) for query in queries))
         await self._read_success(before)
         names = await self._read_description()
+        types = await self._read_description() if statement.wants_types else None
         try:
             sql, columns = _narrow(statement, names)
         except errors.Refused as refusal:
             return refusal
-        return _Plan(call.request if columns is None else _encode_query(sql, call.params), columns)
+        request = call.request if columns is None else _encode_query(sql, call.params)
+        return _Plan(request, columns, None if types is None else widerows.decode(types.scalar()))
 
     async def _read_description(self) -> Rows | None:
         """Return the answer to a query of `widerows`. None from a node of an earlier version, which lacks that."""

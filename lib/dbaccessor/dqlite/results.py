@@ -61,5 +61,12 @@ class Result:
 Result.last_insert_id = property(Result._read_rowid, Result._keep_rowid)  # type: ignore[assignment]
 
 
+@dataclass(frozen=True)
+class TypedResult(Result):
+    """The result of `Statement.with_types`: it also has the declared type of each column, "" for none."""
+
+    declared_types: tuple[str, ...] = ()
+
+
 # Takes the rows of one part.
 Sink = Callable[[tuple[tuple[Value, ...], ...]], None]

@@ -13,7 +13,7 @@ import functools
 import itertools
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from dbaccessor import errors
@@ -66,11 +66,19 @@ class Statement:
     uses_schema: bool = field(kw_only=True)
     may_yield_nul: bool = field(kw_only=True)
     """True for a query that must run as `nultext.guarded`."""
+    wants_types: bool = field(default=False, kw_only=True)
 
     @property
     def counts_rows(self) -> bool:
         """Return whether the node counts the rows that this statement changes. If not, it reports a stale count."""
         return self.verb in _COUNTED
+
+    @functools.cached_property
+    def with_types(self) -> Statement:
+        """Return the same statement, for which a leader of 0.4.0 or later gives a `TypedResult`."""
+        if not self.returning and self.verb not in ("SELECT", "VALUES"):
+            return replace(self)
+        return replace(self, wants_types=True, width=Width.EXCEEDS if self.width is Width.EXCEEDS else Width.UNKNOWN)
 
     @functools.cached_property
     def needs_description(self) -> bool:

@@ -60,6 +60,10 @@ _REAL_TEXT: Final = re.compile(r"\s*[-+]?((\d*\.\d*|\d{19,})(e[-+]?\d+)?|\d+e[-+
 _MAX_JUDGED: Final = 1024
 
 
+class OtherSchema(Exception):
+    """The copy is behind or ahead of the schema that the caller has asked for."""
+
+
 class PartWithInvalidText(list[tuple[Any, ...]]):
     """No other part has an InvalidText."""
 
@@ -134,7 +138,7 @@ class CopyConnection:
         self._is_portable: dict[str, bool] = {}  # For the present schema.
         self._guard = guard = _Guard()
         self.is_open = True
-        self._schema_version = None
+        self._schema_version: tuple[int] | None = None
         self._is_like_the_leader = False
         self._has_views = False
         self._has_definitions = bool(definitions)
@@ -164,10 +168,12 @@ class CopyConnection:
         seconds: float,
         is_given_up: Callable[[], bool],
         done: Callable[[], None],
+        schema_version: int | None = None,
     ) -> Rows:
         """Return the result. Call `done` when this connection is free again, also after an error.
 
-        `seconds` counts only the time in SQLite. Raises NotReady after it, and sqlite3.Error.
+        `seconds` counts only the time in SQLite. Raises NotReady after it, and sqlite3.Error. With
+        `schema_version`, raises OtherSchema unless the result is of that version.
         """
         guard, cursor = self._guard, None
         guard.deadline, guard.is_given_up = time.monotonic() + seconds, is_given_up
@@ -176,6 +182,7 @@ class CopyConnection:
             if self._is_other_build and any(map(_is_real, values)):
                 raise sqlite3.NotSupportedError("the leader's SQLite may convert this value in another way")
             self._refresh_schema()
+            self._require_schema(schema_version)
             self._require_portable(statement.sql, given)
             cursor = self._sqlite.execute(statement.sql, given)
             first = self._fetch(cursor)
@@ -183,6 +190,7 @@ class CopyConnection:
             if guard.has_compiled:
                 self._check_schema()
                 self._require_portable(statement.sql, given)
+            self._require_schema(schema_version)
             if not self._is_like_the_leader or len(columns) > widerows.MAX_COLUMNS:
                 raise sqlite3.NotSupportedError("only the leader gives this query's result")
         except BaseException:
@@ -242,6 +250,12 @@ class CopyConnection:
             self._is_portable[sql] = all(map(_SAME_IN_ALL.fullmatch, computed)) and not has_real
         if self._is_other_build and not self._is_portable[sql]:
             raise sqlite3.NotSupportedError("the leader's SQLite may compute another result")
+
+    def _require_schema(self, version: int | None) -> None:
+        if version is not None:
+            self._check_schema()
+            if self._schema_version != (version,):
+                raise OtherSchema
 
     def _refresh_schema(self) -> None:
         """Notice a migration that the query itself might miss (`dbaccessor.dqlite.one_schema`).

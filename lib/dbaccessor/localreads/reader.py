@@ -90,11 +90,13 @@ class LocalReader:
         seconds: float,
         definitions: Definitions = (),
         is_given_up: Callable[[], bool] = bool,
+        schema_version: int | None = None,
     ) -> Rows | None:
         """Return a result with all that was committed before `since`, or None if the leader must answer.
 
         Raises NotReady after `seconds`, or once `is_given_up`. Raises Refused if a value is too big, or the disk is
-        full. With `definitions`, which the leader lacks, it raises any error of the query.
+        full. With `definitions`, which the leader lacks, it raises any error of the query. With `schema_version`, only
+        a result of that version is returned.
         """
         attachment, accepted = self.attachment(), self._accepted
         if attachment is None or statement.verb not in VERBS or database == CONTROLLER:
@@ -109,8 +111,12 @@ class LocalReader:
         try:
             if (idle := self._take(attachment, database, definitions)) is None:
                 return None
-            rows = idle.connection.run(statement, values, seconds, is_given_up, lambda: self._give_back(idle))
+            rows = idle.connection.run(
+                statement, values, seconds, is_given_up, lambda: self._give_back(idle), schema_version
+            )
             return self._results.add(rows)
+        except queries.OtherSchema:
+            return None
         except sqlite3.Error as error:
             if str(error).startswith("malformed database schema"):
                 problem = f"this Python's SQLite {sqlite3.sqlite_version} cannot read the schema of {database}: {error}"

@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
+import dataclasses
 import math
 import time
 from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.blocking.session import Limits, Session
-from dbaccessor.dqlite.results import Result
+from dbaccessor.dqlite import statements
+from dbaccessor.dqlite.results import Result, TypedResult
 from dbaccessor.dqlite.statements import Kind, Statement
 from dbaccessor.dqlite.values import Value
+from dbaccessor.dqlite.workarounds import widerows
 from dbaccessor.localreads import levels
 from dbaccessor.localreads.queries import Definitions, OpenResults
 from dbaccessor.localreads.reader import VERBS, LocalReader
 
 _PAUSE_SECONDS: Final = 0.002
+_TYPES: Final = dataclasses.replace(statements.read("SELECT ?, 1, 2"), sql=widerows.TYPES_QUERY)
 
 
 class LocalSession(Session):
@@ -31,9 +35,8 @@ class LocalSession(Session):
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         if statement.kind is Kind.READ and not self.in_transaction:
             since = max(levels.moment(self._stale_seconds), self._left_leader_at)
-            rows = self.reader.read(self._database, statement, values, since, self._limits.statement_seconds)
-            if rows is not None:
-                return Result(None, 0, self._results.add(rows))
+            if (result := self._read_copy(statement, values, since, ())) is not None:
+                return result
         try:
             result = super().run(statement, values)
         finally:
@@ -50,13 +53,29 @@ class LocalSession(Session):
         if statement.verb not in VERBS:
             return f"{statement.verb} runs on the leader"
         since = max(levels.moment(self._stale_seconds), self._left_leader_at)
-        deadline, seconds = time.monotonic() + self._limits.wait_seconds, self._limits.statement_seconds
+        deadline = time.monotonic() + self._limits.wait_seconds
         outdated = self.reader.state
-        while (rows := self.reader.read(self._database, statement, values, since, seconds, definitions)) is None:
+        while (result := self._read_copy(statement, values, since, definitions)) is None:
             if (state := self.reader.state).lasting and state is not outdated:
                 return f"reads are not local: {state.reason}"
             if time.monotonic() >= deadline:
                 reason = state.reason or f"it is behind, or lacks the database {self._database}"
                 raise errors.NotReady(f"this query needs the local copy, which is not ready: {reason}")
             time.sleep(_PAUSE_SECONDS)
-        return Result(None, 0, self._results.add(rows))
+        return result
+
+    def _read_copy(
+        self, statement: Statement, values: tuple[Value, ...], since: float, definitions: Definitions
+    ) -> Result | None:
+        """sqlite3 does not tell declared types. So the leader does, and the copy must then have the same schema."""
+        types = version = None
+        if statement.wants_types:
+            if self.reader.attachment() is None:
+                return None
+            types, version, _ = super().run(_TYPES, (statement.sql,)).returned.one()
+        seconds = self._limits.statement_seconds
+        rows = self.reader.read(self._database, statement, values, since, seconds, definitions, schema_version=version)
+        if rows is None:
+            return None
+        self._results.add(rows)
+        return TypedResult(None, 0, rows, widerows.decode(types)) if statement.wants_types else Result(None, 0, rows)

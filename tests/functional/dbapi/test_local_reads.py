@@ -22,6 +22,7 @@ import randomsql
 from dbaccessor import dbapi
 from dbaccessor.database import lastwrite
 from dbaccessor.database.groupcommit import Batch
+from dbaccessor.dqlite import statements
 from dbaccessor.localreads import board, levels
 from dbaccessor.localreads.attachment import Attachment
 from dbaccessor.localreads.queries import BUILD, CopyConnection
@@ -283,6 +284,23 @@ def test_a_query_that_is_too_costly_for_the_copy_spares_the_leader(pair, monkeyp
 
         with pytest.raises(dbapi.DatabaseError, match=words):
             pair.until_local(pair.value)
+
+
+def test_declared_types_are_those_of_the_rows_if_a_migration_comes_between(pair, monkeypatch):
+    session = pair.local._session
+    query = statements.read("SELECT a FROM t").with_types
+    read = session.reader.read
+
+    def migrate_and_read(database, statement, values, since, *more, **options):
+        pair.remote.executescript("DROP TABLE t; CREATE TABLE t (a MONEY); INSERT INTO t VALUES (5)")
+        pair.until_local(lambda: read(database, statement, values, levels.now(), *more))
+        return read(database, statement, values, since, *more, **options)
+
+    assert pair.until_local(lambda: session.run(query, ())).declared_types == ("",)
+    monkeypatch.setattr(session.reader, "read", migrate_and_read)
+    result = session.run(query, ())
+
+    assert (result.returned.rows, result.declared_types) == (((5,),), ("MONEY",))
 
 
 def test_a_schema_that_this_sqlite_cannot_read_is_named(pair, monkeypatch, caplog):

@@ -9,6 +9,7 @@ import pytest
 import dbaccessor
 from dbaccessor import dbapi
 from dbaccessor.blocking.link import Link
+from dbaccessor.dqlite import statements
 from dbaccessor.dqlite.connection import Connection
 
 WIDE = [f"{'w' * 200}{n}" for n in range(30)]
@@ -117,3 +118,11 @@ def test_a_plain_read_refreshes_the_schema_in_its_own_round_trip(db, monkeypatch
     db.execute("SELECT a FROM t")
 
     assert [b"FROM t" in data for data in sent if b"sqlite_schema" in data] == [True]
+
+
+def test_declared_types_come_with_the_result(db):
+    db.executescript("CREATE TABLE t (a MONEY); INSERT INTO t VALUES (5)")
+
+    result = db._session.run(statements.read("SELECT a, 1 FROM t").with_types, ())
+
+    assert (result.returned.rows, result.declared_types) == (((5, 1),), ("MONEY", ""))

@@ -31,8 +31,10 @@ from dbaccessor.dqlite.tokens import Token, split
 FUNCTION: Final = "ha_controller_columns"
 # Reading sqlite_schema makes SQLite notice what other connections have changed.
 QUERY: Final = f"SELECT {FUNCTION}(?), (SELECT 1 FROM sqlite_schema)"
-# With a second argument, the function returns the columns' declared types.
-TYPES_QUERY: Final = f"SELECT {FUNCTION}(?, 1), (SELECT 1 FROM sqlite_schema)"
+# With a second argument, the function returns the columns' declared types. The schema's version follows them.
+TYPES_QUERY: Final = (
+    f"SELECT {FUNCTION}(?, 1), schema_version, (SELECT 1 FROM sqlite_schema) FROM pragma_schema_version"
+)
 # The node's machine may have pages of up to 64 KiB.
 ENLARGE: Final = "SELECT zeroblob(65536)"
 # A row's header has four bits for each column, so this many fit into one word.

@@ -49,4 +49,10 @@ CHANGES = (
         "lambda self: None",
         f"{_COPY}/test_queries.py::test_a_cached_query_follows_a_view_without_a_table",
     ),
+    Change(
+        "the copy's rows get the declared types of an earlier schema",
+        "dbaccessor.localreads.queries:CopyConnection._require_schema",
+        "lambda self, version: None",
+        f"{_LOCAL}::test_declared_types_are_those_of_the_rows_if_a_migration_comes_between",
+    ),
 )
