@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 from dbaccessor import errors
 from dbaccessor.database.database import Database
-from dbaccessor.dqlite import one_schema
+from dbaccessor.dqlite import counters, one_schema
 from dbaccessor.dqlite.connection import Connection
 from dbaccessor.dqlite.content import marks
 from dbaccessor.network.raftterms import TermReport
@@ -189,6 +189,9 @@ class FakeNode:
                 asked = Request(kind, _text_of(kind, body).replace(f"; {one_schema.REFRESH_SQL}", ""))
                 if asked.text in _ROUTINE:
                     writer.write(result())
+                    continue
+                if asked.text == counters.SET_ROWID:
+                    writer.write(rows())
                     continue
                 if asked.text in (marks.NEWEST, marks.FIND):  # There is an anchor, which is gone when it is needed.
                     writer.write(_ANCHOR if asked.text == marks.NEWEST else rows())

@@ -27,6 +27,7 @@ from dbaccessor.database.failover.replay import Failover
 from dbaccessor.database.groupcommit import Batch, GroupCommit
 from dbaccessor.database.instruments import Namespace, Request
 from dbaccessor.database.spool import Spool
+from dbaccessor.database.task_counters import TaskCounters
 from dbaccessor.database.transaction import PoolRoute, Transaction
 from dbaccessor.database.turns import Turns
 from dbaccessor.database.watch import Watch
@@ -76,6 +77,7 @@ class Database:
         self._budget = budget
         self._committers: list[GroupCommit] = []
         self._turns = Turns()
+        self._counters = TaskCounters()
         self._measured = self._writers.measured
         self.waiting_patches: dict[int, str] = {}
         """Number and name of the schema patches that could not run yet when this program called `create_database`."""
@@ -139,10 +141,15 @@ class Database:
         try:
             with ownwriters.writing() as route.writer:
                 await retry.until_done(begin, route.deadline, self._is_closed)
-                transaction = Transaction(work, route, read_only=read_only, foreign_keys=foreign_keys)
+                counters = self._counters.begin()
+                transaction = Transaction(
+                    work, route, read_only=read_only, foreign_keys=foreign_keys, counters=counters
+                )
                 try:
                     yield transaction
                     await transaction.commit()
+                    if not read_only:
+                        self._counters.keep(counters)
                 except BaseException as error:
                     await transaction.roll_back(error)
                     raise
@@ -200,8 +207,7 @@ class Database:
         """Run and commit one statement that writes. Calls that wait at the same time share their commit."""
         deadline = self._writers.deadline(deadline_seconds)
         with Request(self._measured) as request:
-            if self._writers.is_busy:
-                statement = statements.read(sql)
+            if self._writers.is_busy and not (statement := statements.read(sql)).called_counters:
                 call = Call(statement, statement.bind(params))
                 try:
                     result = await self._turns.commit(call, self._route(False, deadline))
@@ -210,6 +216,9 @@ class Database:
                 if result:
                     request.attempt()
                     request.answered()
+                    counters = self._counters.begin()
+                    counters.note(statement, result)
+                    self._counters.keep(counters)
                     return result
             return await self._run(lambda tx: tx.execute(sql, params), request, deadline)
 
@@ -248,6 +257,8 @@ class Database:
                 raise
             await self._confirmer.confirm_read(connection, deadline=deadline)
             request.answered()
+            if question.statement.changes_setting:
+                connection.close()
             return columns
 
         with contextlib.closing(Spool()) as spool:
@@ -278,6 +289,8 @@ class Database:
                     raise said
                 rows = said.returned
             request.answered()
+            if question.statement.changes_setting:
+                connection.close()
             return rows
 
         async def attempt() -> Rows:

@@ -15,6 +15,7 @@ from dbaccessor import errors
 from dbaccessor.database import confirm, retry
 from dbaccessor.database.failover.replay import Failover
 from dbaccessor.database.pool import Pool
+from dbaccessor.database.task_counters import Counters
 from dbaccessor.dqlite import statements
 from dbaccessor.dqlite.connection import Connection
 from dbaccessor.dqlite.exchange import Call
@@ -83,7 +84,9 @@ class Transaction:
         *,
         read_only: bool = False,
         foreign_keys: bool = True,
+        counters: Counters | None = None,
     ) -> None:
+        self._counters = counters or Counters()
         self._work = work
         self._confirmer = route.proof
         self._deadline = route.deadline
@@ -113,9 +116,13 @@ class Transaction:
 
     async def _run(self, call: Call) -> Result:
         async with self._statement():
+            if not self._read_only:  # Nothing ever writes on a reader's connection.
+                for preparation in self._counters.calls_before(call.statement):
+                    await self._work.run(preparation)
             outcome = await self._work.run(call)
         if isinstance(outcome, errors.Refused):
             raise outcome
+        self._counters.note(call.statement, outcome)
         return outcome
 
     def replay_if_lost(self) -> None:

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
 from dbaccessor import errors
-from dbaccessor.dqlite import one_schema, statements, wire
+from dbaccessor.dqlite import counters, one_schema, statements, wire
 from dbaccessor.dqlite.content import nultext
 from dbaccessor.dqlite.content.marks import Anchor
 from dbaccessor.dqlite.parameters import Parameters
@@ -189,10 +189,18 @@ class Exchange:
             await self.open_database(database, deadline_seconds=deadline_seconds)
             if writes:
                 await self.allow_partial_rollback(deadline_seconds=deadline_seconds)
+                await self._separate_rowids(deadline_seconds)
             await self.allow_interrupts(writes=writes, deadline_seconds=deadline_seconds)
         except BaseException:
             self.close()
             raise
+
+    async def _separate_rowids(self, seconds: float) -> None:
+        try:
+            await self._rows(_encode_query(counters.SET_ROWID, (0,)), seconds)
+        except errors.Refused as error:
+            if counters.FUNCTION not in str(error):
+                raise
 
     async def allow_interrupts(self, *, writes: bool = False, deadline_seconds: float | None = None) -> None:
         """Let the node interrupt a running statement when this connection ends. Without `writes`, never write on it.

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.dqlite import one_schema, parameters
+from dbaccessor.dqlite import counters, one_schema, parameters
 from dbaccessor.dqlite.content import nultext, owntables
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.tokens import Token, split, split_script
@@ -66,12 +66,18 @@ class Statement:
     uses_schema: bool = field(kw_only=True)
     may_yield_nul: bool = field(kw_only=True)
     """True for a query that must run as `nultext.guarded`."""
+    called_counters: frozenset[str] = field(kw_only=True)
     wants_types: bool = field(default=False, kw_only=True)
 
     @property
     def counts_rows(self) -> bool:
         """Return whether the node counts the rows that this statement changes. If not, it reports a stale count."""
         return self.verb in _COUNTED
+
+    @functools.cached_property
+    def changes_setting(self) -> bool:
+        """Return whether this is a pragma that counts as a query, but leaves a value on its connection."""
+        return self.verb == "PRAGMA" and any(token.is_word(*_SETTINGS) for token in split(self.sql)[:-1])
 
     @functools.cached_property
     def with_types(self) -> Statement:
@@ -111,12 +117,14 @@ _KINDS: Final = {
     **dict.fromkeys(("BEGIN", "COMMIT", "END", "ROLLBACK"), Kind.CONTROL),
 }
 _COUNTED = frozenset({"INSERT", "REPLACE", "UPDATE", "DELETE"})
+# These pragmas affect only the present transaction or connection.
+_SETTINGS: Final = ("DEFER_FOREIGN_KEYS", "SECURE_DELETE")
 # The only pragmas that are accepted. Other pragmas can change how a node stores data or takes locks. A pragma of the
 # first set may have a value or the name of a table, a pragma of the second set may not.
 _PRAGMAS_OF_A_NAME = frozenset(
     {"FOREIGN_KEY_CHECK", "FOREIGN_KEY_LIST", "INDEX_INFO", "INDEX_LIST", "INDEX_XINFO", "INTEGRITY_CHECK"}
     | {"QUICK_CHECK", "TABLE_INFO", "TABLE_LIST", "TABLE_XINFO"}
-    | {"DEFER_FOREIGN_KEYS", "SECURE_DELETE"}  # These two affect only the present transaction or connection.
+    | set(_SETTINGS)
 )
 _PRAGMAS_ALONE = frozenset(
     {"APPLICATION_ID", "COMPILE_OPTIONS", "DATABASE_LIST", "ENCODING", "FOREIGN_KEYS", "FREELIST_COUNT"}
@@ -139,10 +147,9 @@ _PRAGMA_TABLE: Final = re.compile(
     |wal_autocheckpoint|wal_checkpoint|writable_schema)""",
     re.IGNORECASE | re.VERBOSE,
 )
+_OWN_FUNCTIONS: Final = (interrupts.FUNCTION, interrupts.WRITER_FUNCTION, widerows.FUNCTION, counters.FUNCTION)
 # FTS3's optimize() writes, and fts3_tokenizer() takes an address in the node's memory.
-_FUNCTIONS: Final = frozenset(
-    map(str.upper, ("optimize", "fts3_tokenizer", interrupts.FUNCTION, interrupts.WRITER_FUNCTION, widerows.FUNCTION))
-)
+_FUNCTIONS: Final = frozenset(map(str.upper, ("optimize", "fts3_tokenizer", *_OWN_FUNCTIONS)))
 _AFTER_WITH = frozenset({"SELECT", "VALUES", "INSERT", "REPLACE", "UPDATE", "DELETE"})
 
 
@@ -236,6 +243,7 @@ def _read(sql: str) -> Statement:
         searches=any(word.text == "MATCH" for word in words),
         uses_schema=one_schema.is_needed(verb, tokens),
         may_yield_nul=may_yield_nul,
+        called_counters=counters.called_by(tokens),
     )
 
 

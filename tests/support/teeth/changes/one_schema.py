@@ -4,6 +4,7 @@ from teeth.change import Change
 
 _LOCAL = "tests/functional/dbapi/test_local_reads.py"
 _COPY = "tests/unit/dbaccessor/localreads"
+_COUNTERS = "tests/functional/dbapi/test_task_counters.py"
 _MIGRATIONS = "tests/functional/dbapi/test_migrations.py"
 
 CHANGES = (
@@ -54,5 +55,11 @@ CHANGES = (
         "dbaccessor.localreads.queries:CopyConnection._require_schema",
         "lambda self, version: None",
         f"{_LOCAL}::test_declared_types_are_those_of_the_rows_if_a_migration_comes_between",
+    ),
+    Change(
+        "changes() counts the rows of another task",
+        "dbaccessor.dqlite.counters:called_by",
+        "lambda tokens: frozenset()",
+        f"{_COUNTERS}::test_changes_counts_only_within_the_transaction",
     ),
 )

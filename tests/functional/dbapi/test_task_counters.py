@@ -1,0 +1,55 @@
+"""What SQLite keeps in a connection does not pass between the tasks that share one."""
+
+import asyncio
+
+import pytest
+
+import dbaccessor
+
+TABLES = "CREATE TABLE t (id INTEGER PRIMARY KEY); CREATE TABLE seen (n); INSERT INTO seen VALUES (NULL)"
+
+
+@pytest.fixture
+def play(empty):
+    async def on_a_database(story):
+        async with await dbaccessor.connect_async(**empty) as database:
+            await asyncio.create_task(database.executescript(TABLES))
+            await story(database)
+
+    return lambda story: asyncio.run(on_a_database(story))
+
+
+async def seen_by(runner, expression):
+    return (await runner.execute(f"UPDATE seen SET n = {expression} RETURNING n")).returned.scalar()
+
+
+async def together(database, *calls):
+    """Run each call in a task of its own. They all wait for the write lock, and so may share a commit."""
+    async with database.transaction():
+        tasks = list(map(asyncio.create_task, calls))
+        await asyncio.sleep(0)
+    return await asyncio.gather(*tasks)
+
+
+def test_changes_counts_only_within_the_transaction(play):
+    async def story(database):
+        insert = database.execute("INSERT INTO t VALUES (1), (2), (3)")
+        assert (await together(database, insert, seen_by(database, "changes()")))[1] == 0
+
+        async with database.transaction() as tx:
+            await tx.execute("DELETE FROM t")
+            assert await seen_by(tx, "changes()") == 3
+
+    play(story)
+
+
+def test_a_pragma_in_a_read_does_not_stay_on_the_connection(play):
+    async def story(database):
+        before = await database.scalar("PRAGMA secure_delete")
+
+        await database.read("PRAGMA secure_delete = OFF")
+        assert await database.scalar("PRAGMA secure_delete") == before
+        assert [row async for row in database.stream("PRAGMA secure_delete(OFF)")] == [(0,)]
+        assert await database.scalar("PRAGMA secure_delete") == before
+
+    play(story)
