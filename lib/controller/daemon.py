@@ -55,6 +55,7 @@ from controller.unitstate import backuptimes
 from dbaccessor import errors, process
 from dbaccessor import schema as patching
 from dbaccessor.dqlite import native
+from dbaccessor.member import watchdog
 from dbaccessor.network.preamble import Outcome
 from dbaccessor.state import directorylock
 from dbaccessor.state.store import NewerFile
@@ -231,6 +232,7 @@ def main(arguments: list[str] | None = None) -> int:
     # Without this, a crash in Dqlite's C code would leave nothing in the log.
     faulthandler.enable()
     process.prepare()
+    watchdog.enable()
     try:
         unixhttp.require_short(options.state_dir)
         options.state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)

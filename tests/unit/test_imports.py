@@ -209,7 +209,7 @@ def test_the_demo_does_not_import_the_benchmark():
 def test_c_is_declared_where_the_library_is_loaded_and_guarded_only():
     declaring = {m for m in modules() if {"cffi", "ctypes"} & set(imports(m))} - {*below("localjuju"), *below("bench")}
 
-    assert declaring - {"controller.jobs.processes"} == {
+    assert declaring - {"controller.jobs.processes", "dbaccessor.member.cpu_timer"} == {
         f"dbaccessor.dqlite.{name}"
         for name in (
             "native",

@@ -22,6 +22,7 @@ from dbaccessor.embedded.messages import Ending, Hello, State
 from dbaccessor.embedded.settings import Settings
 from dbaccessor.embedded.users import LogSender, Users
 from dbaccessor.localreads.upkeep import CopyingAccessor
+from dbaccessor.member import watchdog
 from dbaccessor.memberlist import service
 from dbaccessor.network import listener
 from dbaccessor.state.store import Store
@@ -167,6 +168,7 @@ class Member:
         self._settings.write_conf(self._state_dir, found=found and heard is None, news=heard)
         self._wait = ""
         process.prepare()
+        watchdog.enable()
         while True:
             renamed = await self._run_until_renamed()
             if Store(self._state_dir).is_blank():

@@ -19,6 +19,7 @@ from dbaccessor.dqlite.node import Node
 from dbaccessor.dqlite.workarounds import commitlimit
 from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
 from dbaccessor.dqlite.workarounds.wallength import WalIndexes
+from dbaccessor.member import watchdog
 from dbaccessor.member.raftwatch import RaftWatch
 from dbaccessor.network.raftterms import Terms
 from dbaccessor.state.identity import Identity
@@ -151,6 +152,7 @@ class OwnNode:
             self.terms.end()
         self.local, self.probe, self.terms = None, None, None
         self.raft.record_stop()
+        watchdog.rest()
         if node is None or self.stuck:
             return
         call = self._call(node, node.stop)

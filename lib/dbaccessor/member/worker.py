@@ -32,7 +32,7 @@ from dbaccessor.dqlite.roles.manager import RoleManager
 from dbaccessor.dqlite.workarounds.blocked_loop import BlockedLoopWatch
 from dbaccessor.dqlite.workarounds.snapshotwriting import SnapshotWriting
 from dbaccessor.dqlite.workarounds.walwatch import WalWatch
-from dbaccessor.member import forks
+from dbaccessor.member import forks, watchdog
 from dbaccessor.member.addresswatch import AddressWatch
 from dbaccessor.member.clusterview import ClusterView
 from dbaccessor.member.commands import Commands
@@ -209,8 +209,8 @@ class Worker:
             notify=request_hook,
         )
         snapshots = SnapshotWriting(store.data_dir, own.pace_snapshots)
-        blocked = BlockedLoopWatch(own.ask)
-        self._beside = (peers, self._addresses, roles, records, duties, self.charm_hooks, wal, snapshots, blocked)
+        loops = BlockedLoopWatch(own.ask), watchdog.Watchdog(lambda: own.local)
+        self._beside = (peers, self._addresses, roles, records, duties, self.charm_hooks, wal, snapshots, *loops)
 
     async def run(self) -> None:
         """Run the node until cancelled. Raises only errors that need an operator or a new process."""

@@ -47,4 +47,16 @@ CHANGES = (
         "lambda tokens: None",
         f"{_CLIENTS}::test_a_slow_statement_ends_only_when_its_leader_has_stepped_down",
     ),
+    Change(
+        "the watchdog leaves a member frozen behind the GIL",
+        "dbaccessor.member.cpu_timer:CpuTimer.start",
+        "lambda self, cpu_seconds: None",
+        "tests/functional/dbapi/test_watchdog.py::test_a_call_that_keeps_the_gil_ends_the_member",
+    ),
+    Change(
+        "the watchdog leaves a member frozen in libdqlite's loop",
+        "dbaccessor.member.watchdog:_ask",
+        "lambda node: asyncio.sleep(0)",
+        "tests/functional/dbapi/test_watchdog.py::test_a_stuck_loop_of_libdqlite_ends_the_member",
+    ),
 )
