@@ -1,5 +1,7 @@
 """The program of one machine in a fault run of local reads: it moves money, and reads at every level.
 
+It also runs the workloads of `faultrun.migrations` and `faultrun.orders`, on the same database.
+
 Arguments: the member's directory, the file for the history, and a seed. `faultrun.onlocalreads` starts it.
 """
 
@@ -11,6 +13,7 @@ import json
 import os
 import random
 import secrets
+import sqlite3
 import sys
 import threading
 import time
@@ -20,9 +23,11 @@ from typing import Any
 import dbaccessor
 from dbaccessor import dbapi
 from dbaccessor.localreads.reader import LocalReader
+from faultrun import migrations, orders
 
 ACCOUNTS = 2500  # A cursor takes them in three parts.
 STALE_SECONDS = 0.3
+_ORDER_SECONDS = 3.0
 SCHEMA = f"""
     CREATE TABLE account (id INTEGER PRIMARY KEY, balance INTEGER NOT NULL, filler TEXT);
     CREATE INDEX account_balance ON account (balance);
@@ -56,6 +61,7 @@ class Bank:
         self._directory = directory
         self._history = os.open(history, os.O_WRONLY | os.O_CREAT | os.O_APPEND)
         self._random = random.Random(seed)
+        self._order_phase = self._random.uniform(0, _ORDER_SECONDS)
         self._was_local: dict[str, bool] = {}  # By the text of the statement. Each kind of read has its own.
         read = LocalReader.read
 
@@ -68,6 +74,7 @@ class Bank:
         LocalReader.read = counted  # type: ignore[method-assign, assignment]
 
     def run(self) -> None:
+        migrations.register_converters()
         for work, options in (
             (self._linearizable, {}),
             (self._on_the_leader, {}),
@@ -75,6 +82,11 @@ class Bank:
             (self._bounded, {"stale_seconds": STALE_SECONDS}),
             (self._slowly, {}),
             (self._write, {}),
+            (self._migrate, {}),
+            (self._shape_locally, {}),
+            (self._shape_on_the_leader, {}),
+            (self._shape_with_types, {"detect_types": sqlite3.PARSE_DECLTYPES}),
+            *[(self._order, {})] * orders.THREADS,
         ):
             threading.Thread(target=self._repeat, args=(work, options), daemon=True).start()
         if self._directory.endswith("0"):  # It searches for the leader by itself, which takes a crowded machine's time.
@@ -128,12 +140,44 @@ class Bank:
         facts = {"number": number, "token": token, "whole": totals == (ACCOUNTS, 0, weight), "local": is_local}
         self._record(kind="streamed", began=began, ended=ended, since=began, floor=0, **facts)
 
+    def _migrate(self, db: dbapi.Connection, floor: list[int]) -> None:
+        migrations.migrate(db, self._random, self._record)
+        self._pause(self._random.choice((0, 4)))
+
+    def _shape_locally(self, db: dbapi.Connection, floor: list[int]) -> None:
+        self._read_shape(db, "shape", "local")
+        self._pause(0.1)
+
+    def _shape_on_the_leader(self, db: dbapi.Connection, floor: list[int]) -> None:
+        self._read_shape(db, "shape on the leader", "leader")
+        self._pause(0.1)
+
+    def _shape_with_types(self, db: dbapi.Connection, floor: list[int]) -> None:
+        self._read_shape(db, "shape with types", self._random.choice(("types", "leader")))
+        self._pause(0.3)
+
+    def _read_shape(self, db: dbapi.Connection, kind: str, comment: str) -> None:
+        sql = f"{self._random.choice(migrations.QUERIES)} -- {comment}"
+        began = time.monotonic()
+        self._record_shape(kind, sql, db.execute(sql).fetchone(), began)
+
+    def _record_shape(self, kind: str, sql: str, row: Any, began: float) -> None:
+        self._record(kind=kind, sql=sql, local=self._was_local.get(sql, False), **migrations.facts_of(row, began))
+
+    def _order(self, db: dbapi.Connection, floor: list[int]) -> None:
+        orders.order(db, self._random, self._record)
+        # The threads of a machine wake together, so that they compete without keeping the write lock busy for good.
+        time.sleep(_ORDER_SECONDS - (time.monotonic() + self._order_phase) % _ORDER_SECONDS)
+
     async def _read_async(self) -> None:
         db, sql = await dbaccessor.connect_async(self._directory, local_reads=True), f"{_STATE} -- async"
         while True:
             began = time.monotonic()
             try:
                 self._record_read("async", sql, await db.one(sql), began, began, [0])
+                query = f"{self._random.choice(migrations.QUERIES)} -- {self._random.choice(('async', 'leader'))}"
+                began = time.monotonic()
+                self._record_shape("shape async", query, await db.one(query), began)
             except (dbaccessor.NotReady, dbaccessor.NotLeader):
                 pass
             except Exception as error:

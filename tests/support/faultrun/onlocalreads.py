@@ -23,7 +23,7 @@ from dbaccessor import authority
 from dbaccessor.embedded import keeper
 from dbaccessor.localreads import board
 from dbaccessor.member.reporting import statussocket
-from faultrun import bankclient, bankverdict
+from faultrun import bankclient, bankverdict, migrations, orders
 
 _WAIT_SECONDS = 180
 _SETTLE_SECONDS = 60
@@ -179,7 +179,7 @@ def run(root: Path, count: int, seconds: float, seed: int) -> list[str]:
         for n in stage.numbers:
             stage.start(n)
         assert stage.settle(_WAIT_SECONDS), "the cluster does not form"
-        stage.ask(bankclient.SCHEMA)
+        stage.ask(bankclient.SCHEMA + orders.SCHEMA + ";".join(migrations.script(0)))
         for n in stage.numbers:
             stage.start_client(n)
         faults = _disturb(stage, seconds)
@@ -189,15 +189,23 @@ def run(root: Path, count: int, seconds: float, seed: int) -> list[str]:
             client.kill()
             client.wait()
         tokens = dict(stage.ask("SELECT number, token FROM transfer"))
+        generation = stage.ask("SELECT * FROM shape")[0][0]
+        purchases = stage.ask(orders.PURCHASES)
+        items = stage.ask(orders.ITEMS)
     history = [json.loads(line) for path in root.glob("history-*.jsonl") for line in path.read_text().splitlines()]
     counts = bankverdict.counts(history)
     print(
         f"{count} members, {seconds:g} s, seed {seed}: {len(tokens)} transfers, {faults.total()} faults {dict(faults)}"
     )
     print("\n".join(f"{kind}: {total}, of which local: {local}" for kind, (total, local) in counts.items()))
-    levels = ("linearizable", "request", "bounded", "async")
+    levels = ("linearizable", "request", "bounded", "async", "shape")
     found += [f"no {kind} read was local" for kind in levels if not counts.get(kind, (0, 0))[1]]
-    return [*found, *bankverdict.problems(history, tokens)]
+    workloads = ("migration", "order", "shape on the leader", "shape with types", "shape async")
+    found += [f"the history has no {kind}" for kind in workloads if kind not in counts]
+    found += bankverdict.problems(history, tokens)
+    found += migrations.problems(history, generation)
+    found += orders.problems(history, purchases, items)
+    return found
 
 
 if __name__ == "__main__":
