@@ -205,7 +205,7 @@ class Services:
 
     def restore(self, file: Path) -> None:
         self._stop()
-        self._command("restore", 2, file, "--put-aside")
+        self._command("restore", 2, file, "--put-aside", "--force")  # The others may be the first to start.
         self._start()
 
     def export(self, file: Path) -> None:

@@ -198,6 +198,7 @@ class PeerWatch:
             votes=next((m.role == "voter" for m in answer.members if m.dqlite_id == answer.dqlite_id), None),
             copied=answer.copied,
             gave_up_data=answer.gave_up_data,
+            tentative_epoch=answer.tentative_epoch,
         )
 
     async def _ask(self, controller_id: str, address: str) -> None:

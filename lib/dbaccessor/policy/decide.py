@@ -159,6 +159,8 @@ def _stopped(view: View, conf: ControllerConf, identity: Identity) -> Action:
         return Wait("peers", "asking the other members whether a newer epoch exists")
     if mixed := owncluster.start_problem(view, conf, identity):
         return mixed
+    if restoring := tentative_epoch.wait_for_restored(view, identity):
+        return restoring
     damaged = f"the node cannot start on its data: {view.disk.damage}" if view.disk.damage else ""
     if (damaged or view.disk.copied) and (led := _led_by_another(view, identity)):
         return PutAside(f"{damaged or copieddata.COPY}; the others have a leader", led[0].leader)

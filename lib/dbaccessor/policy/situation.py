@@ -66,6 +66,7 @@ class Peer:
     - `absence`: what it announced before it went silent (`dbaccessor.status.Absence`). This only words the status
     - `distrusted`: it runs, but one of the two refuses the other's certificate. This too only words the status
     - `last_epoch`: its epoch of this cluster before it went silent; None if it has provably stopped
+    - `tentative_epoch`: the epoch that it wants to announce, after a restore
     """
 
     controller_id: str
@@ -86,6 +87,7 @@ class Peer:
     absence: str = ""
     distrusted: bool = False
     last_epoch: Epoch | None = None
+    tentative_epoch: Epoch | None = None
 
 
 @dataclass(frozen=True)

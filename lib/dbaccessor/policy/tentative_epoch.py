@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from dbaccessor import naturalorder
 from dbaccessor.policy import epochs, owncluster
 from dbaccessor.policy.actions import PutAside, Supersede, Wait
+from dbaccessor.policy.situation import View
 from dbaccessor.state.identity import Epoch, Identity
 
 TOPIC = "restore"
@@ -72,6 +73,21 @@ def withdrawn(objection: str) -> Wait:
         "to keep the others' data, stop this member, move its state directory away, and start it again;"
         " to replace their data, repeat the restore or recovery with --force",
     )
+
+
+def wait_for_restored(view: View, identity: Identity) -> Wait | None:
+    """Return a Wait if a restored member was started before every other node, and is still asking.
+
+    A silent machine delays it by ten seconds. If the others elected a leader meanwhile, it would have to withdraw.
+    """
+    if any(peer.running for peer in view.holders):
+        return None
+    for peer in view.holders:
+        epoch = peer.tentative_epoch
+        if epoch is not None and epoch.cluster_id == identity.epoch.cluster_id and epoch.number > identity.epoch.number:
+            reason = f"controller {peer.controller_id} has restored data, and still asks the other members"
+            return Wait(TOPIC, reason, "if this stays, see its status; to keep this member's data, stop that one")
+    return None
 
 
 def _give_way(identity: Identity, others: Sequence[Other]) -> PutAside | Supersede | None:

@@ -1,4 +1,4 @@
-"""Deliberate bugs in how a restore treats the other members and its files."""
+"""Deliberate bugs in how a restore treats the other members."""
 
 from teeth.change import Change
 

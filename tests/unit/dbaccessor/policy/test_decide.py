@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from dbaccessor.dqlite.raft.disklog import LastEntry
+from dbaccessor.epoch import Epoch
 from dbaccessor.policy.actions import Bootstrap, Forget, Join, PutAside, Reconfigure, Serve, Start, Supersede, Wait
 from dbaccessor.policy.decide import decide, restart_problem
 from dbaccessor.policy.situation import Disk, Peer, Running, View
@@ -246,6 +247,14 @@ def test_a_joiner_does_not_choose_between_two_epochs_of_one_number():
     action = decide(View(conf=conf(), peers=peers))
     assert isinstance(action, Wait)
     assert action.topic == "epoch"
+
+
+def test_a_stopped_cluster_does_not_overtake_a_restored_member_that_still_asks():
+    epoch = Epoch(2, f"{GOOD.identity.epoch.cluster_id}-restored")
+    restored = Peer("1", answers=True, holds_data=True, same_cluster=True, tentative_epoch=epoch)
+
+    assert decide(View(conf=conf(), disk=GOOD, peers=(restored,))).topic == "restore"
+    assert isinstance(decide(View(conf=conf(), disk=GOOD, peers=(restored, member("2", running=True)))), Start)
 
 
 def test_a_split_lasts_until_the_rival_is_absent():
