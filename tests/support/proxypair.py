@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from dbaccessor import timing
-from dbaccessor.dqlite import localnode
+from dbaccessor.dqlite import localnode, wire
 from dbaccessor.dqlite.localnode import MemberFact
 from dbaccessor.network import preamble
 from dbaccessor.network.dial import AddressBook, Caller, Dialer
@@ -117,6 +117,16 @@ def connect(zero: Controller, one: Controller) -> tuple[socket.socket, socket.so
     far, _ = one.node.accept()
     for stream in (near, far):
         stream.settimeout(10)
+    return near, far
+
+
+def connect_for_payload(zero: Controller, one: Controller) -> tuple[socket.socket, socket.socket]:
+    """Do what `connect` does, and begin a request of a gigabyte. Any bytes may follow, because they are its body."""
+    near, far = connect(zero, one)
+    beginning = wire.HELLO + wire.HEADER.pack(1 << 27, 0, 0, 0)
+    near.sendall(beginning)
+    with far.makefile("rb") as arriving:
+        assert arriving.read(len(beginning)) == beginning
     return near, far
 
 

@@ -173,6 +173,7 @@ class Monitor:
             self.peers.distrusted(),
             unreachable=self.presence.unreachable,
             trust_remedy=remedies.of(self.roster.conf).trust,
+            unparsed=self.own.terms.unparsed if self.own.terms is not None else None,
         )
 
     def connection_problem(self) -> tuple[str, str]:

@@ -153,6 +153,7 @@ class Problems:
     # The waits for members whose addresses do not lead to them.
     addresses: tuple[tuple[str, str, str], ...] = ()
     trust_remedy: str = remedies.UNIT.trust
+    unparsed: str | None = None  # Why the proxy has ended a raft connection (`Terms.unparsed`).
 
     def own(self) -> list[tuple[str, str, str]]:
         """Return (topic, reason, remedy) for each local problem that can cut this controller off from its peers."""
@@ -167,6 +168,9 @@ class Problems:
             waits.append(("disk", *self.disk))
         if self.certificate is not None:
             waits.append(("certificate", str(self.certificate), self.certificate.remedy))
+        if self.unparsed:
+            remedy = "give all members a version of libdqlite that this release has proven, and restart this one"
+            waits.append(("raft", self.unparsed, remedy))
         if self.restart:
             waits.append(("restart", self.restart, "remove that cause; the node then restarts by itself"))
         for controller_id, problem in self.distrusted.items():

@@ -20,7 +20,7 @@ import msgspec
 from dbaccessor import timing
 from dbaccessor.conf import Changes, ControllerConf
 from dbaccessor.dqlite import native
-from dbaccessor.dqlite.raft.protocol import REQUEST_VOTE, Message
+from dbaccessor.dqlite.raft.protocol import REQUEST_VOTE, Message, UnknownMessage
 from dbaccessor.dqlite.workarounds import newterm
 from dbaccessor.network import dial, listener, succession
 from dbaccessor.network.listener import CannotListen
@@ -93,7 +93,11 @@ class Presence:
             on_request, self._hello, terms=terms, data_dir=data_dir, on_refused=on_refused, succession=early
         )
         self.raft_dialer = RaftDialer(
-            self.dialer, self.proxy.thread, lambda: functools.partial(self._sent, terms()), self._stored_by
+            self.dialer,
+            self.proxy.thread,
+            lambda: functools.partial(self._sent, terms()),
+            self._stored_by,
+            self._record_unparsed,
         )
         self.proxy.thread.background.append(lambda: newterm.catch_up(self._asked, lambda: self.dialer.timing))
         if early is not None:
@@ -303,6 +307,10 @@ class Presence:
         terms = self._terms()
         acknowledged = None if terms is None else terms.progress.stored.get(follower)
         return 0 if acknowledged is None else acknowledged.last_index
+
+    def _record_unparsed(self, error: UnknownMessage) -> None:
+        if (terms := self._terms()) is not None:
+            terms.record_unparsed(error)
 
     def _sent(self, terms: Terms | None, message: Message) -> None:
         """Take note of a raft message from the node before it is forwarded. An OSError ends its connection instead.

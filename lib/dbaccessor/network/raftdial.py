@@ -7,6 +7,7 @@ bytes between the other end and the network.
 from __future__ import annotations
 
 import asyncio
+import functools
 import socket
 import threading
 import time
@@ -14,7 +15,7 @@ from collections.abc import Callable
 from typing import Final
 
 from dbaccessor.dqlite import localnode
-from dbaccessor.dqlite.raft.protocol import Message
+from dbaccessor.dqlite.raft.protocol import Message, UnknownMessage
 from dbaccessor.dqlite.workarounds.deadlinks import DeadLinks
 from dbaccessor.dqlite.workarounds.raftaliases import Aliases
 from dbaccessor.dqlite.workarounds.raftrepeats import Repeats
@@ -40,7 +41,8 @@ class RaftDialer:
     """Opens raft connections with the addresses, identity and certificates of `dialer`. Create before `thread` runs.
 
     `watch` is called for each new connection. Its result gets each message that the node sends on it, on that thread.
-    `stored` returns the last index that the node with a Dqlite id has acknowledged, or 0.
+    `stored` returns the last index that the node with a Dqlite id has acknowledged, or 0. `on_unparsed` is told when
+    a connection ends because the node has sent an unknown message.
     """
 
     def __init__(
@@ -49,7 +51,9 @@ class RaftDialer:
         thread: ProxyThread,
         watch: Callable[[], Callable[[Message], None]],
         stored: Callable[[int], int] = lambda _: 0,
+        on_unparsed: Callable[[UnknownMessage], None] = lambda _: None,
     ) -> None:
+        self._on_unparsed = on_unparsed
         self._stored = stored
         self.dialer = dialer
         self._watch = watch
@@ -134,10 +138,16 @@ class RaftDialer:
             stored=lambda: self._stored(answer.dqlite_id),
         )
         # The other controller's proxy sets the aliases too, unless it runs an earlier version, as during a refresh.
-        aliases = Aliases()
-        pump = Pump(stream, ours, node=False, passing=lambda data: aliases.rewrite(repeats.without(data)))
+        pump = Pump(stream, ours, node=False, passing=functools.partial(self._guard, repeats, Aliases()))
         task = self._thread.own(pump.run(), pump.close)
         self.processes[task] = answer.process
         task.add_done_callback(self.processes.pop)
         self.dead_links.add(stream.socket, task.cancel)
         return theirs
+
+    def _guard(self, repeats: Repeats, aliases: Aliases, data: memoryview) -> memoryview:
+        try:
+            return aliases.rewrite(repeats.without(data))
+        except UnknownMessage as error:
+            self._on_unparsed(error)
+            raise

@@ -35,6 +35,8 @@ ANSWER: Final = struct.Struct("<3Q")
 QUESTION = b"?"
 # Read at most this many questions at once. There are never more, because a client waits for each answer.
 _MAX_QUESTIONS = 64
+# The status shows a message that could not be parsed for this long.
+_UNPARSED_SECONDS = 60.0
 
 
 class TermReport(NamedTuple):
@@ -74,6 +76,8 @@ class Terms:
         self.indexes = Indexes()
         self._on_report: Callable[[TermReport | None], None] = lambda _: None
         self._lock = threading.Lock()
+        self._unparsed: str | None = None
+        self._unparsed_at = 0.0
 
     def begin(self, stored: int | None) -> None:
         """Make `report` available. `stored` is the newest term in the node's files at its start, None if unknown."""
@@ -92,6 +96,18 @@ class Terms:
         with self._lock:
             self._heard = None
             self._publish()
+
+    @property
+    def unparsed(self) -> str | None:
+        """Return why a raft connection from or to the node was ended lately, None if every message was parsed."""
+        return self._unparsed if time.monotonic() - self._unparsed_at < _UNPARSED_SECONDS else None
+
+    def record_unparsed(self, error: UnknownMessage) -> None:
+        problem = f"this controller cannot parse raft messages, and ends their connections: {error}"
+        if self.unparsed is None:  # The sender connects again at once, so most of these errors are repeats.
+            log.error("%s", problem)
+        self._unparsed = problem
+        self._unparsed_at = time.monotonic()
 
     def watch(self, on_report: Callable[[TermReport | None], None]) -> None:
         """Pass `report` to this function instead of the last one: now, and before the node learns of each change."""
@@ -144,13 +160,13 @@ class Listener:
     def __call__(self, data: memoryview) -> None:
         self.heard_at = time.monotonic()
         self.silent = False
-        if self._terms._heard is None:
-            return
         try:
             self._traffic.feed(data)
         except UnknownMessage as error:
-            log.warning("cannot parse raft messages: %s; reads are confirmed in three round trips", error)
+            # The messages before it in `data` were recorded, but will not reach the node. So the records are void.
             self._terms.end()
+            self._terms.record_unparsed(error)
+            raise
 
     def end(self) -> bool:
         """Record that the connection has ended. Return whether it was the connection from the node's leader."""

@@ -37,8 +37,11 @@ _MAX_HEADER = 1 << 20
 LogEnd = tuple[int, int]
 
 
-class UnknownMessage(Exception):
-    """The bytes are not a raft message that this module knows. They may come from a later version of libdqlite."""
+class UnknownMessage(ConnectionError):
+    """The bytes are not a raft message that this module knows. They may come from a later version of libdqlite.
+
+    The connection has to end: no guard could find the messages that follow, such as a request for a second vote.
+    """
 
 
 class Message(NamedTuple):
@@ -85,8 +88,7 @@ class Messages:
     def feed(self, data: memoryview) -> Iterator[tuple[memoryview | bytearray, Message | None]]:
         """Yield all bytes in order, as (piece, message). `message` is None unless the piece is a raft header.
 
-        Exhaust this generator. Raises UnknownMessage. After that, `held` has the bytes that were not yielded, and
-        `feed` must not be called again.
+        Exhaust this generator. Raises UnknownMessage; do not call `feed` again after that.
         """
         while data:
             if self.rest:
@@ -100,14 +102,10 @@ class Messages:
             if len(self.held) < self._need:
                 return
             message = None
-            try:
-                if self._is_raft:
-                    message = self._read_raft()
-                else:
-                    self._read_request()
-            except UnknownMessage:
-                self.held += data
-                raise
+            if self._is_raft:
+                message = self._read_raft()
+            else:
+                self._read_request()
             if len(self.held) >= self._need:
                 piece, self.held = self.held, bytearray()
                 self._need = _HEAD.size if self._is_raft else wire.HEADER.size

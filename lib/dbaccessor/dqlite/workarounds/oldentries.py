@@ -33,7 +33,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from dbaccessor.dqlite.raft.fileformat import Listing
-from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, Message, Messages, UnknownMessage
+from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, Message, Messages
 
 
 class OldEntries:
@@ -46,7 +46,6 @@ class OldEntries:
         self._directory = directory
         self._is_offered = is_offered
         self._messages = Messages()
-        self._is_known = True
         self._last_index = -1  # The index at which the previous AppendEntries ended.
         self._skip_bytes = 0
         self._has_first_entry = False  # Whether the message that is passing begins with entry 1.
@@ -56,21 +55,15 @@ class OldEntries:
 
         Raises OSError if the connection has to end. The leader then sends its entries again.
         """
-        if not self._is_known:
-            return data
         kept = bytearray()
-        try:
-            for part, message in self._messages.feed(data):
-                if message is not None:
-                    kept += self._header(message) or part
-                    continue
-                if self._has_first_entry and self._snapshot_index():
-                    raise ConnectionAbortedError("the node got a snapshot while it was sent the log from entry 1")
-                kept += part[self._skip_bytes :]
-                self._skip_bytes = max(0, self._skip_bytes - len(part))
-        except UnknownMessage:
-            self._is_known = False
-            kept += self._messages.held
+        for part, message in self._messages.feed(data):
+            if message is not None:
+                kept += self._header(message) or part
+                continue
+            if self._has_first_entry and self._snapshot_index():
+                raise ConnectionAbortedError("the node got a snapshot while it was sent the log from entry 1")
+            kept += part[self._skip_bytes :]
+            self._skip_bytes = max(0, self._skip_bytes - len(part))
         return memoryview(kept)
 
     def _header(self, message: Message) -> bytes | None:

@@ -9,7 +9,7 @@ For example, A hands over to B, whose messages are delayed. C asks for votes in 
 for B, and both lead. A handover needs no second vote, because B asks in a new term.
 
 The alias is the id with its top bit set, and the files metadata1 and metadata2 record a vote under it. The candidate's
-proxy and the voter's proxy both set it. A proxy that cannot parse a later library's messages forwards them unchanged,
+proxy and the voter's proxy both set it. A proxy that cannot parse a later library's messages ends the connection,
 and logs "cannot parse raft messages". tests/unit/dbaccessor/dqlite/test_election_model.py lets spin try every order of
 events in tests/support/elections.pml, with three voters and two terms (three in `tox -e long`). It finds two leaders
 without aliases, and none with them.
@@ -23,7 +23,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from dbaccessor.dqlite.raft.protocol import REQUEST_VOTE, Messages, UnknownMessage
+from dbaccessor.dqlite.raft.protocol import REQUEST_VOTE, Messages
 
 # A vote request begins with four little-endian words: its type, its length, the term, and the candidate's id.
 _TOP_BYTE_OF_ID: Final = 4 * 8 - 1
@@ -36,20 +36,13 @@ class Aliases:
 
     def __init__(self) -> None:
         self._messages = Messages()
-        self._is_known = True
 
     def rewrite(self, data: memoryview) -> memoryview:
-        """Take the sender's next bytes, in pieces of any size. Return the bytes to forward now."""
-        if not self._is_known:
-            return data
+        """Take the sender's next bytes, in pieces of any size. Return those to forward now. Raises UnknownMessage."""
         rewritten = bytearray()
-        try:
-            for part, message in self._messages.feed(data):
-                start = len(rewritten)
-                rewritten += part
-                if message is not None and message.kind == REQUEST_VOTE:
-                    rewritten[start + _TOP_BYTE_OF_ID] |= _TOP_BIT
-        except UnknownMessage:
-            self._is_known = False
-            rewritten += self._messages.held
+        for part, message in self._messages.feed(data):
+            start = len(rewritten)
+            rewritten += part
+            if message is not None and message.kind == REQUEST_VOTE:
+                rewritten[start + _TOP_BYTE_OF_ID] |= _TOP_BIT
         return memoryview(rewritten)

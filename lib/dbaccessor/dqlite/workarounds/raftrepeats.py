@@ -24,7 +24,7 @@ from collections.abc import Callable
 from typing import Final
 
 from dbaccessor.dqlite.raft import protocol
-from dbaccessor.dqlite.raft.protocol import Message, Messages, UnknownMessage
+from dbaccessor.dqlite.raft.protocol import Message, Messages
 
 # Smaller duplicates are forwarded, because they delay nothing: at 1 Gbit/s, this much takes half a millisecond.
 _LARGE_BYTES: Final = 64 * 1024
@@ -51,7 +51,6 @@ class Repeats:
         self._clock = clock
         self._messages = Messages()
         self._passes = True
-        self._is_known = True
         self._has_given_up = False
         # Identifies the last large message: its term, and the log index before its entries.
         self._last: tuple[int, ...] = ()
@@ -61,25 +60,19 @@ class Repeats:
     def without(self, data: memoryview) -> memoryview:
         """Take the leader's next bytes, in pieces of any size. Return the bytes to send to the follower now.
 
-        Raises ConnectionAbortedError if the connection has to end.
+        Raises ConnectionError if the connection has to end.
         """
         if self._has_given_up:  # Raise one call late, so that the follower gets the last forwarded message whole.
             raise ConnectionAbortedError("the follower does not acknowledge entries")
-        if not self._is_known:
-            return data
         kept = bytearray()
-        try:
-            for part, message in self._messages.feed(data):
-                if message is not None:
-                    self._on_message(message)
-                    self._passes = self._is_news(message)
-                elif self._passes:
-                    self._passed_at = self._clock()
-                if self._passes:
-                    kept += part
-        except UnknownMessage:
-            self._is_known = False
-            kept += self._messages.held
+        for part, message in self._messages.feed(data):
+            if message is not None:
+                self._on_message(message)
+                self._passes = self._is_news(message)
+            elif self._passes:
+                self._passed_at = self._clock()
+            if self._passes:
+                kept += part
         return memoryview(kept)
 
     def _is_news(self, message: Message) -> bool:

@@ -75,8 +75,9 @@ def test_message_from_entry_1_is_not_completed_once_the_node_has_a_snapshot(tmp_
         passed(old, sent(0)[-1:])
 
 
-def test_unknown_raft_messages_pass_unchanged(tmp_path):
+def test_unknown_raft_messages_end_the_connection(tmp_path):
     add_snapshot(tmp_path, 7)
     strange = OPENING + rafttalk.message(99, rafttalk.words(3)) + sent(0)
 
-    assert passed(OldEntries(tmp_path, lambda: False), strange, 5, len(strange) - 70) == strange
+    with pytest.raises(ConnectionError, match="type 99"):
+        passed(OldEntries(tmp_path, lambda: False), strange, 5, len(strange) - 70)

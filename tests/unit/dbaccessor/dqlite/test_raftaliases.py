@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -47,7 +48,8 @@ def test_the_second_proxy_keeps_the_alias_of_the_first():
     assert rewritten(once) == once
 
 
-def test_unknown_raft_messages_pass_unchanged():
+def test_unknown_raft_messages_end_the_connection():
     strange = OPENING + rafttalk.heartbeat(3) + rafttalk.message(99, rafttalk.words(3)) + rafttalk.heartbeat(3)
 
-    assert rewritten(strange, 5, len(strange) - 70, len(strange) - 8) == strange
+    with pytest.raises(ConnectionError, match="type 99"):
+        rewritten(strange, 5, len(strange) - 70, len(strange) - 8)

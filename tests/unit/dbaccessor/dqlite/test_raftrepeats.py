@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import rafttalk
+from dbaccessor.dqlite import wire
 from dbaccessor.dqlite.workarounds.raftrepeats import Repeats
 
 PAUSE, PATIENCE = 0.1, 60
@@ -101,12 +102,14 @@ def test_other_entries_or_another_term_pass_at_once(other: bytes):
 
 
 @given(st.binary(max_size=200), st.lists(st.integers(0, 200), max_size=5))
-def test_non_raft_bytes_pass_except_an_incomplete_word(data: bytes, cuts: list[int]):
+def test_requests_of_a_client_pass_except_an_incomplete_word(data: bytes, cuts: list[int]):
+    data = wire.HELLO + wire.HEADER.pack(len(data) // 8, 0, 0, 0) + data
     sent = passed(data, *(min(cut, len(data)) for cut in cuts))
     assert data.startswith(sent)
     assert len(data) - len(sent) < 8
 
 
-def test_unknown_raft_messages_pass_unchanged():
+def test_unknown_raft_messages_end_the_connection():
     strange = rafttalk.opening(8) + LOG + rafttalk.message(99, rafttalk.words(3)) + LOG
-    assert passed(strange, 5, 50_000, len(strange) - 60_000) == strange
+    with pytest.raises(ConnectionError, match="type 99"):
+        passed(strange, 5, 50_000, len(strange) - 60_000)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from dbaccessor.network.raftterms import Listener, OwnTerms, TermReport, Terms
 from rafttalk import append_entries, append_entries_result, install_snapshot, opening, request_vote
 
@@ -53,7 +55,8 @@ def test_result_with_a_later_term_keeps_the_known_leader():
 def test_one_unparsable_connection_ends_all_term_reports():
     terms = started(1)
     given(terms, 8, append_entries(3))
-    assert given(terms, 9, b"\0" * 100) is None
+    with pytest.raises(ConnectionError):
+        given(terms, 9, b"\0" * 100)
     assert given(terms, 8, append_entries(4)) is None
 
 
@@ -83,6 +86,15 @@ def test_messages_before_begin_are_reported_after_it():
 
 def test_unparsable_bytes_before_begin_end_all_term_reports():
     terms = Terms(7)
-    given(terms, 8, b"\0" * 100)
+    with pytest.raises(ConnectionError):
+        given(terms, 8, b"\0" * 100)
     terms.begin(2)
     assert terms.report is None
+
+
+def test_the_other_guards_get_the_messages_even_without_term_reports():
+    terms = started(None)
+
+    given(terms, 8, append_entries(3))
+
+    assert (terms.spoken, terms.following.unanswered) == (1, 1)

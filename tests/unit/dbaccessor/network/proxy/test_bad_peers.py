@@ -17,7 +17,7 @@ from dbaccessor.network import preamble, proxy
 from dbaccessor.network.dial import AddressBook, DialError
 from dbaccessor.state.identity import node_name
 from dbaccessor.tls.handshake import Keyring
-from proxypair import Controller, ask, connect, raw, wait_for_log
+from proxypair import Controller, ask, connect, connect_for_payload, raw, wait_for_log
 
 
 def test_nothing_readable_is_on_the_wire(pair):
@@ -46,7 +46,7 @@ def test_nothing_readable_is_on_the_wire(pair):
         spy = threading.Thread(target=listen_in)
         spy.start()
         zero.dialer.book = AddressBook(between.getsockname()[1], {"1": "127.0.0.1"})
-        near, far = connect(zero, one)
+        near, far = connect_for_payload(zero, one)
         near.sendall(b"the plainest text")
         assert far.recv(100) == b"the plainest text"
         near.close()

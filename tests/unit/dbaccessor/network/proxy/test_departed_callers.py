@@ -10,7 +10,7 @@ import pytest
 from dbaccessor.network import revocation
 from dbaccessor.network.dial import Caller, DialError, RefusedByPeer
 from dbaccessor.state.identity import Epoch
-from proxypair import EPOCH, Controller, ask, connect, joining, members, wait_for_log
+from proxypair import EPOCH, Controller, ask, connect, connect_for_payload, joining, members, wait_for_log
 
 
 class TestGoneForGood:
@@ -79,7 +79,7 @@ class TestGoneForGood:
         two.meet(one)
         one.proxy.facts = msgspec.structs.replace(one.proxy.facts, members=members(zero, one, two))
         near, far = connect(zero, one)
-        kept, kept_far = connect(two, one)
+        kept, kept_far = connect_for_payload(two, one)
         with near, far, kept, kept_far:
             one.proxy.departed = frozenset({"0"})
             near.settimeout(4 * revocation.POLL_SECONDS)

@@ -21,13 +21,13 @@ from dbaccessor.dqlite.wire import Request, RequestType
 from dbaccessor.network import preamble, proxy, raftdial, revocation
 from dbaccessor.network.dial import Conversation
 from dbaccessor.network.preamble import Answer
-from proxypair import MEGABYTES, connect, frame, wait_for_log
+from proxypair import MEGABYTES, connect, connect_for_payload, frame, wait_for_log
 
 _BEGIN = wire.encode(Request(RequestType.EXEC_SQL, (0, "BEGIN IMMEDIATE"), mark=wire.LOCKS))
 
 
 def test_raft_bytes_pass_both_ways_between_blocking_sockets(pair):
-    near, far = connect(*pair)
+    near, far = connect_for_payload(*pair)
     with near, far:
         near.sendall(b"to the node")
         assert far.recv(100) == b"to the node"
@@ -55,7 +55,7 @@ def test_new_entries_do_not_wait_behind_repeated_entries(pair):
 
 @pytest.mark.parametrize("answering", [False, True])
 def test_megabytes_arrive_whole_while_the_reader_is_slow(pair, answering):
-    near, far = connect(*pair)
+    near, far = connect_for_payload(*pair)
     source, sink = (far, near) if answering else (near, far)
     data = os.urandom(MEGABYTES)
     sender = threading.Thread(target=lambda: (source.sendall(data), source.close()))
@@ -139,7 +139,7 @@ def test_silent_holder_of_the_write_lock_is_disconnected_for_a_waiter(pair, monk
 
 
 def test_both_directions_at_once_do_not_wait_for_each_other(pair):
-    near, far = connect(*pair)
+    near, far = connect_for_payload(*pair)
     data = os.urandom(MEGABYTES)
     received: dict[str, int] = {"near": 0, "far": 0}
 
@@ -246,11 +246,11 @@ def test_drop_connections_closes_outgoing_connections_too(pair):
 
 def test_new_certificates_serve_new_connections_and_old_connections_live_on(pair, authority, tmp_path):
     zero, one = pair
-    near, far = connect(zero, one)
+    near, far = connect_for_payload(zero, one)
     authority.rotate(retire=True)
     for i in ("0", "1"):
         authority.write(tmp_path / i, i)
-    newer = connect(zero, one)
+    newer = connect_for_payload(zero, one)
 
     for out, into in ((near, far), newer):
         with out, into:

@@ -13,7 +13,7 @@ from dbaccessor.dqlite.raft import protocol, readindex
 from dbaccessor.dqlite.raft.readindex import ReadIndex
 from dbaccessor.network.raftterms import RemoteTerms, TermReport
 from proxypair import Controller, connect, wait_for_log
-from rafttalk import append_entries, append_entries_result, opening
+from rafttalk import append_entries, append_entries_result, message, opening, request_vote, words
 
 
 def test_raft_connection_is_closed_while_no_terms_are_tracked(pair):
@@ -64,14 +64,23 @@ def test_term_is_reported_before_the_node_has_the_whole_message(start, tls):
         assert ask_terms(zero, one) == [TermReport(5, zero.dqlite_id, 3)]
 
 
-def test_unparsable_bytes_still_arrive_and_end_term_reports(pair, caplog):
+@pytest.mark.parametrize("guarding", ["sender", "receiver"])
+def test_no_vote_request_passes_behind_an_unparsable_message(pair, caplog, monkeypatch, guarding):
     zero, one = pair
+    monkeypatch.setattr(zero.raft_dialer, "_on_unparsed", zero.terms.record_unparsed)
+    if guarding == "receiver":  # An earlier version forwards what it cannot parse.
+        monkeypatch.setattr(zero.raft_dialer, "_guard", lambda _repeats, _aliases, data: data)
+    longer_result = message(protocol.APPEND_ENTRIES_RESULT, words(3, 0, 7, 0, 0))
     near, far = connect(zero, one)
-    with near, far:
-        near.sendall(b"something else")
-        assert far.recv(100) == b"something else"
-        assert ask_terms(zero, one) == [None]
-        wait_for_log(caplog, "cannot parse raft messages")
+    with near, far, far.makefile("rb") as arriving:
+        near.sendall(opening(8))
+        assert arriving.read(len(opening(8))) == opening(8)
+
+        near.sendall(longer_result + request_vote(3, pre=False, candidate=8))
+
+        assert arriving.read(1) == b""
+    wait_for_log(caplog, "cannot parse raft messages")
+    assert "a header of 40 bytes" in (zero if guarding == "sender" else one).terms.unparsed
 
 
 def test_node_restart_closes_the_terms_connection(pair):
