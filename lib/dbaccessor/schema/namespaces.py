@@ -45,6 +45,8 @@ _LISTED: Final = (
     "SELECT json_group_object(namespace, iif(needs <= ?, complete, '')) FROM namespace_list"
     " WHERE namespace IN (SELECT value FROM json_each(?))"
 )
+# What `complete` holds in a new row. It proves that content of another incarnation is left from a deleted database.
+_CREATING: Final = "creating"
 
 _T = TypeVar("_T")
 
@@ -135,8 +137,9 @@ class Databases:
             if provided is not None:
                 await provided(tx)
             await tx.execute(
-                "INSERT INTO namespace_list (namespace, incarnation) VALUES (?, ?) ON CONFLICT (namespace) DO NOTHING",
-                (name, fresh),
+                "INSERT INTO namespace_list (namespace, incarnation, complete) VALUES (?, ?, ?)"
+                " ON CONFLICT (namespace) DO NOTHING",
+                (name, fresh, _CREATING),
             )
             asked = "SELECT incarnation, needs FROM namespace_list WHERE namespace = ?"
             own, needed = (await tx.query(asked, (name,))).one()
@@ -167,6 +170,25 @@ class Databases:
         for patch in waiting:
             log.info("%s: %s waits until all controllers are of version %d", name, patch.name, patch.needs)
         return waiting
+
+    async def finish_creation(self, name: str, *, deadline_seconds: float = 30) -> None:
+        """Give a listed database the tables that an interrupted `create` has left out. Applies no patches.
+
+        Version 0.4.0 let programs write to such a database. So content is deleted only if a later version made the row.
+        """
+        deadline = asyncio.get_running_loop().time() + deadline_seconds
+        asked = "SELECT incarnation, complete FROM namespace_list WHERE namespace = ?"
+        async with self._alone(name, deadline):
+            listed = await self.unlisted(CONTROLLER).read(asked, (name,), deadline_seconds=retry.left(deadline))
+            if not listed.rows:
+                raise errors.NotReady(f"{name} was deleted meanwhile")
+            incarnation, complete = listed.one()
+            try:
+                found = await self._stored_incarnation(name, deadline)
+                if not found or (found != incarnation and complete == _CREATING):
+                    await self._build(name, incarnation, (), 0, deadline)
+            finally:
+                self._close_unlisted(name)
 
     async def _build(
         self, name: str, incarnation: str, patches: Sequence[Patch], lowest: int, deadline: float
@@ -211,19 +233,46 @@ class Databases:
         check_name(name)
         deadline = asyncio.get_running_loop().time() + deadline_seconds
         async with self._alone(name, deadline):
-            if incarnation := await self._incarnation(name, deadline) or await self._left_behind(name, deadline):
+            if incarnation := await self._incarnation(name, deadline):
+                stored = await self._mark_content(name, incarnation, deadline)
                 remove = "DELETE FROM namespace_list WHERE namespace = ? AND incarnation = ?"
                 row = (name, incarnation)
                 await _idempotent(self.unlisted(CONTROLLER), lambda tx: tx.execute(remove, row), deadline)
-                await self._clear(name, incarnation, deadline)
+                for each in dict.fromkeys((stored, incarnation)):
+                    await self._clear(name, each, deadline)
+            elif left := await self._left_behind(name, deadline):
+                await self._clear(name, left, deadline)
             self.forget(name)
+
+    async def _mark_content(self, name: str, incarnation: str, deadline: float) -> str:
+        """Return the incarnation of the content that is to be deleted together with the row of `incarnation`.
+
+        After an interrupted creation, the content has an earlier incarnation, or none. In the second case it gets the
+        row's, because content without an incarnation would be kept by the next `create`.
+        """
+
+        async def mark(tx: Transaction) -> None:
+            if not await _fence(tx):
+                await tx.execute(CREATE_FENCE)
+                await tx.execute(f"INSERT INTO {FENCE} VALUES (?)", (incarnation,))
+
+        found = await self._stored_incarnation(name, deadline)
+        # If the row has changed since, the content may belong to a database that another caller has created.
+        if found == incarnation or await self._incarnation(name, deadline) != incarnation:
+            return incarnation
+        if not found:
+            await _idempotent(self.unlisted(name), mark, deadline)
+        return found or incarnation
+
+    async def _stored_incarnation(self, name: str, deadline: float) -> str:
+        return await self.unlisted(name).run(_fence, read_only=True, deadline_seconds=retry.left(deadline))
 
     async def _left_behind(self, name: str, deadline: float) -> str:
         """Return the incarnation of a database that has content but no row in `namespace_list`, or else "".
 
         `create` writes the row before the content. So if content has no row, a deletion was interrupted.
         """
-        found = await self.unlisted(name).run(_fence, read_only=True, deadline_seconds=retry.left(deadline))
+        found = await self._stored_incarnation(name, deadline)
         return found if found and await self._incarnation(name, deadline) is None else ""
 
     async def _clear(self, name: str, incarnation: str, deadline: float) -> None:

@@ -11,6 +11,7 @@ import pytest
 from dbaccessor import errors
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.database.database import Database, Transaction
+from dbaccessor.embedded import creation
 from dbaccessor.schema import Patch
 from embedded import FIRST, SECOND, OnHandles, PrecededDatabase, insert, on_one
 from loopback import Cluster
@@ -148,12 +149,12 @@ def test_a_deletion_that_was_interrupted_is_completed_by_the_next(cluster: Clust
             await insert(accessor, "m", number)
         database = accessor._running.databases.unlisted("m")
 
-        async def kill() -> None:
-            raise ConnectionError("its caller is killed here")
+        class Killed(OnHandles):
+            async def _clear(self, *_: object) -> None:
+                raise ConnectionError("its caller is killed here")
 
-        killed = PrecededDatabase(database, kill)
         with pytest.raises(ConnectionError):
-            await OnHandles(lambda n: cast(Any, killed) if n == "m" else accessor.database(n)).delete("m")
+            await Killed(lambda n: database if n == "m" else accessor.database(n)).delete("m")
         assert await accessor.databases() == ("controller",)
         assert (await database.read("SELECT count(*) FROM sqlite_schema")).rows != ((0,),)
 
@@ -166,9 +167,14 @@ def test_a_deletion_that_was_interrupted_is_completed_by_the_next(cluster: Clust
     on_one(cluster, play)
 
 
-def test_completing_a_deletion_spares_a_database_recreated_meanwhile(cluster: Cluster):
+@pytest.mark.parametrize("is_listed", [False, True])
+def test_completing_a_deletion_spares_a_database_recreated_meanwhile(cluster: Cluster, is_listed: bool):
     async def play(accessor: DbAccessor) -> None:
+        if is_listed:
+            await accessor.create_database("m")
+
         async def made_by_somebody_else() -> None:
+            await accessor.delete_database("m")
             await accessor.create_database("m", [FIRST])
             await insert(accessor, "m", 1)
 
@@ -245,5 +251,46 @@ def test_database_is_created_only_if_provided_check_passes(cluster: Cluster):
         await accessor.database("controller").run(want)
         await namespaces.create("m", [FIRST], provided=provided)
         assert await accessor.databases() == ("controller", "m")
+
+    on_one(cluster, play)
+
+
+def test_an_interrupted_creation_is_completed_or_deleted_whole(cluster: Cluster, monkeypatch: pytest.MonkeyPatch):
+    own_tables = {"schema_incarnation", "schema_patch", "schema_needs"}
+
+    async def time_out(*_: object) -> None:
+        raise errors.NotReady("the time is up")
+
+    async def play(accessor: DbAccessor) -> None:
+        databases = accessor._running.databases
+
+        async def interrupt(call: Any, name: str, step: str) -> None:
+            with monkeypatch.context() as patch, pytest.raises(errors.NotReady, match="the time is up"):
+                patch.setattr(databases, step, time_out)
+                await call(name)
+
+        async def tables(name: str) -> set[object]:
+            found = await databases.unlisted(name).read("SELECT name FROM sqlite_schema WHERE type = 'table'")
+            return {table for (table,) in found.rows} - {"schema_commit_mark"}
+
+        async def connect(name: str) -> set[object]:
+            await creation.attempt(cast(Any, None), databases, name, 1, asyncio.get_running_loop().time() + 30)
+            return await tables(name)
+
+        for name in ("used", "deleted", "reborn", "reborn-deleted", "reborn-in-0.4.0"):
+            await interrupt(databases.create, name, "_build")
+            await databases.unlisted(name).execute("CREATE TABLE t (x)")
+            if name.startswith("reborn"):
+                await interrupt(databases.delete, name, "_clear")
+                await interrupt(databases.create, name, "_build")
+        as_released = "UPDATE namespace_list SET complete = '' WHERE namespace = 'reborn-in-0.4.0'"
+        await databases.database("controller").execute(as_released)
+
+        assert await connect("used") == {*own_tables, "t"}
+        assert await connect("reborn") == own_tables
+        assert "t" in await connect("reborn-in-0.4.0")
+        for name in ("deleted", "reborn-deleted"):
+            await databases.delete(name)
+            assert await tables(name) == set()
 
     on_one(cluster, play)
