@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 
 from dbaccessor import errors
-from dbaccessor.backup import archive
+from dbaccessor.backup import archive, sqlite_header
 from dbaccessor.backup.archive import Entry, Manifest
 from dbaccessor.dqlite import statements
 from dbaccessor.dqlite.content import nultext, owntables
@@ -25,7 +25,6 @@ from dbaccessor.dqlite.workarounds import columntypes
 from dbaccessor.schema import LEDGER_TABLES
 from dbaccessor.schema.namespaces import CREATE_FENCE, FENCE
 
-_WAL_MODE: Final = 18, b"\2\2"  # A place in the header of a SQLite file, and its bytes in WAL mode.
 _COLLATIONS: Final = ("BINARY", "NOCASE", "RTRIM")
 _LARGE_BYTES = 16 << 20
 
@@ -113,13 +112,11 @@ def _adapt(database: sqlite3.Connection) -> None:
 
 
 def compact(name: str, path: Path) -> Path:
-    """Return an unpacked database in WAL mode, as nodes need it, and if possible without free pages. Rowids stay."""
+    """Return an unpacked database as nodes need it, and if possible without free pages. Rowids stay."""
     with suppress(sqlite3.Error, UnicodeError, archive.BadArchive):  # For example, a collation is missing.
         if not _is_large_and_dense(path):
             _vacuum(name, path)
-    with path.open("r+b") as file:
-        file.seek(_WAL_MODE[0])
-        file.write(_WAL_MODE[1])
+    sqlite_header.adapt(path)
     return path
 
 
@@ -142,6 +139,7 @@ def _vacuum(name: str, path: Path) -> None:
         with closing(sqlite3.connect(path, isolation_level=None)) as database:
             _declare_missing_functions(database)
             database.execute(f"PRAGMA page_size = {archive.PAGE_BYTES}")
+            database.execute("PRAGMA auto_vacuum = NONE")  # A node's database must never shrink (`sqlite_header`).
             database.execute("VACUUM INTO ?", (str(copy),))
         archive.check_database(name, copy)
         copy.replace(path)

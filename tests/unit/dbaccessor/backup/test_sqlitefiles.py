@@ -208,3 +208,52 @@ def test_import_keeps_the_order_of_a_custom_collation_or_names_the_remedy(tmp_pa
         database.create_collation("backwards", backwards)
         assert database.execute("SELECT a FROM t ORDER BY a").fetchall() == [("c",), ("b",), ("a",)]
         assert database.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
+
+
+def unvacuumable(path):
+    """Open a database with a collation that only this connection has."""
+    database = sqlite3.connect(path, isolation_level=None)
+    database.create_collation("own", lambda one, other: (one > other) - (one < other))
+    return contextlib.closing(database)
+
+
+def fill(path, collation, mode="NONE"):
+    with unvacuumable(path) as database:
+        database.execute(f"PRAGMA auto_vacuum = {mode}")
+        database.execute(f"CREATE TABLE t (key TEXT COLLATE {collation} UNIQUE, body)")
+        database.execute("INSERT INTO t VALUES ('a', zeroblob(100000))")
+    return path
+
+
+@pytest.mark.parametrize("mode", ["FULL", "INCREMENTAL"])
+@pytest.mark.parametrize(("collation", "mode_after"), [("BINARY", 0), ("own", 2)])
+@pytest.mark.parametrize("is_import", [True, False])
+def test_no_commit_shrinks_an_imported_or_restored_database(tmp_path, mode, collation, mode_after, is_import):
+    path = fill(tmp_path / "plain", collation, mode)
+    if is_import:
+        path = archive.unpack(sqlitefiles.to_backup(path, "main", MANIFEST, tmp_path), tmp_path)[1]["main"]
+
+    with unvacuumable(sqlitefiles.compact("main", path)) as database:
+        pages = database.execute("PRAGMA page_count").fetchone()
+        assert database.execute("DELETE FROM t").rowcount == 1
+
+        assert database.execute("PRAGMA page_count").fetchone() == pages
+        assert database.execute("PRAGMA auto_vacuum").fetchone() == (mode_after,)
+        assert database.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
+
+
+@pytest.mark.parametrize(
+    "numbers",
+    [{1_000_001: 0}, {28: 0}, {28: 1, 92: 12345}, {48: 1_000_000}],
+    ids=["bytes after the last page", "no page count", "an outdated page count", "a large default cache"],
+)
+def test_a_restored_file_has_exactly_the_pages_and_settings_of_an_ordinary_one(tmp_path, numbers):
+    ordinary = fill(tmp_path / "ordinary", "own")
+    odd = fill(tmp_path / "odd", "own")
+    with odd.open("r+b") as file:
+        for offset, number in numbers.items():
+            file.seek(offset)
+            file.write(number.to_bytes(4))
+    archive.check_database("main", odd)
+
+    assert sqlitefiles.compact("main", odd).read_bytes() == sqlitefiles.compact("main", ordinary).read_bytes()

@@ -1,0 +1,45 @@
+"""Makes the header of a SQLite file safe for a node, even if the file cannot be vacuumed.
+
+libdqlite assumes that a database never has more pages than its last commit says. Otherwise it writes beyond a buffer
+when it takes a snapshot. The fields are those of https://www.sqlite.org/fileformat.html#the_database_header.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from dbaccessor.backup.archive import PAGE_BYTES
+
+_HEADER_BYTES: Final = 100
+_FORMAT_VERSIONS: Final = slice(18, 20)
+_CHANGE_COUNTER: Final = slice(24, 28)
+_PAGE_COUNT: Final = slice(28, 32)
+_DEFAULT_CACHE_SIZE: Final = slice(48, 52)
+_LARGEST_ROOT_PAGE: Final = slice(52, 56)  # This is zero unless auto_vacuum is on.
+_INCREMENTAL_VACUUM: Final = slice(64, 68)
+_VALID_FOR: Final = slice(92, 96)
+_WAL_MODE: Final = b"\2\2"
+
+
+def adapt(path: Path) -> None:
+    """Adapt a file that has passed `archive.check_database`, and cut off what follows its last page."""
+    with path.open("r+b") as file:
+        header = bytearray(file.read(_HEADER_BYTES))
+        pages = _count_pages(header, path.stat().st_size)
+        header[_FORMAT_VERSIONS] = _WAL_MODE
+        header[_PAGE_COUNT] = pages.to_bytes(4)
+        header[_VALID_FOR] = header[_CHANGE_COUNTER]
+        # A node measures a transaction by its page cache. In a large cache, pages that were only read would count too.
+        header[_DEFAULT_CACHE_SIZE] = bytes(4)
+        # Only VACUUM switches auto_vacuum off. But INCREMENTAL shrinks a file only by a pragma that no client sends.
+        header[_INCREMENTAL_VACUUM] = int(any(header[_LARGEST_ROOT_PAGE])).to_bytes(4)
+        file.seek(0)
+        file.write(header)
+        file.truncate(pages * PAGE_BYTES)
+
+
+def _count_pages(header: bytearray, file_bytes: int) -> int:
+    """Count as SQLite does. It ignores the header's count if the last writer was too old to update it."""
+    is_valid = any(header[_PAGE_COUNT]) and header[_VALID_FOR] == header[_CHANGE_COUNTER]
+    return int.from_bytes(header[_PAGE_COUNT]) if is_valid else -(-file_bytes // PAGE_BYTES)
