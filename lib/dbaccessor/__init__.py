@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from dbaccessor.localreads.levels import one_proof
     from dbaccessor.tls.handshake import Keyring
 
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 
 __all__ = [
     "ChangesMissed",

@@ -2,6 +2,7 @@
 
 import pytest
 
+import dbaccessor
 import hactl
 from controller.unitstate import hold
 from loopback import Cluster
@@ -35,7 +36,7 @@ def test_status_and_history_follow_a_switchover_a_restart_and_a_forced_reconfigu
     cluster.settled(3)
     members = cluster.status(1)["cluster"]["members"]
     assert [(m["unit"], m["version"], m["lag"] is None) for m in members] == [
-        (f"app/{n + 5}", "0.4.0", False) for n in range(3)
+        (f"app/{n + 5}", dbaccessor.__version__, False) for n in range(3)
     ]
 
     assert "choose one of app/5, app/6, app/7" in hactl.run(cluster.state_dir(1), "switchover", "app/0").stderr
