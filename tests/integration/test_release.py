@@ -1,4 +1,7 @@
-"""`juju refresh --path` from 0.2.0 needs no further option, and keeps the data. test_workers.py begins with 0.3.0."""
+"""`juju refresh --path` from 0.2.0 and 0.4.0 needs no further option, and keeps the data.
+
+test_workers.py begins with 0.3.0.
+"""
 
 from pathlib import Path
 
@@ -11,8 +14,9 @@ pytestmark = pytest.mark.long
 RELEASE = "6fb2aac9"
 
 
-def test_three_units_are_refreshed(deployment: Deployment, tmp_path: Path):
-    deployment.deploy(3, charmfiles.released(deployment.charm, tmp_path, RELEASE))
+@pytest.mark.parametrize("commit", [RELEASE, "bd6b14e0"], ids=["0.2.0", "0.4.0"])
+def test_three_units_are_refreshed(deployment: Deployment, tmp_path: Path, commit: str):
+    deployment.deploy(3, charmfiles.released(deployment.charm, tmp_path, commit))
     before = deployment.started_at()
 
     deployment.juju.refresh(APP, path=deployment.charm)

@@ -13,6 +13,8 @@ import pytest
 ROOT = Path(__file__).parents[2]
 # Copies of the pages as they were first released, and in a folder for each later release.
 RELEASED = sorted((ROOT / "tests" / "golden" / "released-docs").rglob("*.md"))
+# The programs of these pages start members or import each other. tests/functional runs them as their pages say.
+RUN_AS_TYPED = ("bd6b14e0/use-from-python.md", "bd6b14e0/write-a-worker.md")
 # The reference has fragments only.
 TODAY = sorted(page for folder in ("how-to", "explanation") for page in (ROOT / "docs" / folder).glob("*.md"))
 
@@ -25,7 +27,7 @@ def examples(pages: list[Path]) -> list[object]:
     ]
 
 
-@pytest.mark.parametrize("program", examples(RELEASED))
+@pytest.mark.parametrize("program", examples([page for page in RELEASED if not str(page).endswith(RUN_AS_TYPED)]))
 def test_released_example_still_imports(program: str, monkeypatch: pytest.MonkeyPatch):
     """What the programs do is in tests/functional; here nothing is run that would need a controller."""
     monkeypatch.setattr(asyncio, "run", lambda coroutine: coroutine.close())

@@ -11,15 +11,17 @@ from embeddedmembers import Members
 from memberprocesses import no_member_outlives_its_module as no_member_outlives_its_module
 from memberprocesses import no_member_outlives_its_test as no_member_outlives_its_test
 
-LAST_RELEASE = "20f16146"
+RELEASES = {"0.3.0": "20f16146", "0.4.0": "bd6b14e0"}
 
 
 @pytest.fixture
-def released(tmp_path):
+def released(tmp_path, request):
+    """The packages of 0.3.0, or of the version that the test gives as an indirect parameter."""
+    commit = RELEASES[getattr(request, "param", "0.3.0")]
     root = Path(__file__).parents[3]
-    packed = subprocess.run(["git", "archive", LAST_RELEASE, "lib"], cwd=root, capture_output=True, check=False)
+    packed = subprocess.run(["git", "archive", commit, "lib"], cwd=root, capture_output=True, check=False)
     if packed.returncode:
-        pytest.skip(f"this checkout does not have the commit {LAST_RELEASE}")
+        pytest.skip(f"this checkout does not have the commit {commit}")
     subprocess.run(["tar", "x", "-C", tmp_path], input=packed.stdout, check=True)
     return tmp_path / "lib"
 

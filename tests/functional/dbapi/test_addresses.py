@@ -209,7 +209,7 @@ def upgrade_story(_, folder, library):
 
 
 @pytest.mark.long
-def test_members_of_the_last_release_are_upgraded_one_by_one_and_can_then_move(tmp_path, released):
+def test_members_of_version_0_3_0_are_upgraded_one_by_one_and_can_then_move(tmp_path, released):
     ownnames.run(upgrade_story, tmp_path, str(released))
 
 
@@ -309,5 +309,5 @@ def test_a_laptops_database_moves_to_a_server_and_grows_into_three(tmp_path):
 
 
 @pytest.mark.long
-def test_a_laptops_database_of_the_last_release_grows_too(tmp_path, released):
+def test_a_laptops_database_of_version_0_3_0_grows_too(tmp_path, released):
     ownnames.run(laptop_story, tmp_path, str(released))

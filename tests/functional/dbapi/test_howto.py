@@ -18,6 +18,7 @@ from dbaccessor.embedded import users
 
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs" / "how-to" / "use-from-python.md").read_text()
+RELEASED = (ROOT / "tests" / "golden" / "released-docs" / "bd6b14e0" / "use-from-python.md").read_text()
 NETWORK = f"127.80.{os.getpid() % 250}."
 
 # The rest of a Django project.
@@ -37,10 +38,10 @@ urlpatterns = [path("", join)]
 """
 
 
-@pytest.fixture
-def start(tmp_path):
+@pytest.fixture(params=[PAGE, pytest.param(RELEASED, marks=pytest.mark.long)], ids=["today", "0.4.0"])
+def start(tmp_path, request):
     """Write the page's programs, with loopback addresses of our own. Return a function that starts Python there."""
-    for name, program in re.findall(r'```python\n(?="""([\w.]+):)(.*?)```', PAGE, re.DOTALL):
+    for name, program in re.findall(r'```python\n(?="""([\w.]+):)(.*?)```', request.param, re.DOTALL):
         (tmp_path / name).write_text(program.replace("127.0.0.", NETWORK))
     environment = {**os.environ, "PYTHONPATH": str(ROOT / "lib"), "DJANGO_SETTINGS_MODULE": "settings"}
     environment |= {"DB_DIRECTORY": "data", "DB_ADDRESS": NETWORK + "9", "DB_MEMBERS": NETWORK + "9"}

@@ -486,7 +486,7 @@ def test_one_member_says_why_its_reads_go_to_the_leader(tmp_path):
 
 
 @pytest.mark.long
-def test_beside_the_last_release_reads_are_local_only_under_a_new_leader(tmp_path, released, answers):
+def test_beside_version_0_3_0_reads_are_local_only_under_a_new_leader(tmp_path, released, answers):
     with Members(tmp_path / "members", block=85) as members:
         members.start(0, local_reads=True)  # The founder leads.
         members.start(1, 2, library=released)
@@ -507,3 +507,40 @@ def test_beside_the_last_release_reads_are_local_only_under_a_new_leader(tmp_pat
             assert time.monotonic() < deadline, reason
 
         assert not answers
+
+
+# A query with a function of the program runs only on the copy.
+COUNTING = """
+import json, sys, dbaccessor
+db = dbaccessor.connect(**json.loads(sys.argv[1]), autocommit=True, wait_seconds=60)
+db.create_function("here", 0, lambda: 1)
+for _ in range(3):
+    db.execute("UPDATE t SET a = a + 1")
+    print(db.execute("SELECT a FROM t WHERE here()").scalar())
+print(dbaccessor.__version__)
+"""
+
+
+@pytest.mark.parametrize("released", ["0.4.0"], indirect=True)
+def test_a_released_program_reads_the_copy_of_a_new_member(pair, released):
+    line = [sys.executable, "-c", COUNTING, json.dumps(pair.arguments)]
+
+    said = subprocess.check_output(line, env={"PYTHONPATH": str(released)}, text=True, timeout=100)
+
+    assert said.split() == ["1", "2", "3", "0.4.0"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("released", ["0.4.0"], indirect=True)
+def test_a_new_program_follows_migrations_on_released_members(tmp_path, released, answers):
+    with Members(tmp_path / "members", block=85) as members:
+        members.form(library=released, local_reads=True)
+        members.directory = members.root / "1"
+        pair = Pair(members, answers)
+        typed = pair.connect(detect_types=sqlite3.PARSE_DECLTYPES)
+
+        for n in range(3):
+            pair.remote.executescript(f"DROP VIEW IF EXISTS v; CREATE VIEW v AS SELECT * FROM (SELECT {n} AS c{n})")
+            local = pair.until_local(lambda: typed.execute("SELECT * FROM v").fetchone())
+
+            assert dict(local) == dict(pair.remote.execute("SELECT * FROM v").fetchone()) == {f"c{n}": n}

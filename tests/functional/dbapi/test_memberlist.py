@@ -327,7 +327,7 @@ def test_member_that_brings_another_id_along_survives_restarts_and_is_removed(on
 
 @pytest.mark.long
 @pytest.mark.parametrize("leads", [False, True], ids=["a follower", "the leader"])
-def test_member_of_the_last_release_stops_every_change_but_its_own_removal(tmp_path, capsys, released, leads):
+def test_member_of_version_0_3_0_stops_every_change_but_its_own_removal(tmp_path, capsys, released, leads):
     with Cluster(tmp_path, capsys) as cluster:
         old = 0 if leads else 2  # The founder leads.
         cluster.start(old, members=cluster.first, library=released)

@@ -16,6 +16,7 @@ from controller.control import unixhttp
 from controller.jobworkers import charmsettings
 
 PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "write-a-worker.md"
+RELEASED = Path(__file__).parents[2] / "golden" / "released-docs" / "bd6b14e0" / "write-a-worker.md"
 
 
 def test_the_database_behaves_as_under_the_harness(single):
@@ -124,8 +125,9 @@ def test_failed_trial_changes_nothing(single):
     assert "marked as breaking this version" in refusal(program())
 
 
-def test_the_how_to_as_typed(single, tmp_path):
-    page = PAGE.read_text()
+@pytest.mark.parametrize("path", [PAGE, pytest.param(RELEASED, marks=pytest.mark.long)], ids=["today", "0.4.0"])
+def test_the_how_to_as_typed(single, tmp_path, path):
+    page = path.read_text()
     program, test = re.findall(r"```python\n(.*?)```", page, re.DOTALL)[:2]
     (tmp_path / "census.py").write_text(program)
     (tmp_path / "test_census.py").write_text(test)
