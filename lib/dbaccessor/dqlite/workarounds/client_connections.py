@@ -87,7 +87,6 @@ class ClientConnections:
         # Our copies of the tables of file methods by the original's address, and the reverse.
         self._copies: dict[int, _Methods] = {}
         self._originals: dict[int, int] = {}
-        self._on_lock = CFUNCTYPE(*_SHM_LOCK)(self._lock_index)
         # Keeps SQLite from freeing a connection while the member's thread uses it.
         self._lock = threading.Lock()
 
@@ -103,6 +102,7 @@ class ClientConnections:
         self._next_statement = declare("next_stmt", c_void_p, c_void_p)
         self._is_unfinished = declare("stmt_busy", c_int)
         self._interrupt = declare("interrupt", None)
+        self._on_lock = CFUNCTYPE(*_SHM_LOCK)(self._lock_index)
 
     def note_opening(self, db: int) -> None:
         """Call this for every new connection. libdqlite opens all of them on the thread of its loop."""
