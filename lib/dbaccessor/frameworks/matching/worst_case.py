@@ -7,8 +7,8 @@ import math
 import re
 from typing import Any, Final, NamedTuple
 
-# This many steps take a few milliseconds.
-MAX_STEPS: Final = 1e6
+# This many steps take a few milliseconds at most. Several queries may hold the GIL that long in turn.
+MAX_STEPS: Final = 3e5
 # The lengths of text that are considered. Each is about a fifth above the one before.
 _LENGTHS: Final = sorted({int(1.2**power) for power in range(76)})
 

@@ -47,7 +47,7 @@ def test_a_search_that_may_be_slow_does_not_count_as_quick(pattern, length):
 
 
 @pytest.mark.parametrize(
-    ("pattern", "length"), [("(?i)cat|dog", 10_000), ("^[a-z]+$", 10_000), (r"^\w+@\w+\.org", 200)]
+    ("pattern", "length"), [("(?i)cat|dog", 10_000), ("^[a-z]+$", 10_000), (r"^\w+@\w+\.org", 100)]
 )
 def test_an_ordinary_search_needs_no_child(pattern, length):
     search.is_found(pattern, "a" * length)
