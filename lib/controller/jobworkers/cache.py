@@ -28,7 +28,7 @@ _RUNTIME: Final = (
     *(f"dbaccessor/{name}.py" for name in ("__init__", "errors", "interruptions", "plaintext", "transports")),
     *(f"dbaccessor/dqlite/{folder}*.py" for folder in ("", "content/", "workarounds/")),
     *(f"dbaccessor/frameworks/{name}.py" for name in ("__init__", "asyncconnection", "dialect")),
-    *(f"dbaccessor/localreads/{name}.py" for name in ("__init__", "queries")),
+    *(f"dbaccessor/localreads/{name}.py" for name in ("__init__", "callbacks", "queries")),
 )
 # With these, SQLAlchemy finds its dialect there.
 _METADATA: Final = {

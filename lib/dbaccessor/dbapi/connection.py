@@ -69,7 +69,6 @@ def exclusive(method: _Method) -> _Method:
             except errors.DbAccessorError as error:
                 raise exceptions.translate(error) from error
             finally:
-                transactions.is_waiting = False
                 if self._closed:
                     self._session.abandon()
 

@@ -126,10 +126,14 @@ class Transactions:
     def wait_for(self, request: Callable[..., _T], *arguments: object) -> _T:
         """Call a method of the session that sends something."""
         try:
-            self.is_waiting = True
-            return request(*arguments)
-        finally:
-            self.is_waiting = False
+            try:
+                self.is_waiting = True
+                return request(*arguments)
+            finally:
+                self.is_waiting = False
+        except BaseException:
+            self.is_waiting = False  # The exception may have come within the `finally`.
+            raise
 
     def control(self, verb: str, sql: str) -> None:
         if verb == "ROLLBACK":

@@ -8,6 +8,7 @@ import logging
 import sqlite3
 from typing import Final
 
+from dbaccessor import interruptions
 from dbaccessor.dqlite.functions import FUNCTIONS
 
 log = logging.getLogger(__name__)
@@ -56,4 +57,5 @@ def load(framework: str) -> None:
     try:
         importlib.import_module(_MODULES[framework])
     except Exception as error:  # noqa: BLE001  # Queries without these functions still work.
+        interruptions.pass_on(error)
         log.error("the member lacks the SQL functions of %s: %r; install that in the member's Python", framework, error)

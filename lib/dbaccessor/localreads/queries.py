@@ -5,24 +5,23 @@ A query whose outcome might differ from the leader's raises sqlite3.Error, like 
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import itertools
 import re
 import sqlite3
-import sys
 import time
 import weakref
 from collections.abc import Callable, Generator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from dbaccessor import errors
+from dbaccessor import errors, interruptions
 from dbaccessor.dqlite import one_schema, sqlfunctions
 from dbaccessor.dqlite.rows import Rows
 from dbaccessor.dqlite.statements import Statement
 from dbaccessor.dqlite.values import InvalidText, Value
 from dbaccessor.dqlite.workarounds import widerows
+from dbaccessor.localreads.callbacks import Guard, GuardedSqlite
 
 Part = Sequence[tuple[Any, ...]]
 # Each defines one function, aggregate or collation of the program.
@@ -30,13 +29,6 @@ Definitions = tuple[Callable[[sqlite3.Connection], object], ...]
 
 PART_ROWS: Final = 1000
 _PROGRESS_STEPS: Final = 50_000  # About a millisecond.
-# A transaction would keep its state for later queries.
-_NEVER: Final = (sqlite3.SQLITE_ATTACH, sqlite3.SQLITE_TRANSACTION, sqlite3.SQLITE_SAVEPOINT)
-# The functions and tables that describe a connection, a file or a build of SQLite, and so only the leader's count.
-_OF_THE_LEADER: Final = re.compile(
-    r"sqlite_(version|source_id|compileoption_\w+|offset|log|stmt|dbpage|memstat)|fts5_source_id|load_extension"
-    r"|(total_)?changes|last_insert_rowid|dbstat|bytecode|tables_used|pragma_\w+"
-)
 _COLUMNS: Final = (
     "SELECT s.name, c.name FROM sqlite_schema AS s, pragma_table_xinfo(s.name) AS c"
     " WHERE s.type = 'table' AND s.rootpage AND "
@@ -136,13 +128,14 @@ class CopyConnection:
     def __init__(self, path: Path, definitions: Definitions, is_other_build: bool = False) -> None:
         self._is_other_build = is_other_build
         self._is_portable: dict[str, bool] = {}  # For the present schema.
-        self._guard = guard = _Guard()
+        self._guard = guard = Guard()
         self.is_open = True
         self._schema_version: tuple[int] | None = None
         self._is_like_the_leader = False
         self._has_views = False
         self._has_definitions = bool(definitions)
-        self._sqlite = db = sqlite3.connect(f"{path.as_uri()}?mode=ro", 0.1, uri=True, check_same_thread=False)
+        self._sqlite = db = GuardedSqlite(f"{path.as_uri()}?mode=ro", timeout=0.1, uri=True, check_same_thread=False)
+        db.guard = guard
         try:
             db.execute("PRAGMA query_only = ON")
             db.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 0)
@@ -152,10 +145,9 @@ class CopyConnection:
             self._check_schema()  # This opens the write-ahead log.
         except BaseException:
             db.close()
+            guard.raise_cause()
             raise
-        watch = guard.watch()
-        next(watch)
-        db.set_progress_handler(watch.__next__, _PROGRESS_STEPS)
+        db.set_progress_handler(guard.progress_handler, _PROGRESS_STEPS)
 
     def close(self) -> None:
         self._sqlite.close()
@@ -170,10 +162,11 @@ class CopyConnection:
         done: Callable[[], None],
         schema_version: int | None = None,
     ) -> Rows:
-        """Return the result. Call `done` when this connection is free again, also after an error.
+        """Return the result. Call `done` when this connection is free again, also after an error of the query.
 
         `seconds` counts only the time in SQLite. Raises NotReady after it, and sqlite3.Error. With
         `schema_version`, raises OtherSchema unless the result is of that version.
+        Any other exception closes the connection.
         """
         guard, cursor = self._guard, None
         guard.deadline, guard.is_given_up = time.monotonic() + seconds, is_given_up
@@ -193,12 +186,9 @@ class CopyConnection:
             self._require_schema(schema_version)
             if not self._is_like_the_leader or len(columns) > widerows.MAX_COLUMNS:
                 raise sqlite3.NotSupportedError("only the leader gives this query's result")
-        except BaseException:
-            with contextlib.ExitStack() as ending:
-                ending.callback(done)
-                if cursor is not None:
-                    ending.callback(cursor.close)
-                guard.raise_cause()
+            guard.raise_cause()
+        except BaseException as error:
+            self._fail(error, cursor, done)
             raise
         if len(first) < PART_ROWS:
             done()
@@ -215,13 +205,32 @@ class CopyConnection:
                 self._guard.deadline = time.monotonic() + seconds
                 part = self._fetch(cursor)
                 seconds = self._guard.deadline - time.monotonic()
-        except sqlite3.Error as error:
-            self._guard.raise_cause()
-            raise translate(error) from error
-        finally:
+        except GeneratorExit:
             cursor.close()
             done()
+            raise
+        except BaseException as error:
+            raise translate(self._fail(error, cursor, done)) from error
+        cursor.close()
+        done()
         yield part
+
+    def _fail(self, error: BaseException, cursor: sqlite3.Cursor | None, done: Callable[[], None]) -> sqlite3.Error:
+        """End a query that has raised `error`. Return that if it is SQLite's own. Otherwise raise the true cause."""
+        if cursor is not None:
+            cursor.close()
+        try:
+            if not isinstance(error, sqlite3.Error) or interruptions.is_from_handler(error):
+                raise error
+            self._guard.raise_cause(error)
+        except errors.DbAccessorError:
+            done()
+            raise
+        except BaseException:
+            self.close()  # The exception may have left it in any state.
+            raise
+        done()
+        return error
 
     def _fetch(self, cursor: sqlite3.Cursor) -> Part:
         rows: list[tuple[Any, ...]] = []
@@ -279,53 +288,10 @@ class CopyConnection:
                     self._guard.denied_columns = set(self._sqlite.execute(_VIRTUAL_COLUMNS))
                 self._has_views = bool(self._sqlite.execute(_ANY_VIEW).fetchall())
                 # This also makes SQLite compile the cached statements again, even those that open no table.
-                self._sqlite.set_authorizer(self._guard.authorize)
+                self._sqlite.set_authorizer(self._guard.authorizer)
             self._schema_version, self._guard.has_compiled = version, False
         finally:
             self._guard.allows_all = False
-
-
-class _Guard:
-    """The callbacks of one connection. They do not refer to it, so that it closes as soon as it is dropped."""
-
-    def __init__(self) -> None:
-        self.deadline = 0.0
-        self.is_given_up: Callable[[], bool] = bool
-        self.denied_columns: set[tuple[str, str]] = set()
-        self.allows_all = self.has_compiled = False
-        self._cause: BaseException | None = None
-
-    def authorize(self, action: int, first: str | None, second: str | None, *_: object) -> int:
-        """Writes need no rule here: the file is open for reading only. Virtual tables compile some in advance."""
-        self.has_compiled = True
-        name = {sqlite3.SQLITE_READ: first, sqlite3.SQLITE_FUNCTION: second}.get(action) or ""
-        is_pragma = action == sqlite3.SQLITE_PRAGMA and (first not in ("data_version", "page_size") or second)
-        is_of_the_leader = _OF_THE_LEADER.fullmatch(name.lower()) or (first, second) in self.denied_columns
-        is_denied = is_pragma or action in _NEVER or is_of_the_leader
-        return sqlite3.SQLITE_DENY if is_denied and not self.allows_all else sqlite3.SQLITE_OK
-
-    def watch(self) -> Generator[bool]:
-        """Yield whether to end the query. sqlite3 drops a callback's exception, and with it Ctrl-C.
-
-        A function would get that exception before its first line. A generator gets it within `try`.
-        """
-        while True:
-            try:
-                yield self._cause is not None
-                while time.monotonic() < self.deadline and not self.is_given_up():
-                    yield False
-                    if "gevent" in sys.modules:
-                        time.sleep(1e-9)  # The other greenlets run meanwhile. With 0, timers and sockets would wait.
-                self._cause = errors.NotReady("the query did not end in time")
-            except GeneratorExit:
-                return
-            except BaseException as error:  # noqa: BLE001
-                self._cause = error
-
-    def raise_cause(self) -> None:
-        cause, self._cause = self._cause, None
-        if cause is not None:
-            raise cause from None
 
 
 def translate(error: sqlite3.Error) -> errors.DbAccessorError:

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from dbaccessor import decoding, errors
+from dbaccessor import decoding, errors, interruptions
 from dbaccessor.blocking import loopthread
 from dbaccessor.blocking.client import Client
 from dbaccessor.blocking.session import Limits, Session
@@ -118,6 +118,7 @@ class LocalReader:
         except queries.OtherSchema:
             return None
         except sqlite3.Error as error:
+            interruptions.pass_on(error)
             if str(error).startswith("malformed database schema"):
                 problem = f"this Python's SQLite {sqlite3.sqlite_version} cannot read the schema of {database}: {error}"
                 if definitions:
@@ -249,7 +250,8 @@ def _vouch_for(idle: _Idle) -> _Idle | None:
     attachment, database, *_ = idle.key
     try:
         stamp = walfile.stamp_of(idle.path)
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except (FileNotFoundError, NotADirectoryError, PermissionError) as error:
+        interruptions.pass_on(error)
         return None
     if stamp == idle.stamp:
         return idle

@@ -121,11 +121,18 @@ class LocalRead(Story):
 
     def prepare(self):
         self.insert("a")
+        self.db.execute("SELECT 1")  # This notices if the last exception has spoilt the attachment.
         wait_until(self.db._session.reader.attachment)
 
     def call(self):
         """The text is new, so SQLite compiles it."""
         assert self.db.execute(f"SELECT part FROM entry WHERE key = {self.key}").fetchall() == [("a",)]
+
+
+class LocalReadOnNewConnection(LocalRead):
+    def prepare(self):
+        super().prepare()
+        self.db._session.reader.close_idle()
 
 
 class Write(Story):
@@ -267,8 +274,25 @@ class WaitForSharedCommit(SharedCommit):
     position = 1
 
 
-STORIES = [Read, ReadOnNewLink, LocalRead, Write, WriteInSteps, FailingWrite, WriteMany, WriteInTransaction, Replay]
-STORIES += [Commit, NestedBlock, Block, FailingBlock, ConnectionAsBlock, SharedCommit, WaitForSharedCommit]
+STORIES = [
+    Read,
+    ReadOnNewLink,
+    LocalRead,
+    LocalReadOnNewConnection,
+    Write,
+    WriteInSteps,
+    FailingWrite,
+    WriteMany,
+    WriteInTransaction,
+    Replay,
+    Commit,
+    NestedBlock,
+    Block,
+    FailingBlock,
+    ConnectionAsBlock,
+    SharedCommit,
+    WaitForSharedCommit,
+]
 
 
 def wait_until(fact):
@@ -314,7 +338,7 @@ def reach(story, point, kind):
     return False
 
 
-@pytest.mark.parametrize("story", [Read, Write, WriteInTransaction, Commit, Block, SharedCommit])
+@pytest.mark.parametrize("story", [Read, LocalRead, Write, WriteInTransaction, Commit, Block, SharedCommit])
 def test_an_exception_at_a_sample_of_points(interrupt, story):
     interrupt(story, lambda points: random.Random(SEED).sample(points, SAMPLE))
 

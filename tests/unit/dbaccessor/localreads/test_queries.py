@@ -118,6 +118,24 @@ def test_an_exception_of_a_signal_handler_is_not_lost(run):
         signal.signal(signal.SIGVTALRM, before)
 
 
+def test_an_exception_of_a_signal_handler_within_an_sql_function_is_not_lost(writer, tmp_path: Path):
+    def handler(*_):
+        raise TimeoutError
+
+    def define(db):
+        db.create_function("interrupted", 0, lambda: signal.raise_signal(signal.SIGUSR1))
+
+    connection = CopyConnection(tmp_path / "copy", (define,))
+    before = signal.signal(signal.SIGUSR1, handler)
+    try:
+        with pytest.raises(TimeoutError):
+            connection.run(statements.read("SELECT interrupted()"), (), 30, bool, bool)
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+
+    assert not connection.is_open
+
+
 UNDER_GEVENT = """
 import gevent.monkey; gevent.monkey.patch_all()
 import pathlib, sys
