@@ -283,7 +283,7 @@ class Transaction:
         may_follow = isinstance(error, Exception) and not isinstance(
             error, (errors.NotReady, errors.NotLeader, errors.Indefinite)
         )
-        if isinstance(error, errors.Refused) and error.code in (errors.ROW, *errors.INCONSISTENT):
+        if isinstance(error, errors.Refused) and error.code in (errors.ROW, errors.READER_ENDED, *errors.INCONSISTENT):
             may_follow = False  # The library causes it, not old data. As NotReady, it would be retried in vain.
         try:
             if self._asked and may_follow:

@@ -101,6 +101,7 @@ class Exchange:
         self.asked_at = 0.0  # When the present request began.
         self.led_at = 0.0  # The last moment at which the node is known to have led.
         self._token = token
+        self._only_reads = False
         self._is_enlarged = False
         self._knows_schema = False  # Whether the schema was refreshed since the transaction began.
 
@@ -166,6 +167,8 @@ class Exchange:
             if isinstance(answer, wire.Failure) and answer.message == NO_COLUMNS:
                 self.querying = False
                 return NO_ROWS
+            if isinstance(answer, wire.Failure) and answer.code == errors.INTERRUPT:
+                answer = await self._find_cause(answer)
             self.querying = isinstance(answer, wire.RowsPart) and not answer.done
             part = self.expect(answer, wire.RowsPart, changes=False)
             (sink or rows.extend)(part.rows)
@@ -182,6 +185,15 @@ class Exchange:
                 except errors.Refused:
                     self.close()
                     raise
+
+    async def _find_cause(self, failure: wire.Failure) -> wire.Failure:
+        """Return READER_ENDED if the leader has ended this read, or else `failure`. Skips all pending responses."""
+        if self._only_reads:
+            self.send(_encode_query(interrupts.ASK_CAUSE, ()) + encode(LEADER))
+            while not isinstance(answer := await self.receive(), wire.Server):
+                if isinstance(answer, wire.Failure) and answer.code == errors.READER_ENDED:
+                    failure = answer
+        return failure
 
     async def prepare(self, database: str, *, writes: bool, deadline_seconds: float) -> None:
         """Open the database for a client's statements. After any error, the connection is closed."""
@@ -208,6 +220,7 @@ class Exchange:
         With `writes`, the node also ends a transaction that grows too large. `allow_partial_rollback` would undo that.
         """
         if self._token:
+            self._only_reads = not writes
             with contextlib.suppress(errors.Refused):  # A node of an earlier version lacks the function.
                 await self._rows(_encode_query(interrupts.query(writes=writes), (self._token,)), deadline_seconds)
 
@@ -258,7 +271,10 @@ class Exchange:
             self._knows_schema = False
         async with self.conversation(True, deadline_seconds):
             self.send(call.request)
-            return Result.of(statement, self.expect(await self.receive(), wire.Result, changes=True))
+            answer = await self.receive()
+            if isinstance(answer, wire.Failure) and answer.code == errors.ERROR and statement.verb == "COMMIT":
+                answer = await self._find_cause(answer)
+            return Result.of(statement, self.expect(answer, wire.Result, changes=True))
 
     async def run(self, call: Call, *, deadline_seconds: float | None = None) -> Result:
         """Run a statement in the transaction that `execute` has begun. The rows are in `Result.returned`."""

@@ -8,7 +8,9 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+import dqlitenodes
 from dbaccessor import errors
+from dbaccessor.database.database import Database
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.connection import Connection
 from dbaccessor.dqlite.growth import value_limit
@@ -116,7 +118,7 @@ def test_a_slow_query_ends_at_a_huge_log_and_the_leader_stays(nodes: InProcess, 
             async with running(reader.query(ENDLESS)) as query:
                 assert await until(lambda: log.grow(writer), "a relief") == ["reader"]
                 assert log.watch.frames >= walwatch.HUGE_FRAMES
-                with pytest.raises(errors.DbAccessorError):
+                with pytest.raises(errors.Refused, match="the leader has ended this read"):
                     await query
 
             assert await log.grow(writer) == ["reader"]
@@ -142,6 +144,36 @@ def test_an_ended_transaction_reads_no_newer_data_and_other_databases_go_on(node
             with pytest.raises(errors.Refused, match="the leader has ended this read"):
                 await reader.query("SELECT count(*) FROM t")
             assert not reader.usable
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("doing", ["a query", "a query for all columns", "a query in a block", "nothing in a block"])
+def test_an_ended_read_is_told_why_and_is_not_retried(nodes: InProcess, log: Log, monkeypatch, doing: str):
+    monkeypatch.setattr(dqlitenodes, "Connection", lambda *a, **k: Connection(*a, **k, token=interrupts.new_token()))
+
+    async def read(database: Database, writer: Connection) -> None:
+        if "block" not in doing:
+            await outgrow(database.read(f"SELECT * FROM ({ENDLESS})" if "all" in doing else ENDLESS), writer)
+            return
+        async with database.transaction(read_only=True) as tx:
+            await tx.query("SELECT count(*) FROM t")
+            if "query" in doing:
+                await outgrow(tx.query(ENDLESS), writer)
+            await until(lambda: log.grow(writer), "a relief")
+
+    async def outgrow(query, writer: Connection) -> None:
+        async with running(query) as task:
+            await until(lambda: log.grow(writer), "a relief")
+            await task
+
+    async def story() -> None:
+        async with client(nodes, writes=True) as writer:
+            with contextlib.closing(Database(nodes, "data")) as database:
+                with pytest.raises(errors.Refused, match="the leader has ended this read"):
+                    await read(database, writer)
+
+                assert (await database.read("SELECT count(*) FROM t")).scalar()
 
     asyncio.run(story())
 

@@ -59,4 +59,10 @@ CHANGES = (
         "lambda node: asyncio.sleep(0)",
         "tests/functional/dbapi/test_watchdog.py::test_a_stuck_loop_of_libdqlite_ends_the_member",
     ),
+    Change(
+        "an ended read is taken for a failover",
+        "dbaccessor.dqlite.workarounds.interrupts:ASK_CAUSE",
+        '"SELECT 1"',
+        f"{_CLIENTS}::test_a_slow_query_ends_at_a_huge_log_and_the_leader_stays",
+    ),
 )
