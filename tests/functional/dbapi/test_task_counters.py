@@ -53,3 +53,33 @@ def test_a_pragma_in_a_read_does_not_stay_on_the_connection(play):
         assert await database.scalar("PRAGMA secure_delete") == before
 
     play(story)
+
+
+def test_each_task_finds_only_its_own_rowid(play):
+    async def insert_and_look(database, rowid):
+        await database.execute("INSERT INTO t VALUES (?)", [rowid])
+        return await seen_by(database, "last_insert_rowid()")
+
+    async def story(database):
+        assert await together(database, *(insert_and_look(database, n) for n in (7, 8, 9))) == [7, 8, 9]
+        assert await seen_by(database, "last_insert_rowid()") == 0
+
+        assert await insert_and_look(database, 10) == 10
+        async with database.transaction() as tx:
+            assert await insert_and_look(tx, 11) == 11
+
+    play(story)
+
+
+def test_no_rowid_outlasts_a_rollback_or_a_statement_of_a_shared_commit(play):
+    async def story(database):
+        await database.execute("CREATE TABLE keyed (key PRIMARY KEY) WITHOUT ROWID")
+        with pytest.raises(dbaccessor.Refused, match="UNIQUE"):
+            await database.executemany("INSERT INTO t VALUES (?)", [[5], [5]])
+        assert (await database.execute("INSERT INTO keyed VALUES (1)")).last_insert_id == 0
+
+        results = await together(database, *(database.execute(f"INSERT INTO {t} VALUES (6)") for t in ("t", "keyed")))
+
+        assert [result.last_insert_id for result in results] == [6, 0]
+
+    play(story)

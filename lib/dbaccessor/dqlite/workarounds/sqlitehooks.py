@@ -28,7 +28,7 @@ from ctypes import CFUNCTYPE, POINTER, c_char_p, c_int, c_int64, c_uint, c_void_
 from typing import Any, Final
 
 from dbaccessor import errors
-from dbaccessor.dqlite import batch
+from dbaccessor.dqlite import batch, counters
 from dbaccessor.dqlite.functions import FUNCTIONS
 from dbaccessor.dqlite.growth import runaway, sizelimit
 from dbaccessor.dqlite.workarounds import commitlimit, interrupts, widerows
@@ -73,6 +73,8 @@ class Hooks:
         self._runaway = runaway.Guard(declare, self._is_too_large)
         self._exec = declare("exec", c_int, c_char_p, c_void_p, c_void_p, c_void_p)
         self._commit_hook = declare("commit_hook", c_void_p, c_void_p, c_void_p)
+        self._rollback_hook = declare("rollback_hook", c_void_p, c_void_p, c_void_p)
+        self._set_rowid = declare("set_last_insert_rowid", None, c_int64)
         self._autocheckpoint = declare("wal_autocheckpoint", c_int, c_int)
         self._db_config = library.sqlite3_db_config
         self._db_config.argtypes = c_void_p, c_int  # The other arguments are variadic.
@@ -95,6 +97,8 @@ class Hooks:
         self._on_describe = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))(self._describe)
         self._on_check = CFUNCTYPE(None, c_void_p, c_int, c_void_p)(self._check_deferred)
         self._on_commit = CFUNCTYPE(c_int, c_void_p)(self._before_commit)
+        self._on_rollback = CFUNCTYPE(None, c_void_p)(self._forget_rowid)
+        self._on_rowid = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))(self._take_rowid)
         self._on_token = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))(self._take_reader_token)
         self._on_writer_token = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))(self._take_writer_token)
         self._on_close = CFUNCTYPE(c_int, c_uint, c_void_p, c_void_p, c_void_p)(self._drop_token)
@@ -102,10 +106,13 @@ class Hooks:
         self._tokens: dict[int, int] = {}
         # The addresses of the connections that must not commit any more, because they are being interrupted.
         self._abandoned: set[int] = set()
+        # The addresses of the connections on which a client has called the function of `counters`.
+        self._forgetting_rowids: set[int] = set()
 
     def attach(self, db: int) -> int:
         """Set up the new connection at the address `db`. Return SQLite's result code: an error fails the opening."""
         CONNECTIONS.note_opening(db)
+        self._forgetting_rowids.discard(db)  # A closed connection may have had this address.
         self._commit_hook(db, self._on_commit, db)
         self._db_config(db, _DBCONFIG_FP_DIGITS, _REAL_DIGITS, None)
         for name, count, function in (
@@ -114,6 +121,7 @@ class Hooks:
             (widerows.FUNCTION, 1, self._on_describe),
             (widerows.FUNCTION, 2, self._on_describe),
             (batch.CHECK_FUNCTION, 0, self._on_check),
+            (counters.FUNCTION, 1, self._on_rowid),
         ):
             if code := self._create_function(db, name.encode(), count, _FUNCTION_FLAGS, None, function, None, None):
                 return int(code)
@@ -146,10 +154,21 @@ class Hooks:
             self._result_blob(context, names, len(names), _TRANSIENT)
 
     def _check_deferred(self, context: int, _count: int, _arguments: int) -> None:
+        self._forget_rowid(self._db_of(context))  # The next statement is another caller's.
         violated, highest = c_int(), c_int()
         self._db_status(self._db_of(context), _DBSTATUS_DEFERRED_FKS, ctypes.byref(violated), ctypes.byref(highest), 0)
         if violated.value:
             self._result_error(context, batch.VIOLATED.encode(), -1)
+
+    def _take_rowid(self, context: int, _count: int, arguments: Any) -> None:
+        db = self._db_of(context)
+        self._forgetting_rowids.add(db)
+        self._rollback_hook(db, self._on_rollback, db)
+        self._set_rowid(db, self._integer(arguments[0]))
+
+    def _forget_rowid(self, db: int) -> None:
+        if db in self._forgetting_rowids:
+            self._set_rowid(db, 0)
 
     def _before_commit(self, db: int) -> bool:
         """Return True to roll the transaction back."""
@@ -157,6 +176,7 @@ class Hooks:
         # libdqlite switches that off while the connection opens, but at the end of the opening SQLite switches it on.
         self._autocheckpoint(db, 0)
         self._runaway.take_spills(db)
+        self._forget_rowid(db)
         return db in self._abandoned or self._is_too_large(db)
 
     def _is_too_large(self, db: int) -> bool:

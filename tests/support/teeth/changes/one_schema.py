@@ -62,4 +62,10 @@ CHANGES = (
         "lambda tokens: frozenset()",
         f"{_COUNTERS}::test_changes_counts_only_within_the_transaction",
     ),
+    Change(
+        "a task gets the rowid of another task",
+        "dbaccessor.dqlite.workarounds.sqlitehooks:Hooks._forget_rowid",
+        "lambda self, db: None",
+        f"{_COUNTERS}::test_each_task_finds_only_its_own_rowid",
+    ),
 )
