@@ -8,6 +8,7 @@ import functools
 import logging
 import os
 import re
+import sqlite3
 import threading
 from collections.abc import Callable, Generator, Iterable
 from types import EllipsisType
@@ -21,9 +22,8 @@ from dbaccessor.dbapi.extensions import Extensions
 from dbaccessor.dbapi.transactions import LocalQueries, Session, Transactions
 from dbaccessor.dqlite import statements, tokens
 from dbaccessor.dqlite.parameters import Parameters
-from dbaccessor.dqlite.results import Result, Rows
+from dbaccessor.dqlite.results import Result, Rows, TypedResult
 from dbaccessor.dqlite.statements import Kind, Statement
-from dbaccessor.dqlite.workarounds import widerows
 
 log = logging.getLogger(__name__)
 
@@ -35,7 +35,6 @@ _LEVELS: Final = ("", "DEFERRED", "IMMEDIATE", "EXCLUSIVE")
 _VERB: Final = re.compile(r"\s*[A-Za-z]")
 # A SELECT without the words at which `Connection._read` may edit it.
 _PLAIN_QUERY: Final = re.compile(r"\s*SELECT\b(?!.*(last_insert_rowid|changes|like|unistr))", re.IGNORECASE | re.DOTALL)
-_TYPES: Final = dataclasses.replace(statements.read("SELECT ?, 1"), sql=widerows.TYPES_QUERY)
 _SCHEMA_WITH_LIKE: Final = "SELECT name, sql FROM sqlite_schema WHERE instr(lower(sql), 'like')"
 _STORED_LIKE: Final = "PRAGMA case_sensitive_like cannot apply to the LIKE in {}, which all connections share: use GLOB"
 _LOST_DDL: Final = (
@@ -248,6 +247,8 @@ class Connection(Extensions):
             self._check_thread()
             with self._lock:
                 was_closed, self._closed = self._closed, True
+                if self._local is not None:
+                    self._local.close_results()
                 if not was_closed and not self._transactions.is_waiting:  # Otherwise `exclusive` rolls back.
                     self._warn_of_lost_ddl()
                     self._transactions.wait_for(self._session.roll_back)
@@ -288,10 +289,14 @@ class Connection(Extensions):
         if statement.kind is Kind.CONTROL:
             self._transactions.control(statement.verb, sql)
             return _NOTHING, False
+        if self._detect_types & sqlite3.PARSE_DECLTYPES:
+            statement = statement.with_types
         if name := self._python_callee(statement):
             result = self._run_with_python(name, statement, values, is_alone=not self.in_transaction)
         else:
             result = self._transactions.run(statement, values)
+        if statement.wants_types and not isinstance(result, TypedResult) and result.returned:
+            raise exceptions.NotSupportedError("PARSE_DECLTYPES needs a leader of 0.4.0 or later")
         if edits:
             columns = tuple(rewriting.original_name(name, sql, edits) for name in result.returned.columns)
             result = dataclasses.replace(result, returned=Rows(columns, result.returned.rows))
@@ -315,17 +320,6 @@ class Connection(Extensions):
             self.commit()
         for sql in tokens.split_script(script):
             self._run(sql, (), in_script=True)
-
-    @exclusive
-    def _declared_types(self, sql: str) -> list[str]:
-        """Return the declared type of each result column, or no types. This costs a request."""
-        if pragmas.parse(sql) or (statement := statements.read(sql)).verb in ("PRAGMA", "EXPLAIN"):
-            return []
-        try:
-            found = self._transactions.wait_for(self._session.run, _TYPES, (statement.sql,)).returned.scalar()
-        except errors.Refused as error:
-            raise exceptions.NotSupportedError(f"PARSE_DECLTYPES needs a leader of 0.4.0 or later: {error}") from error
-        return [] if found is None else list(found.decode(errors="replace").split("\0"))
 
     def _check_open(self) -> None:
         if self._pid != os.getpid():

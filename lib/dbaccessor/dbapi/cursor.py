@@ -13,8 +13,8 @@ from dbaccessor.dbapi import conversion
 from dbaccessor.dbapi.exceptions import OperationalError, ProgrammingError, translate
 from dbaccessor.dbapi.transactions import Transactions
 from dbaccessor.dqlite.parameters import Parameters
-from dbaccessor.dqlite.results import Result
-from dbaccessor.dqlite.rows import Row, Rows
+from dbaccessor.dqlite.results import Result, TypedResult
+from dbaccessor.dqlite.rows import Row
 from dbaccessor.dqlite.values import InvalidText
 from dbaccessor.localreads.queries import PartWithInvalidText, Streamed
 
@@ -34,7 +34,6 @@ class _Connection(Protocol):
     def _run(self, sql: str, parameters: Parameters) -> tuple[Result, bool]: ...
     def _run_many(self, sql: str, many: Iterable[Parameters]) -> int: ...
     def _run_script(self, script: str) -> None: ...
-    def _declared_types(self, sql: str) -> list[str]: ...
     def _check_open(self) -> None: ...
     def _check_thread(self) -> None: ...
 
@@ -70,7 +69,7 @@ class Cursor:
     def execute(self, sql: str, parameters: Parameters = ()) -> Cursor:
         self._clear()
         result, counts_rows = self._connection._run(sql, parameters)
-        self._show(sql, result.returned)
+        self._show(result)
         self.rowcount = result.rows_affected if counts_rows else -1
         # Another thread may have inserted on this connection by now.
         self._inserted = result if result._rowid.value else self._connection._transactions.inserted
@@ -134,12 +133,12 @@ class Cursor:
         self._check_open()
         self.description, self.rowcount, self._rows = None, -1, iter(())
 
-    def _show(self, sql: str, rows: Rows) -> None:
+    def _show(self, result: Result) -> None:
+        rows = result.returned
         detect, count = self._connection._detect_types, len(rows.columns)
         self._columns, self._converters = rows.columns, [None] * count
         if detect and count:
-            has_rows = isinstance(rows, Streamed) or bool(rows)
-            declared = self._connection._declared_types(sql) if detect & sqlite3.PARSE_DECLTYPES and has_rows else []
+            declared = result.declared_types if isinstance(result, TypedResult) else ()
             names = rows.columns if detect & sqlite3.PARSE_COLNAMES else [""] * count
             self._converters = list(map(conversion.find_converter, names, [*declared, *[""] * count]))
             if detect & sqlite3.PARSE_COLNAMES:

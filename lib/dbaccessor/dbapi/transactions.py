@@ -46,9 +46,10 @@ class Session(Protocol):
 
 @runtime_checkable
 class LocalQueries(Protocol):
-    """A session with local reads. `dbaccessor.localreads.session.LocalSession` describes the method."""
+    """A session with local reads. `dbaccessor.localreads.session.LocalSession` describes the methods."""
 
     def run_here(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result | str: ...
+    def close_results(self) -> None: ...
 
 
 class Transactions:

@@ -360,7 +360,7 @@ def test_rowids_and_counts_are_never_those_of_another_connection(db, connect):
 
 def test_lastrowid_is_never_that_of_another_thread(db):
     class Overtaken(dbapi.Cursor):
-        def _show(self, sql, rows):
+        def _show(self, result):
             with ThreadPoolExecutor(1) as thread:
                 thread.submit(db.execute, "INSERT INTO t VALUES (9, 'b')").result()
 

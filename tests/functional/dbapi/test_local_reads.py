@@ -13,6 +13,7 @@ import sqlite3
 import subprocess
 import sys
 import time
+from pathlib import Path
 
 import pytest
 import sqlalchemy
@@ -259,6 +260,17 @@ def test_a_streamed_result_keeps_its_state_while_later_reads_see_new_writes(pair
 
     assert pair.local.execute("SELECT a * here() FROM t").scalar() == 1
     assert cursor.fetchmany(5000)[-1] == (5000, 0)
+
+
+@pytest.mark.parametrize("closed", ["cursor", "connection"])
+def test_close_ends_a_half_read_query(pair, closed):
+    cursor = pair.until_local(lambda: pair.local.execute(f"{NUMBERS} SELECT i FROM n, t"))
+    cursor.fetchone()
+
+    (cursor if closed == "cursor" else pair.local).close()
+    pair.local._session.reader.close_idle()
+
+    assert not [link for link in Path("/proc/self/fd").iterdir() if pair.name in os.path.realpath(link)]
 
 
 def test_an_interrupted_stream_does_not_look_complete(pair, monkeypatch):

@@ -3,13 +3,13 @@
 import asyncio
 import contextlib
 import itertools
+import sqlite3
 
 import pytest
 
 import dbaccessor
 from dbaccessor import dbapi
 from dbaccessor.blocking.link import Link
-from dbaccessor.dqlite import statements
 from dbaccessor.dqlite.connection import Connection
 
 WIDE = [f"{'w' * 200}{n}" for n in range(30)]
@@ -120,9 +120,14 @@ def test_a_plain_read_refreshes_the_schema_in_its_own_round_trip(db, monkeypatch
     assert [b"FROM t" in data for data in sent if b"sqlite_schema" in data] == [True]
 
 
-def test_declared_types_come_with_the_result(db):
-    db.executescript("CREATE TABLE t (a MONEY); INSERT INTO t VALUES (5)")
+def test_each_value_goes_to_the_converter_of_its_own_type(db, empty, monkeypatch):
+    def retype():
+        name = next(names)
+        db.executescript(f"DROP TABLE IF EXISTS t; CREATE TABLE t (a {name}); INSERT INTO t VALUES ('{name}')")
 
-    result = db._session.run(statements.read("SELECT a, 1 FROM t").with_types, ())
+    names = itertools.cycle(["EURO", "YEN"])
+    monkeypatch.setitem(sqlite3.converters, "EURO", lambda data: data == b"EURO")
+    monkeypatch.setitem(sqlite3.converters, "YEN", lambda data: data == b"YEN")
+    before_each_request(monkeypatch, b"a FROM t", retype)
 
-    assert (result.returned.rows, result.declared_types) == (((5, 1),), ("MONEY", ""))
+    assert dbaccessor.connect(**empty, detect_types=sqlite3.PARSE_DECLTYPES).execute("SELECT a FROM t").scalar() is True
