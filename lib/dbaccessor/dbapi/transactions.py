@@ -6,10 +6,9 @@ from collections.abc import Callable
 from typing import Final, Protocol, TypeVar, runtime_checkable
 
 from dbaccessor import errors
-from dbaccessor.dbapi import pragmas
+from dbaccessor.dbapi import pragmas, temporary_names
 from dbaccessor.dbapi.exceptions import NotSupportedError
 from dbaccessor.dqlite import statements, tokens
-from dbaccessor.dqlite.content import owntables
 from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.rows import Rows
 from dbaccessor.dqlite.statements import Kind, Statement
@@ -18,8 +17,6 @@ from dbaccessor.localreads.queries import Definitions
 
 _READONLY: Final = 8
 _INTERRUPTED_COMMIT: Final = errors.Indefinite("an exception has interrupted it, so its outcome is unknown")
-_TEMPORARY: Final = "a temporary table, view or trigger lasts only until its transaction ends"
-_NAMED: Final = "SELECT 1 FROM main.sqlite_schema WHERE type IN ('table', 'view') AND name = ? COLLATE NOCASE"
 _CHANGED_BY_DROP: Final = (
     "SELECT DISTINCT s.name FROM sqlite_schema AS s, pragma_foreign_key_list(s.name) AS f WHERE s.type = 'table'"
     """ AND f."table" = ?1 COLLATE NOCASE AND s.name <> ?1 COLLATE NOCASE"""
@@ -67,6 +64,7 @@ class Transactions:
         """Whether that statement belongs to the open transaction."""
         self._changes = 0
         self._session = session
+        self._temporary_names = temporary_names.TemporaryNames()
         self._savepoints: list[str] = []  # Only if the first one has begun the transaction.
         self._has_begun = False  # Whether these attributes still describe a transaction, which may have ended by now.
         self._commit_error: errors.DbAccessorError | None = None  # From a failed commit until a rollback or new work.
@@ -90,6 +88,7 @@ class Transactions:
         """
         if self._session.in_transaction:
             self._commit_error = _INTERRUPTED_COMMIT
+            self._temporary_names.commit()
             try:
                 self.wait_for(self._session.commit)
             except errors.DbAccessorError as error:
@@ -120,6 +119,7 @@ class Transactions:
         """Reset what belonged to a transaction that has ended. An exception may have skipped this at its end."""
         if self._has_begun and not self._session.in_transaction:
             self.settings.end_transaction()
+            self._temporary_names.end_transaction()
             self._savepoints.clear()
             self.has_inserted = False
             self._has_begun = False
@@ -150,8 +150,9 @@ class Transactions:
         """Run a statement in the open transaction, or else by itself."""
         if statement.kind is Kind.WRITE and self.settings.values["query_only"]:
             raise errors.Refused("attempt to write a readonly database: PRAGMA query_only is on", code=_READONLY)
-        if statement.verb == "CREATE" and statement.temporary:
-            self._check_temporary(statement)
+        if statement.verb == "CREATE" and statement.temporary and not self._session.in_transaction:
+            raise NotSupportedError(f"{temporary_names.LIFETIME}, and none is open: send BEGIN first")
+        self._temporary_names.check(statement)
         if statement.verb == "DROP" and self._session.foreign_keys:
             self._protect_children(statements.dropped_table(statement.sql))
         if statement.kind is Kind.SAVEPOINT and (self._savepoints or not self._session.in_transaction):
@@ -178,7 +179,9 @@ class Transactions:
                 pragma = statements.read(f"PRAGMA {name} = {('OFF', 'ON', 'FAST')[int(value)]}")
                 self.wait_for(self._session.run, pragma, ())
                 self.settings.note_sent(name)
-        return self.wait_for(self._session.run, statement, values)
+        result = self.wait_for(self._session.run, statement, values)
+        self._temporary_names.note(statement, self.query)
+        return result
 
     def _begin_with(self, statement: Statement, values: tuple[Value, ...], then: Callable[[], object] = bool) -> Result:
         """Begin a transaction, and run its first statement and `then`. After any exception, no transaction is open."""
@@ -217,14 +220,6 @@ class Transactions:
             self._session.spoil()  # It is no longer known which RELEASE must commit.
             raise
         return result
-
-    def _check_temporary(self, statement: Statement) -> None:
-        """Refuse a temporary object whose end, with its transaction, the program would not notice."""
-        if not self._session.in_transaction:
-            raise NotSupportedError(f"{_TEMPORARY}, and none is open: send BEGIN first")
-        name = owntables.new_name(tokens.split(statement.sql))
-        if name is not None and self.query(_NAMED, name.text):
-            raise NotSupportedError(f"{_TEMPORARY}, and then {name.text} would mean the permanent one: rename it")
 
     def _protect_children(self, table: str | None) -> None:
         """Refuse a DROP TABLE that would cascade. Migration tools drop a table in order to rebuild it."""

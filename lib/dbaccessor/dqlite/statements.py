@@ -20,7 +20,7 @@ from dbaccessor import errors
 from dbaccessor.dqlite import counters, one_schema, parameters
 from dbaccessor.dqlite.content import nultext, owntables
 from dbaccessor.dqlite.parameters import Parameters
-from dbaccessor.dqlite.tokens import Token, split, split_script
+from dbaccessor.dqlite.tokens import Token, split, split_script, target
 from dbaccessor.dqlite.values import Value
 from dbaccessor.dqlite.workarounds import columntypes, interrupts, widerows
 from dbaccessor.dqlite.workarounds.widerows import Width
@@ -192,11 +192,7 @@ def dropped_table(sql: str) -> str | None:
     tokens = split(sql)
     if len(tokens) < 3 or [token.text for token in tokens[:2]] != ["DROP", "TABLE"]:
         return None
-    last = tokens[-1]
-    if last.kind == "word":
-        return sql[last.start : last.end]
-    quote = sql[last.start]  # Undo the doubling of quotes inside the name. Brackets have no such escape.
-    return last.text if quote == "[" else last.text.replace(quote * 2, quote)
+    return target(sql, "DROP")[1]
 
 
 def _read(sql: str) -> Statement:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -67,6 +68,27 @@ def split(sql: str) -> list[Token]:
         depth += (text == "(") - (text == ")") if kind == "other" else 0
         tokens.append(Token(kind, text, depth, match.start(), match.end()))
     return tokens
+
+
+def target(sql: str, verb: str) -> tuple[str, str]:
+    """Return the schema and the name of the table or view that a statement changes, alters or drops. "" means none."""
+    rest = list(itertools.dropwhile(lambda token: token.depth or not token.is_word(verb), split(sql)))[1:]
+    if rest and rest[0].is_word("OR"):
+        del rest[:2]
+    if verb != "UPDATE" and (verb == "CREATE" or not rest or not rest.pop(0).is_word("INTO", "FROM", "TABLE", "VIEW")):
+        return "", ""
+    if len(rest) > 2 and rest[0].is_word("IF") and rest[1].is_word("EXISTS"):
+        del rest[:2]
+    if len(rest) > 2 and (rest[1].kind, rest[1].text) == ("other", "."):
+        return _name(sql, rest[0]), _name(sql, rest[2])
+    return "", _name(sql, rest[0]) if rest else ""
+
+
+def _name(sql: str, token: Token) -> str:
+    if token.kind != "quoted":
+        return sql[token.start : token.end]
+    quote = sql[token.start]  # Undo the doubling of quotes inside the name. Brackets have no such escape.
+    return token.text if quote == "[" else token.text.replace(quote * 2, quote)
 
 
 def split_script(text: str) -> Iterator[str]:

@@ -299,11 +299,30 @@ def test_no_temporary_object_ends_unnoticed(db):
         with pytest.raises(dbapi.NotSupportedError, match="send BEGIN first"):
             db.execute(f"CREATE {sql}")
     with db.transaction():
-        for sql in ("TEMP TABLE IF NOT EXISTS [T] (a)", "VIEW temp.t AS SELECT 1"):
-            with pytest.raises(dbapi.NotSupportedError, match="would mean the permanent one"):
-                db.execute(f"CREATE {sql}")
         db.execute("CREATE TEMP TABLE u AS SELECT name FROM t")
         assert db.execute("SELECT * FROM u").scalar() == "kept"
+
+
+def test_a_temporary_table_hides_a_permanent_one_which_no_later_cleanup_hits(db):
+    db.execute(INSERT, ["kept"])
+    for _ in range(2):
+        with db.transaction():
+            db.execute("CREATE TEMP TABLE [T] AS SELECT * FROM main.t")
+            db.execute("UPDATE t SET name = 'copy'")
+            assert db.execute("SELECT name FROM t").scalar() == "copy"
+
+    for sql in ("DROP TABLE IF EXISTS t", "WITH x AS (SELECT 1) DELETE FROM `t`", "UPDATE OR FAIL t SET name = 1"):
+        with pytest.raises(dbapi.NotSupportedError, match=r"write main\.t"):
+            db.execute(sql)
+    assert db.execute("SELECT name FROM t").scalar() == "kept"
+    assert db.execute("DELETE FROM main.t").rowcount == 1
+
+
+@pytest.mark.parametrize("end", ["DROP TABLE t; COMMIT", "ROLLBACK TO a; COMMIT", "ROLLBACK"])
+def test_a_temporary_table_that_sqlite_would_have_ended_frees_its_name(db, end):
+    db.executescript(f"BEGIN; SAVEPOINT a; CREATE TEMP TABLE t (a); {end}")
+
+    assert db.execute(INSERT, ["permanent"]).rowcount == 1
 
 
 def test_a_dump_loads_without_the_samples_of_analyze(db):
