@@ -16,13 +16,25 @@ _MIN_ROWS: Final = 4  # A batch takes three round trips.
 _MAX_ROWS: Final = 250
 _MAX_VALUES: Final = 4000
 _MAX_BYTES: Final = 1 << 20
+# SQLite checks foreign keys at the end of a statement, so a later row of a batch could hide an earlier row's violation.
+# That needs a table (?1) that refers to itself, or else a trigger, or rows that overwrite others (?2).
+_MAY_HIDE_VIOLATION: Final = """
+    WITH object AS (SELECT * FROM main.sqlite_schema UNION ALL SELECT * FROM temp.sqlite_schema)
+    SELECT EXISTS (SELECT 1 FROM pragma_foreign_key_list(?1) WHERE "table" = ?1 COLLATE NOCASE)
+        OR EXISTS (SELECT 1 FROM object WHERE sql LIKE '%references%') AND EXISTS (
+            SELECT 1 FROM object WHERE tbl_name = ?1 COLLATE NOCASE AND name NOT GLOB 'schema_change_*'
+                AND (?2 OR type = 'trigger' OR sql LIKE '%conflict%replace%'))
+"""
 
 
 class Batch:
     """Collects the rows for one statement. `run` must be in a transaction. The methods raise what it raises."""
 
-    def __init__(self, statement: Statement, run: Callable[[Statement, tuple[Value, ...]], Result]) -> None:
+    def __init__(
+        self, statement: Statement, run: Callable[[Statement, tuple[Value, ...]], Result], *, foreign_keys: bool
+    ) -> None:
         self.rows_affected = 0
+        self._is_safe = None if foreign_keys else True  # Whether a batch fails whenever one of its rows would.
         self._statement = statement
         self._run = run
         self._around = _around_row(statement)
@@ -48,6 +60,10 @@ class Batch:
     def _insert_together(self, rows: list[tuple[Value, ...]]) -> bool:
         """Return False if nothing was inserted. As in sqlite3, the rows before a failing one must stay."""
         assert self._around is not None
+        if self._is_safe is None:
+            self._is_safe = not self._may_hide_violation()
+        if not self._is_safe:
+            return False
         row = f"({','.join('?' * len(rows[0]))})"
         try:
             together = statements.read(",".join([row] * len(rows)).join(self._around))
@@ -65,6 +81,12 @@ class Batch:
         self._run(statements.read("RELEASE executemany"), ())
         self.rows_affected += result.rows_affected if result else 0
         return result is not None
+
+    def _may_hide_violation(self) -> bool:
+        sql = self._statement.sql
+        _, table = tokens.target(sql, self._statement.verb)
+        overwrites = any(token.is_word("REPLACE", "UPDATE") for token in tokens.split(sql))
+        return bool(self._run(statements.read(_MAY_HIDE_VIOLATION), (table, int(overwrites))).returned.scalar())
 
 
 def can_read_ahead(many: object) -> bool:

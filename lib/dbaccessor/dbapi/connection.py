@@ -384,7 +384,7 @@ class Connection(Extensions):
             log.warning(_LOST_DDL)
 
     def _run_batches(self, statement: Statement, many: Iterable[Parameters]) -> int:
-        batch = batching.Batch(statement, self._transactions.run)
+        batch = batching.Batch(statement, self._transactions.run, foreign_keys=self._session.foreign_keys)
         try:
             for parameters in many:
                 values = conversion.bind(statement, parameters)

@@ -293,6 +293,34 @@ def test_ddl_that_sqlite3_would_have_kept_is_not_lost_in_silence(connect, caplog
     assert ('connect with isolation_level=""' in caplog.text) == warns
 
 
+@pytest.mark.parametrize(
+    ("schema", "verb", "rows"),
+    [
+        ("CREATE TABLE n (id PRIMARY KEY, up REFERENCES N)", "INSERT", [(1, None), (2, 3), (3, 1), (4, 1)]),
+        (
+            "CREATE TABLE p (id PRIMARY KEY); CREATE TABLE n (id PRIMARY KEY, up REFERENCES p)",
+            "REPLACE",
+            [(1, None), (2, 9), (2, None), (4, None)],
+        ),
+        (
+            "CREATE TABLE p (id PRIMARY KEY); CREATE TABLE n (id, up REFERENCES p);"
+            " CREATE TRIGGER g AFTER INSERT ON n BEGIN INSERT INTO p VALUES (new.id); END",
+            "INSERT",
+            [(1, None), (2, 3), (3, 1), (4, 1)],
+        ),
+    ],
+    ids=["own parent", "replace", "trigger"],
+)
+def test_a_later_row_of_executemany_does_not_hide_a_missing_parent(same, schema, verb, rows):
+    def story(db):
+        db.executescript(f"PRAGMA foreign_keys = ON; {schema}")
+        with pytest.raises(sqlite3.IntegrityError):
+            db.executemany(f"{verb} INTO n VALUES (?, ?)", rows)
+        return db.execute("SELECT id FROM n").fetchall()
+
+    same(story)
+
+
 def test_no_temporary_object_ends_unnoticed(db):
     db.execute(INSERT, ["kept"])
     for sql in ("TEMP TABLE t (a)", "TABLE temp.u (a)", "TEMP TRIGGER g AFTER INSERT ON t BEGIN SELECT 1; END"):
