@@ -96,6 +96,7 @@ class Exchange:
         self.queries_behind = False  # Whether queries are sent behind the present request.
         self.begins_apart = False  # libdqlite 1.18.1 refuses parameters in a request with several statements.
         self.foreign_keys = True
+        self.has_settings = False  # Whether a caller's pragma may have outlasted its transaction.
         self.anchor: Anchor | None = None  # The newest mark at the time `anchored_at`.
         self.anchored_at = 0.0
         self.asked_at = 0.0  # When the present request began.
@@ -327,6 +328,12 @@ class Exchange:
             await self.ask(request, wire.Result, deadline_seconds)
             self.foreign_keys = wanted
 
+    async def reset_settings(self, *, deadline_seconds: float | None = None) -> None:
+        """Undo the pragmas of the connection's last user."""
+        if self.has_settings:
+            await self._rows(_encode_query("PRAGMA secure_delete = FAST", ()), deadline_seconds)
+            self.has_settings = False
+
     async def set_application_id(self, number: int, *, deadline_seconds: float | None = None) -> None:
         """Write `number` into the application id field of the database's header. SQLite itself ignores this field."""
         request = wire.Request(RequestType.EXEC_SQL, (0, f"PRAGMA application_id = {number:d}"))
@@ -365,6 +372,7 @@ class Exchange:
         An error is returned if the connection can go on after it. Any exception closes the connection.
         """
         statement = call.statement
+        self.has_settings |= statement.changes_setting
         await self._enlarge_for(statement, seconds)
         before = after = b""
         if statement.needs_description and statement.kind is Kind.READ and not in_transaction:

@@ -88,6 +88,18 @@ def test_after_sqlite_has_rolled_back_nothing_runs_until_rollback(db):
     assert names(db) == []
 
 
+def test_a_pragma_does_not_pass_to_the_next_user_of_a_link(db, other, monkeypatch):
+    monkeypatch.setattr(session, "_RECENT_SECONDS", 60)
+    note = "INSERT INTO t (name) SELECT ? || secure_delete FROM pragma_secure_delete"
+    db.execute("PRAGMA secure_delete = ON")
+    db.execute(note, ["own: "])
+    db.commit()
+
+    other.execute(note, ["other: "])
+
+    assert names(db) == ["own: 1", "other: 2"]
+
+
 def fail_at_a_deferred_key(db):
     db.executescript("PRAGMA foreign_keys = ON; CREATE TABLE child (t REFERENCES t DEFERRABLE INITIALLY DEFERRED)")
     db.execute("INSERT INTO child VALUES (7)")

@@ -114,7 +114,7 @@ class Failover(Generic[_L]):
         This needs no confirmation: the mark changes a page, so the commit needs a majority.
         """
         self.link, deadline = link, self._route.statement_deadline()
-        if link.begins_apart or link.foreign_keys != self._foreign_keys:
+        if link.begins_apart or link.has_settings or link.foreign_keys != self._foreign_keys:
             return None
         try:
             await marking.read_anchor(self._route, link, self._route.wait_deadline())
@@ -167,6 +167,7 @@ class Failover(Generic[_L]):
     async def _begin(self, deadline: float) -> _L:
         link = await self._route.take(deadline)
         try:
+            await link.reset_settings(deadline_seconds=self._proof.left(deadline))
             await link.set_foreign_keys(self._foreign_keys, deadline_seconds=self._proof.left(deadline))
             if self._read_only:
                 await link.execute("BEGIN", deadline_seconds=self._proof.left(deadline))
