@@ -16,6 +16,8 @@ from dbaccessor.database import pool
 from dbaccessor.dqlite import exchange, wire
 from dbaccessor.dqlite.connection import SLOW_SECONDS
 from dbaccessor.dqlite.exchange import Exchange
+from dbaccessor.dqlite.large_result import Collector
+from dbaccessor.dqlite.results import Rows, Sink
 
 _CHUNK_BYTES = 64 * 1024
 _DEFAULT_SECONDS = 10.0
@@ -57,6 +59,7 @@ class Link(Exchange):
         self._unsent = wire.HELLO
         self._unread_beats = 0
         self._deadline = 0.0
+        self._received_bytes = 0  # Since the last request.
 
     def close(self) -> None:
         """Close the connection. The node rolls an open transaction back."""
@@ -111,6 +114,7 @@ class Link(Exchange):
     def send(self, data: bytes) -> None:
         rest = memoryview(self._unsent + data)
         self._unsent = b""
+        self._received_bytes = 0
         while rest:
             sent = self._stream.send(rest[:_CHUNK_BYTES], SLOW_SECONDS)
             rest = rest[sent:]
@@ -123,6 +127,7 @@ class Link(Exchange):
         while True:
             if (response := self._decoder.next()) is None:
                 if data := self._stream.receive(_CHUNK_BYTES, SLOW_SECONDS):
+                    self._received_bytes += len(data)
                     self._decoder.feed(data)
                 else:
                     self._check_slow()
@@ -130,6 +135,11 @@ class Link(Exchange):
                 self._unread_beats -= 1
             else:
                 return response
+
+    async def read_rows(self, sink: Sink | None = None) -> Rows:
+        collector = Collector()
+        rows = await super().read_rows(sink or (lambda part: collector.add(part, self._received_bytes)))
+        return collector.result(rows.columns)
 
     def _take_what_has_arrived(self) -> None:
         while data := self._stream.receive(_CHUNK_BYTES, 0):

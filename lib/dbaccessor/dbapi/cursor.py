@@ -1,4 +1,4 @@
-"""The cursor of PEP 249. It holds the whole result of its last statement, unless a local copy streams it."""
+"""The cursor of PEP 249. It holds the result of its last statement, and reads a large one in parts."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from dbaccessor import errors
 from dbaccessor.dbapi import conversion
 from dbaccessor.dbapi.exceptions import OperationalError, ProgrammingError, translate
 from dbaccessor.dbapi.transactions import Transactions
+from dbaccessor.dqlite.large_result import LargeRows
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.results import Result, TypedResult
 from dbaccessor.dqlite.rows import Row
@@ -144,14 +145,14 @@ class Cursor:
             if detect & sqlite3.PARSE_COLNAMES:
                 self._columns = tuple(map(conversion.plain_name, rows.columns))
         self.description = _describe(self._columns)
-        if isinstance(rows, Streamed) and self._streams and not detect:
+        if isinstance(rows, Streamed | LargeRows) and self._streams and not detect:
             self._must_convert, self._rows = False, _stream(rows, self._connection)
             return
         try:
             self._rows = iter(rows.rows)
         except errors.DbAccessorError as error:
             raise translate(error) from error
-        self._must_convert = any(self._converters) or InvalidText in map(type, itertools.chain.from_iterable(rows.rows))
+        self._must_convert = any(self._converters) or _has_invalid_text(rows.rows)
 
     def _fetching(self) -> Iterator[Any]:
         """Return the remaining rows, as the factories make them now."""
@@ -177,7 +178,11 @@ def _describe(columns: tuple[str, ...]) -> Description | None:
     return tuple([(name, None, None, None, None, None, None) for name in columns]) or None
 
 
-def _stream(rows: Streamed, connection: _Connection) -> Iterator[tuple[Any, ...]]:
+def _has_invalid_text(rows: Iterable[tuple[Any, ...]]) -> bool:
+    return InvalidText in map(type, itertools.chain.from_iterable(rows))
+
+
+def _stream(rows: Streamed | LargeRows, connection: _Connection) -> Iterator[tuple[Any, ...]]:
     """This must not refer to its cursor: a cursor that is dropped ends its query at once."""
     no_converters, is_complete = [None] * len(rows.columns), False
 
@@ -185,7 +190,9 @@ def _stream(rows: Streamed, connection: _Connection) -> Iterator[tuple[Any, ...]
         nonlocal is_complete
         try:
             for part in rows.parts:
-                if connection.text_factory is str and isinstance(part, PartWithInvalidText):
+                is_marked = isinstance(rows, Streamed)
+                is_invalid = isinstance(part, PartWithInvalidText) if is_marked else _has_invalid_text(part)
+                if connection.text_factory is str and is_invalid:
                     yield map(lambda row: conversion.convert(row, rows.columns, no_converters, str), part)  # noqa: C417
                 else:
                     yield part

@@ -6,6 +6,7 @@ import gc
 import os
 import sqlite3
 import time
+import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -17,6 +18,7 @@ import libraryversion
 from dbaccessor import dbapi
 from dbaccessor.blocking import session
 from dbaccessor.database import pool
+from dbaccessor.dqlite import large_result
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT UNIQUE)"
 INSERT = "INSERT INTO t (name) VALUES (?)"
@@ -98,6 +100,29 @@ def test_a_pragma_does_not_pass_to_the_next_user_of_a_link(db, other, monkeypatc
     other.execute(note, ["other: "])
 
     assert names(db) == ["own: 1", "other: 2"]
+
+
+@pytest.mark.parametrize("has_room", [True, False])
+def test_a_large_result_waits_in_a_file_if_there_is_room(db, monkeypatch, has_room):
+    monkeypatch.setattr(large_result, "MEMORY_BYTES", 100_000)
+    monkeypatch.setattr(large_result, "_MIN_FREE_BYTES", 0 if has_room else 1 << 60)
+    query = (
+        "WITH RECURSIVE n (i) AS (VALUES (0) UNION ALL SELECT i + 1 FROM n WHERE i < 200)"
+        " SELECT i, zeroblob(50000), iif(i = 200, CAST(x'ff' AS TEXT), 'é') FROM n"
+    )
+    tracemalloc.start()
+    try:
+        cursor = db.execute(query)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+
+    assert (peak_bytes < 5_000_000) == has_room
+    assert cursor.fetchmany(200) == [(i, bytes(50000), "é") for i in range(200)]
+    with pytest.raises(dbapi.OperationalError, match="UTF-8"):
+        cursor.fetchone()
+    with db.transaction():
+        assert len(db.execute(f"{query} LIMIT 200").fetchall()) == 200
 
 
 def fail_at_a_deferred_key(db):
