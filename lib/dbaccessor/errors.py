@@ -79,6 +79,7 @@ CORRUPT_INDEX: Final = 11 | 3 << 8
 TOO_LARGE: Final = CONSTRAINT | 2 << 8  # SQLITE_CONSTRAINT_COMMITHOOK, see `dqlite.workarounds.commitlimit`.
 RUNAWAY: Final = IOERR | 100 << 8  # Ours: TOO_LARGE before the COMMIT, see `dqlite.growth.runaway`.
 READER_ENDED: Final = IOERR | 101 << 8  # Ours, see `dqlite.workarounds.walwatch`.
+NOT_RESENT: Final = IOERR | 110 << 8  # Ours: a slow statement has lost its leader. No retry loop may repeat it.
 NOT_LEADER: Final = IOERR | 40 << 8
 LEADERSHIP_LOST: Final = IOERR | 41 << 8
 

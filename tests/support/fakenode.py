@@ -108,6 +108,7 @@ class FakeNode:
         self.identity: object = "epoch 1"
         self.own_name = ""
         self.silent_nodes: set[str] = set()
+        self.report_lag_seconds = 0
         self.others: dict[str, FakeNode] = {}
         self.script = script
         self.report: Callable[[], object] | None = None

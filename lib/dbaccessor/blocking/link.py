@@ -100,8 +100,10 @@ class Link(Exchange):
             except Disconnected:
                 self.has_failed = True
                 self.close()
-        self.asked_at = self.led_at = time.monotonic()
-        self._deadline = self.asked_at + (_DEFAULT_SECONDS if deadline_seconds is None else deadline_seconds)
+        self._deadline = time.monotonic() + (_DEFAULT_SECONDS if deadline_seconds is None else deadline_seconds)
+
+    def now(self) -> float:
+        return time.monotonic()
 
     def release(self) -> None:
         self.used_at = time.monotonic()

@@ -314,6 +314,8 @@ class _Retries:
 
     def pause_after(self, error: errors.DbAccessorError) -> bool:
         """Wait until the next attempt is due. Return False at once if there is none."""
+        if error.code == errors.NOT_RESENT:
+            return False
         self._pauses = self._pauses or retry.pauses()
         pause = next(self._pauses)
         is_locked = error.code == errors.BUSY and NO_LOCK in str(error)

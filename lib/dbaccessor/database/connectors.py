@@ -208,6 +208,11 @@ class Connector:
         return self._dialer
 
     @property
+    def report_lag_seconds(self) -> float:
+        """Return for how long `leader_name` may still name a leader that has fallen silent."""
+        return 0.0
+
+    @property
     def known_controllers(self) -> int:
         return len(self._dialer.book.addresses)
 
@@ -238,6 +243,10 @@ class MemberConnector(Connector):
         super().__init__(dialer)
         self._local = local
         self._terms = terms
+
+    @property
+    def report_lag_seconds(self) -> float:
+        return self._dialer.timing.election_seconds  # The local node reports whom it follows.
 
     async def to_terms(self, name: str, *, deadline: float) -> OwnTerms | RemoteTerms:
         if name != self.own_name:

@@ -215,6 +215,7 @@ class Pool:
             leads = await self._connector.leader_name(deadline=loop.time() + _ASK_SECONDS)
             if leads == connection.name:
                 led_at = loop.time()
+                connection.led_at = max(connection.led_at, led_at - self._connector.report_lag_seconds)
             elif is_lost(leads, loop.time() - led_at):
                 self._connector.silent_nodes.add(connection.name)
                 connection.close()

@@ -54,8 +54,8 @@ async def until_done(attempt: Callable[[], Awaitable[_T]], deadline: float, give
     while True:
         try:
             return await attempt()
-        except (errors.NotReady, errors.NotLeader):
-            if given_up() or left(deadline) <= (wait := next(waits)):
+        except (errors.NotReady, errors.NotLeader) as error:
+            if error.code == errors.NOT_RESENT or given_up() or left(deadline) <= (wait := next(waits)):
                 raise
         await asyncio.sleep(wait)
 

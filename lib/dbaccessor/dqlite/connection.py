@@ -101,6 +101,9 @@ class Connection(Exchange):
         # This runs for every request, so use plain timers: they cost a third of what asyncio.timeout costs.
         self._timers = self._loop.call_later(SLOW_SECONDS, self.on_slow), self._loop.call_at(until, self._end_late)
 
+    def now(self) -> float:
+        return self._loop.time()
+
     def release(self) -> None:
         for timer in self._timers:
             timer.cancel()

@@ -40,6 +40,9 @@ _MEMBERS, _COUNTS = wire.encode(MEMBERS), wire.encode(STILL_LEADS)
 # the write lock, so `expect` closes it.
 _ROWS_YIELDED = "rows yielded"
 
+# A statement that has run this long may be what has ended its leader. A wait for the write lock takes at most 1 s.
+SLOW_STATEMENT_SECONDS = 1.5
+
 _R = TypeVar("_R", bound=wire.Response)
 
 
@@ -106,10 +109,13 @@ class Exchange:
         self._is_enlarged = False
         self._knows_schema = False  # Whether the schema was refreshed since the transaction began.
 
-    # A driver has the next five methods, and may replace the two after them.
+    # A driver has the next six methods, and may replace the two after them.
 
     async def reserve(self, changes: bool, deadline_seconds: float | None) -> None:
         """Wait until no other request is pending, and start the deadline. Close a connection that has ended."""
+        raise NotImplementedError
+
+    def now(self) -> float:
         raise NotImplementedError
 
     def release(self) -> None:
@@ -132,9 +138,14 @@ class Exchange:
     def check_result_size(self) -> None:
         """Raise Refused if the rows that have arrived are too many to keep in memory."""
 
-    def conversation(self, changes: bool, deadline_seconds: float | None) -> _Conversation:
-        """Reserve the connection for one request and its whole response. Set `changes` if it may commit something."""
-        return _Conversation(self, changes, deadline_seconds)
+    def conversation(
+        self, changes: bool, deadline_seconds: float | None, *, is_statement: bool = False
+    ) -> _Conversation:
+        """Reserve the connection for one request and its whole response.
+
+        Set `changes` if the request may commit something, and `is_statement` if it runs a caller's SQL.
+        """
+        return _Conversation(self, changes, deadline_seconds, is_statement)
 
     async def ask(
         self, request: wire.Request, expected: type[_R], deadline_seconds: float | None, *, changes: bool = False
@@ -175,6 +186,7 @@ class Exchange:
             (sink or rows.extend)(part.rows)
             if part.done:
                 return Rows(part.columns, tuple(rows))
+            self.led_at = self.now()
             if not part.rows:
                 # If the column names do not fit into a page, the node repeats this empty part for ever.
                 self.querying = False
@@ -302,7 +314,7 @@ class Exchange:
     ) -> Rows:
         """Send a request that commits, and one of our own short queries behind it. Return the query's rows."""
         data = encode(commit) + _encode_query(sql, values)
-        async with self.conversation(True, deadline_seconds):
+        async with self.conversation(True, deadline_seconds, is_statement=True):
             self.send(data)
             committed = await self.receive()
             if isinstance(committed, wire.Failure):
@@ -380,7 +392,7 @@ class Exchange:
             after = one_schema.RELEASE
         elif statement.uses_schema and not (in_transaction and self._knows_schema):
             before = one_schema.REFRESH
-        async with self.conversation(False, seconds):
+        async with self.conversation(False, seconds, is_statement=True):
             try:
                 self.queries_behind = statement.kind is Kind.READ or statement.returning
                 answers = await self._run_between(before, call, after, sink, sent)
@@ -518,9 +530,11 @@ class _Conversation(NamedTuple):
     link: Exchange
     changes: bool
     deadline_seconds: float | None
+    is_statement: bool
 
     async def __aenter__(self) -> None:
         await self.link.reserve(self.changes, self.deadline_seconds)
+        self.link.asked_at = self.link.led_at = self.link.now()
         if not self.link.usable:
             self.link.release()
             raise errors.NotReady("the connection is closed")
@@ -538,6 +552,14 @@ class _Conversation(NamedTuple):
         if isinstance(error, wire.TooLarge) and not self.changes:
             return errors.Refused(str(error))
         kind = errors.Indefinite if self.changes else errors.NotReady
+        # A leader that is frozen or cut off does not say that it leads, so the wait for its successor does not count.
+        ran_seconds = self.link.led_at - self.link.asked_at
+        if self.is_statement and ran_seconds >= SLOW_STATEMENT_SECONDS and not self.link.is_late:
+            return kind(
+                f"{self.link.explain(error)}; the statement had run for {ran_seconds:.0f} s and may have caused this,"
+                " so it is not sent to the next leader: check it before you repeat it",
+                code=errors.NOT_RESENT,
+            )
         return kind(self.link.explain(error))
 
 

@@ -223,7 +223,7 @@ class CopyConnection:
             if not isinstance(error, sqlite3.Error) or interruptions.is_from_handler(error):
                 raise error
             self._guard.raise_cause(error)
-        except errors.DbAccessorError:
+        except (errors.DbAccessorError, OtherSchema):
             done()
             raise
         except BaseException:

@@ -11,6 +11,7 @@ from dbaccessor import dbapi, errors
 from dbaccessor.blocking import session
 from dbaccessor.blocking.link import finish
 from dbaccessor.database.failover import journal, marking, replay
+from dbaccessor.dqlite import exchange
 from dbaccessor.dqlite.content import marks
 from lostrequests import MARK
 from lostrequests import lose as lose
@@ -213,6 +214,37 @@ def test_a_statement_is_not_sent_to_one_leader_after_another(db, lose):
         db.execute(ADD)
 
     assert len(lost) == replay.MAX_LOSSES
+
+
+def after_a_long_run(link):
+    link.led_at = link.asked_at + 2 * exchange.SLOW_STATEMENT_SECONDS
+
+
+@pytest.mark.parametrize("recent_seconds", [0, 60])
+@pytest.mark.parametrize("before", ["", "BEGIN", "BEGIN; DELETE FROM t"])
+@pytest.mark.parametrize("sql", [COUNT, ADD])
+def test_a_slow_statement_is_not_sent_to_the_next_leader(other, lose, monkeypatch, recent_seconds, before, sql):
+    monkeypatch.setattr(session, "_RECENT_SECONDS", recent_seconds)
+    other.executescript(before)
+    lose(sql.encode(), arrives=False, then=after_a_long_run)
+
+    with pytest.raises(dbapi.Unavailable, match="had run for 3 s.*not sent to the next leader"):
+        other.execute(sql)
+
+    other.rollback()
+    assert count(other) == 0
+
+
+@pytest.mark.parametrize(("method", "sql"), [("read", COUNT), ("execute", ADD)])
+def test_a_database_does_not_resend_a_slow_statement_either(empty, other, lose, method, sql):
+    async def story():
+        async with await dbaccessor.connect_async(**empty) as database:
+            await getattr(database, method)(sql)
+
+    lose(sql.encode(), arrives=False, then=after_a_long_run)
+
+    with pytest.raises(errors.NotReady, match="not sent to the next leader"):
+        asyncio.run(story())
 
 
 def test_a_deferred_constraint_fails_the_commit_and_a_dropped_table_of_marks_does_not(empty, other):

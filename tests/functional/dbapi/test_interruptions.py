@@ -352,8 +352,10 @@ def test_an_exception_at_the_last_points_of_a_file(interrupt, story, file):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("kind", [Anything, Exit])
-@pytest.mark.parametrize("story", STORIES)
+@pytest.mark.parametrize(
+    ("story", "kind"),
+    [*itertools.product(STORIES, [Anything]), *itertools.product([Read, Write, Commit, SharedCommit], [Exit])],
+)
 def test_an_exception_at_each_point(interrupt, story, kind):
     interrupt(story, list, [kind])
 

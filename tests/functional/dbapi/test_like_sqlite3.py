@@ -303,8 +303,10 @@ def test_ddl_that_sqlite3_would_have_kept_is_not_lost_in_silence(connect, caplog
             [(1, None), (2, 9), (2, None), (4, None)],
         ),
         (
-            "CREATE TABLE p (id PRIMARY KEY); CREATE TABLE n (id, up REFERENCES p);"
-            " CREATE TRIGGER g AFTER INSERT ON n BEGIN INSERT INTO p VALUES (new.id); END",
+            (
+                "CREATE TABLE p (id PRIMARY KEY); CREATE TABLE n (id, up REFERENCES p);"
+                " CREATE TRIGGER g AFTER INSERT ON n BEGIN INSERT INTO p VALUES (new.id); END"
+            ),
             "INSERT",
             [(1, None), (2, 3), (3, 1), (4, 1)],
         ),

@@ -128,7 +128,7 @@ class Failover(Generic[_L]):
             counts = await marking.commit_alone(link, call, mark, self._proof.left(deadline))
         except errors.Indefinite as error:
             counts = await self._resolve(link, mark, error)
-            if counts is None and link.is_late:
+            if counts is None and (link.is_late or error.code == errors.NOT_RESENT):
                 raise errors.NotReady(f"nothing was committed: {error}", code=error.code) from error
         except errors.DbAccessorError as error:
             link.begins_apart = error.code == errors.RANGE
@@ -148,7 +148,8 @@ class Failover(Generic[_L]):
                 return await step(link)
             except _LOST as error:
                 losses += was_usable
-                if not self.replays or link.is_late or losses >= MAX_LOSSES or self.is_hopeless:
+                is_suspect = error.code == errors.NOT_RESENT or losses >= MAX_LOSSES or self.is_hopeless
+                if not self.replays or link.is_late or is_suspect:
                     raise
                 await self._replay(error)
 
@@ -237,6 +238,8 @@ class Failover(Generic[_L]):
             await until_done(self._route, self._replay_once)
         except errors.DbAccessorError as error:
             log.debug("refused: %s", error)
+            if error.code == errors.NOT_RESENT:
+                raise
             reason = f"{str(cause).removeprefix('nothing was committed: ')}; it cannot be replayed: {error}"
             raise errors.NotReady(f"nothing was committed, so repeat the transaction: {reason}") from error
         log.debug("replayed: %s", cause)

@@ -41,7 +41,8 @@ async def until_done(route: Route[_L], attempt: Callable[[float], Awaitable[_T]]
     while True:
         try:
             return await attempt(deadline)
-        except errors.LATER:
-            if route.is_closed() or route.proof.left(deadline) <= (pause := next(pauses)):
+        except errors.LATER as error:
+            pause = next(pauses)
+            if error.code == errors.NOT_RESENT or route.is_closed() or route.proof.left(deadline) <= pause:
                 raise
         await route.pause(pause)

@@ -35,4 +35,10 @@ async def changed(route, mark, dialled_as, deadline):
 """,
         f"{_TESTS}::test_a_pruned_mark_leaves_the_commit_in_doubt",
     ),
+    Change(
+        "a slow statement that has lost its leader is sent to the next one",
+        "dbaccessor.dqlite.exchange:Exchange.conversation",
+        "lambda self, *arguments, is_statement=False: original(self, *arguments)",
+        f"{_TESTS}::test_a_slow_statement_is_not_sent_to_the_next_leader",
+    ),
 )

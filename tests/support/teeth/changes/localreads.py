@@ -54,8 +54,8 @@ def changed(self, term, last):
     ),
     Change(
         "a local read can change its connection",
-        "dbaccessor.localreads.queries:_Guard.authorize",
-        "lambda self, *_: sqlite3.SQLITE_OK",
+        "dbaccessor.localreads.callbacks:Guard._allows",
+        "lambda self, *_: True",
         f"{_UNIT}/test_queries.py::test_what_writes_attaches_or_describes_the_copy_raises",
     ),
 )
