@@ -75,6 +75,8 @@ class Hooks:
         self._commit_hook = declare("commit_hook", c_void_p, c_void_p, c_void_p)
         self._rollback_hook = declare("rollback_hook", c_void_p, c_void_p, c_void_p)
         self._set_rowid = declare("set_last_insert_rowid", None, c_int64)
+        self._autovacuum_pages = declare("autovacuum_pages", c_int, c_void_p, c_void_p, c_void_p)
+        self._on_autovacuum = CFUNCTYPE(c_uint, c_void_p, c_void_p, c_uint, c_uint, c_uint)(_count_pages_to_vacuum)
         self._autocheckpoint = declare("wal_autocheckpoint", c_int, c_int)
         self._db_config = library.sqlite3_db_config
         self._db_config.argtypes = c_void_p, c_int  # The other arguments are variadic.
@@ -114,6 +116,7 @@ class Hooks:
         CONNECTIONS.note_opening(db)
         self._forgetting_rowids.discard(db)  # A closed connection may have had this address.
         self._commit_hook(db, self._on_commit, db)
+        self._autovacuum_pages(db, self._on_autovacuum, None, None)
         self._db_config(db, _DBCONFIG_FP_DIGITS, _REAL_DIGITS, None)
         for name, count, function in (
             (interrupts.FUNCTION, 1, self._on_token),
@@ -222,3 +225,11 @@ class Hooks:
 
 def _byte_at(address: int, offset: int) -> int:
     return ctypes.c_ubyte.from_address(address + offset).value
+
+
+def _count_pages_to_vacuum(_context: int, _schema: int, _pages: int, _free_pages: int, _page_bytes: int) -> int:
+    """Keep all free pages, because libdqlite writes beyond a buffer in the snapshot of a database that has shrunk.
+
+    SQLite asks this only under `auto_vacuum = FULL`, which imports kept up to version 0.4.0.
+    """
+    return 0
