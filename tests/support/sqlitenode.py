@@ -36,6 +36,7 @@ class SqliteNode:
         self.before_batch: Callable[[], None] = lambda: None
         self.hangs = False
         self.silent_nodes: set[str] = set()
+        self.report_lag_seconds = 0
 
     async def to_leader(self, *, deadline: float) -> SqliteConnection:
         return SqliteConnection(self)

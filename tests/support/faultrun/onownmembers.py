@@ -273,7 +273,7 @@ class OwnMembersStage:
                 other.wait(other.is_whole, "the other cluster is whole")
                 _succeed("backup", directory, backup)
                 other.kill(*other.listed)
-                _succeed("restore", directory, backup, "--put-aside")
+                _succeed("restore", directory, backup, "--put-aside", "--force")
             other.start(*other.listed)
             other.wait(other.is_whole, "the other cluster is whole")
             assert other.section(victim)["epoch"]["number"] >= wanted
