@@ -73,6 +73,9 @@ class SqliteConnection:
     async def prepare(self, name: str, *, writes: bool, deadline_seconds: float) -> None:
         self.interruptible = not writes
 
+    async def reset_settings(self, **_):
+        pass
+
     async def set_foreign_keys(self, wanted: bool, *, deadline_seconds: float | None = None) -> None:
         pass
 

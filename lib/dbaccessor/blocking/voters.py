@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import random
 import threading
 import time
@@ -99,7 +100,7 @@ class Voters:
             if len(taken) < needed and time.monotonic() >= self._dial_from:
                 self._dial_from = time.monotonic() + _DIAL_SECONDS
                 name = random.choice(sorted(voters - {leader} - taken.keys()))
-                shield.start(lambda: self._dial(name))
+                shield.start(functools.partial(self._dial, name))
         return Poll(list(taken.values()), term, self._idle)
 
     def close(self) -> None:
