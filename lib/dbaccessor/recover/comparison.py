@@ -52,6 +52,14 @@ class Candidate:
         return () if own is None else tuple(e for e in (own.epoch, own.superseded) if e is not None)
 
     @property
+    def withdrawal(self) -> str | None:
+        """Return why this directory's epoch was withdrawn, None if it was not. Such an epoch has superseded nothing."""
+        tentative = None if self.identity is None else self.identity.tentative
+        if tentative is None or not tentative.objection:
+            return None
+        return f"the restored data in {self.path} was never used, because {tentative.objection}"
+
+    @property
     def has_entries(self) -> bool:
         return self.log.index > 0
 
@@ -200,7 +208,10 @@ def _newest(candidates: tuple[Candidate, ...]) -> Candidate:
             f"epoch number {top.number} was begun {len(tags)} times, with the tags {', '.join(tags)}: these are "
             "separate clusters now, and no rule says which of them to keep: name its directory with --use"
         )
-    return max(at_top, key=lambda c: (c.reach, not c.log.damage))
+    newest = max(at_top, key=lambda c: (c.reach, not c.log.damage))
+    if newest.withdrawal and any(top not in c.epochs for c in usable):
+        raise Undecided(f"{newest.withdrawal}: name the directory that counts with --use")
+    return newest
 
 
 def may_be_one_cluster(one: Identity, other: Identity) -> bool:
@@ -226,7 +237,7 @@ def _loss(chosen: Candidate, other: Candidate) -> Loss | None:
     if its is None or mine is None:
         return Loss(other.path, "its data cannot be compared, because its epoch is not known")
     if (its.cluster_uuid, its.epoch) != (mine.cluster_uuid, mine.epoch):
-        if may_be_one_cluster(its, mine) and its.epoch.number < mine.epoch.number:
+        if may_be_one_cluster(its, mine) and its.epoch.number < mine.epoch.number and not chosen.withdrawal:
             return None  # `other` is of an earlier epoch. Any loss was reported when that epoch was superseded.
         return Loss(other.path, f"all that was written to it in epoch {its.epoch} of cluster {its.cluster_uuid}")
     more = other.log.index - chosen.log.index
@@ -263,6 +274,8 @@ def _warnings(chosen: Candidate, candidates: tuple[Candidate, ...]) -> Iterable[
     if own is None:
         yield "the identity of the chosen data is not known, so its epoch could not be compared"
         return
+    if chosen.withdrawal:
+        yield f"{chosen.withdrawal}: the other controllers may have newer writes"
     higher = [e for c in candidates for e in c.epochs if e.number > own.epoch.number]
     for epoch in sorted({(e.number, e.tag) for e in higher}):
         yield (

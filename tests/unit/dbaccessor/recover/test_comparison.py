@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from dbaccessor.dqlite.raft.disklog import Log
 from dbaccessor.recover import comparison
 from dbaccessor.recover.comparison import Candidate, compare
-from dbaccessor.state.identity import Epoch, Identity, Known, Members
+from dbaccessor.state.identity import Epoch, Identity, Known, Members, Tentative
 
 ONE, TWO, RIVAL = Epoch(1, "aa"), Epoch(2, "bb"), Epoch(2, "cc")
 
@@ -28,6 +28,7 @@ def candidate(
     damage: str = "",
     known: tuple[Known, ...] = (),
     problem: str = "",
+    tentative: Tentative | None = None,
 ) -> Candidate:
     own = None
     if epoch is not None:
@@ -38,6 +39,7 @@ def candidate(
             epoch=epoch,
             state="member",
             superseded=superseded,
+            tentative=tentative,
         )
     path = Path(f"/d/{n}")
     return Candidate(
@@ -75,6 +77,18 @@ def test_rival_epochs_are_refused_until_use_names_one():
     assert "--use" in plan.refusal
     assert picked(*pair, use=1) == 1
     assert "all that was written to it in epoch 2 (bb)" in compare(pair, Path("/d/1")).losses[0].sentence
+
+
+def test_a_withdrawn_epoch_wins_over_data_that_has_served_only_by_name():
+    withdrawn = candidate(0, TWO, tentative=Tentative(objection="controller 1 still served"))
+    pair = withdrawn, candidate(1, ONE, index=900)
+
+    assert picked(*pair) is None
+    assert "--use" in compare(pair).refusal
+    assert picked(*pair, use=1) == 1
+    assert "all that was written to it in epoch 1" in compare(pair, withdrawn.path).losses[0].sentence
+    assert picked(withdrawn, candidate(1, ONE, superseded=TWO)) == 0
+    assert "controller 1 still served" in compare([withdrawn]).warnings[0]
 
 
 def test_new_epoch_exceeds_every_known_epoch():
