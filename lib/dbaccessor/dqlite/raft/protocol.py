@@ -29,9 +29,8 @@ CONNECT = 11
 _HEAD: Final = struct.Struct("<QQ")
 # libdqlite closes the connection when a message has more payload than this.
 MAX_PAYLOAD: Final = 500 << 20
-# A header longer than this cannot be raft's. Real headers are far shorter: a batch has some dozens of entries, and a
-# list of a hundred members takes a few kilobytes.
-_MAX_HEADER = 1 << 20
+# libdqlite's own limit. A leader sends all entries that a follower lacks in one message, with 16 bytes of header each.
+_MAX_HEADER = 4 << 20
 
 # The term and the index of the last entry in a log.
 LogEnd = tuple[int, int]

@@ -53,6 +53,10 @@ def test_term_is_reported_after_the_header_before_the_payload():
     assert hear(said[:-64]) == [(3, True)]
 
 
+def test_a_batch_may_have_as_many_entries_as_the_library_accepts():
+    assert hear(rafttalk.opening(8) + rafttalk.append_entries(3, *[8] * 262_141)) == [(3, True)]
+
+
 def test_client_requests_report_no_terms():
     questions = words(1) + rafttalk.request(18, words(0)) + rafttalk.request(0, words(0)) * 3
     assert hear(questions) == []
