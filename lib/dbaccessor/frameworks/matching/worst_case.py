@@ -9,6 +9,8 @@ from typing import Any, Final, NamedTuple
 
 # This many steps take a few milliseconds at most. Several queries may hold the GIL that long in turn.
 MAX_STEPS: Final = 3e5
+# `re` saves the positions of all groups before it tries an alternative. This many cost as much as one more step.
+_GROUPS_PER_STEP: Final = 8
 # The lengths of text that are considered. Each is about a fifth above the one before.
 _LENGTHS: Final = sorted({int(1.2**power) for power in range(76)})
 
@@ -34,7 +36,7 @@ def quick_length(pattern: str | bytes) -> int:
 
 
 def _search_steps(tree: Any, length: int) -> float:
-    steps = _of_sequence(tree, length).steps
+    steps = _of_sequence(tree, length).steps * (1 + int(tree.state.groups) // _GROUPS_PER_STEP)
     is_anchored = len(tree) and str(tree[0][1]).startswith("AT_BEGINNING") and not tree.state.flags & re.MULTILINE
     return steps + length if is_anchored else steps * (length + 1)
 

@@ -40,6 +40,7 @@ def test_results_are_those_of_re(monkeypatch, quick_pattern):
         *((NESTED, 25), ("(a|aa)*b", 40), ("(?=(a*)*b)", 25), ("(?>(a+)+b)", 25), (r"(a*)(a*)\1b", 500)),
         *(("a?" * 30 + "a" * 30, 30), ("(|){40}b", 0), ("((){9999}){9999}", 0), (".*.*.*b", 200), (" +$", 5000)),
         *(("(?ms)^.*b", 5000), ("^a|.*b", 5000)),
+        pytest.param("^" + "()" * 230 + "(a)*b", 5000, id="many groups"),
     ],
 )
 def test_a_search_that_may_be_slow_does_not_count_as_quick(pattern, length):
