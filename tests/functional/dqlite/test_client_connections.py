@@ -128,6 +128,38 @@ def test_a_slow_query_ends_at_a_huge_log_and_the_leader_stays(nodes: InProcess, 
     asyncio.run(story())
 
 
+def test_a_transaction_that_begins_while_the_slow_one_is_ended_keeps_its_snapshot(threaded: InProcess, monkeypatch):
+    threaded.found()
+    is_intercepted = CONNECTIONS._is_intercepted
+
+    async def story() -> None:
+        loop = asyncio.get_running_loop()
+        async with client(threaded, writes=True) as writer, client(threaded) as reader:
+
+            async def begin_anew() -> None:
+                await reader.execute("COMMIT")
+                await reader.execute("BEGIN")
+                await reader.query("SELECT count(*) FROM t")
+
+            def overtaken(connection) -> bool:
+                monkeypatch.setattr(CONNECTIONS, "_is_intercepted", is_intercepted)
+                asyncio.run_coroutine_threadsafe(begin_anew(), loop).result(30)
+                return True
+
+            await reader.execute("BEGIN")
+            await reader.query("SELECT count(*) FROM t")
+            CONNECTIONS.long_reads(0)
+            (slow,) = CONNECTIONS.long_reads(0)
+            monkeypatch.setattr(CONNECTIONS, "_is_intercepted", overtaken)
+
+            await asyncio.to_thread(CONNECTIONS.end_read, slow.token)
+
+            await writer.execute("INSERT INTO t VALUES (1)")
+            assert (await reader.query("SELECT count(*) FROM t")).scalar() == 0
+
+    asyncio.run(story())
+
+
 def test_an_ended_transaction_reads_no_newer_data_and_other_databases_go_on(nodes: InProcess, log: Log):
     async def story() -> None:
         async with client(nodes, writes=True) as writer, client(nodes) as reader, client(nodes, database="b") as other:

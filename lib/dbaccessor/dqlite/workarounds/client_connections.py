@@ -174,7 +174,9 @@ class ClientConnections:
                 if connection.token == token and self._is_reading(connection) and self._is_intercepted(connection):
                     self._ended_files.add(connection.file)
                     with self._holding(connection) as is_held:
-                        if is_held and not self._has_unfinished_statement(connection.db):
+                        if not self._is_intercepted(connection):  # A new read has begun since the check above.
+                            self._ended_files.discard(connection.file)
+                        elif is_held and not self._has_unfinished_statement(connection.db):
                             self._exec(connection.db, b"ROLLBACK", None, None, None)
                         else:
                             self._interrupt(connection.db)
