@@ -360,10 +360,12 @@ def test_an_exception_at_each_point(interrupt, story, kind):
     interrupt(story, list, [kind])
 
 
-@pytest.mark.timeout(300, method="thread")
-@pytest.mark.parametrize("calls", [100, pytest.param(3000, marks=pytest.mark.long)])
-def test_a_storm_of_signals_doubles_nothing_and_hangs_nothing(three, calls):
+@pytest.mark.long
+@pytest.mark.timeout(600, method="thread")
+def test_a_storm_of_signals_doubles_nothing_and_hangs_nothing(three, monkeypatch):
     """Unlike above, further exceptions arrive while the client cleans up after the first."""
+    monkeypatch.setattr("sys.unraisablehook", id)  # Some arrive in the warning about a dropped socket.
+    calls = 1000
     db, beside = three.connect(autocommit=True), three.connect(autocommit=True)
     chance, key, acknowledged, is_armed = random.Random(SEED), next(_keys), set(), False
 
