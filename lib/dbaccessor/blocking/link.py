@@ -13,7 +13,7 @@ from typing import Any, TypeVar, cast
 
 from dbaccessor.blocking.stream import Disconnected, Stream
 from dbaccessor.database import pool
-from dbaccessor.dqlite import exchange, wire
+from dbaccessor.dqlite import calls, wire
 from dbaccessor.dqlite.connection import SLOW_SECONDS
 from dbaccessor.dqlite.exchange import Exchange
 from dbaccessor.dqlite.large_result import Collector
@@ -21,7 +21,7 @@ from dbaccessor.dqlite.results import Rows, Sink
 
 _CHUNK_BYTES = 64 * 1024
 _DEFAULT_SECONDS = 10.0
-_HEARTBEAT = wire.encode(exchange.LEADER)
+_HEARTBEAT = wire.encode(calls.LEADER)
 
 _T = TypeVar("_T")
 

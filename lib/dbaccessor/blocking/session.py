@@ -24,7 +24,7 @@ from dbaccessor.database import lastwrite, retry
 from dbaccessor.database.failover.journal import Outcome
 from dbaccessor.database.failover.replay import NO_LOCK, Failover
 from dbaccessor.database.sharedcommit import Share
-from dbaccessor.dqlite.exchange import Call
+from dbaccessor.dqlite.calls import Call
 from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.statements import Kind, Statement
 from dbaccessor.dqlite.wire import Value

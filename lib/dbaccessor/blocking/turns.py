@@ -15,7 +15,7 @@ from dbaccessor.blocking.wait_queue import Place, WaitQueue
 from dbaccessor.database.failover.journal import Outcome
 from dbaccessor.database.failover.replay import Failover
 from dbaccessor.database.sharedcommit import Group, Groups, Share
-from dbaccessor.dqlite.exchange import Call
+from dbaccessor.dqlite.calls import Call
 
 
 class Turns:

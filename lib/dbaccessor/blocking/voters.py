@@ -15,7 +15,8 @@ from dbaccessor.blocking import dialing, shield
 from dbaccessor.blocking.stream import Disconnected, Stream
 from dbaccessor.database import confirm, readproof
 from dbaccessor.database.connectors import Connector
-from dbaccessor.dqlite.exchange import Call, Exchange
+from dbaccessor.dqlite.calls import Call
+from dbaccessor.dqlite.exchange import Exchange
 from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.wire import Member
 from dbaccessor.network import raftterms

@@ -32,8 +32,8 @@ from dbaccessor.database.transaction import PoolRoute, Transaction
 from dbaccessor.database.turns import Turns
 from dbaccessor.database.watch import Watch
 from dbaccessor.dqlite import statements
+from dbaccessor.dqlite.calls import Call
 from dbaccessor.dqlite.connection import Connection, Question
-from dbaccessor.dqlite.exchange import Call
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.rows import Row, Rows

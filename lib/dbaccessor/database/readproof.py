@@ -22,7 +22,8 @@ from typing import Generic, NamedTuple, Protocol, TypeVar
 
 from dbaccessor import errors
 from dbaccessor.database.connectors import Connector
-from dbaccessor.dqlite.exchange import Call, Exchange
+from dbaccessor.dqlite.calls import Call
+from dbaccessor.dqlite.exchange import Exchange
 from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.wire import Member, Role
 from dbaccessor.network.raftterms import TermReport

@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 from dbaccessor import errors
 from dbaccessor.database.failover.replay import Failover
 from dbaccessor.database.failover.route import Route
-from dbaccessor.dqlite.exchange import Call
+from dbaccessor.dqlite.calls import Call
 from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.workarounds.widerows import Width
 

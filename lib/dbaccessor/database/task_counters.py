@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from dbaccessor.dqlite import counters, statements
-from dbaccessor.dqlite.exchange import Call
+from dbaccessor.dqlite.calls import Call
 from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.statements import Statement
 

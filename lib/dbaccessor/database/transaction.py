@@ -17,8 +17,8 @@ from dbaccessor.database.failover.replay import Failover
 from dbaccessor.database.pool import Pool
 from dbaccessor.database.task_counters import Counters
 from dbaccessor.dqlite import statements
+from dbaccessor.dqlite.calls import Call
 from dbaccessor.dqlite.connection import Connection
-from dbaccessor.dqlite.exchange import Call
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.results import Result, Rows
 from dbaccessor.dqlite.statements import Kind

@@ -10,7 +10,7 @@ from dbaccessor.database.failover.replay import Failover
 from dbaccessor.database.failover.route import until_done
 from dbaccessor.database.sharedcommit import Group, Groups
 from dbaccessor.database.transaction import PoolRoute, Transaction
-from dbaccessor.dqlite.exchange import Call
+from dbaccessor.dqlite.calls import Call
 from dbaccessor.dqlite.results import Result
 from dbaccessor.network import ownwriters
 

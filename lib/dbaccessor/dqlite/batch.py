@@ -8,7 +8,8 @@ from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.dqlite import one_schema, wire
-from dbaccessor.dqlite.exchange import Call, Exchange
+from dbaccessor.dqlite.calls import Call
+from dbaccessor.dqlite.exchange import Exchange
 from dbaccessor.dqlite.results import Result, Rows
 from dbaccessor.dqlite.wire import RequestType
 

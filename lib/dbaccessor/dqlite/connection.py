@@ -9,7 +9,8 @@ from typing import cast
 
 from dbaccessor import errors, transports
 from dbaccessor.dqlite import batch, results, wire
-from dbaccessor.dqlite.exchange import Exchange, Question
+from dbaccessor.dqlite.calls import Question
+from dbaccessor.dqlite.exchange import Exchange
 from dbaccessor.dqlite.wire import Member, Role, Value
 from dbaccessor.dqlite.workarounds import draining, interrupts
 

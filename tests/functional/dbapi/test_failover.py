@@ -11,7 +11,7 @@ from dbaccessor import dbapi, errors
 from dbaccessor.blocking import session
 from dbaccessor.blocking.link import finish
 from dbaccessor.database.failover import journal, marking, replay
-from dbaccessor.dqlite import exchange
+from dbaccessor.dqlite import channel
 from dbaccessor.dqlite.content import marks
 from lostrequests import MARK
 from lostrequests import lose as lose
@@ -217,7 +217,7 @@ def test_a_statement_is_not_sent_to_one_leader_after_another(db, lose):
 
 
 def after_a_long_run(link):
-    link.led_at = link.asked_at + 2 * exchange.SLOW_STATEMENT_SECONDS
+    link.led_at = link.asked_at + 2 * channel.SLOW_STATEMENT_SECONDS
 
 
 @pytest.mark.parametrize("recent_seconds", [0, 60])

@@ -8,7 +8,7 @@ import pytest
 
 import dbaccessor
 from dbaccessor.blocking.link import Link
-from dbaccessor.dqlite import exchange
+from dbaccessor.dqlite import channel
 from dbaccessor.dqlite.connection import Connection
 from embeddedmembers import Members
 
@@ -41,7 +41,7 @@ def test_slow_queries_end_with_their_leader(three, monkeypatch):
         queries = [threads.submit(three.connect(statement_seconds=60).execute, ENDLESS)]
         queries.append(threads.submit(asyncio.run, read()))
         deadline = time.monotonic() + 30
-        while sum(link.led_at - link.asked_at > exchange.SLOW_STATEMENT_SECONDS for link in links) < 2:
+        while sum(link.led_at - link.asked_at > channel.SLOW_STATEMENT_SECONDS for link in links) < 2:
             assert time.monotonic() < deadline
             time.sleep(0.05)
         three.kill(leader)
@@ -51,7 +51,7 @@ def test_slow_queries_end_with_their_leader(three, monkeypatch):
 
 
 def test_a_short_query_fails_over_however_long_it_has_waited_for_a_frozen_leader(three, monkeypatch):
-    monkeypatch.setattr(exchange, "SLOW_STATEMENT_SECONDS", 0.1)
+    monkeypatch.setattr(channel, "SLOW_STATEMENT_SECONDS", 0.1)
     db = three.connect()
 
     three.freeze(three.leader())

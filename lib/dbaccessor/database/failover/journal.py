@@ -7,7 +7,7 @@ import marshal
 from typing import Any, Final, NamedTuple
 
 from dbaccessor import errors
-from dbaccessor.dqlite.exchange import Call
+from dbaccessor.dqlite.calls import Call
 from dbaccessor.dqlite.results import Result, Rowid
 
 MAX_BYTES = 16 << 20

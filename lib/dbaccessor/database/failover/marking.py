@@ -12,9 +12,10 @@ from typing import Any
 from dbaccessor import errors
 from dbaccessor.database.failover.route import Route, until_done
 from dbaccessor.dqlite import wire
+from dbaccessor.dqlite.calls import Call
 from dbaccessor.dqlite.content import marks
 from dbaccessor.dqlite.content.marks import Anchor, Mark
-from dbaccessor.dqlite.exchange import Call, Exchange
+from dbaccessor.dqlite.exchange import Exchange
 from dbaccessor.dqlite.wire import Request, RequestType
 
 log = logging.getLogger(__name__)

@@ -12,8 +12,9 @@ from dbaccessor.database.failover import journal, marking
 from dbaccessor.database.failover.journal import Journal, Outcome
 from dbaccessor.database.failover.route import Route, until_done
 from dbaccessor.dqlite import batch, wire
+from dbaccessor.dqlite.calls import Call
 from dbaccessor.dqlite.content.marks import Mark
-from dbaccessor.dqlite.exchange import Call, Exchange
+from dbaccessor.dqlite.exchange import Exchange
 from dbaccessor.dqlite.results import Result
 from dbaccessor.dqlite.statements import Kind
 

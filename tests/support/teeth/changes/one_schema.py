@@ -10,8 +10,12 @@ _MIGRATIONS = "tests/functional/dbapi/test_migrations.py"
 CHANGES = (
     Change(
         "a migration comes between a result's names and its rows",
-        "dbaccessor.dqlite.exchange:Exchange._run_between",
-        "lambda self, before, call, after, *more: original(self, one_schema.REFRESH, call, b'', *more)",
+        "dbaccessor.dqlite.pipeline:run_between",
+        """
+def changed(channel, before, call, after, *more):
+    from dbaccessor.dqlite import one_schema
+    return original(channel, one_schema.REFRESH, call, b"", *more)
+""",
         f"{_MIGRATIONS}::test_names_match_values_with_a_migration_before_each_request",
     ),
     Change(

@@ -1,0 +1,117 @@
+"""Sends one statement with the requests around it that give its result the right columns. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from dbaccessor import errors
+from dbaccessor.dqlite import wire
+from dbaccessor.dqlite.calls import MEMBERS, Call, encode_query
+from dbaccessor.dqlite.channel import Channel
+from dbaccessor.dqlite.content import nultext
+from dbaccessor.dqlite.results import Result, Rows, Sink, TypedResult
+from dbaccessor.dqlite.statements import Statement
+from dbaccessor.dqlite.wire import Member
+from dbaccessor.dqlite.workarounds import widerows
+from dbaccessor.dqlite.workarounds.widerows import Width
+
+_MEMBERS = wire.encode(MEMBERS)
+
+
+class _Plan(NamedTuple):
+    """The request for a call. If it renames the columns, `columns` has their real names."""
+
+    request: bytes
+    columns: tuple[str, ...] | None = None
+    declared_types: tuple[str, ...] | None = None
+
+
+async def run_between(
+    channel: Channel, before: bytes, call: Call, after: bytes, sink: Sink | None, sent: Callable[[], None] | None
+) -> tuple[Result | errors.DbAccessorError, tuple[Member, ...]]:
+    """Return the statement's outcome, and with `sent` also the members. Call this inside a conversation.
+
+    `before` and `after` are each one request that must succeed, or empty. `sent` is called once the statement is sent.
+    """
+    plan: _Plan | errors.Refused = _Plan(call.request)
+    if call.statement.needs_description:
+        plan = await _plan(channel, before, call)
+        before = b""
+    request = plan.request if isinstance(plan, _Plan) else b""
+    # The node lists the members first, and then runs the query, which fails if the node has stepped down.
+    channel.send((b"" if sent is None else _MEMBERS) + before + request + after)
+    members: tuple[Member, ...] = ()
+    if sent is not None:
+        sent()
+        members = channel.expect(await channel.receive(), wire.Members, changes=False).members
+    await _read_success(channel, before)
+    outcome: Result | errors.DbAccessorError
+    try:
+        outcome = await _read_planned(channel, call.statement, plan, sink) if isinstance(plan, _Plan) else plan
+    except errors.DbAccessorError as error:
+        if channel.querying or not channel.usable:
+            raise
+        outcome = nultext.explain(error)
+    if after and not isinstance(released := await channel.receive(), wire.Result):
+        result_of(outcome)  # An error that has ended the transaction says more than "no such savepoint".
+        channel.expect(released, wire.Result, changes=False)
+    return outcome, members
+
+
+async def _read_planned(channel: Channel, statement: Statement, plan: _Plan, sink: Sink | None) -> Result:
+    result = await channel.read_result(statement, plan.columns, sink)
+    if plan.declared_types is None:
+        return result
+    return TypedResult(result.last_insert_id, result.rows_affected, result.returned, plan.declared_types)
+
+
+async def _read_success(channel: Channel, request: bytes) -> None:
+    if request:
+        channel.expect(await channel.receive(), wire.Result, changes=False)
+
+
+async def _plan(channel: Channel, before: bytes, call: Call) -> _Plan | errors.Refused:
+    """Ask the node for the statement's columns. Return what to send, or why nothing may be sent."""
+    statement = call.statement
+    queries = (widerows.QUERY, widerows.TYPES_QUERY) if statement.wants_types else (widerows.QUERY,)
+    channel.send(before + b"".join(encode_query(query, (statement.sql,)) for query in queries))
+    await _read_success(channel, before)
+    names = await read_description(channel)
+    types = await read_description(channel) if statement.wants_types else None
+    try:
+        sql, columns = narrow(statement, names)
+    except errors.Refused as refusal:
+        return refusal
+    request = call.request if columns is None else encode_query(sql, call.params)
+    return _Plan(request, columns, None if types is None else widerows.decode(types.scalar()))
+
+
+async def read_description(channel: Channel) -> Rows | None:
+    """Return the answer to a query of `widerows`. None from a node of an earlier version, which lacks that."""
+    try:
+        return await channel.read_rows()
+    except errors.Refused as error:
+        if widerows.FUNCTION not in str(error):
+            raise
+        return None
+
+
+def narrow(statement: Statement, names: Rows | None) -> tuple[str, tuple[str, ...] | None]:
+    """Return what `widerows.narrow` returns, with a guard against NUL where it is needed. Raises Refused."""
+    if names is None:
+        if statement.width is Width.EXCEEDS:
+            raise widerows.too_long()
+        if statement.may_yield_nul:
+            raise nultext.refusal()
+        return statement.sql, None
+    narrowed = widerows.narrow(statement.sql, names.scalar(), is_query=not statement.returning)
+    if statement.may_yield_nul and (columns := widerows.decode(names.scalar())):
+        return nultext.guarded(statement.sql, len(columns)), columns
+    return narrowed
+
+
+def result_of(outcome: Result | errors.DbAccessorError) -> Result:
+    if isinstance(outcome, errors.DbAccessorError):
+        raise outcome
+    return outcome
