@@ -8,6 +8,7 @@ import dis
 import errno
 import functools
 import gc
+import logging
 import queue
 import sys
 from pathlib import Path
@@ -15,7 +16,8 @@ from typing import NamedTuple
 
 from dbaccessor import dbapi
 
-_TESTS = str(Path(__file__).parents[1])
+# `logging` discards exceptions on purpose.
+_SPARED = str(Path(__file__).parents[1]), logging.__file__
 _MAX_VISITS = 6  # The later turns of a loop show nothing new.
 
 
@@ -77,7 +79,7 @@ class Interrupter:
 
     def _visit(self, frame, event):
         code = frame.f_code
-        if self.raised or code.co_filename.startswith(_TESTS) or not _can_raise(code, frame.f_lasti, event):
+        if self.raised or code.co_filename.startswith(_SPARED) or not _can_raise(code, frame.f_lasti, event):
             return
         place = code.co_filename, frame.f_lineno or 0, frame.f_lasti, event
         self._visits[place] += 1
@@ -102,4 +104,4 @@ def _can_raise(code, offset, event):
     if event == "c_return":
         return True
     is_exit = [name for name in names if name != "SWAP"][:3] == ["LOAD_CONST"] * 3 and ahead[1].argval is None
-    return not is_exit and names[0] not in ("NOP", "PUSH_EXC_INFO")
+    return not is_exit and names[0] not in ("NOP", "PUSH_EXC_INFO", "POP_EXCEPT")
