@@ -206,7 +206,8 @@ class Exchange(Channel):
         statement = call.statement
         self.has_settings |= statement.changes_setting
         await self._enlarge_for(statement, seconds)
-        before = after = b""
+        before: one_schema.Requests = ()
+        after = b""
         if statement.needs_description and statement.kind is Kind.READ and not in_transaction:
             before = one_schema.HOLD
             after = one_schema.RELEASE

@@ -19,11 +19,19 @@ from typing import Final
 from dbaccessor.dqlite import wire
 from dbaccessor.dqlite.tokens import Token
 
+Requests = tuple[bytes, ...]
+
+
+def _requests(*statements: str) -> Requests:
+    """Each statement gets its own request. In a request with several, libdqlite would wait for an open writer."""
+    return tuple(wire.encode(wire.Request(wire.RequestType.EXEC_SQL, (0, sql))) for sql in statements)
+
+
 REFRESH_SQL: Final = "SELECT 1 FROM sqlite_schema LIMIT 0"
-REFRESH: Final = wire.encode(wire.Request(wire.RequestType.EXEC_SQL, (0, REFRESH_SQL)))
+REFRESH: Final = _requests(REFRESH_SQL)
 # Unlike BEGIN, a savepoint also works within a transaction.
-HOLD: Final = wire.encode(wire.Request(wire.RequestType.EXEC_SQL, (0, f"SAVEPOINT one_schema; {REFRESH_SQL}")))
-RELEASE: Final = wire.encode(wire.Request(wire.RequestType.EXEC_SQL, (0, "RELEASE one_schema")))
+HOLD: Final = _requests("SAVEPOINT one_schema", REFRESH_SQL)
+RELEASE: Final = _requests("RELEASE one_schema")[0]
 
 
 def is_needed(verb: str, tokens: Sequence[Token]) -> bool:

@@ -10,6 +10,7 @@ from dbaccessor.dqlite import wire
 from dbaccessor.dqlite.calls import MEMBERS, Call, encode_query
 from dbaccessor.dqlite.channel import Channel
 from dbaccessor.dqlite.content import nultext
+from dbaccessor.dqlite.one_schema import Requests
 from dbaccessor.dqlite.results import Result, Rows, Sink, TypedResult
 from dbaccessor.dqlite.statements import Statement
 from dbaccessor.dqlite.wire import Member
@@ -28,19 +29,20 @@ class _Plan(NamedTuple):
 
 
 async def run_between(
-    channel: Channel, before: bytes, call: Call, after: bytes, sink: Sink | None, sent: Callable[[], None] | None
+    channel: Channel, before: Requests, call: Call, after: bytes, sink: Sink | None, sent: Callable[[], None] | None
 ) -> tuple[Result | errors.DbAccessorError, tuple[Member, ...]]:
     """Return the statement's outcome, and with `sent` also the members. Call this inside a conversation.
 
-    `before` and `after` are each one request that must succeed, or empty. `sent` is called once the statement is sent.
+    The requests `before` must succeed, and so must `after`, which is one request or empty. `sent` is called once the
+    statement is sent.
     """
     plan: _Plan | errors.Refused = _Plan(call.request)
     if call.statement.needs_description:
         plan = await _plan(channel, before, call)
-        before = b""
+        before = ()
     request = plan.request if isinstance(plan, _Plan) else b""
     # The node lists the members first, and then runs the query, which fails if the node has stepped down.
-    channel.send((b"" if sent is None else _MEMBERS) + before + request + after)
+    channel.send((b"" if sent is None else _MEMBERS) + b"".join(before) + request + after)
     members: tuple[Member, ...] = ()
     if sent is not None:
         sent()
@@ -66,16 +68,16 @@ async def _read_planned(channel: Channel, statement: Statement, plan: _Plan, sin
     return TypedResult(result.last_insert_id, result.rows_affected, result.returned, plan.declared_types)
 
 
-async def _read_success(channel: Channel, request: bytes) -> None:
-    if request:
+async def _read_success(channel: Channel, requests: Requests) -> None:
+    for _ in requests:
         channel.expect(await channel.receive(), wire.Result, changes=False)
 
 
-async def _plan(channel: Channel, before: bytes, call: Call) -> _Plan | errors.Refused:
+async def _plan(channel: Channel, before: Requests, call: Call) -> _Plan | errors.Refused:
     """Ask the node for the statement's columns. Return what to send, or why nothing may be sent."""
     statement = call.statement
     queries = (widerows.QUERY, widerows.TYPES_QUERY) if statement.wants_types else (widerows.QUERY,)
-    channel.send(before + b"".join(encode_query(query, (statement.sql,)) for query in queries))
+    channel.send(b"".join(before) + b"".join(encode_query(query, (statement.sql,)) for query in queries))
     await _read_success(channel, before)
     names = await read_description(channel)
     types = await read_description(channel) if statement.wants_types else None

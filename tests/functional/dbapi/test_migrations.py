@@ -77,6 +77,15 @@ def test_names_match_values_with_a_migration_before_each_request(db, read, monke
         assert list(row) in shapes
 
 
+def test_a_reader_does_not_wait_for_an_open_migration(db, read):
+    shape(db, ["a", "b"])
+
+    with db.transaction():
+        db.execute("ALTER TABLE t DROP COLUMN a")
+
+        assert read("SELECT * FROM t") == read("SELECT a, b FROM t") == ("a", "b")
+
+
 def test_a_view_without_a_table_is_never_stale(db, read):
     for n in range(3):
         db.executescript(f"DROP VIEW IF EXISTS v; CREATE VIEW v AS SELECT column1 AS n FROM (VALUES ({n}))")

@@ -33,7 +33,7 @@ def changed(channel, before, call, after, *more):
     Change(
         "a connection returns to the pool within its read transaction",
         "dbaccessor.dqlite.one_schema:RELEASE",
-        "REFRESH",
+        "REFRESH[0]",
         f"{_MIGRATIONS}::test_a_refused_query_leaves_no_old_state_on_its_connection",
     ),
     Change(
