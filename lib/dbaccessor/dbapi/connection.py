@@ -295,6 +295,8 @@ class Connection(Extensions):
             result = self._run_with_python(name, statement, values, is_alone=not self.in_transaction)
         else:
             result = self._transactions.run(statement, values)
+        if self._has_only_ddl:
+            self._transactions.temporary_names.commit()
         if statement.wants_types and not isinstance(result, TypedResult) and result.returned:
             raise exceptions.NotSupportedError("PARSE_DECLTYPES needs a leader of 0.4.0 or later")
         if edits:

@@ -27,6 +27,7 @@ class TemporaryNames:
     def __init__(self) -> None:
         self._has_temporary = False
         self._hidden: set[str] = set()  # In the open transaction.
+        self._committed: set[str] = set()  # Those that would outlast a rollback in sqlite3.
         self._expired: set[str] = set()  # SQLite would still hide these.
 
     def check(self, statement: Statement) -> None:
@@ -45,8 +46,11 @@ class TemporaryNames:
             self._hidden = {name.upper() for (name,) in query(_IN_BOTH)}
 
     def commit(self) -> None:
-        self._expired |= self._hidden
+        """Call this wherever sqlite3 would commit. It does so after DDL that has begun a transaction here."""
+        self._committed = self._hidden
 
     def end_transaction(self) -> None:
+        self._expired |= self._committed
         self._has_temporary = False
         self._hidden = set()
+        self._committed = set()

@@ -64,7 +64,7 @@ class Transactions:
         """Whether that statement belongs to the open transaction."""
         self._changes = 0
         self._session = session
-        self._temporary_names = temporary_names.TemporaryNames()
+        self.temporary_names = temporary_names.TemporaryNames()
         self._savepoints: list[str] = []  # Only if the first one has begun the transaction.
         self._has_begun = False  # Whether these attributes still describe a transaction, which may have ended by now.
         self._commit_error: errors.DbAccessorError | None = None  # From a failed commit until a rollback or new work.
@@ -88,7 +88,7 @@ class Transactions:
         """
         if self._session.in_transaction:
             self._commit_error = _INTERRUPTED_COMMIT
-            self._temporary_names.commit()
+            self.temporary_names.commit()
             try:
                 self.wait_for(self._session.commit)
             except errors.DbAccessorError as error:
@@ -119,7 +119,7 @@ class Transactions:
         """Reset what belonged to a transaction that has ended. An exception may have skipped this at its end."""
         if self._has_begun and not self._session.in_transaction:
             self.settings.end_transaction()
-            self._temporary_names.end_transaction()
+            self.temporary_names.end_transaction()
             self._savepoints.clear()
             self.has_inserted = False
             self._has_begun = False
@@ -152,7 +152,7 @@ class Transactions:
             raise errors.Refused("attempt to write a readonly database: PRAGMA query_only is on", code=_READONLY)
         if statement.verb == "CREATE" and statement.temporary and not self._session.in_transaction:
             raise NotSupportedError(f"{temporary_names.LIFETIME}, and none is open: send BEGIN first")
-        self._temporary_names.check(statement)
+        self.temporary_names.check(statement)
         if statement.verb == "DROP" and self._session.foreign_keys:
             self._protect_children(statements.dropped_table(statement.sql))
         if statement.kind is Kind.SAVEPOINT and (self._savepoints or not self._session.in_transaction):
@@ -180,7 +180,7 @@ class Transactions:
                 self.wait_for(self._session.run, pragma, ())
                 self.settings.note_sent(name)
         result = self.wait_for(self._session.run, statement, values)
-        self._temporary_names.note(statement, self.query)
+        self.temporary_names.note(statement, self.query)
         return result
 
     def _begin_with(self, statement: Statement, values: tuple[Value, ...], then: Callable[[], object] = bool) -> Result:

@@ -355,6 +355,16 @@ def test_a_temporary_table_that_sqlite_would_have_ended_frees_its_name(db, end):
     assert db.execute(INSERT, ["permanent"]).rowcount == 1
 
 
+def test_a_temporary_table_that_sqlite3_would_keep_after_a_rollback_protects_its_name(db, empty):
+    with contextlib.closing(dbaccessor.connect(**empty)) as default:
+        default.execute("CREATE TEMP TABLE t (a)")
+        default.execute("DELETE FROM t")
+        default.rollback()
+
+        with pytest.raises(dbapi.NotSupportedError, match="now means the permanent one"):
+            default.execute("DROP TABLE t")
+
+
 def test_a_dump_loads_without_the_samples_of_analyze(db):
     db.executescript(
         "BEGIN; ANALYZE sqlite_schema; INSERT INTO sqlite_stat1 VALUES('t','sqlite_autoindex_t_1','9 1');"
