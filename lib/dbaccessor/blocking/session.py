@@ -266,6 +266,7 @@ class Session:
 
         def lock(place: Place) -> Link:
             queue.wait(place, last_attempt_at - time.monotonic())
+            retries.resume()
             return self._retry(lambda deadline: self._lock(work, deadline), retries)
 
         while True:
@@ -311,6 +312,11 @@ class _Retries:
         self._lock_deadline = time.monotonic() + lock_seconds
         self._wait_seconds = wait_seconds
         self._pauses: Iterator[float] | None = None
+
+    def resume(self) -> None:
+        """Count the time in the queue as a wait for the write lock, and not for a leader."""
+        if self._pauses is None:
+            self.deadline = max(self.deadline, min(time.monotonic() + self._wait_seconds, self._lock_deadline))
 
     def pause_after(self, error: errors.DbAccessorError) -> bool:
         """Wait until the next attempt is due. Return False at once if there is none."""

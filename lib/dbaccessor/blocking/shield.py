@@ -7,6 +7,7 @@ other threads. Name lookups, TLS and asyncio catch OSError, and so would swallow
 from __future__ import annotations
 
 import _thread
+import sys
 import threading
 from collections.abc import Callable
 from typing import TypeVar
@@ -18,6 +19,8 @@ _T = TypeVar("_T")
 
 def start(work: Callable[[], None]) -> bool:
     """Run `work` in the background. Return False if no thread can start, as while the interpreter exits."""
+    if sys.is_finalizing():  # Python 3.11 would start the thread, and never let it run.
+        return False
     try:
         _thread.start_new_thread(work, ())
     except RuntimeError as error:

@@ -42,7 +42,7 @@ class Turns:
             if share is None:
                 return None
             group = share.group
-            has_turn = self._queue.wait(place, patience_seconds)
+            has_turn = self._queue.wait(place, patience_seconds, group.is_done)
             with self._lock:
                 is_sent = group.is_sent
                 is_single = len(group.shares) == 1 and not self._expects_others
@@ -50,12 +50,13 @@ class Turns:
                     share.leave()
             if is_sent:
                 # The thread that commits the group is further ahead, and each of its steps has a deadline.
-                self._queue.wait(place, math.inf)
+                self._queue.wait(place, math.inf, group.is_done)
             elif not has_turn:
                 return None
             elif is_single:
                 return alone()
             else:
+                group.committer = share
                 self._commit(group, begin())
             return share
 

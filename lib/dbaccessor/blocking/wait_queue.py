@@ -45,11 +45,11 @@ class WaitQueue:
             if (first := self._first()) is not None and self._sleepers.pop(first, False):
                 first.bell.release()
 
-    def wait(self, place: Place, seconds: float) -> bool:
-        """Wait until `place` is the first one. Return False if that takes longer than `seconds`."""
+    def wait(self, place: Place, seconds: float, is_over: Callable[[], bool] = bool) -> bool:
+        """Wait until `place` is the first one. Return False after `seconds`, or once `is_over`."""
         deadline = time.monotonic() + seconds
         while self._first() is not place:
-            if (left := deadline - time.monotonic()) <= 0:
+            if (left := deadline - time.monotonic()) <= 0 or is_over():
                 return False
             place.bell.acquire(timeout=min(left, _LOOK_SECONDS))
         return True

@@ -34,6 +34,10 @@ class Group:
     shares: list[Share] = field(default_factory=list)
     size: int = 0
     is_sent: bool = False  # From then on, `shares` does not change.
+    committer: Share | None = None  # The share whose thread sends the group.
+
+    def is_done(self) -> bool:
+        return self.is_sent and self.committer is not None and not self.committer.is_awaited()
 
 
 class _Unsettled(NamedTuple):

@@ -11,6 +11,7 @@ import dbaccessor
 import libraryversion
 from dbaccessor import dbapi, errors
 from dbaccessor.blocking import session
+from dbaccessor.blocking.wait_queue import WaitQueue
 from dbaccessor.database import sharedcommit
 from dbaccessor.dqlite import batch, wire
 from lostrequests import MARK
@@ -136,6 +137,24 @@ def test_a_group_in_doubt_is_in_doubt_for_each_caller(db, together, lose):
 
     assert all(isinstance(outcome, errors.Indefinite | dbapi.CommitInDoubt) for outcome in outcomes)
     assert content(db) == (0, [])
+
+
+def test_a_thread_that_is_stuck_in_a_signal_handler_keeps_no_other_from_its_result(db, empty, monkeypatch):
+    """The second of three threads stays in the queue until the third has returned."""
+    wait = WaitQueue.wait
+
+    def stick(queue, place, seconds, *is_over):
+        deadline = time.monotonic() + 20
+        shares = is_over[0].__self__.shares if is_over else []
+        if len(shares) > 1 and shares[1].is_awaited == place.presence.locked:
+            while len(shares) < 3 or shares[2].is_awaited():
+                assert time.monotonic() < deadline
+                time.sleep(0.01)
+        return wait(queue, place, seconds, *is_over)
+
+    monkeypatch.setattr(WaitQueue, "wait", stick)
+
+    assert in_threads(empty, [ADD] * 3) == [(1, None, [])] * 3
 
 
 def test_statements_run_alone_on_a_leader_without_the_check(db, together, monkeypatch):
