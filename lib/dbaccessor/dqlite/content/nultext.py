@@ -136,6 +136,7 @@ def _is_compared(tokens: Sequence[Token], at: int) -> bool:
     if _COMPARED_AFTER.match(after):
         return True
     before = "".join(_sign_of(token, depth) for token in tokens[max(at - _NEARBY_TOKENS, 0) : at])
+    before = re.sub("-cc?", "||", before)  # JSON's -> and ->> compare nothing.
     found = _COMPARED_BEFORE.search(before)
     if found is None or not found[0].startswith("="):
         return found is not None

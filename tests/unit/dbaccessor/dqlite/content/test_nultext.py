@@ -24,6 +24,7 @@ from dbaccessor.dqlite.content import nultext
         "UPDATE t SET (a) = (char(0)) RETURNING a",
         "UPDATE t SET a = iif(a = 1, char(0), 2) || (a = 1) RETURNING a",
         "SELECT char(0) || CASE (1) = 1 WHEN 1 THEN 2 END",
+        "SELECT '[1]' ->> 0 || char(0)",
         "SELECT max(char(0)), count(*) = 1",
     ],
 )
