@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable
 from typing import Final, Protocol, TypeVar, runtime_checkable
 
@@ -17,6 +18,7 @@ from dbaccessor.localreads.queries import Definitions
 
 _READONLY: Final = 8
 _INTERRUPTED_COMMIT: Final = errors.Indefinite("an exception has interrupted it, so its outcome is unknown")
+_HAS_ROWID: Final = "SELECT 1 FROM pragma_table_list(?) WHERE type <> 'view' AND NOT wr"
 _CHANGED_BY_DROP: Final = (
     "SELECT DISTINCT s.name FROM sqlite_schema AS s, pragma_foreign_key_list(s.name) AS f WHERE s.type = 'table'"
     """ AND f."table" = ?1 COLLATE NOCASE AND s.name <> ?1 COLLATE NOCASE"""
@@ -62,6 +64,9 @@ class Transactions:
         """The result of the last statement that has inserted a row."""
         self.has_inserted = False
         """Whether that statement belongs to the open transaction."""
+        # The node reports the rowid 0 after an insert into a view or a WITHOUT ROWID table, but also for a real row 0.
+        self._last_nonzero = self.inserted
+        self._tables_with_zero: set[str] = set()  # The targets of the inserts since `_last_nonzero`.
         self._changes = 0
         self._session = session
         self.temporary_names = temporary_names.TemporaryNames()
@@ -71,7 +76,8 @@ class Transactions:
 
     def counters(self) -> dict[str, int | None]:
         """Return what these SQL functions would return on one SQLite connection. None if the node has not told it."""
-        rowid = self.inserted.last_insert_id
+        is_zero = any(self.query(_HAS_ROWID, table) for table in self._tables_with_zero)
+        rowid = 0 if is_zero else self._last_nonzero.last_insert_id
         return {"LAST_INSERT_ROWID": rowid, "CHANGES": self._changes, "TOTAL_CHANGES": self.total_changes}
 
     def begin(self) -> None:
@@ -167,8 +173,17 @@ class Transactions:
             self.total_changes += result.rows_affected
             self._changes = result.rows_affected
             if statement.verb in ("INSERT", "REPLACE") and result.rows_affected:
-                self.inserted, self.has_inserted = result, self._session.in_transaction
+                self._note_insert(statement, result)
         return result
+
+    def _note_insert(self, statement: Statement, result: Result) -> None:
+        self.inserted = result
+        if result._rowid.value == 0:
+            self._tables_with_zero.add(_table_of(statement.sql, statement.verb))
+        else:
+            self._tables_with_zero.clear()
+            self._last_nonzero = result
+            self.has_inserted = self._session.in_transaction
 
     def query(self, sql: str, *values: Value) -> Rows:
         return self.run(statements.read(sql), values).returned
@@ -233,3 +248,8 @@ class Transactions:
 
 def _asks_for_lock(begin: str) -> bool:
     return any(token.is_word("IMMEDIATE", "EXCLUSIVE") for token in tokens.split(begin))
+
+
+@functools.lru_cache(32)
+def _table_of(sql: str, verb: str) -> str:
+    return tokens.target(sql, verb)[1]

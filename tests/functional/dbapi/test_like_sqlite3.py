@@ -417,6 +417,19 @@ def test_rowids_and_counts_are_never_those_of_another_connection(db, connect):
         assert db.execute("SELECT last_insert_rowid(), total_changes()").fetchall() == [(6, 2)]
 
 
+def test_last_insert_rowid_outlasts_an_insert_without_rowid(same):
+    def story(db):
+        db.executescript(f"{TABLE}; CREATE TABLE tag (name PRIMARY KEY, t) WITHOUT ROWID")
+        for rowid in (41, 0):
+            db.execute("INSERT INTO t (id) VALUES (?)", [rowid])
+            for name in "ab":
+                db.commit()
+                db.execute("INSERT INTO tag VALUES (?, last_insert_rowid())", [f"{name}{rowid}"])
+        return db.execute("SELECT * FROM tag").fetchall()
+
+    same(story)
+
+
 def test_lastrowid_is_never_that_of_another_thread(db):
     class Overtaken(dbapi.Cursor):
         def _show(self, result):
