@@ -10,6 +10,7 @@ from types import EllipsisType
 from typing import Any, Unpack
 
 from dbaccessor import errors
+from dbaccessor.blocking import shield
 from dbaccessor.blocking.session import Limits, Session
 from dbaccessor.database.database import Database
 from dbaccessor.dbapi import exceptions
@@ -57,10 +58,15 @@ def connect(
     if sqlite3.Connection in getattr(factory, "__mro__", ()):
         raise exceptions.NotSupportedError("`factory` would open a file: derive it from dbaccessor.dbapi.Connection")
     lock_seconds = wait_seconds if timeout is None else max(0.0, timeout)
-    try:
-        levels.check_staleness(stale_seconds)
+
+    def reach_cluster() -> clusters.Cluster:
         cluster = clusters.get(settings.parse(directory, address, members, **options))
         cluster.prepare(database, start_seconds)
+        return cluster
+
+    try:
+        levels.check_staleness(stale_seconds)
+        cluster = shield.run(reach_cluster)
     except errors.DbAccessorError as error:
         raise exceptions.translate(error) from error
     limits = Limits(wait_seconds, statement_seconds, idle_seconds)

@@ -101,6 +101,16 @@ class Story:
         return stored
 
 
+class Connect(Story):
+    def __init__(self, members, threads):
+        super().__init__(members, threads)
+        self.directory = members.directory
+        self.made = []
+
+    def call(self):
+        self.made.append(dbaccessor.connect(self.directory, local_reads=True))
+
+
 class Read(Story):
     def call(self):
         rows = self.db.execute("SELECT * FROM (SELECT :key, count(*) FROM entry WHERE key = :key)", {"key": self.key})
@@ -275,6 +285,7 @@ class WaitForSharedCommit(SharedCommit):
 
 
 STORIES = [
+    Connect,
     Read,
     ReadOnNewLink,
     LocalRead,
