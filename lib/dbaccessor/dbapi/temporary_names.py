@@ -42,6 +42,10 @@ class TemporaryNames:
     def note(self, statement: Statement, query: Callable[[str], Rows]) -> None:
         """Call this after each statement that has succeeded."""
         self._has_temporary |= statement.verb == "CREATE" and statement.temporary
+        if self._expired and statement.verb == "DROP":
+            schema, name = tokens.target(statement.sql, statement.verb)
+            if schema.upper() == "TEMP":
+                self._expired.discard(name.upper())
         if self._has_temporary and statement.verb in ("CREATE", "ALTER", "DROP", "ROLLBACK"):
             self._hidden = {name.upper() for (name,) in query(_IN_BOTH)}
 

@@ -348,7 +348,9 @@ def test_a_temporary_table_hides_a_permanent_one_which_no_later_cleanup_hits(db)
     assert db.execute("DELETE FROM main.t").rowcount == 1
 
 
-@pytest.mark.parametrize("end", ["DROP TABLE t; COMMIT", "ROLLBACK TO a; COMMIT", "ROLLBACK"])
+@pytest.mark.parametrize(
+    "end", ["DROP TABLE t; COMMIT", "COMMIT; DROP TABLE IF EXISTS temp.t", "ROLLBACK TO a; COMMIT", "ROLLBACK"]
+)
 def test_a_temporary_table_that_sqlite_would_have_ended_frees_its_name(db, end):
     db.executescript(f"BEGIN; SAVEPOINT a; CREATE TEMP TABLE t (a); {end}")
 
