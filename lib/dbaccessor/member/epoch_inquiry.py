@@ -23,7 +23,7 @@ async def ask(presence: Presence, conf: ControllerConf, identity: Identity, depa
         return tentative_epoch.Announce("under the charm, restored data replaces that of the other units")
     presence.use_latency(conf.network_latency_ms)
     is_forced = identity.tentative is not None and identity.tentative.is_forced
-    ask_all = inquiry.ask_briefly if is_forced else inquiry.Inquiry().ask
+    ask_all = inquiry.ask_briefly if is_forced else inquiry.Inquiry().ask_across_failover
     asking = asyncio.create_task(ask_all(presence.dialer, presence.targets()))
     try:
         while not asking.done():

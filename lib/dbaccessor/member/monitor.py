@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from dbaccessor import __version__, naturalorder
+from dbaccessor import __version__, naturalorder, timing
 from dbaccessor.dqlite.localnode import MemberFact
 from dbaccessor.dqlite.roles.manager import RoleManager
 from dbaccessor.member.clusterview import ClusterView
@@ -46,6 +46,7 @@ class Monitor:
         self._log_end = LogEnd(self.store.data_dir)
         # The monotonic time since which a leader has reported that this node is not a member. Otherwise infinity.
         self._removed_since = math.inf
+        self._had_leader_at = -math.inf
 
     @property
     def identity(self) -> Identity | None:
@@ -65,12 +66,15 @@ class Monitor:
         """Update what this controller tells other controllers about itself."""
         running, end = self.own.running, self._log_end.of(self.identity, running=self.own.running)
         leader = self.cluster_view().leader if running else ""
+        if leader:
+            self._had_leader_at = time.monotonic()
         health, fault = self.roles.health, self.own.raft.fault
         state = Answer(
             accepted=True,
             holds_data=running or self.store.has_files(),
             running=running,
             leader=leader,
+            had_leader=time.monotonic() - self._had_leader_at < timing.ABSENT_SECONDS,
             last_term=end.last.term,
             last_index=end.last.index,
             empty=end.empty,

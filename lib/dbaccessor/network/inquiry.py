@@ -9,10 +9,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 
 from dbaccessor import timing
+from dbaccessor.dqlite import quorum
 from dbaccessor.network import dial, lookup
 from dbaccessor.network.preamble import Answer
 from dbaccessor.text import hostport
@@ -63,10 +64,26 @@ class Inquiry:
 
     async def ask_until_settled(self, dialer: dial.Dialer, addresses: Mapping[str, str]) -> Findings:
         """Do what `ask` does, and also wait for the end of an election, for at most ten seconds."""
+        return await self._ask_while(_may_be_electing, timing.ABSENT_SECONDS, dialer, addresses)
+
+    async def ask_across_failover(self, dialer: dial.Dialer, addresses: Mapping[str, str]) -> Findings:
+        """Do what `ask` does, and also wait a few seconds for a quorum that has just lost its leader.
+
+        Nodes that have only just started get no time, because they may have been started with the restored member.
+        """
+        return await self._ask_while(_is_failing_over, 2 * dialer.timing.hold_seconds, dialer, addresses)
+
+    async def _ask_while(
+        self,
+        is_unsettled: Callable[[Collection[Answer]], bool],
+        seconds: float,
+        dialer: dial.Dialer,
+        addresses: Mapping[str, str],
+    ) -> Findings:
         findings = await self.ask(dialer, addresses)
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + timing.ABSENT_SECONDS
-        while _may_be_electing([answer for _, answer in findings.answers]) and loop.time() < deadline:
+        deadline = loop.time() + seconds
+        while is_unsettled([answer for _, answer in findings.answers]) and loop.time() < deadline:
             await asyncio.sleep(_PAUSE_SECONDS)
             findings = await self.ask(dialer, addresses)
         return findings
@@ -129,3 +146,16 @@ def _may_be_electing(answers: Collection[Answer]) -> bool:
     if any(answer.leader for answer in answers):
         return False
     return any(answer.running and not (answer.last_index or answer.empty) for answer in answers)
+
+
+def _is_failing_over(answers: Collection[Answer]) -> bool:
+    """Return whether a node has just lost its leader, and enough voters run to elect another."""
+    if any(answer.leader for answer in answers):
+        return False
+    running = {answer.dqlite_id for answer in answers if answer.running}
+    for answer in answers:
+        voters = {member.dqlite_id for member in answer.members if member.role == "voter"}
+        # A busy node lists no members, which does not prove that the quorum is lost.
+        if answer.had_leader and (not voters or len(voters & running) >= quorum.quorum(len(voters))):
+            return True
+    return False

@@ -132,6 +132,7 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `entry`: the entry that the Hello asks for (`dbaccessor.dqlite.raft.logcomparison`).
     - `tentative_epoch`: the epoch that the controller wants to announce (`dbaccessor.policy.tentative_epoch`).
     - `backup`: the digest of the backup from which the controller has begun its epoch, or "".
+    - `had_leader`: true if the node has had a leader within the last ten seconds.
     """
 
     accepted: bool
@@ -170,6 +171,7 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     barred: tuple[str, ...] = ()
     tentative_epoch: Epoch | None = None
     backup: str = ""
+    had_leader: bool = False
 
 
 class Outcome(msgspec.Struct, frozen=True):

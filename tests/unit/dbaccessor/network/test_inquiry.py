@@ -12,6 +12,7 @@ from dbaccessor import timing
 from dbaccessor.network import lookup
 from dbaccessor.network.dial import AddressBook, Caller, Dialer
 from dbaccessor.network.inquiry import Findings, Inquiry
+from dbaccessor.network.preamble import Answer, MemberFact
 from dbaccessor.tls.handshake import Keyring
 from proxypair import free_port
 
@@ -90,3 +91,30 @@ def test_an_election_is_waited_for(proxy):
     dialer = dataclasses.replace(hasty(proxy.listening[1]), on_answer=elect)
 
     assert [answer.leader for _, answer in ask(dialer).answers] == [proxy.facts.name]
+
+
+@pytest.mark.parametrize(
+    ("running", "had_leader", "hold_seconds", "is_waited_for"),
+    [
+        pytest.param((2, 3), True, 60, True, id="failover"),
+        pytest.param((2, 3), True, 0, False, id="out of time"),
+        pytest.param((2, 3), False, 60, False, id="just started"),
+        pytest.param((2,), True, 60, False, id="lost quorum"),
+    ],
+)
+def test_a_start_waits_only_for_a_quorum_that_has_just_served(
+    monkeypatch, running, had_leader, hold_seconds, is_waited_for
+):
+    voters = tuple(MemberFact(n, str(n), "voter") for n in (1, 2, 3))
+    leaders = iter(("", "2"))
+
+    async def answer(*_):
+        facts = Answer(accepted=True, running=True, members=voters, had_leader=had_leader, leader=next(leaders))
+        return Findings([(str(n), msgspec.structs.replace(facts, dqlite_id=n)) for n in running])
+
+    monkeypatch.setattr(Inquiry, "ask", answer)
+    dialer = Dialer(Caller(), AddressBook(), dataclasses.replace(timing.for_latency(), hold_seconds=hold_seconds))
+
+    findings = asyncio.run(Inquiry().ask_across_failover(dialer, {}))
+
+    assert any(answer.leader for _, answer in findings.answers) == is_waited_for
