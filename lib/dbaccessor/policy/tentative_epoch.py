@@ -95,9 +95,16 @@ def _give_way(identity: Identity, others: Sequence[Other]) -> PutAside | Superse
         if not (other.is_tentative or other.is_foreign) and other.epoch.number > identity.epoch.number:
             return Supersede(other.epoch, f"epoch {other.epoch} exists; the restored data is of {identity.epoch}")
         # This loses no write: the node has never run on its data, and the other member began with the same.
-        if identity.backup and other.backup == identity.backup and _goes_first(other, identity):
+        is_same_backup = bool(identity.backup) and other.backup == identity.backup
+        if is_same_backup and (_goes_first(other, identity) or _serves_since_first_restore(other, identity)):
             return PutAside(f"controller {other.controller_id} was restored from the same backup, and goes first")
     return None
+
+
+def _serves_since_first_restore(other: Other, identity: Identity) -> bool:
+    """Return whether the other member serves, and is behind in number only because this one was restored repeatedly."""
+    first_number = None if identity.tentative is None else identity.tentative.first_number
+    return other.has_leader and first_number is not None and other.epoch.number >= first_number
 
 
 def _objection(identity: Identity, others: Sequence[Other]) -> str | None:

@@ -148,7 +148,7 @@ def begin_anew(
         epoch=new_epoch(max(number, where.epoch_number + 1), where.cluster_id),
         state="member",
         log_ended_at=log_ended_at,
-        tentative=None if is_charm(where.store.state_dir) else Tentative(is_forced=where.is_forced),
+        tentative=None if is_charm(where.store.state_dir) else _tentative(where, backup),
         backup=backup,
     )
     try:
@@ -158,6 +158,13 @@ def begin_anew(
         if current is not None and current.epoch == identity.epoch:
             raise CannotRecover(f"stopped half way ({error}): this controller's next start completes it") from error
         raise CannotRecover(f"{failure}, and nothing was changed: {error}") from error
+
+
+def _tentative(where: Target, backup: str) -> Tentative:
+    before = where.store.identity()
+    if where.is_forced or not backup or before is None or before.tentative is None or before.backup != backup:
+        return Tentative(is_forced=where.is_forced)
+    return Tentative(first_number=before.tentative.first_number or before.epoch.number)
 
 
 def outcome_in(state_dir: Path) -> Callable[[], str]:

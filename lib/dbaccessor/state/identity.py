@@ -26,10 +26,12 @@ class Tentative(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     """Marks an epoch that its member has not announced (`dbaccessor.policy.tentative_epoch`).
 
     `is_forced` says that the command had `--force`. `objection` is why the epoch is withdrawn for good, or "".
+    `first_number` is the epoch number of the first restore, if the same backup was restored again before it was used.
     """
 
     is_forced: bool = False
     objection: str = ""
+    first_number: int | None = None
 
 
 class Identity(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):

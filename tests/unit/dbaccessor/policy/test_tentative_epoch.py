@@ -56,3 +56,18 @@ def test_of_two_restored_members_one_gives_way_and_the_other_waits_for_that():
         verdicts = {type(judge(one, [seen(two)], None)), type(judge(two, [seen(one)], None))}
 
         assert verdicts == {Wait, PutAside if one.backup and one.backup == two.backup else Withdraw}
+
+
+@pytest.mark.parametrize(
+    ("other", "verdict"),
+    [
+        (Other("2", RIVAL, has_leader=True, backup="monday"), PutAside),
+        (Other("2", RIVAL, has_leader=True, backup="friday"), Withdraw),
+        (Other("2", OLD, has_leader=True, backup="monday"), Withdraw),
+        (Other("2", RIVAL, is_tentative=True, backup="monday"), Wait),
+    ],
+)
+def test_a_member_that_was_restored_twice_joins_those_that_serve_the_same_restore(other, verdict):
+    twice = msgspec.structs.replace(restored(number=3), tentative=Tentative(first_number=2))
+
+    assert type(judge(twice, [other], None)) is verdict

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import socket
 from pathlib import Path
 
@@ -118,3 +119,12 @@ def test_the_new_epoch_is_tentative_except_under_the_charm(tmp_path: Path, appli
     done = newcluster.begin_anew(newcluster.target(tmp_path, ME), "restore", 2, lambda *_: (), "it failed")
 
     assert (done.tentative is not None) == is_tentative
+
+
+def test_a_repeated_restore_remembers_its_first_epoch_number_unless_it_is_forced(tmp_path: Path):
+    def restore(backup: str, *, is_forced: bool = False):
+        where = dataclasses.replace(newcluster.target(tmp_path, ME), is_forced=is_forced)
+        return newcluster.begin_anew(where, "restore", 2, lambda *_: (), "failed", backup=backup).tentative.first_number
+
+    assert [restore(backup) for backup in ("monday", "monday", "monday", "friday")] == [None, 2, 2, None]
+    assert restore("friday", is_forced=True) is None
