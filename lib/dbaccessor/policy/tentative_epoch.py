@@ -20,6 +20,7 @@ from dbaccessor.state.identity import Epoch, Identity
 
 TOPIC = "restore"
 ASKING = "asks the other members whether they still serve, before the restored data replaces theirs"
+_KEEP_OTHERS = "to keep the others' data, stop this member, move its state directory away, and start it again"
 
 
 @dataclass(frozen=True)
@@ -53,12 +54,18 @@ def judge(identity: Identity, others: Sequence[Other], doubt: str | None) -> Ver
     """Return what becomes of the tentative epoch. `doubt` names a member that may serve, but has not answered."""
     if yielding := _give_way(identity, others):
         return yielding
+    if any(other.is_foreign and other.has_leader for other in others):
+        # Other imports wait for the serving member too. Naming one of them would hide which member has live writes.
+        others = [other for other in others if not (other.is_foreign and other.is_tentative)]
     if objection := _objection(identity, others):
         return Withdraw(objection)
     for other in others:
         if other.is_tentative:
             reason = f"controller {other.controller_id} was restored too, and has not given way yet"
             return Wait(TOPIC, reason, "if this stays, see its status")
+        if other.is_foreign and other.has_leader:
+            reason = f"controller {other.controller_id} already serves another cluster with the same name"
+            return Wait("cluster", reason, f"{_KEEP_OTHERS}; or correct the list of members")
         if other.is_foreign:
             return owncluster.beside_foreign([other.controller_id])
     if doubt is not None:
@@ -70,8 +77,7 @@ def withdrawn(objection: str) -> Wait:
     return Wait(
         TOPIC,
         f"the restored data is not used, because {objection}",
-        "to keep the others' data, stop this member, move its state directory away, and start it again;"
-        " to replace their data, repeat the restore or recovery with --force",
+        f"{_KEEP_OTHERS}; to replace their data, repeat the restore or recovery with --force",
     )
 
 

@@ -71,3 +71,13 @@ def test_a_member_that_was_restored_twice_joins_those_that_serve_the_same_restor
     twice = msgspec.structs.replace(restored(number=3), tentative=Tentative(first_number=2))
 
     assert type(judge(twice, [other], None)) is verdict
+
+
+def test_an_import_on_every_member_names_the_member_that_serves():
+    waiting = Other("1", Epoch(1, "one"), is_foreign=True, is_tentative=True)
+    serving = Other("3", Epoch(1, "three"), is_foreign=True, has_leader=True)
+
+    verdict = judge(restored("2", 1, ""), [waiting, serving], None)
+
+    assert verdict.reason.startswith("controller 3 already serves")
+    assert "--force" not in verdict.remedy
