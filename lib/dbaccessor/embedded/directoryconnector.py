@@ -6,9 +6,11 @@ import contextlib
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 
+from dbaccessor import errors
 from dbaccessor.embedded.followingconnector import FollowingConnector
 from dbaccessor.epoch import Epoch
 from dbaccessor.network.preamble import Answer
+from dbaccessor.policy import tentative_epoch
 from dbaccessor.state.identity import Identity, controller_of
 from dbaccessor.state.store import NewerFile, Store
 from dbaccessor.tls.handshake import Keyring
@@ -37,6 +39,13 @@ class DirectoryConnector(FollowingConnector):
         with contextlib.suppress(OSError, NewerFile):
             self._identity = self._store.identity() or self._identity
         return super()._addresses_to_ask()
+
+    def _no_leader(self, reason: str = "") -> errors.NotReady:
+        tentative = None if self._identity is None else self._identity.tentative
+        if not reason and tentative is not None and tentative.objection:
+            refusal = tentative_epoch.withdrawn(tentative.objection)
+            reason = f"{refusal.reason}; {refusal.remedy}"
+        return super()._no_leader(reason)
 
     def _other_cluster(self, answer: Answer, epoch: Epoch) -> str | None:
         own, directory = self._identity, self._store.state_dir

@@ -170,8 +170,10 @@ def awaited(conf: ControllerConf | None, members: Collection[str]) -> str | None
         return None
     named = ", ".join(naturalorder.sort(missing))
     if len(missing) > 1:
-        return f"members {named} are listed, but have not joined: start them, or use dbaccessor remove-member"
-    return f"member {named} is listed, but has not joined: start it, or use dbaccessor remove-member"
+        problem = f"members {named} are listed, but have not joined"
+        return f"{problem}: if they run, see their status; otherwise start them, or use dbaccessor remove-member"
+    problem = f"member {named} is listed, but has not joined"
+    return f"{problem}: if it runs, see its status; otherwise start it, or use dbaccessor remove-member"
 
 
 def instead_of(command: str, conf: ControllerConf) -> str | None:

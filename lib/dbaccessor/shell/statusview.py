@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from dbaccessor import naturalorder
+from dbaccessor.policy import tentative_epoch
 from dbaccessor.shell.table import Line, columns
 from dbaccessor.status import NOT_HA, Cluster, Member, Status, without_node_ids
 
@@ -112,7 +113,9 @@ def _problems(status: Status, now: datetime.datetime) -> Iterator[tuple[str, str
     yield workers.note or "", ""
     if conf.problem:
         yield f"a newer controller.conf was refused: {conf.problem}", ""
-    dropped = cluster.dropped if cluster is not None else ()
+    # An epoch that is not announced has dropped no member.
+    is_tentative = any(wait.for_ == tentative_epoch.TOPIC for wait in status.waits)
+    dropped = cluster.dropped if cluster is not None and not is_tentative else ()
     if listed := ", ".join(i for i in dropped if i in conf.db_bind_addresses):
         yield f"dropped {listed}: each rejoins when it runs; start none that cannot reach this machine", ""
     if gone := ", ".join(i for i in dropped if i not in conf.db_bind_addresses):

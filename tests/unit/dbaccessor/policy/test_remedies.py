@@ -81,4 +81,4 @@ def test_several_members_that_have_not_joined_are_named_in_the_plural(tmp_path):
 
     advice = remedies.awaited(conf.parse((tmp_path / conf.FILE_NAME).read_text()), ["db1"])
 
-    assert advice.startswith("members db2, db3 are listed, but have not joined: start them")
+    assert advice.startswith("members db2, db3 are listed, but have not joined: if they run, see their status")

@@ -296,3 +296,9 @@ def test_node_names_of_members_with_host_names_are_hidden_too():
     shown = text(state="joining", reason="controller-db-3.new-1229745420308686753 says no", cluster=None)
 
     assert "controller db-3.new says no" in shown
+
+
+def test_an_unused_restore_has_dropped_no_member():
+    wait = {"for": "restore", "since": "2026-11-22T10:00:00Z", "reason": "the restored data is not used", "remedy": ""}
+
+    assert "dropped" not in text(waits=[wait], cluster=cluster(dropped=["1", "2"]))
