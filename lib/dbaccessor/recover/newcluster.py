@@ -184,12 +184,23 @@ def supersede(others: Sequence[Candidate], winner: Identity) -> None:
     """Mark the other state directories as superseded by the new epoch, so that no node starts on their present data.
 
     Write errors are ignored, because such a controller will learn of the new epoch from the cluster.
+
+    A marked member spreads the epoch. So nothing is marked while the remaining members could still make it withdraw.
     """
+    if winner.tentative is not None and not winner.tentative.is_forced and _may_leave_quorum(others, winner):
+        return
     for other in others:
         own = other.identity
         if other.state_dir is not None and own is not None and own.cluster_uuid == winner.cluster_uuid:
             with contextlib.suppress(OSError):
                 Store(other.state_dir).save_identity(msgspec.structs.replace(own, superseded=winner.epoch))
+
+
+def _may_leave_quorum(others: Sequence[Candidate], winner: Identity) -> bool:
+    """Return whether two members remain outside these directories. Any role counts, because votes may have moved."""
+    inside = {c.identity.controller_id for c in others if c.state_dir is not None and c.identity is not None}
+    known = {k.controller_id for c in others for k in c.members.known if not k.dropped}
+    return len(known - inside - {winner.controller_id}) > 1
 
 
 def ask_other_controllers(

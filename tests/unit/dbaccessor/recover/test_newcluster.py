@@ -14,7 +14,7 @@ from dbaccessor.dqlite import node
 from dbaccessor.network.inquiry import Inquiry
 from dbaccessor.recover import newcluster
 from dbaccessor.recover.comparison import Candidate, Plan
-from dbaccessor.state.identity import Epoch, Journal
+from dbaccessor.state.identity import Epoch, Journal, Known, Members, Tentative
 from dbaccessor.state.store import IDENTITY, JOURNAL, MEMBERS, Store
 from situations import ME
 
@@ -128,3 +128,18 @@ def test_a_repeated_restore_remembers_its_first_epoch_number_unless_it_is_forced
 
     assert [restore(backup) for backup in ("monday", "monday", "monday", "friday")] == [None, 2, 2, None]
     assert restore("friday", is_forced=True) is None
+
+
+@pytest.mark.parametrize(
+    ("size", "tentative", "is_marked"),
+    [(3, Tentative(), True), (4, Tentative(), False), (4, Tentative(is_forced=True), True), (4, None, True)],
+)
+def test_no_directory_is_marked_while_a_quorum_may_still_object(tmp_path: Path, size, tentative, is_marked):
+    other = msgspec.structs.replace(ME, controller_id="1")
+    Store(tmp_path).save_identity(other)
+    members = Members(known=tuple(Known(str(n), f"controller-{n}-7") for n in range(size)))
+    winner = msgspec.structs.replace(ME, controller_id="0", epoch=Epoch(2, "new"), tentative=tentative)
+
+    newcluster.supersede([Candidate(tmp_path, tmp_path / "dqlite", tmp_path, other, members=members)], winner)
+
+    assert (Store(tmp_path).identity().superseded is not None) == is_marked
