@@ -103,11 +103,11 @@ class Connection(Extensions):
         self._detect_types = detect_types
         self._thread = threading.get_ident() if check_same_thread else None
         self._lock = threading.RLock()
-        self._pid = os.getpid()
         self._closed = False
         self._has_only_ddl = False  # Whether sqlite3 would have begun no transaction for the statements so far.
         self._began_unlike_sqlite3 = False  # Whether it would have begun none for the first of them.
         self._level: str | EllipsisType | None = ...
+        self._pid = os.getpid()  # From here on, `__del__` finds all attributes.
         self.autocommit = autocommit
         if isolation_level is not ...:
             self.isolation_level = isolation_level
