@@ -12,6 +12,7 @@ import ownnetwork
 STORY = """
 import asyncio, contextlib, socket, sys, time
 from pathlib import Path
+import rafttalk
 from dbaccessor.network.dial import prepare
 from dbaccessor.tls.handshake import Keyring
 from ownnetwork import address
@@ -46,7 +47,7 @@ async def play(folder, tls):
     unread, reader = await asyncio.to_thread(connect, zero, one)
     unread.settimeout(2)
     with contextlib.suppress(TimeoutError):
-        unread.sendall(bytes(100_000_000))
+        unread.sendall(rafttalk.opening(7) + rafttalk.append_entries(1, 100_000_000))
         raise AssertionError("it was read")
     with contextlib.suppress(TimeoutError):
         raise AssertionError(f"who does not read is there all the same: {unread.recv(1)}")
