@@ -356,7 +356,7 @@ def test_an_exception_at_a_sample_of_points(interrupt, story):
 
 @pytest.mark.parametrize(
     ("story", "file"),
-    [(WriteInTransaction, "blocking/stream.py"), (Block, "dbapi/block.py"), (SharedCommit, "failover/marking.py")],
+    [(WriteInTransaction, "blocking/stream.py"), (Block, "dbapi/block.py"), (SharedCommit, "dqlite/channel.py")],
 )
 def test_an_exception_at_the_last_points_of_a_file(interrupt, story, file):
     interrupt(story, lambda points: [point for point in points if point.file.endswith(file)][-SAMPLE:], [Anything])
