@@ -23,4 +23,10 @@ CHANGES = (
         "lambda self: self.outcome if isinstance(self.outcome, Result) else None",
         f"{_TESTS}::test_a_group_in_doubt_is_in_doubt_for_each_caller",
     ),
+    Change(
+        "a thread of a committed group waits for another that is stuck in a signal handler",
+        "dbaccessor.database.sharedcommit:Group.is_done",
+        "lambda self: False",
+        f"{_TESTS}::test_a_thread_that_is_stuck_in_a_signal_handler_keeps_no_other_from_its_result",
+    ),
 )
