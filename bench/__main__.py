@@ -21,6 +21,7 @@ from bench import busyprogram, cutoff, etcd, growth, promises, scale, steal, tab
 from bench.cluster import BenchError, Cluster
 from bench.drivers import application, comparison
 from bench.numbers import ratio, spread
+from dbaccessor.dqlite import native
 
 # Without markup, an error is one plain line, and the command in it can be copied.
 app = typer.Typer(add_completion=False, pretty_exceptions_enable=False, rich_markup_mode=None)
@@ -100,12 +101,13 @@ class Bench:
                 read = cluster.ask(cluster.leader(), do="read", seconds=self._seconds)
                 self.note(f"linearizable read {word}, p50 ms", read["p50_ms"])
 
-    def drivers(self, cluster: Cluster, folder: Path) -> None:
-        self.skipped |= comparison.measure(self.note, cluster, folder, self._rounds + 2, self._seconds / 5)
+    def drivers(self) -> None:
+        with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name:
+            self.skipped |= comparison.measure(self.note, Path(name), self._rounds + 2, self._seconds / 10)
 
     def application(self) -> None:
         with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name:
-            application.measure(self.note, Path(name), self._rounds + 2, self._seconds / 5)
+            self.skipped |= application.measure(self.note, Path(name), 2 * self._rounds, self._seconds / 5)
 
     def busy_program(self) -> None:
         with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name:
@@ -248,7 +250,7 @@ def main(
         bool, typer.Option("--growth", help="Only join, backup and restore with 10 MB, 100 MB and 1 GB.")
     ] = False,
     only_drivers: Annotated[
-        bool, typer.Option("--drivers", help="Only our interfaces, beside PostgreSQL and bare libdqlite.")
+        bool, typer.Option("--drivers", help="Only an application's reads and commits under TLS, beside PostgreSQL.")
     ] = False,
     only_busy: Annotated[bool, typer.Option("--busy", help="Only commits while the leader's program is busy.")] = False,
     only_scale: Annotated[bool, typer.Option("--scale", help="Only three controllers with many idle models.")] = False,
@@ -267,7 +269,8 @@ def main(
         if only_growth:
             _measure_growth(bench)
         elif only_drivers:
-            _measure_drivers(bench)
+            bench.application()
+            bench.drivers()
         elif only_busy:
             bench.busy_program()
         elif only_scale:
@@ -287,6 +290,8 @@ def main(
     written = json_file is None or resultfile.save(console, json_file, content)
     console.print()
     console.print(table.table(document, verdicts))
+    if only_drivers:
+        _print_markdown(console, bench)
     if quick:
         console.print("one short round proves little: only a full run shows whether a promise is kept")
     for line in table.ending(document, verdicts):
@@ -305,10 +310,10 @@ def _measure(bench: Bench, *, quick: bool) -> None:
             with Cluster(folder, tls=True) as under_tls:
                 bench.tls(cluster, under_tls)
             bench.ours(cluster)
-            bench.drivers(cluster, folder)
             bench.frozen(cluster, 5 if quick else 25)
             bench.failover(cluster, 2 if quick else 8)
             bench.takeovers(cluster, 2 if quick else 6)
+        bench.drivers()
         bench.taken_away()
         bench.theirs(folder, ["l"] if quick else ["l", "xl", "l"])
         if quick:
@@ -325,10 +330,9 @@ def _measure_growth(bench: Bench) -> None:
         growth.measure(bench.note, Path(name))
 
 
-def _measure_drivers(bench: Bench) -> None:
-    with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name, Cluster(Path(name)) as cluster:
-        bench.drivers(cluster, Path(name))
-    bench.application()
+def _print_markdown(console: Console, bench: Bench) -> None:
+    lines = ["", *application.markdown(bench.values), "", *comparison.markdown(bench.values), ""]
+    console.print("\n".join([*lines, f"engine: {native.library_path()}"]), markup=False, soft_wrap=True)
 
 
 def _measure_scale(bench: Bench, models: int, agents: int, agents_per_model: int) -> None:

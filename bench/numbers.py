@@ -42,3 +42,9 @@ def ratio(ours: Sequence[float], theirs: Sequence[float]) -> dict[str, float]:
         "min": round(min(pairs), 3),
         "max": round(max(pairs), 3),
     }
+
+
+def paired_ratio(ours: Sequence[float], theirs: Sequence[float]) -> dict[str, float]:
+    """Return the spread of ours/theirs within each round. A round in which the whole machine is slow cancels out."""
+    # After an aborted run, one side may lack the last round.
+    return spread([one / other for one, other in zip(ours, theirs, strict=False)])

@@ -12,6 +12,7 @@ from rich.table import Table
 
 from bench import busyprogram
 from bench.drivers import application, comparison
+from bench.drivers.workloads import WORKLOADS
 from bench.promises import LARGE_MB, SMALL_MB, Promise, Verdict
 
 HEADINGS: Final[Mapping[str, Mapping[str, str]]] = {
@@ -63,11 +64,10 @@ HEADINGS: Final[Mapping[str, Mapping[str, str]]] = {
         for work in comparison.WORK
     },
     **{
-        f"{driver.capitalize()} {setting}, {unit}": {name(setting, work, driver): work for work in application.WORK}
-        for setting in application.SETTINGS
-        for unit, name in (("per s", application.name), ("/ psycopg", application.ratio_name))
-        for driver in (application.THEIRS, application.REMOTE, application.LOCAL)
+        f"An application on {driver}, per s": {application.name(work, driver): work for work in WORKLOADS}
+        for driver in application.DRIVERS
     },
+    "An application, in multiples of psycopg": {application.ratio_name(work): work for work in WORKLOADS},
     "Group commit, and etcd": {
         "group commit, 64 callers on three controllers, per s": "64 callers, per s",
         "group commit, 64 callers on three controllers, worst p99 ms": "64 callers, worst p99 ms",

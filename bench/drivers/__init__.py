@@ -1,1 +1,1 @@
-"""One caller's reads and commits through each of our interfaces, beside PostgreSQL and bare libdqlite."""
+"""An application's reads and commits under TLS, beside PostgreSQL. docs/contribute/benchmark.md has the method."""

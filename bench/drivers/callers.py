@@ -32,7 +32,7 @@ class Caller(NamedTuple):
 
 
 @contextlib.contextmanager
-def async_api(members: Mapping[str, str]) -> Iterator[Caller]:
+def async_api(arguments: Mapping[str, Any]) -> Iterator[Caller]:
     async def rate(call: Callable[[], Awaitable[object]], seconds: float) -> float:
         count, began = 0, time.perf_counter()
         while (taken := time.perf_counter() - began) < seconds:
@@ -41,7 +41,7 @@ def async_api(members: Mapping[str, str]) -> Iterator[Caller]:
         return count / taken
 
     with asyncio.Runner() as loop:
-        db = loop.run(dbaccessor.connect_async(members=members, database="bench"))
+        db = loop.run(dbaccessor.connect_async(**arguments, database="bench"))
         yield Caller(
             lambda seconds: loop.run(rate(lambda: db.one(_READ, (1,)), seconds)),
             lambda seconds: loop.run(rate(lambda: db.execute(_WRITE, (1,)), seconds)),
@@ -50,8 +50,8 @@ def async_api(members: Mapping[str, str]) -> Iterator[Caller]:
 
 
 @contextlib.contextmanager
-def db_api(members: Mapping[str, str]) -> Iterator[Caller]:
-    with contextlib.closing(dbaccessor.connect(members=members, database="bench", autocommit=True)) as db:
+def db_api(arguments: Mapping[str, Any]) -> Iterator[Caller]:
+    with contextlib.closing(dbaccessor.connect(**arguments, database="bench", autocommit=True)) as db:
         for statement in SCHEMA:
             db.execute(statement)
         yield _blocking(lambda: db.execute(_READ, (1,)).fetchone(), lambda: db.execute(_WRITE, (1,)))

@@ -56,10 +56,13 @@ class Remark(_Model):
 @contextlib.contextmanager
 def showing(arguments: Mapping[str, Any]) -> Iterator[Callable[[], object]]:
     """Yield a function that makes the page. `arguments` are those of psycopg's `connect`, or of ours."""
-    database: dict[str, Any] = {"ENGINE": "dbaccessor.frameworks.django", "NAME": "main", "OPTIONS": dict(arguments)}
+    options: dict[str, Any]
     if "conninfo" in arguments:
-        options = conninfo.conninfo_to_dict(arguments["conninfo"])
+        options = conninfo.conninfo_to_dict(**arguments)
         database = {"ENGINE": "django.db.backends.postgresql", "NAME": options.pop("dbname"), "OPTIONS": options}
+    else:
+        options = dict(arguments)
+        database = {"ENGINE": "dbaccessor.frameworks.django", "NAME": options.pop("database"), "OPTIONS": options}
     wrapper = utils.ConnectionHandler({"default": database})["default"]
 
     def show() -> object:

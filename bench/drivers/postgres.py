@@ -7,7 +7,7 @@ import os
 import signal
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import psycopg
@@ -41,11 +41,12 @@ def available() -> str | None:
 
 
 @contextlib.contextmanager
-def running(folder: Path, tls: Path | None = None) -> Iterator[str]:
+def running(folder: Path, tls: Path, databases: Sequence[str]) -> Iterator[str]:
     """Yield the primary's URL once both standbys are synchronous. `tls` is the folder of a member's certificate."""
     programs, hosts = _programs(), [f"127.88.{os.getpid() % 250}.{10 + n}" for n in range(3)]
     assert programs is not None
-    url, directories = f"postgresql://bench@{hosts[0]}/postgres", [folder / f"postgres-{n}" for n in range(3)]
+    url = f"postgresql://bench@{hosts[0]}/postgres?sslmode=require"  # The standbys connect with it too.
+    directories = [folder / f"postgres-{n}" for n in range(3)]
     _run(programs / "initdb", "--username=bench", "--auth=trust", "--no-locale", "--encoding=UTF8", directories[0])
     # A connection to any loopback address comes from 127.0.0.1, which initdb trusts.
     with contextlib.ExitStack() as started:
@@ -54,14 +55,16 @@ def running(folder: Path, tls: Path | None = None) -> Iterator[str]:
                 _run(programs / "pg_basebackup", "-d", url, "-D", directory, "--write-recovery-conf", "-c", "fast")
             settings = [f"--listen_addresses={host}", "--unix_socket_directories=", "--jit=off"]
             settings.append("--synchronous_standby_names=ANY 1 (*)")
-            if tls is not None:  # Clients and standbys prefer TLS.
-                certificate, key = tls / certfiles.CERTIFICATE, tls / certfiles.KEY
-                settings += ["--ssl=on", f"--ssl_cert_file={certificate}", f"--ssl_key_file={key}"]
+            settings += ["--ssl=on", f"--ssl_cert_file={tls / certfiles.CERTIFICATE}"]
+            settings.append(f"--ssl_key_file={tls / certfiles.KEY}")
             with directory.with_suffix(".log").open("wb") as log:
                 words = [*_NOT_ROOT, str(programs / "postgres"), "-D", str(directory), *settings]
                 server = started.enter_context(subprocess.Popen(words, stdout=log, stderr=log, env=_environment()))
             started.callback(server.send_signal, signal.SIGQUIT)
             _wait_for_standbys(url, hosts.index(host))
+        with psycopg.connect(url, autocommit=True) as connection:
+            for database in databases:
+                connection.execute(f"CREATE DATABASE {database}".encode())
         yield url
 
 

@@ -2,16 +2,14 @@
 
 import pytest
 from bench import busyprogram
-from bench.cluster import Cluster
-from bench.drivers import application, comparison
+from bench.drivers import application, comparison, workloads
 
 
 @pytest.mark.long
 def test_each_driver_reads_and_commits(tmp_path):
     found = {}
 
-    with Cluster(tmp_path) as cluster:
-        skipped = comparison.measure(lambda name, rate: found.setdefault(name, [rate]), cluster, tmp_path, 1, 0.2)
+    skipped = comparison.measure(lambda name, rate: found.setdefault(name, [rate]), tmp_path, 1, 0.2)
 
     drivers = [driver for driver in comparison.DRIVERS if not (skipped and "psycopg" in driver)]
     assert found.keys() == {comparison.name(work, driver) for work in comparison.WORK for driver in drivers}
@@ -20,12 +18,13 @@ def test_each_driver_reads_and_commits(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
-def test_an_application_is_timed_with_local_reads(tmp_path):
+def test_each_workload_is_timed_on_both_sides(tmp_path):
     found = {}
 
-    application.measure(lambda name, rate: found.setdefault(name, [rate]), tmp_path, 1, 0.1)
+    skipped = application.measure(lambda name, rate: found.setdefault(name, [rate]), tmp_path, 1, 0.1)
 
-    wanted = [application.name(s, work, application.LOCAL) for s in application.SETTINGS for work in application.WORK]
+    drivers = ["dbaccessor"] if skipped else application.DRIVERS
+    wanted = [application.name(work, driver) for work in workloads.WORKLOADS for driver in drivers]
     assert all(found[name][0] > 0 for name in wanted)
 
 

@@ -15,7 +15,7 @@ from typing import Any, cast
 import pytest
 from bench import __main__ as command
 from bench import busyprogram, etcd, promises, table
-from bench.drivers import comparison
+from bench.drivers import application, comparison
 from rich.console import Console
 from typer.testing import CliRunner
 
@@ -258,6 +258,23 @@ def test_every_measure_has_a_short_name_and_the_table_fits_into_80_columns(said:
     shown = printed[printed.index("This machine") :].splitlines()
     assert sum(line.startswith("  ") for line in shown) == len(document["measures"]) + len(document["ratios"])
     assert max(map(len, shown)) <= 80
+
+
+def test_drivers_run_prints_the_tables_of_the_manual(said: Said, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    def measure(note: Callable[[str, float], None], *_: object) -> dict[str, str]:
+        for ours, theirs in ((400, 1000), (50, 100), (600, 2000)):
+            note(application.name("16 writers' transactions, 300 tables", "dbaccessor"), ours)
+            note(application.name("16 writers' transactions, 300 tables", "psycopg"), theirs)
+        return {}
+
+    monkeypatch.setattr(application, "measure", measure)
+    said.member["per_s"] = 1500
+
+    code, _, printed = run(tmp_path, "--drivers", columns=60)
+
+    assert code == 0
+    assert "| 16 writers' transactions, 300 tables | 400 | 1,000 | 0.40 | 0.30 to 0.50 |" in printed.splitlines()
+    assert "| DB-API | 1,500 | 1,500 |" in printed.splitlines()
 
 
 def test_scale_run_measures_only_many_models(said: Said, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):

@@ -29,3 +29,7 @@ def test_a_ratio_shows_its_worst_and_best_pairing():
 
 def test_a_spread_is_median_lowest_and_highest():
     assert numbers.spread([3.0, 1.0, 2.0]) == {"median": 2.0, "min": 1.0, "max": 3.0}
+
+
+def test_a_paired_ratio_cancels_a_slow_round_and_ignores_an_unfinished_one():
+    assert numbers.paired_ratio([40, 4, 60, 9], [100, 10, 100]) == {"median": 0.4, "min": 0.4, "max": 0.6}

@@ -1,0 +1,74 @@
+"""Runs both sides of a comparison under TLS: three members with the default options, and PostgreSQL."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+import psycopg
+
+import dbaccessor
+from bench.cluster import BenchError
+from bench.drivers import postgres
+from dbaccessor import authority, dbapi, errors
+from dbaccessor.member.reporting import statussocket
+from dbaccessor.tls import certfiles
+
+_START_SECONDS = 120
+
+
+class Servers(NamedTuple):
+    """`follower` is a follower's directory. `url` leads to PostgreSQL's primary, unless `skipped` says why not."""
+
+    follower: Path
+    url: str | None
+    skipped: dict[str, str]
+
+
+@contextlib.contextmanager
+def running(folder: Path, databases: Sequence[str]) -> Iterator[Servers]:
+    """Yield servers that have these databases. A driver's error in the block becomes a BenchError."""
+    try:
+        with _members(folder, databases) as follower:
+            if (problem := postgres.available()) is not None:
+                yield Servers(follower, None, {"PostgreSQL": problem})
+            else:
+                with postgres.running(folder, follower / certfiles.DIRECTORY, databases) as url:
+                    yield Servers(follower, url, {})
+    except (dbapi.Error, errors.DbAccessorError, psycopg.Error) as error:
+        raise BenchError(f"a driver failed: {error}") from error
+
+
+@contextlib.contextmanager
+def _members(folder: Path, databases: Sequence[str]) -> Iterator[Path]:
+    """Yield the directory of a follower whose reads are local."""
+    addresses = [f"127.91.{os.getpid() % 250}.{n}" for n in (1, 2, 3)]
+    authority.found(folder / "secret")
+    options = ["--members", ",".join(addresses), "--database", ",".join(databases), "--log-level", "error"]
+    options += ["--secret", str(folder / "secret" / authority.FILE_NAME)]
+    with contextlib.ExitStack() as stack:
+        for address in addresses:
+            line = [sys.executable, "-m", "dbaccessor", "serve", str(folder / address), "--address", address, *options]
+            stack.callback(stack.enter_context(subprocess.Popen(line)).kill)
+        stack.callback(dbaccessor.close_all)
+        deadline = time.monotonic() + _START_SECONDS
+        while len(followers := [a for a in addresses if _is_a_ready_follower(folder / a)]) != 2:
+            if time.monotonic() > deadline:
+                raise BenchError(f"there are no three voters with local reads after {_START_SECONDS} s")
+            time.sleep(0.2)
+        yield folder / followers[0]
+
+
+def _is_a_ready_follower(directory: Path) -> bool:
+    with contextlib.suppress(OSError, ValueError):
+        status = json.loads(statussocket.ask(directory))
+        if status["local-reads"]["on"]:
+            return any(m["here"] and m["role"] == "voter" and not m["leader"] for m in status["cluster"]["members"])
+    return False

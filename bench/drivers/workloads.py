@@ -1,0 +1,127 @@
+"""What the application does: its databases, its operations, and the table of measures. Both sides get the same SQL."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+from typing import Any, Final, NamedTuple
+
+import psycopg
+
+BLOG: Final = "main"
+# The number of tables in the other databases. All work goes to the table `item`.
+TABLES: Final = {"narrow": 1, "wide": 300}
+DATABASES: Final = (BLOG, *TABLES)
+PROCESSES: Final = 4
+THREADS: Final = 4
+
+_ROWS_PER_WRITER: Final = 500
+_UP_TO: Final = "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {}) INSERT INTO"
+_BLOG_SCHEMA: Final = (
+    "CREATE TABLE author (id INTEGER PRIMARY KEY, name TEXT, visits INTEGER)",
+    "CREATE TABLE post (id INTEGER PRIMARY KEY, author_id INTEGER, title TEXT, body TEXT)",
+    "CREATE TABLE remark (id INTEGER PRIMARY KEY, post_id INTEGER, text TEXT, score DOUBLE PRECISION, flags INTEGER)",
+    "CREATE INDEX remark_post ON remark (post_id)",
+    "CREATE TABLE reading (sensor INTEGER, unit TEXT, value DOUBLE PRECISION)",
+    f"{_UP_TO.format(200)} author SELECT i, 'author ' || i, 0 FROM n",
+    f"{_UP_TO.format(1000)} post SELECT i, i / 6 + 1, 'post ' || i, '{'word ' * 40}' FROM n",
+    f"{_UP_TO.format(10_000)} remark SELECT i, (i + 9) / 10, 'this is the text of remark ' || i, i / 3.0, i FROM n",
+    "ANALYZE",
+)
+_READINGS: Final = [(n, f"unit number {n}", n / 7) for n in range(500)]
+
+
+class Workload(NamedTuple):
+    """`operation` is a method of `Operations`, or "show_page". If `is_parallel`, all threads of all workers call it."""
+
+    operation: str
+    database: str = BLOG
+    is_parallel: bool = False
+    beside_writer: bool = False
+    on_leader: bool = False
+    pause_seconds: float = 0
+
+
+WORKLOADS: Final = {
+    "autocommit, 1 table": Workload("visit", "narrow"),
+    "autocommit, 300 tables": Workload("visit", "wide"),
+    "transaction, 1 table": Workload("transact", "narrow"),
+    "transaction, 300 tables": Workload("transact", "wide"),
+    "16 writers' autocommit, 1 table": Workload("visit", "narrow", is_parallel=True),
+    "16 writers' autocommit, 300 tables": Workload("visit", "wide", is_parallel=True),
+    "16 writers' transactions, 1 table": Workload("transact", "narrow", is_parallel=True),
+    "16 writers' transactions, 300 tables": Workload("transact", "wide", is_parallel=True),
+    "executemany of 500 rows": Workload("insert_many"),
+    "point read": Workload("read_row"),
+    "point read beside a writer": Workload("read_row", beside_writer=True),
+    "10,000 rows": Workload("read_rows"),
+    "Django page, one proof": Workload("show_page"),
+    "point read without local reads": Workload("read_row", on_leader=True),
+    "10,000 rows without local reads": Workload("read_rows", on_leader=True),
+}
+BACKGROUND_WRITER: Final = Workload("update_author", pause_seconds=0.01)
+
+
+def fill(db: Any, database: str) -> None:
+    """Create the tables and rows of a database, on a connection of either driver."""
+    key = "BIGSERIAL" if isinstance(db, psycopg.Connection) else "INTEGER"
+    with db.transaction():
+        for statement in _BLOG_SCHEMA if database == BLOG else _item_schema(TABLES[database], key):
+            db.execute(statement)
+
+
+def _item_schema(tables: int, key: str) -> Iterator[str]:
+    for table in ("item", *(f"other_{n}" for n in range(1, tables))):
+        yield (
+            f"CREATE TABLE {table} (id {key} PRIMARY KEY, owner INTEGER NOT NULL, name VARCHAR(100) NOT NULL,"
+            " note TEXT, visits INTEGER NOT NULL DEFAULT 0, state VARCHAR(20), score DOUBLE PRECISION, created TEXT)"
+        )
+        for column in ("owner", "name"):
+            yield f"CREATE INDEX {table}_{column} ON {table} ({column})"
+    rows = PROCESSES * THREADS * _ROWS_PER_WRITER
+    yield f"{_UP_TO.format(rows)} item (owner, name, note) SELECT i, 'item ' || i, '{'word ' * 14}' FROM n"
+    yield "ANALYZE item"
+
+
+def count_commits(db: Any) -> int:
+    """Return how many calls of `visit` and `transact` the database contains."""
+    return int(db.execute("SELECT sum(visits) FROM item").fetchone()[0])
+
+
+class Operations:
+    """One thread's work on a connection with autocommit. Threads with different `writer` numbers share no item."""
+
+    def __init__(self, db: Any, writer: int) -> None:
+        self._db = db
+        self._mark = "%s" if isinstance(db, psycopg.Connection) else "?"
+        self._items = range(1 + writer * _ROWS_PER_WRITER, 1 + (writer + 1) * _ROWS_PER_WRITER)
+
+    def visit(self) -> None:
+        self._run("UPDATE item SET visits = visits + 1 WHERE id = ?", random.choice(self._items))
+
+    def transact(self) -> None:
+        one, other = random.choices(self._items, k=2)
+        name = f"item {random.getrandbits(32)}"
+        run = self._run
+        with self._db.transaction():
+            run("SELECT id, owner, name, note, visits, state, score, created FROM item WHERE id = ?", one).fetchone()
+            run("SELECT id, name FROM item WHERE owner = ? LIMIT 3", other).fetchall()
+            run("INSERT INTO item (owner, name, note) VALUES (?, ?, ?) RETURNING id", one, name, "a note").fetchone()
+            run("UPDATE item SET visits = visits + 1 WHERE id = ?", one)
+            run("UPDATE item SET score = ? WHERE id = ?", random.random(), other)
+
+    def insert_many(self) -> None:
+        with self._db.transaction():
+            self._db.cursor().executemany("INSERT INTO reading VALUES (?, ?, ?)".replace("?", self._mark), _READINGS)
+
+    def update_author(self) -> None:
+        self._run("UPDATE author SET visits = visits + 1 WHERE id = 200")
+
+    def read_row(self) -> None:
+        self._run("SELECT name, visits FROM author WHERE id = ?", random.randrange(1, 200)).fetchone()
+
+    def read_rows(self) -> None:
+        self._run("SELECT id, text FROM remark").fetchall()
+
+    def _run(self, sql: str, *values: object) -> Any:
+        return self._db.execute(sql.replace("?", self._mark), values)
