@@ -21,4 +21,9 @@ def issue(pki: PublishedCertificates, authority: signing.Authority | None, units
 
 
 def controller_in(pki: PublishedCertificates, controller_id: str) -> str:
-    return certfiles.controller_of(x509.load_pem_x509_certificate(pki.issued[controller_id].certificate.encode()))
+    return controller_of(x509.load_pem_x509_certificate(pki.issued[controller_id].certificate.encode()))
+
+
+def controller_of(certificate: x509.Certificate) -> str:
+    names = signing.extension(certificate, x509.SubjectAlternativeName)
+    return certfiles.controller_named(names.get_values_for_type(x509.UniformResourceIdentifier) if names else ())

@@ -13,12 +13,11 @@ import logging
 import ssl
 from pathlib import Path
 
-from cryptography.hazmat.primitives import serialization
-
 from dbaccessor import files
 from dbaccessor.text import pem, reader
-from dbaccessor.tls import certfiles
-from dbaccessor.tls.handshake import Contexts, Keyring, load_chain
+from dbaccessor.tls import certfiles, signing
+from dbaccessor.tls.handshake import Contexts, Keyring
+from dbaccessor.tls.openssl import load_chain
 
 log = logging.getLogger(__name__)
 
@@ -44,7 +43,7 @@ class OutsideCertificate:
         context = _server_context()
         try:
             chain = pem.clean(reader.read(self._path)).encode()
-            own = certfiles.certificates(chain)[0]
+            own = signing.certificates(chain)[0]
             load_chain(context, chain)
         except (OSError, ValueError, IndexError) as error:  # ssl.SSLError is an OSError.
             log.warning("%s is not used: %s", self._path, error)
@@ -77,8 +76,7 @@ class ServerCertificate:
 
     def authorities(self) -> str:
         """Return the authorities that a client has to trust, as PEM. Raises BadCredentials."""
-        found = self._keyring.current().credentials.authorities
-        return "".join(c.public_bytes(serialization.Encoding.PEM).decode() for c in found)
+        return "".join(self._keyring.current().credentials.authorities)
 
     def _choose(self, connection: ssl.SSLObject, server_name: str | None, _: ssl.SSLContext) -> None:
         """Choose the certificate by the server name in the handshake.

@@ -20,7 +20,7 @@ from controller.api import messages
 from controller.api.dial import Kind, PeerError
 from controller.api.scopes import HostPort
 from dbaccessor import transports
-from dbaccessor.tls import certfiles, handshake
+from dbaccessor.tls import certfiles, openssl
 
 _MAX_BYTES = 16 << 20
 _CLOSE_SECONDS = 2.0
@@ -53,7 +53,7 @@ class TooLate(messages.RequestFailed):
 def client_context(ca_cert: str) -> ssl.SSLContext:
     """Return a TLS context that trusts only these authorities. Raises ValueError."""
     try:
-        return handshake.verifying(ssl.PROTOCOL_TLS_CLIENT, ca_cert)
+        return openssl.verifying(ssl.PROTOCOL_TLS_CLIENT, ca_cert)
     except (ssl.SSLError, ValueError, UnicodeEncodeError) as error:
         raise ValueError("the CA certificate cannot be read") from error
 

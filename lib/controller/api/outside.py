@@ -18,8 +18,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from dbaccessor.text import pem
-from dbaccessor.tls import certfiles, signing
-from dbaccessor.tls.handshake import load_chain
+from dbaccessor.tls import signing
+from dbaccessor.tls.openssl import load_chain
 
 
 class Unusable(ValueError):
@@ -60,14 +60,14 @@ def chain(certificate: str, authorities: Iterable[str]) -> Chain:
     """
     given = _load(certificate)
     known = [*given, *(found for text in authorities for found in _load(text))]
-    own = next((c for c in given if not any(o != c and certfiles.is_issued_by(o, c) for o in given)), None)
+    own = next((c for c in given if not any(o != c and signing.is_issued_by(o, c) for o in given)), None)
     if own is None:
         raise Unusable("cannot be read")
     # An authority may come twice, self-signed and cross-signed. Prefer the one that ends the chain.
     known.sort(key=lambda c: c.issuer != c.subject)
     path = [own]
-    while not certfiles.is_issued_by(path[-1], path[-1]):
-        above = next((c for c in known if c not in path and certfiles.is_issued_by(path[-1], c)), None)
+    while not signing.is_issued_by(path[-1], path[-1]):
+        above = next((c for c in known if c not in path and signing.is_issued_by(path[-1], c)), None)
         if above is None:
             raise NoRoot("came without the root certificate of its authority")
         path.append(above)

@@ -21,7 +21,7 @@ from dbaccessor.database.database import Transaction
 from dbaccessor.state.store import ASIDE
 from dbaccessor.status import Cluster, Status
 from dbaccessor.text import pem, reader
-from dbaccessor.tls import certfiles
+from dbaccessor.tls import certfiles, signing
 
 NAME: Final = "history"
 MAX_EVENTS = 10_000
@@ -121,7 +121,7 @@ async def _replace_baseline(tx: Transaction, subject: str, state: _State) -> _St
 @functools.lru_cache(maxsize=4)
 def _describe(path: Path, _stamp: tuple[int, ...]) -> str:
     try:
-        certificate = certfiles.certificates(pem.clean(reader.read(path)).encode())[0]
+        certificate = signing.certificates(pem.clean(reader.read(path)).encode())[0]
     except (OSError, ValueError, IndexError):
         return "unreadable"
     return f"serial {certificate.serial_number:x}, valid until {certificate.not_valid_after_utc:%Y-%m-%d}"

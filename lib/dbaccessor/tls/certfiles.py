@@ -1,4 +1,4 @@
-"""Defines the files in `<state dir>/tls/`, and checks whether they fit together. Pure.
+"""Defines the files in `<state dir>/tls/`, and checks whether they fit together.
 
 | file | what it holds |
 |---|---|
@@ -21,14 +21,15 @@ the request does not count. The code that signs and the code that checks both ta
 from __future__ import annotations
 
 import datetime
+import re
+import ssl
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from functools import cached_property
-from typing import TypeVar
+from typing import Any
 from urllib.parse import quote, unquote
 
-from cryptography import exceptions, x509
-from cryptography.hazmat.primitives import serialization
+from dbaccessor.text import pem
+from dbaccessor.tls import openssl
 
 DIRECTORY = "tls"
 CA = "ca.pem"
@@ -41,10 +42,10 @@ API = "api.pem"
 # The host name in every controller's certificate. Juju's clients expect this name at every address.
 API_SERVER = "juju-apiserver"
 
-_Extension = TypeVar("_Extension", bound=x509.ExtensionType)
-
 _CONTROLLER = "urn:ha-controller:controller:"
-_BEGINNING = b"-----BEGIN CERTIFICATE-----"
+_BLOCK = re.compile(r"-----BEGIN CERTIFICATE-----[^-]*(?:-----END CERTIFICATE-----)?")
+# OpenSSL's numbers for a wrong signature, a self-signed certificate and an unknown issuer.
+_NOT_SIGNED = (7, 18, 20, 21)
 
 
 class BadCredentials(Exception):
@@ -57,33 +58,28 @@ class BadCredentials(Exception):
 
 @dataclass(frozen=True)
 class Credentials:
-    """The content of a consistent set of TLS files. `pem` holds certificate, chain and key, for OpenSSL."""
+    """The content of a consistent set of TLS files, as PEM. `pem` holds certificate, chain and key, for OpenSSL."""
 
     controller_id: str
-    certificate: x509.Certificate
-    authorities: tuple[x509.Certificate, ...]
-    retired: tuple[x509.Certificate, ...]
+    begins: datetime.datetime
+    ends: datetime.datetime
+    authorities: tuple[str, ...]
+    retired: tuple[str, ...]
     pem: bytes
 
     def at(self, moment: datetime.datetime) -> None:
         """Raise BadCredentials if the certificate is not valid at `moment`, which must have a time zone."""
-        begins, ends = self._validity
-        if moment < begins:
-            problem = f"{CERTIFICATE} is not valid before {begins:%Y-%m-%d %H:%M} UTC"
+        if moment < self.begins:
+            problem = f"{CERTIFICATE} is not valid before {self.begins:%Y-%m-%d %H:%M} UTC"
             raise BadCredentials(problem, "set this machine's clock")
-        if moment > ends:
+        if moment > self.ends:
             # Only the clock's date: each change of this text is logged, and restarts the wait in the status.
-            problem = f"{CERTIFICATE} expired at {ends:%Y-%m-%d %H:%M} UTC, and the clock here shows {moment:%Y-%m-%d}"
+            clock = f"the clock here shows {moment:%Y-%m-%d}"
+            problem = f"{CERTIFICATE} expired at {self.ends:%Y-%m-%d %H:%M} UTC, and {clock}"
             raise BadCredentials(problem, f"if that date is wrong, set this machine's clock; otherwise {_ASK_AGAIN}")
 
     def holds(self, moment: datetime.datetime) -> bool:
-        begins, ends = self._validity
-        return begins <= moment <= ends
-
-    @cached_property
-    def _validity(self) -> tuple[datetime.datetime, datetime.datetime]:
-        """Cached, because every connection needs these dates, and reading them from the certificate is slow."""
-        return self.certificate.not_valid_before_utc, self.certificate.not_valid_after_utc
+        return self.begins <= moment <= self.ends
 
 
 _ASK_AGAIN = (
@@ -97,31 +93,15 @@ def uri(controller_id: str) -> str:
     return _CONTROLLER + quote(controller_id, safe="")
 
 
-def extension(certificate: x509.Certificate, kind: type[_Extension]) -> _Extension | None:
-    try:
-        return certificate.extensions.get_extension_for_class(kind).value
-    except x509.ExtensionNotFound:
-        return None
-
-
-def controller_of(certificate: x509.Certificate) -> str:
-    """Return the controller id in a certificate, "" if it belongs to a program that is no controller."""
-    try:
-        names = extension(certificate, x509.SubjectAlternativeName)
-    except ValueError:
-        return ""
-    return "" if names is None else controller_named(names.get_values_for_type(x509.UniformResourceIdentifier))
+def controller_of(fields: Mapping[str, Any]) -> str:
+    """Return the controller id in a result of `getpeercert`, "" for a program that is no controller."""
+    return controller_named(name for kind, name in fields.get("subjectAltName", ()) if kind == "URI")
 
 
 def controller_named(uris: Iterable[str]) -> str:
     """Return the controller id in the URIs of a certificate, "" unless there is exactly one."""
     found = [n for n in uris if n.startswith(_CONTROLLER)]
     return unquote(found[0].removeprefix(_CONTROLLER)) if len(found) == 1 else ""
-
-
-def certificates(pem: bytes) -> tuple[x509.Certificate, ...]:
-    """Return the certificates in a PEM text, in their order. Raises ValueError."""
-    return tuple(x509.load_pem_x509_certificates(pem)) if _BEGINNING in pem else ()
 
 
 def check(files: Mapping[str, bytes], controller_id: str | None) -> Credentials:
@@ -138,37 +118,45 @@ def check(files: Mapping[str, bytes], controller_id: str | None) -> Credentials:
     own, *chain = _read(files, CERTIFICATE) or (None,)
     if own is None or not authorities:
         raise BadCredentials(f"{CA if own else CERTIFICATE} holds no certificate", _ASK_AGAIN)
-    _check_key(files[KEY], own)
-    if not any(is_issued_by(own, authority) for authority in authorities):
-        raise BadCredentials(f"{CERTIFICATE} is not signed by an authority in {CA}", _ASK_AGAIN)
-    named = controller_of(own)
+    fields = _describe(own, files[KEY], authorities)
+    named = controller_of(fields)
     if controller_id is not None and named != controller_id:
         whose = f"of controller {named}" if named else "of no controller"
         raise BadCredentials(f"{CERTIFICATE} is {whose}, and this is controller {controller_id}", _ASK_AGAIN)
-    pem = b"".join(c.public_bytes(serialization.Encoding.PEM) for c in (own, *chain)) + files[KEY]
-    return Credentials(named, own, authorities, retired, pem)
+    shown = "".join((own, *chain)).encode() + files[KEY]
+    return Credentials(named, _moment(fields["notBefore"]), _moment(fields["notAfter"]), authorities, retired, shown)
 
 
-def _check_key(pem: bytes, certificate: x509.Certificate) -> None:
+def _describe(certificate: str, key: bytes, authorities: Iterable[str]) -> dict[str, Any]:
     try:
-        public = serialization.load_pem_private_key(pem, None).public_key()
-    except (ValueError, TypeError, exceptions.UnsupportedAlgorithm):
-        # The library's message is left out, because it might quote the key.
-        raise BadCredentials(f"{KEY} holds no private key", _ASK_AGAIN) from None
-    if public != certificate.public_key():
-        raise BadCredentials(f"{CERTIFICATE} is for another key than {KEY}", _ASK_AGAIN)
+        return openssl.describe(certificate.encode() + key, "".join(authorities))
+    except ssl.SSLCertVerificationError as error:
+        if error.verify_code in _NOT_SIGNED:
+            problem = f"{CERTIFICATE} is not signed by an authority in {CA}"
+        else:
+            problem = f"{CERTIFICATE} cannot be used: {error.verify_message}"
+    except ssl.SSLError as error:
+        if error.reason in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
+            problem = f"{CERTIFICATE} is for another key than {KEY}"
+        elif "PEM lib" in str(error):
+            problem = f"{KEY} holds no private key"
+        else:
+            problem = f"{CERTIFICATE} cannot be used: {error.reason}"
+    except ValueError:
+        problem = f"{CERTIFICATE} has a name that cannot be read"
+    raise BadCredentials(problem, _ASK_AGAIN)
 
 
-def _read(files: Mapping[str, bytes], name: str) -> tuple[x509.Certificate, ...]:
-    try:
-        return certificates(files.get(name, b""))
-    except ValueError as error:
-        raise BadCredentials(f"{name} cannot be read: {error}", _ASK_AGAIN) from error
+def _moment(text: str) -> datetime.datetime:
+    return datetime.datetime.fromtimestamp(ssl.cert_time_to_seconds(text), datetime.UTC)
 
 
-def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
-    try:
-        certificate.verify_directly_issued_by(authority)
-    except (ValueError, TypeError, exceptions.InvalidSignature):
-        return False
-    return True
+def _read(files: Mapping[str, bytes], name: str) -> tuple[str, ...]:
+    blocks = tuple(pem.clean(block) for block in _BLOCK.findall(files.get(name, b"").decode(errors="replace")))
+    for number, block in enumerate(blocks, 1):
+        try:
+            openssl.check_syntax(block)
+            ssl.PEM_cert_to_DER_cert(block)
+        except (ssl.SSLError, ValueError) as error:
+            raise BadCredentials(f"{name} cannot be read: its certificate {number} is damaged", _ASK_AGAIN) from error
+    return blocks

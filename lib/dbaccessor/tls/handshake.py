@@ -15,25 +15,20 @@ import logging
 import os
 import ssl
 import stat
-import tempfile
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO, Any
-
-from cryptography import x509
-from cryptography.hazmat.primitives import serialization
+from typing import Any
 
 from dbaccessor import files
 from dbaccessor.text import pem, reader
-from dbaccessor.tls import certfiles
+from dbaccessor.tls import certfiles, openssl
 from dbaccessor.tls.certfiles import BadCredentials, Credentials
 
 log = logging.getLogger(__name__)
 
 _DER = 2  # _ssl.ENCODING_DER
-_SHARED_MEMORY = "/dev/shm"
 
 # OpenSSL's names for the alerts that the other side sends before it disconnects, and their meaning.
 _ALERTS = {
@@ -73,8 +68,11 @@ class Contexts:
     def identify(self, connection: Any) -> Peer:
         """Return the owner of the certificate that the finished handshake has verified."""
         chain = _verified_chain(connection)
-        certificate = x509.load_der_x509_certificate(chain[0])
-        return Peer(certfiles.controller_of(certificate), retired=chain[-1] not in self._trusted)
+        try:
+            owner = certfiles.controller_of(connection.getpeercert())
+        except UnicodeDecodeError:
+            owner = ""
+        return Peer(owner, retired=chain[-1] not in self._trusted)
 
 
 class Keyring:
@@ -119,7 +117,7 @@ class Keyring:
     def expiry(self) -> datetime.datetime | None:
         """Return when the certificate in force expires, or has expired. None without a certificate."""
         contexts = self._contexts
-        return None if contexts is None else contexts.credentials.certificate.not_valid_after_utc
+        return None if contexts is None else contexts.credentials.ends
 
     def _reload(self) -> None:
         """Load the files if they have changed or were last rejected: a certificate may have become valid since."""
@@ -137,8 +135,7 @@ class Keyring:
                 log.log(level, "%s: %s", self.directory, error)
             self._bad = error
         else:
-            ends = credentials.certificate.not_valid_after_utc
-            log.info("certificate of %s, valid until %s", Peer(credentials.controller_id), ends.isoformat())
+            log.info("certificate of %s, valid until %s", Peer(credentials.controller_id), credentials.ends.isoformat())
             self._contexts, self._bad = fresh, None
         # `signature` was taken before the reading. If the files were replaced since, the next call reads them again.
         self._signature = signature
@@ -177,43 +174,18 @@ def explain(error: OSError | EOFError) -> str:
 
 
 def _contexts(credentials: Credentials, *, also_retired: bool) -> Contexts:
-    trusted = frozenset(c.public_bytes(serialization.Encoding.DER) for c in credentials.authorities)
+    trusted = frozenset(ssl.PEM_cert_to_DER_cert(c) for c in credentials.authorities)
     # Controllers of a retired authority must get through the handshake, to learn that their epoch has ended.
     known = (*credentials.authorities, *(credentials.retired if also_retired else ()))
-    anchors = b"".join(c.public_bytes(serialization.Encoding.PEM) for c in known).decode()
+    anchors = "".join(known)
     try:
-        server, client = (verifying(p, anchors) for p in (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT))
-        load_chain(server, credentials.pem)
-        load_chain(client, credentials.pem)
+        server, client = (openssl.verifying(p, anchors) for p in (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT))
+        openssl.load_chain(server, credentials.pem)
+        openssl.load_chain(client, credentials.pem)
     except ssl.SSLError as error:
         raise BadCredentials(f"{certfiles.CERTIFICATE} cannot be used: {error.reason}", "replace the files") from error
     server.num_tickets = 0  # Disable session resumption, because a resumed session skips the certificate checks.
     return Contexts(credentials, server, client, trusted)
-
-
-def verifying(protocol: int, anchors: str) -> ssl.SSLContext:
-    """Return a TLS context that accepts only certificates of these authorities (PEM). Raises ssl.SSLError."""
-    context = ssl.SSLContext(protocol)
-    context.minimum_version = ssl.TLSVersion.TLSv1_3
-    # The certificate names a controller, not a host, so the caller checks the controller id instead.
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_REQUIRED
-    context.verify_flags |= ssl.VERIFY_X509_STRICT
-    context.load_verify_locations(cadata=pem.clean(anchors))
-    return context
-
-
-def load_chain(context: ssl.SSLContext, chain: bytes) -> None:
-    """Load certificate, chain and key from memory, because files could be replaced between two reads."""
-    with _nameless_file() as file:
-        os.write(file.fileno(), chain)
-        context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
-
-
-def _nameless_file() -> IO[bytes]:
-    if hasattr(os, "memfd_create"):  # conda-forge builds Python for a glibc that lacks it.
-        return os.fdopen(os.memfd_create("tls"), "wb")
-    return tempfile.TemporaryFile(dir=_SHARED_MEMORY if os.access(_SHARED_MEMORY, os.W_OK) else None)
 
 
 def _verified_chain(connection: Any) -> list[bytes]:

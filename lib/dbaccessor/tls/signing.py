@@ -15,6 +15,7 @@ import re
 import secrets
 from collections.abc import Iterable
 from dataclasses import dataclass
+from typing import TypeVar
 
 from cryptography import exceptions, x509
 from cryptography.hazmat.primitives import hashes, serialization
@@ -31,6 +32,7 @@ AUTHORITY_RENEWAL = 2 * LEAF_LIFETIME
 _BACKDATED = datetime.timedelta(days=1)
 # RFC 2606 reserves this domain: no host has a name there.
 _NOWHERE = "invalid"
+_Extension = TypeVar("_Extension", bound=x509.ExtensionType)
 _HOST = re.compile(r"[\w+.-]+://([^/:]+)")
 
 
@@ -64,8 +66,8 @@ class Authority:
     @classmethod
     def parse(cls, content: dict[str, str]) -> Authority:
         """Return the authority in a secret's content. Raises KeyError or ValueError."""
-        chain = certfiles.certificates(content["chain"].encode())
-        own = certfiles.certificates(content["certificate"].encode())
+        chain = certificates(content["chain"].encode())
+        own = certificates(content["certificate"].encode())
         if len(own) != 1 or not content["key"]:
             raise ValueError("a key and one certificate are expected")
         return cls(content["key"], pem(own[0]), tuple(map(pem, chain)))
@@ -145,6 +147,26 @@ def sign(authority: Authority, request_text: str, controller_id: str, now: datet
     return pem(builder.sign(_load_key(authority.key), hashes.SHA256()))
 
 
+def extension(certificate: x509.Certificate, kind: type[_Extension]) -> _Extension | None:
+    try:
+        return certificate.extensions.get_extension_for_class(kind).value
+    except x509.ExtensionNotFound:
+        return None
+
+
+def certificates(text: bytes) -> tuple[x509.Certificate, ...]:
+    """Return the certificates in a PEM text, in their order. Raises ValueError."""
+    return tuple(x509.load_pem_x509_certificates(text)) if b"-----BEGIN CERTIFICATE-----" in text else ()
+
+
+def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
+    try:
+        certificate.verify_directly_issued_by(authority)
+    except (ValueError, TypeError, exceptions.InvalidSignature):
+        return False
+    return True
+
+
 def link_to(authority: Authority, root: x509.Certificate, leaf: x509.Certificate, *between: x509.Certificate) -> str:
     """Return a certificate for the outside authority `root`, signed by the cluster's authority.
 
@@ -156,7 +178,7 @@ def link_to(authority: Authority, root: x509.Certificate, leaf: x509.Certificate
     until = min(leaf.not_valid_after_utc, signer.not_valid_after_utc)
     purposes = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
     begins = signer.not_valid_before_utc
-    key_id = certfiles.extension(root, x509.SubjectKeyIdentifier)
+    key_id = extension(root, x509.SubjectKeyIdentifier)
     builder = _builder(root.subject, root.public_key(), begins, until, signer, [purposes], key_id=key_id)
     return pem(
         builder.add_extension(_only(leaf, *between), critical=True).sign(_load_key(authority.key), hashes.SHA256())
@@ -165,7 +187,7 @@ def link_to(authority: Authority, root: x509.Certificate, leaf: x509.Certificate
 
 def _only(*certificates: x509.Certificate) -> x509.NameConstraints:
     """Return a constraint that permits only the names in these certificates, and no name of another kind."""
-    names = [name for one in certificates for name in certfiles.extension(one, x509.SubjectAlternativeName) or ()]
+    names = [name for one in certificates for name in extension(one, x509.SubjectAlternativeName) or ()]
     mails = [str(a.value) for one in certificates for a in one.subject.get_attributes_for_oid(NameOID.EMAIL_ADDRESS)]
     mails += [name.value for name in names if isinstance(name, x509.RFC822Name)]
     hosts = [x509.IPAddress(ipaddress.ip_network(name.value)) for name in names if isinstance(name, x509.IPAddress)]

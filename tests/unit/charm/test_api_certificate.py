@@ -11,7 +11,7 @@ from ops import testing
 from charmmachine import FOUNDED, OWN, SECRET, Machine, app_bag, relation, state
 from charms.signer.src.companyca import DAY, CompanyCA, pem
 from controller.api import outside
-from dbaccessor.tls import certfiles
+from dbaccessor.tls import certfiles, signing
 from pki import NOW
 from tls import tlsrelation
 
@@ -74,7 +74,7 @@ class Story:
     def served(self) -> x509.Certificate | None:
         """Return the certificate that controllerd gets, None if there is none."""
         path = self.machine.tls / certfiles.API
-        return certfiles.certificates(path.read_bytes())[0] if path.exists() else None
+        return signing.certificates(path.read_bytes())[0] if path.exists() else None
 
 
 @pytest.fixture

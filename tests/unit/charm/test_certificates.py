@@ -5,6 +5,7 @@ import datetime
 
 import pytest
 from cryptography import x509
+from tests.support.pki import controller_of
 
 from charmmachine import AUTHORITY, PUBLISHED, REQUEST
 from dbaccessor.tls import certfiles, signing
@@ -38,7 +39,7 @@ def test_certificate_names_controller_from_the_map_not_the_request():
     pki, _, _ = issue(PublishedCertificates(), None, {"7": CertificateRequest(request)})
 
     made = x509.load_pem_x509_certificate(pki.issued["7"].certificate.encode())
-    assert certfiles.controller_of(made) == "7"
+    assert controller_of(made) == "7"
     assert "controller-1" not in made.subject.rfc4514_string()
     assert not made.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
 

@@ -250,7 +250,9 @@ class Units(RuleBasedStateMachine):
         for host in hosts:
             folder = host.state_dir / certfiles.DIRECTORY
             files = {file.name: file.read_bytes() for file in folder.iterdir()}
-            assert certfiles.check(files, str(host.number)).authorities[0] == certfiles.certificates(files["ca.pem"])[0]
+            assert certfiles.check(files, str(host.number)).authorities[0] == signing.pem(
+                signing.certificates(files["ca.pem"])[0]
+            )
             assert files["ca.pem"].decode() == "".join(bag.pki.trusted)
         (secret,) = self.model.secrets
         assert secret.latest_content is not None

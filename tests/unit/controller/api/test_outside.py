@@ -13,7 +13,7 @@ from cryptography import x509
 from charms.signer.src.companyca import DAY, CompanyCA, pem
 from controller.api import outside
 from dbaccessor.tls import certfiles, signing
-from dbaccessor.tls.handshake import load_chain
+from dbaccessor.tls.openssl import load_chain
 from testauthority import NOW, TestAuthority
 
 COMPANY = CompanyCA()

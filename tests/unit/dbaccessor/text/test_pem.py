@@ -21,7 +21,7 @@ FORMS = {
 def clean(tmp_path_factory):
     folder = tmp_path_factory.mktemp("pem") / "tls"
     TestAuthority().write(folder, "0")
-    return signing.pem(certfiles.certificates((folder / certfiles.CA).read_bytes())[0])
+    return signing.pem(signing.certificates((folder / certfiles.CA).read_bytes())[0])
 
 
 @pytest.mark.parametrize("form", FORMS)

@@ -9,6 +9,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ed25519
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -124,6 +126,11 @@ class TestRotation:
             run_handshake(outsider, lost)
 
 
+def other_key(encryption: serialization.KeySerializationEncryption) -> bytes:
+    key = ed25519.Ed25519PrivateKey.generate()
+    return key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, encryption)
+
+
 def without(name: str) -> Callable[[dict[str, bytes]], dict[str, bytes]]:
     return lambda files: {n: c for n, c in files.items() if n != name}
 
@@ -145,6 +152,9 @@ def having(name: str, content: bytes) -> Callable[[dict[str, bytes]], dict[str, 
             having("ca.pem", b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"),
             "ca.pem cannot be read",
         ),
+        (lambda files: {**files, "ca.pem": files["ca.pem"] + files["ca.pem"][:-40]}, "its certificate 2 is damaged"),
+        (having("key.pem", other_key(serialization.BestAvailableEncryption(b"word"))), "key.pem holds no private key"),
+        (having("key.pem", other_key(serialization.NoEncryption())), "cert.pem is for another key than key.pem"),
         (having("key.pem", b"garbage"), "key.pem holds no private key"),
         (having("key.pem", signing.new_key().encode()), "cert.pem is for another key than key.pem"),
         (
