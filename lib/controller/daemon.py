@@ -58,7 +58,7 @@ from dbaccessor.dqlite import native
 from dbaccessor.member import watchdog
 from dbaccessor.network.preamble import Outcome
 from dbaccessor.state import directorylock
-from dbaccessor.state.store import NewerFile
+from dbaccessor.state.reading import NewerFile
 from dbaccessor.status import Workers
 
 log = logging.getLogger("controllerd")

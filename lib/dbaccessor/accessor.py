@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from pathlib import Path
 from typing import Any, cast
 
@@ -30,7 +30,7 @@ from dbaccessor.dqlite import native, sqlfunctions
 from dbaccessor.member.reporting import statussocket
 from dbaccessor.member.worker import Worker
 from dbaccessor.schema import Patch
-from dbaccessor.state import directorylock
+from dbaccessor.state import directorylock, unixsockets
 from dbaccessor.status import Status
 
 log = logging.getLogger(__name__)
@@ -84,7 +84,7 @@ class DbAccessor:
     async def _run(self, worker: Worker) -> None:
         async with contextlib.AsyncExitStack() as stack:
             try:
-                await stack.enter_async_context(statussocket.serving(self._state_dir, self.describe))
+                await stack.enter_async_context(_serving_status(self._state_dir, self.describe))
             except OSError as error:  # A full disk must not keep the node from starting.
                 log.warning("`dbaccessor status` will not work for %s: %s", self._state_dir, error)
             await worker.run()
@@ -240,3 +240,18 @@ def _reasons(status: Status) -> str:
     waits = [f"{w.reason} ({w.remedy})" if w.remedy else w.reason for w in status.waits]
     told = any(w.reason == status.reason for w in status.waits)
     return "; ".join(waits if told else [status.reason, *waits])
+
+
+@contextlib.asynccontextmanager
+async def _serving_status(state_dir: Path, status: Callable[[], object]) -> AsyncIterator[None]:
+    """Send `status()` as JSON to each caller while the block runs. The caller must own the state directory."""
+
+    def answer(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(msgspec.json.encode(status()))
+        writer.close()
+
+    with (
+        unixsockets.listening(state_dir, statussocket.FILE_NAME) as listener,
+        contextlib.closing(await asyncio.start_unix_server(answer, sock=listener)),
+    ):
+        yield

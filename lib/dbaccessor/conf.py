@@ -6,6 +6,7 @@ both read this file with `parse`, so they always understand it in the same way.
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 import re
 from collections.abc import Iterable, Mapping
@@ -284,6 +285,8 @@ def listen_address(own: str, listen: str | None, common_port: int) -> str:
 
 
 def _load(text: str) -> Mapping[str, Any]:
+    with contextlib.suppress(msgspec.DecodeError, UnicodeEncodeError):
+        return decoding.from_json(text, dict[str, Any])  # See `ownconf.render`.
     try:
         document = yamltext.load(text)
     except yamltext.NotYaml as error:

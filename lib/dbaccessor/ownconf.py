@@ -5,6 +5,8 @@ A program that embeds the database calls `write` at each start, and whenever its
 
 from __future__ import annotations
 
+import contextlib
+import json
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Literal
@@ -16,7 +18,7 @@ from dbaccessor import conf, files, naturalorder, timing
 from dbaccessor.conf import BadConf, ControllerConf
 from dbaccessor.state import knownaddresses
 from dbaccessor.state.store import Store
-from dbaccessor.text import reader
+from dbaccessor.text import reader, yamltext
 
 _NOT_A_CLONE = "start with this member's own directory, or with an empty one, but never with a copy of another's"
 _SAME_NAME = "give the id and the name that it has, or use another state directory"
@@ -123,13 +125,24 @@ def write(
 
 
 def render(view: ControllerConf) -> str:
-    """Return the text for `view`. `dbaccessor.conf.parse` turns it into the same value again."""
+    """Return the text for `view`. `dbaccessor.conf.parse` turns it into the same value again.
+
+    The file of `connect` and `serve` is JSON, so that their clients need not load PyYAML. Earlier versions read that
+    as YAML. For the few values on which the two disagree, such as 1e+20, the file is ordinary YAML.
+    """
     known = {
         key: value
         for key, value in msgspec.to_builtins(view).items()
         if key not in ("extra", "units") and value is not None
     }
-    return yaml.safe_dump({**known, **view.extra}, sort_keys=False)
+    document = {**known, **view.extra}
+    text = yaml.safe_dump(document, sort_keys=False)
+    if view.changes is not None:
+        with contextlib.suppress(TypeError, ValueError):
+            as_json = json.dumps(document, indent=1) + "\n"
+            if yamltext.load(as_json) == yamltext.load(text):
+                return as_json
+    return text
 
 
 def _read(path: Path) -> ControllerConf | None:

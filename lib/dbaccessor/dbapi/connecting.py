@@ -15,13 +15,13 @@ from dbaccessor.blocking.session import Limits, Session
 from dbaccessor.database.database import Database
 from dbaccessor.dbapi import exceptions
 from dbaccessor.dbapi.connection import LEGACY_TRANSACTION_CONTROL, WAIT_SECONDS, Connection
+from dbaccessor.embedded import DEFAULT_DATABASE as DEFAULT_DATABASE
 from dbaccessor.embedded import clusters, settings
 from dbaccessor.embedded.settings import Location, Members, Options
 from dbaccessor.localreads import levels
 from dbaccessor.localreads.database import LocalDatabase
 from dbaccessor.localreads.session import LocalSession
 
-DEFAULT_DATABASE = "main"
 START_SECONDS = 60
 
 

@@ -10,9 +10,8 @@ from dbaccessor import errors
 from dbaccessor.embedded.followingconnector import FollowingConnector
 from dbaccessor.epoch import Epoch
 from dbaccessor.network.preamble import Answer
-from dbaccessor.policy import tentative_epoch
-from dbaccessor.state.identity import Identity, controller_of
-from dbaccessor.state.store import NewerFile, Store
+from dbaccessor.state.identity import Identity, controller_of, withdrawal
+from dbaccessor.state.reading import NewerFile, StateReader
 from dbaccessor.tls.handshake import Keyring
 
 
@@ -31,7 +30,7 @@ class DirectoryConnector(FollowingConnector):
         keyring: Keyring | None,
     ) -> None:
         super().__init__(addresses, port, cluster, keyring)
-        self._store = Store(directory)
+        self._store = StateReader(directory)
         self._identity: Identity | None = None
 
     def _addresses_to_ask(self) -> Iterable[str]:
@@ -43,8 +42,7 @@ class DirectoryConnector(FollowingConnector):
     def _no_leader(self, reason: str = "") -> errors.NotReady:
         tentative = None if self._identity is None else self._identity.tentative
         if not reason and tentative is not None and tentative.objection:
-            refusal = tentative_epoch.withdrawn(tentative.objection)
-            reason = f"{refusal.reason}; {refusal.remedy}"
+            reason = "; ".join(withdrawal(tentative.objection))
         return super()._no_leader(reason)
 
     def _other_cluster(self, answer: Answer, epoch: Epoch) -> str | None:

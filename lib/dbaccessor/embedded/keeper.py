@@ -12,16 +12,17 @@ import socket
 import threading
 import time
 import weakref
-from collections.abc import Generator, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
 from dbaccessor import __version__, errors
 from dbaccessor.blocking import loopthread
 from dbaccessor.dqlite import sqlfunctions
-from dbaccessor.embedded import launching, messages, sockets
-from dbaccessor.embedded.messages import Afterwards, Ask, Ending, Goodbye, Hello, Log, Message, State
-from dbaccessor.embedded.settings import Settings
+from dbaccessor.embedded import asking, launching, messages, sockets
+from dbaccessor.embedded.asking import ask as ask
+from dbaccessor.embedded.messages import Afterwards, Ending, Goodbye, Hello, Log, Message, State
+from dbaccessor.embedded.settings import Settings, pack
 from dbaccessor.state import directorylock
 
 log = logging.getLogger(__name__)
@@ -31,7 +32,7 @@ _MAX_PAUSE_SECONDS: Final = 5.0
 # A member that has run for this long is started again after the shortest pause.
 _STEADY_SECONDS: Final = 10.0
 _STOP_SECONDS: Final = 45.0
-_ASK_SECONDS: Final = 3.0
+_REAP_SECONDS: Final = 3.0
 _CODE: Final = f"{__version__} {Path(__file__).resolve().parents[1]}"
 
 
@@ -81,7 +82,7 @@ class Keeper:
 
     def _new_hello(self) -> Hello:
         wants_debug = logging.getLogger("dbaccessor").isEnabledFor(logging.DEBUG)
-        return Hello(messages.pack(self._settings), _CODE, sqlfunctions.wanted(), wants_debug)
+        return Hello(pack(self._settings), _CODE, sqlfunctions.wanted(), wants_debug)
 
     def _send(self, message: Message) -> None:
         with self._sending, contextlib.suppress(OSError):
@@ -142,7 +143,7 @@ class Keeper:
             self._send(self._hello)
             if self._afterwards is not None:
                 self._send(Goodbye(self._afterwards))
-            for message in _receive(stream):
+            for message in asking.receive(stream):
                 has_spoken = True
                 match message:
                     case Log(name, level, text):
@@ -175,39 +176,16 @@ class Keeper:
 
     def _reap(self) -> None:
         """A container's first process inherits every orphan, and so the member."""
-        deadline = time.monotonic() + _ASK_SECONDS
+        deadline = time.monotonic() + _REAP_SECONDS
         with contextlib.suppress(ChildProcessError):
             while self._member_pid and not os.waitpid(self._member_pid, os.WNOHANG)[0] and time.monotonic() < deadline:
                 time.sleep(_PAUSE_SECONDS / 10)
 
 
-def ask(state_dir: Path) -> State | None:
-    """Return the member's state, None if no member's process answers."""
-    with contextlib.closing(tell(state_dir, Ask(), _ASK_SECONDS)) as answers:
-        return next((answer for answer in answers if isinstance(answer, State)), None)
-
-
 def stop_if_unused(state_dir: Path) -> None:
     """Stop a member that only waits for its program's next worker, and return when it has released the directory."""
-    for _ in tell(state_dir, Goodbye("stop"), _STOP_SECONDS):
+    for _ in asking.tell(state_dir, Goodbye("stop"), _STOP_SECONDS):
         pass
-
-
-def tell(state_dir: Path, message: Message, seconds: float) -> Generator[Message | None]:
-    """Send a message without being a user, and yield the answers until the member is gone, or silent for so long."""
-    with socket.socket(socket.AF_UNIX) as stream, contextlib.suppress(OSError):
-        if sockets.connect(state_dir, stream):
-            stream.settimeout(seconds)
-            stream.sendall(messages.encode(message), socket.MSG_NOSIGNAL)
-            yield from _receive(stream)
-
-
-def _receive(stream: socket.socket) -> Iterator[Message | None]:
-    rest = b""
-    with contextlib.suppress(OSError):
-        while data := stream.recv(64 * 1024):
-            *lines, rest = (rest + data).split(b"\n")
-            yield from map(messages.decode, lines)
 
 
 def _relay(name: str, level: int, text: str) -> None:

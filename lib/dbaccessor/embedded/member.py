@@ -17,9 +17,9 @@ from dbaccessor import authority, errors, process
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.conf import BadConf, Changes
 from dbaccessor.dqlite import native
-from dbaccessor.embedded import founding, messages, sockets
+from dbaccessor.embedded import founding, member_conf, messages, sockets
 from dbaccessor.embedded.messages import Ending, Hello, State
-from dbaccessor.embedded.settings import Settings
+from dbaccessor.embedded.settings import Settings, unpack
 from dbaccessor.embedded.users import LogSender, Users
 from dbaccessor.localreads.upkeep import CopyingAccessor
 from dbaccessor.member import watchdog
@@ -52,7 +52,7 @@ def run_for_users(
             hello = messages.decode(await asyncio.wait_for(reader.readline(), _HELLO_SECONDS))
         if not isinstance(hello, Hello):
             os._exit(1)
-        member = Member(messages.unpack(hello.settings), state_dir, hello)
+        member = Member(unpack(hello.settings), state_dir, hello)
         await member.run(lock, users_socket, hello.functions, lambda: member.users.serve(reader, writer, hello))
 
     logging.getLogger("dbaccessor").setLevel(logging.INFO)
@@ -165,7 +165,7 @@ class Member:
         self._listens = True
         found = await founding.may_found(self._settings, self._state_dir, self._record_wait)
         heard = await founding.hear_cluster(self._settings, self._record_wait) if found else None
-        self._settings.write_conf(self._state_dir, found=found and heard is None, news=heard)
+        member_conf.write(self._settings, self._state_dir, found=found and heard is None, news=heard)
         self._wait = ""
         process.prepare()
         watchdog.enable()
@@ -175,7 +175,7 @@ class Member:
                 log.info("the cluster knows %s as member %s", renamed.address, renamed.listed_id)
                 self._settings = renamed
                 self._sign()
-                self._settings.write_conf(self._state_dir, found=False)
+                member_conf.write(self._settings, self._state_dir, found=False)
 
     async def _run_until_renamed(self) -> Settings:
         """Run the node. Return only if it has no data, and the leader has another id for its address.
@@ -196,7 +196,7 @@ class Member:
         raise AssertionError("the node runs until it is cancelled")
 
     def _save(self, changes: Changes, nodeless: Collection[str]) -> None:
-        self._settings.write_conf(self._state_dir, found=False, news=changes, nodeless=nodeless)
+        member_conf.write(self._settings, self._state_dir, found=False, news=changes, nodeless=nodeless)
 
     async def _serve(self, accessor: DbAccessor) -> None:
         async with accessor:

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from dbaccessor import conf
 from dbaccessor.state import knownaddresses
-from dbaccessor.state.store import Store
+from dbaccessor.state.reading import StateReader
 
 
 class Assigned(NamedTuple):
@@ -31,7 +31,7 @@ def own(state_dir: Path, listed_id: str, members: Mapping[str, str]) -> str:
     """Return the id of the member that `members` lists as `listed_id`, and that runs in this directory."""
     if members[listed_id] != listed_id:
         return listed_id
-    written, identity = written_conf(state_dir), Store(state_dir).identity()
+    written, identity = written_conf(state_dir), StateReader(state_dir).identity()
     stored = written.controller_id if written else identity.controller_id if identity else listed_id
     # If the stored id is listed as another member, the directories are probably mixed up. `ownconf.write` says so.
     return listed_id if stored in members else stored
@@ -41,7 +41,7 @@ def assign(
     state_dir: Path, listed_id: str, members: Mapping[str, str], departed: Iterable[str], nodeless: Collection[str] = ()
 ) -> Assigned:
     """Put the stored ids in place of addresses. `nodeless` are ids that a leader has just shown to have no node."""
-    own_id, remembered = own(state_dir, listed_id, members), Store(state_dir).members()
+    own_id, remembered = own(state_dir, listed_id, members), StateReader(state_dir).members()
     written = written_conf(state_dir)
     listed = written.db_bind_addresses if written else {}
     known = knownaddresses.apply(written, remembered).db_bind_addresses if written else {}

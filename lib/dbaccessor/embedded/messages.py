@@ -6,13 +6,11 @@ The two may be of different versions. So a reader skips unknown messages and key
 from __future__ import annotations
 
 import json
-from pathlib import Path
 from typing import Any, Literal, cast
 
 import msgspec
 
 from dbaccessor import decoding, errors
-from dbaccessor.embedded.settings import Settings
 from dbaccessor.status import Status, without_node_ids
 
 # What the member does if no other user is left. `yield` is `linger`, after the member has given leadership away.
@@ -91,11 +89,3 @@ def decode(line: bytes) -> Message | None:
     except (ValueError, msgspec.ValidationError):
         return None
     return message
-
-
-def pack(settings: Settings) -> dict[str, Any]:
-    return dict(json.loads(json.dumps(msgspec.to_builtins(settings, enc_hook=str))))
-
-
-def unpack(packed: dict[str, Any]) -> Settings:
-    return decoding.convert(packed, Settings, dec_hook=lambda _, text: Path(text))

@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
-from typing import TypedDict, Unpack
+from typing import Any, TypedDict, Unpack
 
-from dbaccessor import conf, errors, ownconf, timing
+import msgspec
+
+from dbaccessor import conf, decoding, errors, timing
 from dbaccessor.database.connectors import OutsideConnector
 from dbaccessor.embedded import memberids
 from dbaccessor.embedded.directoryconnector import DirectoryConnector
 from dbaccessor.embedded.followingconnector import FollowingConnector
-from dbaccessor.memberlist import overlay
 from dbaccessor.state import knownaddresses
-from dbaccessor.state.store import NewerFile, Store
+from dbaccessor.state.reading import NewerFile, StateReader
 from dbaccessor.text import hostport, pem
 from dbaccessor.tls import certfiles
 from dbaccessor.tls.handshake import Keyring
@@ -90,7 +92,10 @@ class Settings:
 
     def count_members(self) -> int:
         """Return how many of `members` have not been removed by a command."""
-        return overlay.remaining(self.directory, dict(self.members)) if self.directory else len(self.members)
+        if self.directory is None or (written := memberids.written_conf(self.directory)) is None:
+            return len(self.members)
+        # `departed` has the real id of a member that `members` lists by a later address.
+        return min(len(dict(self.members).keys() - set(written.departed)), len(written.db_bind_addresses))
 
     def connector(self) -> OutsideConnector:
         """Return a new connector to the cluster. Raises Refused."""
@@ -104,7 +109,7 @@ class Settings:
         if (first := reader.conf) is None:
             raise errors.Refused(reader.problem or f"no member has run in {self.directory}: give address and members")
 
-        store = Store(self.directory)
+        store = StateReader(self.directory)
 
         def addresses() -> Mapping[str, str]:
             reader.read()
@@ -124,44 +129,6 @@ class Settings:
         if self.listed_id != self.address or own_id in dict(self.members):
             return None
         return replace(self, members=tuple(sorted((own_id if a == self.address else i, a) for i, a in self.members)))
-
-    def write_conf(
-        self, state_dir: Path, *, found: bool, news: conf.Changes | None = None, nodeless: Collection[str] = ()
-    ) -> None:
-        """Raises BadConf, and then leaves the file as it is. `nodeless` is as in `memberids.assign`."""
-        assigned = memberids.assign(state_dir, self.listed_id, dict(self.members), self.departed, nodeless)
-        listed = overlay.of(state_dir, self.own_id, assigned.addresses, assigned.departed, news)
-        self._check_secret(state_dir, listed)
-        ownconf.write(
-            state_dir,
-            self.own_id,
-            listed.addresses,
-            cluster=self.cluster or DEFAULT_CLUSTER,
-            found=found,
-            departed=listed.departed,
-            tls="off" if self.secret is None else "required",
-            dqlite_port=self.port,
-            network_latency_ms=self.network_latency_ms,
-            failure_domain=self.failure_domain,
-            listen=self.listen,
-            max_value_mib=self.max_value_mib,
-            changes=listed.changes,
-            kept=assigned.kept,
-            # An address that has stood in for an id is no member that has departed.
-            forgotten=assigned.forgotten | assigned.addresses.keys(),
-        )
-
-    def _check_secret(self, state_dir: Path, listed: overlay.MemberList) -> None:
-        """Refuse the settings from before the cluster had a secret. Only its present list may switch TLS off."""
-        written = memberids.written_conf(state_dir)
-        if self.secret is not None or written is None or written.tls == "off":
-            return
-        others = {a for i, a in written.others.items() if i not in listed.departed}
-        if others and not (self.address == written.own_address and others <= {a for _, a in self.members}):
-            raise conf.BadConf(
-                f"{state_dir} belongs to the member at {written.own_address} of a cluster with TLS, and these settings"
-                " have no `secret`: give that member's settings; or start it, and give only `directory`"
-            )
 
 
 def parse(directory: Location | None, address: str | None, members: Members, **options: Unpack[Options]) -> Settings:
@@ -195,6 +162,14 @@ def parse(directory: Location | None, address: str | None, members: Members, **o
     if problem := _problem(settings):
         raise errors.Refused(problem)
     return settings
+
+
+def pack(settings: Settings) -> dict[str, Any]:
+    return dict(json.loads(json.dumps(msgspec.to_builtins(settings, enc_hook=str))))
+
+
+def unpack(packed: dict[str, Any]) -> Settings:
+    return decoding.convert(packed, Settings, dec_hook=lambda _, text: Path(text))
 
 
 def check_database(given: object) -> None:

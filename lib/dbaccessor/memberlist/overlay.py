@@ -75,14 +75,6 @@ def _lay_over(
     return MemberList(addresses, gone - addresses.keys(), changes)
 
 
-def remaining(state_dir: Path, members: Mapping[str, str]) -> int:
-    """Return how many of `members` have not been removed."""
-    if (written := _written(state_dir)) is None:
-        return len(members)
-    # `departed` has the real id of a member that `members` lists by a later address.
-    return min(len(members.keys() - set(written.departed)), len(written.db_bind_addresses))
-
-
 def _written(state_dir: Path) -> ControllerConf | None:
     reader = conf.ConfReader(state_dir / conf.FILE_NAME)
     reader.read()

@@ -30,7 +30,8 @@ from dbaccessor.memberlist.planning import Facts, Plan
 from dbaccessor.network.dial import DialError, Distrusted
 from dbaccessor.schema.namespaces import CONTROLLER
 from dbaccessor.state.identity import controller_of
-from dbaccessor.state.store import NewerFile, Store
+from dbaccessor.state.reading import NewerFile
+from dbaccessor.state.store import Store
 from dbaccessor.text import hostport
 
 log = logging.getLogger(__name__)

@@ -17,8 +17,7 @@ from dbaccessor import transports
 from dbaccessor.conf import Changes
 from dbaccessor.dqlite import localnode
 from dbaccessor.network import lookup, peeruser, preamble
-from dbaccessor.network.listener import family
-from dbaccessor.network.lookup import Endpoint
+from dbaccessor.network.lookup import Endpoint, family
 from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcome, Purpose, newer_epoch
 from dbaccessor.state.identity import Epoch, controller_of, node_name
 from dbaccessor.text import hostport

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 
 from dbaccessor import errors
 from dbaccessor.network import lookup
+from dbaccessor.network.lookup import family
 from dbaccessor.text import hostport
 
 # A member notices within this time that its own name has another IP address.
@@ -119,7 +120,3 @@ def _is_own(ip: str) -> bool:
     except OSError:  # Also if the machine has no IPv6.
         return False
     return True
-
-
-def family(ip: str) -> socket.AddressFamily:
-    return socket.AF_INET6 if ":" in ip else socket.AF_INET

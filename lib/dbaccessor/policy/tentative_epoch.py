@@ -16,11 +16,10 @@ from dbaccessor import naturalorder
 from dbaccessor.policy import epochs, owncluster
 from dbaccessor.policy.actions import PutAside, Supersede, Wait
 from dbaccessor.policy.situation import View
-from dbaccessor.state.identity import Epoch, Identity
+from dbaccessor.state.identity import KEEP_OTHERS, Epoch, Identity, withdrawal
 
 TOPIC = "restore"
 ASKING = "asks the other members whether they still serve, before the restored data replaces theirs"
-_KEEP_OTHERS = "to keep the others' data, stop this member, move its state directory away, and start it again"
 
 
 @dataclass(frozen=True)
@@ -65,7 +64,7 @@ def judge(identity: Identity, others: Sequence[Other], doubt: str | None) -> Ver
             return Wait(TOPIC, reason, "if this stays, see its status")
         if other.is_foreign and other.has_leader:
             reason = f"controller {other.controller_id} already serves another cluster with the same name"
-            return Wait("cluster", reason, f"{_KEEP_OTHERS}; or correct the list of members")
+            return Wait("cluster", reason, f"{KEEP_OTHERS}; or correct the list of members")
         if other.is_foreign:
             return owncluster.beside_foreign([other.controller_id])
     if doubt is not None:
@@ -74,11 +73,7 @@ def judge(identity: Identity, others: Sequence[Other], doubt: str | None) -> Ver
 
 
 def withdrawn(objection: str) -> Wait:
-    return Wait(
-        TOPIC,
-        f"the restored data is not used, because {objection}",
-        f"{_KEEP_OTHERS}; to replace their data, repeat the restore or recovery with --force",
-    )
+    return Wait(TOPIC, *withdrawal(objection))
 
 
 def wait_for_restored(view: View, identity: Identity) -> Wait | None:

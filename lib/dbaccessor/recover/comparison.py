@@ -18,7 +18,8 @@ from dbaccessor import naturalorder
 from dbaccessor.dqlite import nodedir
 from dbaccessor.dqlite.raft import disklog
 from dbaccessor.state.identity import Epoch, Identity, Known, Members, controller_of, merge_known
-from dbaccessor.state.store import MARKER, SUMS, NewerFile, Store
+from dbaccessor.state.reading import MARKER, NewerFile
+from dbaccessor.state.store import SUMS, Store
 
 
 class Undecided(ValueError):

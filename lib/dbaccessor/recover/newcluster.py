@@ -23,7 +23,8 @@ from dbaccessor.recover import comparison
 from dbaccessor.recover.comparison import Candidate, Plan
 from dbaccessor.state import directorylock, diskchanges
 from dbaccessor.state.identity import Identity, Known, Tentative, controller_of, new_epoch
-from dbaccessor.state.store import NewerFile, Store
+from dbaccessor.state.reading import NewerFile
+from dbaccessor.state.store import Store
 from dbaccessor.tls import certfiles, handshake
 
 

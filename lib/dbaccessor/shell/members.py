@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -20,20 +19,6 @@ COMMANDS: Final = tuple(remedies.JUJU_COMMANDS)
 
 class NoMember(Exception):
     """No member answers in the state directory."""
-
-
-def add_commands(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
-    """`add` makes a command that has the directory as its first argument."""
-    new, old = "the new member's HOST[:PORT]; its id is the address, unless you give one", "the member's id or address"
-    command = add("add-member", "Let a new member join. Start it before or afterwards, with an empty directory.")
-    command.add_argument("first", metavar="[ID=]ADDRESS", help=new)
-    command = add("remove-member", "Remove a member for good, if the others keep their quorum. Stop it afterwards.")
-    command.add_argument("first", metavar="ID", help=old)
-    command = add("replace-member", "Remove a dead member, and let a new one join in its place.")
-    command.add_argument("first", metavar="ID", help=old)
-    command.add_argument("second", nargs="?", metavar="[NEW_ID=]ADDRESS", help=f"{new}; default: as the old one")
-    command = add("rebuild", "Make this running member the only one, if the quorum is lost for good.")
-    command.add_argument("--force", action="store_true", help="confirm that the silent members are off")
 
 
 def carry_out(options: argparse.Namespace) -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 
 from dbaccessor import decoding
-from dbaccessor.embedded import keeper
+from dbaccessor.embedded import asking
 from dbaccessor.member.reporting import statussocket
 from dbaccessor.plaintext import plain
 from dbaccessor.shell import statusview, table
@@ -54,6 +54,6 @@ def why_no_answer(directory: Path, error: Exception) -> str:
         return f"run this as the user that owns {directory}"
     if not directory.exists():
         return f"no member answers in {directory}, which does not exist: give the member's state directory"
-    state = keeper.ask(directory)  # A member has no status document before it knows its cluster.
+    state = asking.ask(directory)  # A member has no status document before it knows its cluster.
     reason = state.waits_for if state and state.waits_for else "it does not run; start the service"
     return f"no member answers in {directory}: {reason}"

@@ -1,4 +1,4 @@
-"""`dbaccessor serve` and `dbaccessor ready`."""
+"""`dbaccessor serve`."""
 
 from __future__ import annotations
 
@@ -14,113 +14,39 @@ import sys
 import time
 from collections import defaultdict
 from pathlib import Path
-from typing import Any, Final, NoReturn
+from typing import Final, NoReturn
 
-import msgspec
-
-from dbaccessor import decoding, errors
+from dbaccessor import errors
 from dbaccessor.database.confirm import Confirmer
 from dbaccessor.database.instruments import Namespace
-from dbaccessor.dbapi.connecting import DEFAULT_DATABASE
 from dbaccessor.dqlite import sqlfunctions
-from dbaccessor.embedded import creation, keeper, launcher, owner, settings, sockets
+from dbaccessor.embedded import asking, creation, launcher, owner, settings, sockets
 from dbaccessor.embedded.member import Member
-from dbaccessor.embedded.messages import Replace, State
+from dbaccessor.embedded.messages import Replace
 from dbaccessor.embedded.settings import Settings
-from dbaccessor.member.reporting import statussocket
-from dbaccessor.plaintext import plain
 from dbaccessor.schema import namespaces
 from dbaccessor.schema.namespaces import Databases
+from dbaccessor.shell.grammar import PREFIX, SERVE_OPTIONS
 from dbaccessor.state import directorylock
-from dbaccessor.status import Status
 
 log = logging.getLogger(__name__)
 
-COMMANDS: Final = ("serve", "ready")
-_PREFIX: Final = "DBACCESSOR_"
 _PAUSE_SECONDS: Final = 0.1
 _REPLACE_SECONDS: Final = 1.0
-_LEVELS: Final = ("debug", "info", "warning", "error")
-# The options that `connect` has too, each with its type and its help.
-_OPTIONS: Final[dict[str, tuple[type, str]]] = {
-    "address": (str, "this member's HOST[:PORT], as the others know it"),
-    "members": (str, "all members as [ID=]HOST[:PORT], with commas; default: only this one"),
-    "listen": (str, "the HOST[:PORT] to listen on, if it is not the address"),
-    "secret": (str, "the path of authority.json"),
-    "port": (int, "the port of members that name none; default: 17666"),
-    "cluster": (str, "the cluster's name; default: embedded"),
-    "departed": (str, "the ids of removed members, with commas"),
-    "failure_domain": (str, "this member's zone"),
-    "network_latency_ms": (int, "default: 60"),
-    "max_value_mib": (int, "the longest value; default: the largest of 128, a commit's limit and the database's size"),
-    "local_reads": (str, "false keeps no copy for the queries of this machine's programs; default: true"),
-}
-
-
-def add_commands(commands: Any) -> None:
-    """Add both commands to argparse's subparsers."""
-    what = "Run a member in the foreground. SIGTERM hands over its role, and ends it with status 0."
-    variables = "Each argument is also an environment variable, such as DBACCESSOR_DIRECTORY or DBACCESSOR_MEMBERS."
-    serve = commands.add_parser("serve", help=what, description=f"{what} {variables}")
-    what = "Exit with 0 if the member serves in a cluster with a quorum. Otherwise say why not, and exit with 1."
-    ready = commands.add_parser("ready", help=what, description=what)
-    for command in (serve, ready):
-        text = "the member's state directory; default: $DBACCESSOR_DIRECTORY"
-        command.add_argument("directory", nargs="?", default=_variable("directory"), metavar="DIRECTORY", help=text)
-    for name, (kind, text) in _OPTIONS.items():
-        serve.add_argument(f"--{name.replace('_', '-')}", type=kind, default=_variable(name), help=text)
-    text = "the databases to create, with commas; default: main"
-    serve.add_argument("--database", default=_variable("database") or DEFAULT_DATABASE, help=text)
-    text = f"{', '.join(_LEVELS)}; default: warning"
-    serve.add_argument("--log-level", type=_level, default=_variable("log_level") or "warning", help=text)
-
-
-def carry_out(options: argparse.Namespace) -> int:
-    """Return the exit status. Raises Refused and OSError."""
-    if not options.directory:
-        raise errors.Refused("give the member's state directory, or set DBACCESSOR_DIRECTORY")
-    if options.command == "serve":
-        _serve(options)
-    state = keeper.ask(Path(options.directory)) or _state_from_status(Path(options.directory))
-    if not state.is_ready:
-        print(plain(f"dbaccessor: not ready: {state.waits_for}"), file=sys.stderr)
-    return 0 if state.is_ready else 1
-
-
-def _variable(name: str) -> str | None:
-    value = os.environ.get(_PREFIX + name.upper())
-    # Kubernetes sets DBACCESSOR_PORT to a URL if a Service has the name dbaccessor.
-    return None if not value or (name == "port" and value.startswith("tcp://")) else value
 
 
 def _refuse_misspelt_variables() -> None:
     """A member without its `members` would found a cluster of its own. Kubernetes sets other DBACCESSOR_… variables."""
-    known = [name.upper() for name in (*_OPTIONS, "directory", "database", "log_level")]
-    for name in (name.removeprefix(_PREFIX) for name in os.environ if name.startswith(_PREFIX)):
+    known = [name.upper() for name in (*SERVE_OPTIONS, "directory", "database", "log_level")]
+    for name in (name.removeprefix(PREFIX) for name in os.environ if name.startswith(PREFIX)):
         for meant in difflib.get_close_matches(name.upper(), known, 1, 0.8):
-            if _PREFIX + meant not in os.environ:
-                raise errors.Refused(f"{_PREFIX}{name} is no setting: rename it to {_PREFIX}{meant}, or unset it")
+            if PREFIX + meant not in os.environ:
+                raise errors.Refused(f"{PREFIX}{name} is no setting: rename it to {PREFIX}{meant}, or unset it")
 
 
-def _level(text: str) -> str:
-    if text.lower() not in _LEVELS:
-        raise argparse.ArgumentTypeError(f"give one of {', '.join(_LEVELS)}")
-    return text.upper()
-
-
-def _state_from_status(directory: Path) -> State:
-    """Ask a member that runs inside a program: by `DbAccessor`, or by `connect` of version 0.3.0."""
-    try:
-        status = decoding.from_json(statussocket.ask(directory), Status)
-    except PermissionError:
-        return State(waits_for=f"run this as the user that owns {directory}")
-    except (OSError, msgspec.DecodeError):
-        return State(waits_for=f"no member answers in {directory}")
-    return State.of(status)
-
-
-def _serve(options: argparse.Namespace) -> NoReturn:
-    given = {name: value for name in _OPTIONS if (value := getattr(options, name)) is not None}
+def serve(options: argparse.Namespace) -> NoReturn:
+    """Raises Refused and OSError."""
+    given = {name: value for name in SERVE_OPTIONS if (value := getattr(options, name)) is not None}
     if "address" not in given:
         raise errors.Refused("give this member's address with --address, or set DBACCESSOR_ADDRESS")
     parsed = settings.parse(options.directory, given.pop("address"), given.pop("members", ()), **given)
@@ -152,7 +78,7 @@ def _take_directory(directory: Path, locks: contextlib.ExitStack) -> None:
         time.sleep(_PAUSE_SECONDS)
     warn_at: float | None = time.monotonic() + 10 * _REPLACE_SECONDS
     while not _take(directory, sockets.LOCK, locks):
-        for _ in keeper.tell(directory, Replace(), _REPLACE_SECONDS):
+        for _ in asking.tell(directory, Replace(), _REPLACE_SECONDS):
             pass
         if warn_at is not None and time.monotonic() > warn_at:
             log.warning("a program runs the member in %s; this process takes over when that program exits", directory)

@@ -17,7 +17,8 @@ from dbaccessor import conf
 from dbaccessor.dqlite import node, nodedir
 from dbaccessor.dqlite.raft import newlog
 from dbaccessor.state.identity import Identity, Journal, Known, controller_of, merge_known, new_epoch
-from dbaccessor.state.store import ASIDE, IDENTITY, NewerFile, Store
+from dbaccessor.state.reading import IDENTITY, NewerFile
+from dbaccessor.state.store import ASIDE, Store
 
 # The operations that replace the data directory, each with the reason to record when the old data is put aside.
 _REPLACING = {

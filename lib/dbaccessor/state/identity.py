@@ -12,6 +12,7 @@ from dbaccessor import decoding, naturalorder
 from dbaccessor.epoch import Epoch as Epoch
 
 SCHEMA = 1
+KEEP_OTHERS = "to keep the others' data, stop this member, move its state directory away, and start it again"
 _NODE_NAME = re.compile(r"(?:controller-)?(.+)-(\d+)", re.DOTALL)
 
 
@@ -32,6 +33,12 @@ class Tentative(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     is_forced: bool = False
     objection: str = ""
     first_number: int | None = None
+
+
+def withdrawal(objection: str) -> tuple[str, str]:
+    """Return the reason and the remedy that a member and its clients show for a withdrawn epoch."""
+    remedy = f"{KEEP_OTHERS}; to replace their data, repeat the restore or recovery with --force"
+    return f"the restored data is not used, because {objection}", remedy
 
 
 class Identity(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):

@@ -7,90 +7,46 @@ node with this id still has every log entry that it acknowledged.
 from __future__ import annotations
 
 import contextlib
-import logging
 import os
 import shutil
 from pathlib import Path
-from typing import Any, TypeVar
 
 import msgspec
 
-from dbaccessor import decoding, files
+from dbaccessor import files
 from dbaccessor.dqlite import nodedir
 from dbaccessor.dqlite.raft import disklog, salvage
-from dbaccessor.state.identity import SCHEMA, DbState, Identity, Journal, Members
+from dbaccessor.state.identity import DbState, Identity, Journal, Members
+from dbaccessor.state.reading import DATA as DATA
+from dbaccessor.state.reading import DB_STATE, IDENTITY, JOURNAL, MARKER, MEMBERS, StateReader
 
-log = logging.getLogger(__name__)
-
-IDENTITY = "identity.json"
-MEMBERS = "members.json"
-JOURNAL = "journal.json"
-DB_STATE = "db-state.json"
-DATA = "dqlite"
 STAGING = "dqlite.new"
 UNPACKED = "dqlite.unpacked"
 ASIDE = "aside"
 SUMS = "SHA256SUMS"
-MARKER = "identity"
 
 
-class NewerFile(RuntimeError):
-    """A newer version has written this file. The file stays unchanged; refresh this unit."""
-
-
-_T = TypeVar("_T", Identity, Members, Journal, DbState)
-
-
-class Store:
+class Store(StateReader):
     """The files of one state directory. Every method is synchronous, and its changes are durable when it returns."""
 
     def __init__(self, state_dir: Path) -> None:
-        self.state_dir = state_dir
-        self.data_dir = state_dir / DATA
+        super().__init__(state_dir)
         self.staging_dir = state_dir / STAGING
         self.unpacked_dir = state_dir / UNPACKED
-        self._reported: set[str] = set()
         # A directory that is deleted or moved under a running node must not come back with a part of its files.
         self._may_create = not os.path.exists(state_dir)  # noqa: PTH110  # This one never raises.
-
-    def identity(self) -> Identity | None:
-        """Return who this node is, None if it is in no cluster.
-
-        If identity.json is missing, build the identity from db-state.json and the data directory's marker. This
-        identity has no fingerprint, so the data counts as a copy.
-        """
-        found = self._load(IDENTITY, Identity)
-        if found is not None or (state := self.db_state()) is None or (dqlite_id := self.marked_id()) is None:
-            return found
-        return Identity(
-            cluster_uuid=state.cluster_uuid,
-            controller_id=state.controller_id,
-            dqlite_id=dqlite_id,
-            epoch=state.epoch,
-            state="member",
-        )
 
     def save_identity(self, identity: Identity) -> None:
         self._save(IDENTITY, identity)
 
-    def members(self) -> Members:
-        return self._load(MEMBERS, Members) or Members()
-
     def save_members(self, members: Members) -> None:
         self._save(MEMBERS, members)
-
-    def journal(self) -> Journal | None:
-        return self._load(JOURNAL, Journal)
 
     def save_journal(self, journal: Journal) -> None:
         self._save(JOURNAL, journal)
 
     def clear_journal(self) -> None:
         self._remove(JOURNAL)
-
-    def db_state(self) -> DbState | None:
-        """Return the last report to the charm. Return None if the file is missing: the worker writes it again."""
-        return self._load(DB_STATE, DbState)
 
     def save_db_state(self, state: DbState) -> None:
         self._save(DB_STATE, state)
@@ -123,15 +79,6 @@ class Store:
 
     def mark(self, dqlite_id: int, directory: Path | None = None) -> None:
         files.replace((directory or self.data_dir) / MARKER, f"{dqlite_id}\n".encode())
-
-    def marked_id(self) -> int | None:
-        """Return the Dqlite id that the data directory was created for, None without a valid marker."""
-        try:
-            content = (self.data_dir / MARKER).read_bytes()
-            # Require the final newline: without it, the file may have been truncated in the middle of the number.
-            return int(content) if content.endswith(b"\n") else None
-        except (FileNotFoundError, NotADirectoryError, ValueError):
-            return None
 
     def has_files(self) -> bool:
         try:
@@ -229,25 +176,6 @@ class Store:
         if directory.exists():
             shutil.rmtree(directory)
             files.sync(self.state_dir)
-
-    def _load(self, name: str, kind: type[_T]) -> _T | None:
-        path = self.state_dir / name
-        try:
-            raw = path.read_bytes()
-        except FileNotFoundError:
-            return None
-        try:
-            document = decoding.from_json(raw, dict[str, Any])
-            if document.get("schema", SCHEMA) > SCHEMA:
-                raise NewerFile(
-                    f"{path} has schema {document['schema']}, this version knows {SCHEMA}: refresh this unit or program"
-                )
-            return decoding.convert(document, kind)
-        except (msgspec.DecodeError, TypeError) as error:
-            if name not in self._reported:
-                log.error("%s is damaged (%s), and counts as missing", path, error)
-                self._reported.add(name)
-            return None
 
     def _save(self, name: str, value: msgspec.Struct) -> None:
         if self._may_create:

@@ -1,4 +1,7 @@
-"""Parses YAML with errors that are safe to show. PyYAML's own quote the line, which may hold a password."""
+"""Parses YAML with errors that are safe to show. PyYAML's own quote the line, which may hold a password.
+
+PyYAML is loaded at the first use, because most clients import `dbaccessor.conf` without reading any YAML.
+"""
 
 from __future__ import annotations
 
@@ -6,8 +9,6 @@ import contextlib
 import re
 from collections.abc import Iterator
 from typing import Any, Final
-
-import yaml
 
 _QUOTED: Final = re.compile(r""" ?(?!'<[a-z ]+>'|'[:,\]}]')(?<!\S)['"].*""", re.DOTALL)
 
@@ -17,6 +18,8 @@ class NotYaml(ValueError):
 
 
 def load(text: str) -> Any:
+    import yaml
+
     with safe_errors():
         return yaml.safe_load(text)
 
@@ -24,6 +27,8 @@ def load(text: str) -> Any:
 @contextlib.contextmanager
 def safe_errors() -> Iterator[None]:
     """Turn each error of PyYAML in the block into NotYaml."""
+    import yaml
+
     try:
         yield
     except yaml.MarkedYAMLError as error:

@@ -138,7 +138,7 @@ def _describe(certificate: str, key: bytes, authorities: Iterable[str]) -> dict[
     except ssl.SSLError as error:
         if error.reason in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
             problem = f"{CERTIFICATE} is for another key than {KEY}"
-        elif "PEM lib" in str(error):
+        elif "PEM" in str(error):  # The certificate has passed `_read`, so the unreadable block is the key.
             problem = f"{KEY} holds no private key"
         else:
             problem = f"{CERTIFICATE} cannot be used: {error.reason}"

@@ -14,7 +14,7 @@ from dbaccessor import errors
 from dbaccessor.database import retry
 from dbaccessor.dqlite.connection import Connection
 from dbaccessor.dqlite.raft import disklog
-from dbaccessor.state.store import DATA
+from dbaccessor.state.reading import DATA
 from loopback import Cluster
 
 # SQLite needs half a page for each row.

@@ -5,11 +5,10 @@ import datetime
 
 import pytest
 from cryptography import x509
-from tests.support.pki import controller_of
 
 from charmmachine import AUTHORITY, PUBLISHED, REQUEST
 from dbaccessor.tls import certfiles, signing
-from pki import NOW, YEAR, certificate_request, issue
+from pki import NOW, YEAR, certificate_request, controller_of, issue
 from tls import certificates
 from tls.certificates import CertificateRequest, PublishedCertificates
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import datetime
 from pathlib import Path
 
 import pytest
+import yaml
 
 from dbaccessor import conf, ownconf
 from dbaccessor.conf import BadConf, ConfReader, ControllerConf, ManagementSpace
@@ -37,6 +39,16 @@ def test_render_and_parse_round_trip():
     )
 
     assert conf.parse(ownconf.render(view)) == view
+
+
+@pytest.mark.parametrize("value", ["no", "zürich", "\U0001f600", 1e20, {1: 2}, datetime.date(2026, 1, 2)])
+def test_the_file_of_connect_means_the_same_to_a_version_that_reads_only_yaml(value: object):
+    view = ControllerConf(controller_id="0", generation=3, changes=conf.Changes(), extra={"x": value})
+
+    text = ownconf.render(view)
+
+    assert conf.parse(text) == view
+    assert conf.parse(yaml.safe_dump(yaml.safe_load(text))) == view
 
 
 def test_generation_rises_only_when_a_covered_field_changes(tmp_path: Path):

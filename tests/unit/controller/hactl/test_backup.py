@@ -15,7 +15,8 @@ from controller.hactl.app import app
 from controller.hactl.verbs import backup
 from dbaccessor.backup import archive
 from dbaccessor.backup.archive import Manifest
-from dbaccessor.state.store import JOURNAL, MEMBERS, Store
+from dbaccessor.state.reading import JOURNAL, MEMBERS
+from dbaccessor.state.store import Store
 from situations import ME
 
 

@@ -5,7 +5,7 @@ import ipaddress
 import pytest
 
 from dbaccessor import conf, errors
-from dbaccessor.embedded import settings
+from dbaccessor.embedded import member_conf, settings
 from dbaccessor.state.identity import Epoch, Identity, Known, Members, Move, node_name
 from dbaccessor.state.store import Store
 
@@ -13,7 +13,7 @@ A, B, C, D = (f"127.0.0.{n}" for n in range(1, 5))
 
 
 def written(directory, address, members=None, **options):
-    settings.parse(directory, address, members, **options).write_conf(directory, found=False)
+    member_conf.write(settings.parse(directory, address, members, **options), directory, found=False)
     return conf.parse((directory / conf.FILE_NAME).read_text())
 
 
@@ -144,7 +144,7 @@ def test_a_member_that_was_removed_after_a_move_is_not_waited_for(tmp_path):
     written(tmp_path, A, [A, B, D])
     given = settings.parse(tmp_path, A, [A, B, D])
 
-    given.write_conf(tmp_path, found=False, news=conf.Changes("id", {C: conf.Change(1, D, removed=True)}))
+    member_conf.write(given, tmp_path, found=False, news=conf.Changes("id", {C: conf.Change(1, D, removed=True)}))
 
     assert given.count_members() == 2
 
@@ -155,7 +155,7 @@ def test_an_omitted_entry_stays_listed_until_a_leader_has_no_node_of_it(tmp_path
 
     assert written(tmp_path, A, [A, B, C]).kept == (D,)
     assert written(tmp_path, A, [A], departed=[B, C]).others == {D: D}
-    settings.parse(tmp_path, A, [A, B, C]).write_conf(tmp_path, found=False, nodeless=[D])
+    member_conf.write(settings.parse(tmp_path, A, [A, B, C]), tmp_path, found=False, nodeless=[D])
     corrected = written(tmp_path, A, [A, B, C])
     assert (corrected.others, corrected.departed, corrected.kept) == ({B: B, C: C}, (), None)
 
@@ -172,7 +172,7 @@ def test_the_only_member_forgets_a_typo_at_once(tmp_path):
 def test_a_shortened_list_lets_no_member_without_data_found(tmp_path):
     written(tmp_path, B, [A, B, C])
 
-    settings.parse(tmp_path, B, [B]).write_conf(tmp_path, found=True)
+    member_conf.write(settings.parse(tmp_path, B, [B]), tmp_path, found=True)
 
     shortened = conf.parse((tmp_path / conf.FILE_NAME).read_text())
     assert (shortened.bootstrapped, shortened.others) == (True, {A: A, C: C})
@@ -189,7 +189,7 @@ def test_an_address_that_stood_in_for_an_id_has_not_departed(tmp_path):
     written(tmp_path, A, [A, B, C])
     news = conf.Changes("id", {"b": conf.Change(1, B), "c": conf.Change(1, C, removed=True)})
 
-    settings.parse(tmp_path, A, [A, B, C]).write_conf(tmp_path, found=False, news=news)
+    member_conf.write(settings.parse(tmp_path, A, [A, B, C]), tmp_path, found=False, news=news)
 
     restarted = written(tmp_path, A, [A, B, C])
     assert (restarted.others, restarted.departed) == ({"b": B}, ("c",))

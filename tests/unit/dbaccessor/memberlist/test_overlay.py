@@ -7,7 +7,7 @@ import pytest
 
 from dbaccessor import conf
 from dbaccessor.conf import Change, Changes
-from dbaccessor.embedded import settings
+from dbaccessor.embedded import member_conf, settings
 from dbaccessor.state.identity import Epoch, Identity, Known, Members
 from dbaccessor.state.store import Store
 
@@ -23,7 +23,7 @@ def start(tmp_path):
     Store(tmp_path).save_identity(ME)
 
     def start(members, news=None, **options):
-        settings.parse(tmp_path, A, members, **options).write_conf(tmp_path, found=False, news=news)
+        member_conf.write(settings.parse(tmp_path, A, members, **options), tmp_path, found=False, news=news)
         return conf.parse((tmp_path / conf.FILE_NAME).read_text()).db_bind_addresses
 
     start(OLD)

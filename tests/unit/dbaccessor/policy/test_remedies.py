@@ -13,7 +13,7 @@ import pytest
 
 import dbaccessor
 from dbaccessor import conf
-from dbaccessor.embedded import settings
+from dbaccessor.embedded import member_conf, settings
 from dbaccessor.policy import remedies
 from situations import NAMED
 
@@ -52,7 +52,7 @@ def test_only_the_sets_of_remedies_name_what_some_users_lack():
 
 
 def test_connect_gets_the_remedies_of_a_member(tmp_path):
-    settings.parse(tmp_path, "127.0.0.1", ()).write_conf(tmp_path, found=True)
+    member_conf.write(settings.parse(tmp_path, "127.0.0.1", ()), tmp_path, found=True)
 
     assert remedies.of(conf.parse((tmp_path / conf.FILE_NAME).read_text())) is remedies.MEMBER
     assert remedies.of(NAMED) is remedies.UNIT
@@ -77,7 +77,7 @@ def test_member_without_a_quorum_is_not_sent_to_a_command_that_needs_one():
 
 
 def test_several_members_that_have_not_joined_are_named_in_the_plural(tmp_path):
-    settings.parse(tmp_path, "db1", "db1,db2,db3").write_conf(tmp_path, found=True)
+    member_conf.write(settings.parse(tmp_path, "db1", "db1,db2,db3"), tmp_path, found=True)
 
     advice = remedies.awaited(conf.parse((tmp_path / conf.FILE_NAME).read_text()), ["db1"])
 

@@ -15,7 +15,8 @@ from dbaccessor.network.inquiry import Inquiry
 from dbaccessor.recover import newcluster
 from dbaccessor.recover.comparison import Candidate, Plan
 from dbaccessor.state.identity import Epoch, Journal, Known, Members, Tentative
-from dbaccessor.state.store import IDENTITY, JOURNAL, MEMBERS, Store
+from dbaccessor.state.reading import IDENTITY, JOURNAL, MEMBERS
+from dbaccessor.state.store import Store
 from situations import ME
 
 

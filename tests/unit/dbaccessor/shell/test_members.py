@@ -7,7 +7,7 @@ import os
 import pytest
 
 from dbaccessor import ownconf
-from dbaccessor.embedded import settings
+from dbaccessor.embedded import member_conf, settings
 from dbaccessor.shell import commands
 from situations import NAMED
 
@@ -32,7 +32,7 @@ def test_command_names_what_decides_about_these_members(
     (tmp_path / "unit").mkdir()
     (tmp_path / "unit" / "controller.conf").write_text(ownconf.render(NAMED))
     ownconf.write(tmp_path / "program", "0", {"0": "10.0.0.1"}, cluster="c")
-    settings.parse(tmp_path / "stopped", "127.0.0.1", ()).write_conf(tmp_path / "stopped", found=True)
+    member_conf.write(settings.parse(tmp_path / "stopped", "127.0.0.1", ()), tmp_path / "stopped", found=True)
 
     assert under_the_charm in run("unit", 1)
     assert in_a_program in run("program", 1)

@@ -6,7 +6,7 @@ import shlex
 
 import pytest
 
-from dbaccessor.shell import commands, placing
+from dbaccessor.shell import commands, dispatch, placing
 
 
 @pytest.fixture
@@ -18,7 +18,7 @@ def parse(monkeypatch, tmp_path):
     def parse(line, variable=""):
         found = []
         monkeypatch.setenv(placing.VARIABLE, variable)
-        monkeypatch.setattr(commands, "_carry_out", found.append)
+        monkeypatch.setattr(dispatch, "_carry_out", found.append)
         commands.main(shlex.split(line))
         return {name: value if value is None else str(value) for name, value in vars(found[0]).items()}
 

@@ -19,7 +19,8 @@ from dbaccessor.state.identity import (
     merge_known,
     node_name,
 )
-from dbaccessor.state.store import MARKER, NewerFile, Store
+from dbaccessor.state.reading import MARKER, NewerFile
+from dbaccessor.state.store import Store
 
 IDENTITY = Identity(cluster_uuid="u", controller_id="0", dqlite_id=7, epoch=Epoch(1, "ab"))
 

@@ -1,0 +1,91 @@
+"""Reads what a state directory says about its member. Clients need only this; `store` also writes."""
+
+from __future__ import annotations
+
+import logging
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
+
+from dbaccessor import decoding
+from dbaccessor.state.identity import SCHEMA, DbState, Identity, Journal, Members
+
+log = logging.getLogger(__name__)
+
+
+IDENTITY = "identity.json"
+MEMBERS = "members.json"
+JOURNAL = "journal.json"
+DB_STATE = "db-state.json"
+DATA = "dqlite"
+MARKER = "identity"
+
+
+class NewerFile(RuntimeError):
+    """A newer version has written this file. The file stays unchanged; refresh this unit."""
+
+
+_T = TypeVar("_T", Identity, Members, Journal, DbState)
+
+
+class StateReader:
+    def __init__(self, state_dir: Path) -> None:
+        self.state_dir = state_dir
+        self.data_dir = state_dir / DATA
+        self._reported: set[str] = set()
+
+    def identity(self) -> Identity | None:
+        """Return who this node is, None if it is in no cluster.
+
+        If identity.json is missing, build the identity from db-state.json and the data directory's marker. This
+        identity has no fingerprint, so the data counts as a copy.
+        """
+        found = self._load(IDENTITY, Identity)
+        if found is not None or (state := self.db_state()) is None or (dqlite_id := self.marked_id()) is None:
+            return found
+        return Identity(
+            cluster_uuid=state.cluster_uuid,
+            controller_id=state.controller_id,
+            dqlite_id=dqlite_id,
+            epoch=state.epoch,
+            state="member",
+        )
+
+    def members(self) -> Members:
+        return self._load(MEMBERS, Members) or Members()
+
+    def journal(self) -> Journal | None:
+        return self._load(JOURNAL, Journal)
+
+    def db_state(self) -> DbState | None:
+        """Return the last report to the charm. Return None if the file is missing: the worker writes it again."""
+        return self._load(DB_STATE, DbState)
+
+    def marked_id(self) -> int | None:
+        """Return the Dqlite id that the data directory was created for, None without a valid marker."""
+        try:
+            content = (self.data_dir / MARKER).read_bytes()
+            # Require the final newline: without it, the file may have been truncated in the middle of the number.
+            return int(content) if content.endswith(b"\n") else None
+        except (FileNotFoundError, NotADirectoryError, ValueError):
+            return None
+
+    def _load(self, name: str, kind: type[_T]) -> _T | None:
+        path = self.state_dir / name
+        try:
+            raw = path.read_bytes()
+        except FileNotFoundError:
+            return None
+        try:
+            document = decoding.from_json(raw, dict[str, Any])
+            if document.get("schema", SCHEMA) > SCHEMA:
+                raise NewerFile(
+                    f"{path} has schema {document['schema']}, this version knows {SCHEMA}: refresh this unit or program"
+                )
+            return decoding.convert(document, kind)
+        except (msgspec.DecodeError, TypeError) as error:
+            if name not in self._reported:
+                log.error("%s is damaged (%s), and counts as missing", path, error)
+                self._reported.add(name)
+            return None
