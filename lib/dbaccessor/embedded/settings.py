@@ -107,7 +107,7 @@ class Settings:
         reader = conf.ConfReader(self.directory / conf.FILE_NAME)
         reader.read()
         if (first := reader.conf) is None:
-            raise errors.Refused(reader.problem or f"no member has run in {self.directory}: give address and members")
+            raise errors.Refused(reader.problem or _no_member(self.directory))
 
         store = StateReader(self.directory)
 
@@ -178,6 +178,11 @@ def check_database(given: object) -> None:
         raise errors.Refused(
             f'`database` takes a name such as "main", not {type(given).__name__}: the data\'s path goes in `directory`'
         )
+
+
+def _no_member(directory: Path) -> str:
+    call = f"dbaccessor.connect({str(directory)!r}, address='127.0.0.1')"
+    return f"no member has run in {directory}: start a cluster of one with {call}, or add `members` for several"
 
 
 def _from_here(listen_address: str) -> str:

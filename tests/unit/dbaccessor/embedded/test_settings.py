@@ -204,3 +204,10 @@ def test_settings_from_before_the_secret_change_nothing(tmp_path, address, membe
 
     assert conf.parse((tmp_path / conf.FILE_NAME).read_text()) == before
     assert written(tmp_path, A, [A, B]).tls == "off"
+
+
+def test_a_new_directory_alone_is_refused_with_the_call_for_one_member(tmp_path):
+    with pytest.raises(errors.Refused) as refused:
+        settings.parse(tmp_path, None, ()).connector()
+
+    assert f"dbaccessor.connect('{tmp_path}', address='127.0.0.1')" in str(refused.value)
