@@ -1,17 +1,14 @@
 """Counts the requests to each database: how many there were, how they ended, and how long they took.
 
 Every request passes through this module, so it must be fast. It only increments numbers. A counter of prometheus_client
-would need a lock and six calls for each increment. `families` converts the numbers when Prometheus asks.
+would need a lock and six calls for each increment. `dbaccessor.member.reporting.database_metrics` converts them.
 """
 
 from __future__ import annotations
 
 import bisect
 import time
-from collections.abc import Iterator, Mapping
 from typing import Any
-
-from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
 from dbaccessor import errors
 
@@ -25,16 +22,6 @@ _ERRORS: dict[str, tuple[type[BaseException], ...]] = {
     "refused": (errors.Refused,),
     "unknown": (BaseException,),
 }
-
-# The metrics that have one number for each namespace. The last column is the attribute of Namespace with that number.
-_NUMBERS: tuple[tuple[type[GaugeMetricFamily | CounterMetricFamily], str, str, str], ...] = (
-    (GaugeMetricFamily, "juju_db_requests_total", "Requests that are under way.", "active"),
-    (CounterMetricFamily, "juju_db_success", "Requests that ended well.", "success"),
-    (CounterMetricFamily, "juju_db_txn_requests", "Attempts at transactions and reads, retries included.", "attempts"),
-    (CounterMetricFamily, "juju_db_txn_retries", "Attempts that were not the first.", "retries"),
-    (GaugeMetricFamily, "ha_controller_db_queue_length", "Transactions that wait for their turn here.", "queue"),
-    (CounterMetricFamily, "ha_controller_db_connections", "Connections to a leader that were opened.", "connections"),
-)
 
 
 class Durations:
@@ -119,26 +106,6 @@ class Request:
         else:
             space.errors[next(label for label, kinds in _ERRORS.items() if isinstance(error, kinds))] += 1
             space.failed.observe(seconds)
-
-
-def families(namespaces: Mapping[str, Namespace]) -> Iterator[Metric]:
-    """Yield the six database metrics that Juju defines, and our own. Each has the label "namespace"."""
-    for kind, name, what, field in _NUMBERS:
-        family = kind(name, what, labels=["namespace"])
-        for namespace, space in namespaces.items():
-            family.add_metric([namespace], getattr(space, field))
-        yield family
-    durations = HistogramMetricFamily(
-        "juju_db_duration_seconds", "How long requests took, retries included.", labels=["namespace", "result"]
-    )
-    ended = CounterMetricFamily("juju_db_errors", "Requests that ended in an error.", labels=["namespace", "error"])
-    for namespace, space in namespaces.items():
-        for result, taken in (("success", space.succeeded), ("error", space.failed)):
-            durations.add_metric([namespace, result], taken.buckets(), taken.seconds)
-        for label, count in space.errors.items():
-            ended.add_metric([namespace, label], count)
-    yield durations
-    yield ended
 
 
 def _duration(seconds: float) -> str:

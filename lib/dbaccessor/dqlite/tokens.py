@@ -13,15 +13,15 @@ from dbaccessor import errors
 # The part of SQLite's token grammar that matters here. A quote inside quotes is doubled. An unterminated comment ends
 # with the text; an unterminated quote is an error. Every non-ASCII character is part of a name, except that a byte
 # order mark before a token is whitespace. A vertical tab is whitespace only after other whitespace. A word may follow a
-# hexadecimal number without a space.
+# hexadecimal number without a space. Non-ASCII is a negated class, because its range takes milliseconds to compile.
 _TOKEN: Final = re.compile(
     r"""
       (?P<space>   [\ \t\r\n\f][\ \t\r\n\f\v]* | \ufeff | --[^\n]* | /\*.*?(?:\*/|\Z) )
     | (?P<quoted>  '(?:[^']++|'')*+' | "(?:[^"]++|"")*+" | `(?:[^`]++|``)*+` | \[[^\]]*\] )
     | (?P<open>    ['"`\[].* )
-    | (?P<number>  0[xX][0-9A-Fa-f]+ | (?:[0-9]|\.[0-9])[A-Za-z0-9_.$\x80-\U0010ffff]* )
-    | (?P<word>    [A-Za-z_\x80-\U0010ffff][A-Za-z0-9_$\x80-\U0010ffff]* )
-    | (?P<named>   [:@\#$](?:[A-Za-z0-9_$\x80-\U0010ffff]|::)*\(? )
+    | (?P<number>  0[xX][0-9A-Fa-f]+ | (?:[0-9]|\.[0-9])(?:[A-Za-z0-9_.$]++|[^\0-\x7f])*+ )
+    | (?P<word>    (?:[A-Za-z_]|[^\0-\x7f])(?:[A-Za-z0-9_$]++|[^\0-\x7f])*+ )
+    | (?P<named>   [:@\#$](?:[A-Za-z0-9_$]|[^\0-\x7f]|::)*\(? )
     | (?P<mark>    \?[0-9]* )
     | (?P<end>     ; )
     | (?P<other>   . )

@@ -28,8 +28,7 @@ import msgspec
 from dbaccessor import decoding
 from dbaccessor.conf import Changes
 from dbaccessor.dqlite.localnode import MemberFact
-from dbaccessor.dqlite.raft.disklog import LastEntry
-from dbaccessor.dqlite.raft.logcomparison import Entry
+from dbaccessor.dqlite.raft.entries import Entry, LastEntry
 from dbaccessor.state.identity import Epoch
 from dbaccessor.status import Workers
 from dbaccessor.tls.handshake import Peer

@@ -11,7 +11,7 @@ from dbaccessor import authority
 from servedmembers import LIBRARY
 
 ADDRESS = f"127.87.{os.getpid() % 250}.201"
-PACKAGES = {"cffi", "cryptography", "yaml"}
+PACKAGES = {"cffi", "cryptography", "prometheus_client", "yaml"}
 PARTS = ("backup", "dqlite.roles", "member.worker", "memberlist", "network.proxy", "policy", "recover", "state.store")
 
 

@@ -14,6 +14,7 @@ from typing import Final
 
 from dbaccessor import files
 from dbaccessor.dqlite.raft import fileformat, salvage, snapshotfile
+from dbaccessor.dqlite.raft.entries import LastEntry as LastEntry
 from dbaccessor.dqlite.raft.fileformat import Listing, UnknownFormat
 from dbaccessor.dqlite.raft.salvage import Segment, Snapshot
 
@@ -21,17 +22,6 @@ log = logging.getLogger(__name__)
 
 # How many times to list and read the files. A running node may rename its open segments during an attempt.
 _ATTEMPTS = 5
-
-
-@dataclass(frozen=True, order=True)
-class LastEntry:
-    """The last entry of a log. In one epoch, the newer log has the higher term, or the same term and a higher index."""
-
-    term: int = 0
-    index: int = 0
-
-    def __str__(self) -> str:
-        return f"index {self.index} of term {self.term}"
 
 
 NO_ENTRY: Final = LastEntry()

@@ -11,10 +11,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterator
-from dataclasses import dataclass
 from pathlib import Path
 
 from dbaccessor.dqlite.raft import disklog, fileformat, membership
+from dbaccessor.dqlite.raft.entries import Entry as Entry
 from dbaccessor.dqlite.raft.fileformat import Batch, Listing
 
 # Try this many times to read a log. A read can fail while a running node renames a segment or writes its last entry.
@@ -27,16 +27,6 @@ _MAX_UNCOMMITTED = 64
 _MAX_AFTER_A_STOP = 4
 # When a whole cluster restarts, its raft term jumps to a new multiple of this number. Each election then adds one.
 TERMS_OF_A_START = 1 << 16
-
-
-@dataclass(frozen=True)
-class Entry:
-    """A log entry. All entries from index `begin` to `index` are of this `term`; the term may have begun earlier."""
-
-    index: int
-    term: int
-    begin: int
-    checksum: int
 
 
 def find(directory: Path, index: int) -> Entry | None:

@@ -1,0 +1,26 @@
+"""Descriptions of log entries, as members send them to each other."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, order=True)
+class LastEntry:
+    """The last entry of a log. In one epoch, the newer log has the higher term, or the same term and a higher index."""
+
+    term: int = 0
+    index: int = 0
+
+    def __str__(self) -> str:
+        return f"index {self.index} of term {self.term}"
+
+
+@dataclass(frozen=True)
+class Entry:
+    """A log entry. All entries from index `begin` to `index` are of this `term`; the term may have begun earlier."""
+
+    index: int
+    term: int
+    begin: int
+    checksum: int
