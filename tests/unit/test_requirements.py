@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
+from scripts import lock_export
 
 ROOT = Path(__file__).parents[2]
 FILES = ["requirements.txt", "requirements-dev.txt", "requirements-integration.txt"]
@@ -54,14 +55,25 @@ def test_the_tested_minimums_are_the_declared_ones():
     assert pins("tests/minimums/requirements.txt") == oldest
 
 
-def test_the_lock_file_holds_the_frozen_versions_and_names_no_server():
-    text = (ROOT / "poetry.lock").read_text()
-    locked = {package["name"]: package["version"] for package in tomllib.loads(text)["package"]}
-    only_on_windows = {"colorama"}
+@pytest.mark.parametrize(("group", "name"), lock_export.FILES.items())
+def test_requirements_are_exported_from_the_lock_file(group: str, name: str):
+    assert (ROOT / name).read_text() == lock_export.render((ROOT / "poetry.lock").read_text(), group), (
+        "run scripts/lock"
+    )
 
-    frozen = {canonicalize_name(name): version for name, version in pins("requirements.txt").items()}
-    assert {name: version for name, version in locked.items() if name not in only_on_windows} == frozen
-    assert "://" not in text
+
+@pytest.mark.parametrize("group", ["dev", "integration"])
+def test_every_dependency_of_a_group_is_exported(group: str):
+    groups = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["poetry"]["group"]
+    frozen = pins("requirements.txt") | pins(lock_export.FILES[group])
+
+    assert groups[group]["dependencies"].keys() - frozen.keys() == set(), "run scripts/lock"
+
+
+def test_the_lock_file_names_no_server():
+    facts = [line for line in lines("poetry.lock") if not line.startswith("description = ")]
+
+    assert [line for line in facts if "://" in line or line == "[package.source]"] == []
 
 
 @pytest.mark.parametrize("name", FILES[1:])
