@@ -15,9 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from localjuju import home as homes
-from localjuju import namespaces, versions
-
-_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+from localjuju import namespaces, prerequisites, versions
 
 
 class ClientError(Exception):
@@ -78,8 +76,8 @@ class Client:
         """
         if juju_version not in versions.BY_NAME:
             raise ClientError(f'localjuju cannot imitate Juju "{juju_version}": choose {" or ".join(versions.BY_NAME)}')
-        if os.geteuid() != 0:
-            raise ClientError("localjuju makes namespaces and needs root: run it with sudo")
+        if cloud == "lxd" and os.geteuid() != 0:
+            raise ClientError("the cloud lxd needs root: run localjuju with sudo")
         if self.home.is_locked():
             raise ClientError(f"a run already lives in {self.home.path}; `localjuju destroy` ends it")
         if keep_logs:
@@ -87,6 +85,8 @@ class Client:
                 keep_logs.mkdir(parents=True, exist_ok=True)
             except OSError as error:
                 raise ClientError(f"no logs can be kept in {keep_logs}: {error.strerror}") from None
+        if problem := prerequisites.problem():
+            raise ClientError(problem)
         self.home.remove()  # What a killed watcher left.
         try:
             self.home.prepare()
@@ -102,7 +102,7 @@ class Client:
         argv += ["--preload", ",".join(preload)] if preload else []
         argv += ["--lxd-image", str(_lxd_image())] if cloud == "lxd" else []
         environment = {
-            "PATH": f"{_PATH}:{os.environ.get('PATH', '')}",
+            "PATH": f"{prerequisites.SYSTEM_PATH}:{os.environ.get('PATH', '')}",
             "PYTHONPATH": str(Path(__file__).resolve().parent.parent),
             "LANG": "C.UTF-8",
         }
@@ -197,7 +197,11 @@ class Client:
         run = self.home.read_run()
         if run is None:
             raise NotRunning(f"no run in {self.home.path}; `localjuju bootstrap` starts one")
-        return [*namespaces.enter_command(run.init), *argv]
+        if os.geteuid() == 0:
+            return [*namespaces.enter_command(run.init), *argv]
+        # The command becomes root, so it gets root's PATH, as under sudo.
+        path = f"PATH={prerequisites.SYSTEM_PATH}:{os.environ.get('PATH', '')}"
+        return [*namespaces.enter_command(run.init, with_users=True), "env", path, *argv]
 
     def on_unit(self, unit: str, argv: Sequence[str], folder: str = "/root") -> list[str]:
         """Return the command line that runs *argv* on a unit's host. The command dies with its caller."""

@@ -7,6 +7,7 @@ Python 3.11 has neither os.unshare nor os.setns, hence ctypes.
 from __future__ import annotations
 
 import ctypes
+import errno
 import os
 import signal
 from pathlib import Path
@@ -16,12 +17,14 @@ NEW_MOUNTS = 0x00020000
 NEW_CONTROL_GROUPS = 0x02000000
 NEW_HOSTNAME = 0x04000000
 NEW_IPC = 0x08000000
+NEW_USERS = 0x10000000
 NEW_PIDS = 0x20000000
 NEW_NETWORK = 0x40000000
 
 READ_ONLY = 0x1
 NO_SUID = 0x2
 NO_DEV = 0x4
+NO_EXEC = 0x8
 REMOUNT = 0x20
 BIND = 0x1000
 RECURSIVE = 0x4000
@@ -42,6 +45,19 @@ def unshare(flags: int) -> None:
     _check(_libc.unshare(flags), "unshare")
 
 
+def become(uid: int) -> None:
+    """Enter a new user namespace, in which this process has this user and group id. No other id exists there."""
+    maps = {"setgroups": "deny", "uid_map": f"{uid} {os.geteuid()} 1", "gid_map": f"{uid} {os.getegid()} 1"}
+    unshare(NEW_USERS)
+    for name, text in maps.items():
+        Path("/proc/self", name).write_text(text)
+
+
+def has_one_user() -> bool:
+    """Return whether this user namespace has only one id, as after `become`."""
+    return Path("/proc/self/uid_map").read_text().split()[2:] == ["1"]
+
+
 def mount(source: str | None, target: Path | str, kind: str | None = None, flags: int = 0, data: str = "") -> None:
     """mount(2). Raises OSError naming the target."""
     encoded = [os.fsencode(source) if source else None, os.fsencode(target), kind.encode() if kind else None]
@@ -53,9 +69,38 @@ def mount(source: str | None, target: Path | str, kind: str | None = None, flags
 
 def bind(source: Path | str, target: Path | str, *, read_only: bool = False) -> None:
     """Show *source* at *target* too."""
-    mount(str(source), target, flags=BIND)
+    below = []
+    try:
+        mount(str(source), target, flags=BIND)
+    except OSError as error:
+        if error.errno != errno.EINVAL:
+            raise
+        # A user namespace can show a folder only together with the machine's mounts below it.
+        mount(str(source), target, flags=BIND | RECURSIVE)
+        below = mount_points(Path(target).resolve())
     if read_only:
-        mount(None, target, flags=REMOUNT | BIND | READ_ONLY)
+        for point in (target, *below):
+            make_read_only(point)
+
+
+def mount_points(folder: Path = Path("/")) -> list[Path]:
+    """Return the mount points at and below this folder."""
+    lines = Path("/proc/self/mountinfo").read_bytes().splitlines()
+    points = (Path(os.fsdecode(line.split()[4].decode("unicode_escape").encode("latin-1"))) for line in lines)
+    return [point for point in points if point.is_relative_to(folder)]
+
+
+def make_read_only(point: Path | str) -> None:
+    """Forbid writes through this mount, unless it is covered or out of this user's reach."""
+    try:
+        kept = os.statvfs(point).f_flag & (NO_SUID | NO_DEV | NO_EXEC)  # A user namespace must not drop these.
+    except OSError:
+        return
+    try:
+        mount(None, point, flags=REMOUNT | BIND | READ_ONLY | kept)
+    except OSError as error:
+        if error.errno != errno.EINVAL:  # The path leads into a mount that covers this one.
+            raise
 
 
 def set_hostname(name: str) -> None:
@@ -107,7 +152,9 @@ def exit_as(status: int) -> NoReturn:
     os._exit(code if code >= 0 else 128 - code)
 
 
-def enter_command(pid: int) -> list[str]:
+def enter_command(pid: int, *, with_users: bool = False) -> list[str]:
     """Return the words before a command that let it run in the namespaces of a process, and die with its caller."""
-    spaces = ("--mount", "--net", "--pid", "--uts", "--ipc")
+    spaces = ["--mount", "--net", "--pid", "--uts", "--ipc"]
+    if with_users:
+        spaces += ["--user", "--preserve-credentials"]
     return ["nsenter", "--target", str(pid), *spaces, "--", "setpriv", "--pdeathsig", "KILL", "--"]

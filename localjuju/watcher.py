@@ -2,7 +2,8 @@
 
 The run ends by itself, by a signal, or with the process of --die-with. This process is the only one in the machine's
 own namespaces. If it is killed, the kernel ends the run, because the run's first process dies with its parent. Only the
-files stay then, and the next bootstrap or destroy removes them.
+files stay then, and the next bootstrap or destroy removes them. Without root, this process first becomes the root of a
+user namespace.
 """
 
 from __future__ import annotations
@@ -46,6 +47,8 @@ def _watch(home: homes.Home, die_with: int, keep_logs: Path | None, daemon_args:
         except ProcessLookupError:
             home.remove()
             return 0
+    if os.geteuid() != 0:
+        namespaces.become(0)
     pid, is_child = namespaces.fork_pid1()
     if is_child:
         init.main(home, daemon_args)

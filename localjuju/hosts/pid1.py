@@ -3,6 +3,8 @@
 The machine's own root is shown read-only, so that a charm can leave nothing behind on it. What a charm writes to is
 the unit's own: /var/lib and the homes are real folders on the home's disk (true fsync, true rename), /etc, /usr/local
 and the like are layers over the machine's, /run and /tmp are memory and empty after each boot.
+
+Without root, a layer cannot change what the real root owns. So those folders are then made like /var/lib.
 """
 
 from __future__ import annotations
@@ -24,7 +26,9 @@ _LAYERED = ("/etc", "/usr/local", "/opt", "/srv", "/var/log")
 _EMPTY = ("/run", "/tmp", "/var/tmp")
 _OWN = ("/var/lib", "/home", "/root")
 # Never shown from the machine: a real Juju, a real controller or a home there is not this unit's.
-_NOT_SHOWN = ("juju", "ha-controller", "ubuntu")
+_NOT_SHOWN = ("juju", "ha-controller", "ubuntu", "hactl")
+# Where there are no layers, a unit gets its own copy of these files and folders, because every host changes them.
+_CHANGED = ("/etc/passwd", "/etc/group", "/etc/systemd", "/usr/local/bin")
 _KERNELS = ("/proc", "/sys", "/dev")
 # No service has a sandbox here, so the command after `--` runs in place.
 _SYSTEMD_RUN = '#!/bin/sh\nwhile [ "$1" != -- ]; do shift || exit; done\nshift\nexec "$@"\n'
@@ -53,54 +57,64 @@ def main() -> int:
 
 def _make_root(disk: Path, volatile: Path, visible: list[Path]) -> None:
     shown = [(p, os.open(p, os.O_PATH)) for p in visible]
-    machine = _mounts()
-    _mirror(Path("/var/lib"), disk / "var/lib")
-    for folder in _LAYERED:
-        if Path(folder).is_dir():
+    machine = namespaces.mount_points()
+    layered = [folder for folder in _LAYERED if Path(folder).is_dir()]
+    own = {folder: disk / folder.lstrip("/") for folder in _OWN}
+    if namespaces.has_one_user():
+        own |= {folder: disk / "mirrors" / folder.lstrip("/") for folder in layered}
+    else:
+        for folder in layered:
             _layer(folder, disk / "layers", volatile)
+    for folder, backing in own.items():
+        _mirror(Path(folder), backing)
     units = disk / "etc/systemd/system"
     units.mkdir(parents=True, exist_ok=True)
-    supervisor.UNIT_FOLDER.mkdir(parents=True, exist_ok=True)
-    namespaces.bind(units, supervisor.UNIT_FOLDER)
+    own[str(supervisor.UNIT_FOLDER)] = units
+    # All are opened first, because the disk may be below one of the folders that they cover.
+    for folder, fd in [(folder, os.open(backing, os.O_PATH)) for folder, backing in own.items()]:
+        Path(folder).mkdir(parents=True, exist_ok=True)
+        namespaces.mount(f"/proc/self/fd/{fd}", folder, flags=namespaces.BIND | namespaces.RECURSIVE)
+        os.close(fd)
     for folder in _EMPTY:
         namespaces.mount("tmpfs", folder, "tmpfs", namespaces.NO_SUID | namespaces.NO_DEV, "mode=1777")
-    _make_homes(disk)  # Only now, because the disk may be below a home of the machine.
+    _add_user()
     for path, fd in shown:
         _show(path, fd)
     for point in machine:
         # Best effort on the machine's own mounts: those now covered cannot be reached, which is as good.
-        if not any(Path(point).is_relative_to(k) for k in (*_KERNELS, *_EMPTY, *_LAYERED, *_OWN)):
-            namespaces.mount(None, point, flags=namespaces.REMOUNT | namespaces.BIND | namespaces.READ_ONLY)
+        if not any(point.is_relative_to(k) for k in (*_KERNELS, *_EMPTY, *_LAYERED, *_OWN)):
+            namespaces.make_read_only(point)
     namespaces.mount("proc", "/proc", "proc")
     namespaces.mount("sysfs", "/sys", "sysfs", namespaces.READ_ONLY)
     namespaces.mount("tmpfs", "/dev/shm", "tmpfs", namespaces.NO_SUID | namespaces.NO_DEV, "mode=1777")
 
 
-def _mounts() -> list[str]:
-    lines = Path("/proc/self/mountinfo").read_text().splitlines()
-    return [line.split()[4].encode().decode("unicode_escape") for line in lines]
-
-
 def _mirror(folder: Path, backing: Path) -> None:
-    """Put *backing*, a plain folder on disk, in the place of *folder*, with the machine's entries shown in it."""
+    """Show the entries of the machine's *folder*, read-only, in *backing*, a plain folder on disk."""
     backing.mkdir(parents=True, exist_ok=True)
+    if not os.access(folder, os.R_OK | os.X_OK):
+        return
     for entry in sorted(os.scandir(folder), key=lambda e: e.name):
         target = backing / entry.name
         if entry.name in _NOT_SHOWN or target.is_symlink():
             continue
         if entry.is_symlink():
             target.symlink_to(Path(entry.path).readlink())
+        elif entry.path in _CHANGED and entry.is_dir():
+            _mirror(Path(entry.path), target)
+        elif entry.path in _CHANGED:
+            if not target.exists():
+                shutil.copyfile(entry.path, target)
         elif entry.is_dir():
             target.mkdir(exist_ok=True)
             namespaces.bind(entry.path, target, read_only=True)
         elif entry.is_file():
             target.touch()
             namespaces.bind(entry.path, target, read_only=True)
-    namespaces.mount(str(backing), folder, flags=namespaces.BIND | namespaces.RECURSIVE)
 
 
-def _make_homes(disk: Path) -> None:
-    """Let the unit write to its homes, and give it the user `ubuntu`, whom Juju's machines have."""
+def _add_user() -> None:
+    """Give the unit the user `ubuntu`, whom Juju's machines have."""
     for file, line in (
         ("/etc/passwd", "ubuntu:x:1000:1000::/home/ubuntu:/bin/bash\n"),
         ("/etc/group", "ubuntu:x:1000:\n"),
@@ -108,11 +122,9 @@ def _make_homes(disk: Path) -> None:
         known = Path(file).read_text()
         if "\nubuntu:" not in f"\n{known}":
             Path(file).write_text(line + known)  # The first name of an id counts.
-    ubuntu = disk / "home/ubuntu"
-    ubuntu.mkdir(parents=True, exist_ok=True)
-    shutil.chown(ubuntu, "ubuntu", "ubuntu")
-    _mirror(Path("/home"), disk / "home")
-    _mirror(Path("/root"), disk / "root")
+    Path("/home/ubuntu").mkdir(exist_ok=True)
+    if not namespaces.has_one_user():
+        shutil.chown("/home/ubuntu", "ubuntu", "ubuntu")
 
 
 def _layer(folder: str, disk: Path, volatile: Path) -> None:

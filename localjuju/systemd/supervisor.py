@@ -25,7 +25,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from localjuju import forks
+from localjuju import forks, namespaces
 from localjuju.systemd import connections, unitfile
 
 UNIT_FOLDER = Path("/etc/systemd/system")
@@ -105,11 +105,14 @@ class Supervisor:
         uid = gid = running.uid
         if uid is None and spec.user not in ("", "root"):
             uid, gid = pwd.getpwnam(spec.user)[2:4]
+        changes_user = uid is not None and not namespaces.has_one_user()
 
         def prepare() -> None:
             # pid 1 itself has these blocked or handled; a service starts with the defaults.
             signal.signal(signal.SIGPIPE, signal.SIG_DFL)
             forks.apply_limits(spec.limits, spec.nice)
+            if uid is not None and not changes_user:
+                namespaces.become(uid)  # The service loses root's capabilities, but still owns root's files.
 
         command = unitfile.expand(argv, environment)
         is_plain = uid is None and running.connection is None
@@ -130,9 +133,9 @@ class Supervisor:
                     env=environment,
                     start_new_session=True,
                     umask=spec.umask,
-                    user=uid,
-                    group=gid,
-                    extra_groups=None if uid is None else (),
+                    user=uid if changes_user else None,
+                    group=gid if changes_user else None,
+                    extra_groups=() if changes_user else None,
                     preexec_fn=prepare,
                 )
                 process.returncode = 0  # reap() collects the status; subprocess must not look for this child again.

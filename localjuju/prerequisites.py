@@ -1,0 +1,79 @@
+"""Finds out whether this user can start a run on this machine, and names the remedy if not.
+
+`python -m localjuju.prerequisites` prints the problem, and then exits with 1.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+# An ordinary user's PATH often lacks the folders named sbin.
+SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+_PACKAGES = {
+    "ip": "iproute2",
+    "nft": "nftables",
+    "mount": "mount",
+    "nsenter": "util-linux",
+    "setpriv": "util-linux",
+    "unshare": "util-linux",
+    "perl": "perl-base",
+}
+# The kernel's settings that refuse user namespaces at the first value, and permit them at the second.
+_SETTINGS = {
+    "kernel.apparmor_restrict_unprivileged_userns": ("1", "0"),
+    "kernel.unprivileged_userns_clone": ("0", "1"),
+    "user.max_user_namespaces": ("0", "1000"),
+}
+_NO_NETWORK = 77
+_TRIAL = f"""
+mount -t sysfs -o ro sysfs /sys || exit
+ip link add v0 type veth peer name v1 && ip link add br0 type bridge && nft add table bridge t0 || exit {_NO_NETWORK}
+"""
+_TRIAL_SECONDS = 60
+
+
+def problem() -> str | None:
+    """Try what a run does. Return what is missing, with the remedy, or None."""
+    path = f"{SYSTEM_PATH}:{os.environ.get('PATH', '')}"
+    if missing := [program for program in _PACKAGES if not shutil.which(program, path=path)]:
+        packages = " ".join(sorted({_PACKAGES[program] for program in missing}))
+        return f"this machine lacks {', '.join(missing)}. As root, run: apt-get install {packages}"
+    is_root = os.geteuid() == 0
+    user = [] if is_root else ["--map-root-user"]
+    done = subprocess.run(
+        ["unshare", *user, "--net", "--pid", "--uts", "--ipc", "--kill-child", "--mount-proc", "sh", "-c", _TRIAL],
+        env={"PATH": path},
+        capture_output=True,
+        text=True,
+        timeout=_TRIAL_SECONDS,
+        check=False,
+    )
+    if done.returncode == 0:
+        return None
+    error = done.stderr.partition("\n")[0]
+    if done.returncode == _NO_NETWORK:
+        return (
+            f"cannot make a network for the units ({error}). The kernel needs veth, bridges and nftables for bridges,"
+            " and a container needs --privileged"
+        )
+    return f"cannot make namespaces for the units ({error}). {remedy(is_root)}"
+
+
+def remedy(is_root: bool, settings: Path = Path("/proc/sys")) -> str:
+    """Return what to do where namespaces are refused."""
+    if is_root:
+        return "Root needs CAP_SYS_ADMIN and CAP_NET_ADMIN: start a container with --privileged"
+    for name, (refusing, permitting) in _SETTINGS.items():
+        file = settings / name.replace(".", "/")
+        if os.access(file, os.R_OK) and file.read_text().strip() == refusing:
+            return f"Run this with sudo, or permit user namespaces for all users: sudo sysctl {name}={permitting}"
+    return "Run this with sudo, or where user namespaces are permitted. A container needs --privileged"
+
+
+if __name__ == "__main__":
+    sys.exit(problem())

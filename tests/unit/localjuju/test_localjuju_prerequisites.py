@@ -1,0 +1,43 @@
+"""localjuju.prerequisites: a machine that cannot hold a run is told what it needs."""
+
+from pathlib import Path
+
+import pytest
+from localjuju import prerequisites
+
+
+@pytest.fixture
+def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setattr(prerequisites, "SYSTEM_PATH", str(tmp_path))
+    monkeypatch.setenv("PATH", str(tmp_path))
+    for name in ("ip", "nft", "mount", "nsenter", "setpriv", "unshare", "perl"):
+        (tmp_path / name).touch(mode=0o755)
+    return tmp_path
+
+
+def test_missing_program_is_named_with_its_package(programs: Path):
+    (programs / "nft").unlink()
+
+    assert prerequisites.problem() == "this machine lacks nft. As root, run: apt-get install nftables"
+
+
+@pytest.mark.parametrize(("status", "what"), [(1, "namespaces"), (77, "a network")])
+def test_refusal_is_quoted(programs: Path, status: int, what: str):
+    (programs / "unshare").write_text(f"#!/bin/sh\necho not permitted >&2; exit {status}\n")
+
+    assert prerequisites.problem().startswith(f"cannot make {what} for the units (not permitted). ")
+
+
+@pytest.mark.parametrize(
+    ("is_root", "value", "end"),
+    [
+        (False, "1", "sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0"),
+        (False, "0", "A container needs --privileged"),
+        (True, "1", "start a container with --privileged"),
+    ],
+)
+def test_remedy_names_a_setting_only_if_it_refuses_this_user(tmp_path: Path, is_root: bool, value: str, end: str):
+    (tmp_path / "kernel").mkdir()
+    (tmp_path / "kernel/apparmor_restrict_unprivileged_userns").write_text(f"{value}\n")
+
+    assert prerequisites.remedy(is_root, tmp_path).endswith(end)
