@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import json
+import os
 import signal
+import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated, NoReturn
 
 import typer
+from localjuju import home as homes
+from localjuju import prerequisites
 from rich.console import Console
 
-from demo import history, picture, resultfile
+from demo import history, next_steps, picture, resultfile
 from demo.picture import Mark
 from demo.report import Findings, as_data, as_table
-from demo.stage import Failed, Stage
+from demo.stage import ROOT, Failed, Stage
 from demo.story import Story
 from demo.telling import Check, Recording, Teller, teller
 
@@ -25,6 +29,8 @@ app = typer.Typer(add_completion=False, pretty_exceptions_enable=False, rich_mar
 
 @app.command()
 def main(
+    quick: Annotated[bool, typer.Option("--quick", help="Tell the short story, in about 90 s.")] = False,
+    keep: Annotated[bool, typer.Option("--keep", help="Leave three units running at the end.")] = False,
     json_file: Annotated[
         Path | None, resultfile.option("--json", "Write what was measured and checked to this file.")
     ] = None,
@@ -36,6 +42,9 @@ def main(
     ] = None,
 ) -> None:
     """Units of the real charm form a real Dqlite cluster, survive kills and a power cut, and shrink to one."""
+    home = homes.default_path() if keep else None
+    if problem := prerequisites.problem() or (home and _occupied(home)):
+        sys.exit(f"demo: {problem}")
     # SIGTERM ends the demo like SIGINT, with an exception, so that everything is cleaned up.
     signal.signal(signal.SIGTERM, _interrupted)
     console = Console(highlight=False)
@@ -44,7 +53,7 @@ def main(
     tells = Recording(teller(console))
     told = b""
     try:
-        told = _play(tells, findings)
+        told, advice = _play(tells, findings, quick, home)
     except KeyboardInterrupt:
         console.print("interrupted; nothing is left behind")
         raise typer.Exit(130) from None
@@ -57,7 +66,23 @@ def main(
     console.print(as_table(findings))
     verdict = "everything held" if findings.ok else "SOMETHING DID NOT HOLD"
     console.print(f"{verdict}; {time.monotonic() - started:.0f} s in all")
+    if advice:
+        print(advice)
     raise typer.Exit(0 if findings.ok and all(written) else 1)
+
+
+def _occupied(home: Path) -> str | None:
+    """Return why no run can be kept in this home, or None."""
+    try:
+        if not homes.Home(home).is_locked():
+            return None
+    except OSError as error:
+        return f"cannot use {home} ({error.strerror}). Set LOCALJUJU_HOME to another folder"
+    return f"a run already lives in {home}. Leave out --keep, or end that run: {_localjuju(home)} destroy"
+
+
+def _localjuju(home: Path) -> str:
+    return next_steps.program(ROOT / "scripts/localjuju", Path.cwd(), home, os.environ)
 
 
 def _drawn(path: Path, told: bytes, marks: Sequence[Mark], findings: Findings) -> str:
@@ -65,13 +90,19 @@ def _drawn(path: Path, told: bytes, marks: Sequence[Mark], findings: Findings) -
     return drawn if path.suffix.lower() == ".svg" else picture.page(drawn, as_data(findings))
 
 
-def _play(tells: Teller, findings: Findings) -> bytes:
-    """Run the demo, and return the writer's history."""
+def _play(tells: Teller, findings: Findings, quick: bool, home: Path | None) -> tuple[bytes, str | None]:
+    """Run the demo. Return the writer's history, and what to type next if the units stay in `home`."""
+    advice = None
     try:
-        with Stage(tells) as stage:
+        with Stage(tells, home) as stage:
             story = Story(stage, tells, findings)
             try:
-                story.tell()
+                if quick:
+                    story.tell_briefly()
+                else:
+                    story.tell()
+                if home:
+                    advice = next_steps.text(_localjuju(home), *story.grow_again())
             except Failed as failed:
                 _note(tells, findings, "the story can be told to its end", failed)
                 for line in stage.evidence():
@@ -80,10 +111,12 @@ def _play(tells: Teller, findings: Findings) -> bytes:
                 story.count_rows()
             except Failed as failed:
                 _note(tells, findings, "every row can be read back", failed)
-            return stage.history()
+            if advice:
+                stage.keep()
+            return stage.history(), advice
     except Failed as failed:
         _note(tells, findings, "localjuju starts", failed)
-        return b""
+        return b"", None
 
 
 def _note(tells: Teller, findings: Findings, name: str, failed: Failed) -> None:

@@ -50,18 +50,23 @@ def as_data(findings: Findings) -> dict[str, Any]:
 
 
 def as_table(findings: Findings) -> Table:
-    """Return the table that the demo shows at its end."""
+    """Return the table that the demo shows at its end, without what was not measured."""
     table = Table(title="What was measured, on this machine, in this run", title_justify="left")
     table.add_column("measure")
     table.add_column("value", justify="right")
     gaps = findings.failover_ms
-    table.add_row("failover, each (ms)", ", ".join(f"{gap:.0f}" for gap in gaps) or "-")
-    table.add_row("failover, median (ms)", _number(history.median(gaps), 0))
-    table.add_row("third unit's start to three voters (s)", _number(findings.to_three_voters_s, 1))
-    table.add_row("power cut of all to the next row (s)", _number(findings.power_cut_s, 1))
-    table.add_row("forced down to one, to the next row (s)", _number(findings.scale_to_one_s, 1))
-    table.add_row("responsible controller killed to the next (s)", _number(findings.takeover_s, 1))
-    table.add_row("machines made, one instance each", str(findings.machines or "-"))
+    if gaps:
+        table.add_row("failover, each (ms)", ", ".join(f"{gap:.0f}" for gap in gaps))
+    for measure, value, digits in (
+        ("failover, median (ms)", history.median(gaps) if len(gaps) > 1 else None, 0),
+        ("third unit's start to three voters (s)", findings.to_three_voters_s, 1),
+        ("power cut of all to the next row (s)", findings.power_cut_s, 1),
+        ("forced down to one, to the next row (s)", findings.scale_to_one_s, 1),
+        ("responsible controller killed to the next (s)", findings.takeover_s, 1),
+        ("machines made, one instance each", findings.machines, 0),
+    ):
+        if value is not None:
+            table.add_row(measure, f"{value:.{digits}f}")
     if verdict := findings.verdict:
         table.add_section()
         table.add_row("rows acknowledged", str(verdict.acknowledged))
@@ -69,7 +74,3 @@ def as_table(findings: Findings) -> Table:
         table.add_row("rows indefinite (may be there)", f"{verdict.indefinite}, {verdict.indefinite_kept} there")
         table.add_row("acknowledged and lost", str(len(verdict.lost)))
     return table
-
-
-def _number(value: float | None, digits: int) -> str:
-    return "-" if value is None else f"{value:.{digits}f}"

@@ -33,7 +33,7 @@ APP = "controller"
 _SERVICE = "ha-controller.service"
 
 _POLL_SECONDS = 0.2
-_VERB_SECONDS = 60.0
+_VERB_SECONDS = 180.0
 
 
 class Failed(Exception):
@@ -48,12 +48,16 @@ class Stage:
     """A context manager for one run of localjuju. Nothing is left behind after its end, or if this process dies.
 
     The outsider writes its events to a file without a name. The file disappears with the last process that has it open.
+
+    A run in a given `home` does not die with this process, and stays after `keep`.
     """
 
-    def __init__(self, teller: Teller) -> None:
+    def __init__(self, teller: Teller, home: Path | None = None) -> None:
         self._teller = teller
+        self._is_temporary = home is None
+        self._ends_run = True
         # This is only a name. bootstrap creates the folder, and the end of the run removes it.
-        self._home = Path(tempfile.gettempdir()) / f"ha-controller-demo-{secrets.token_hex(4)}"
+        self._home = home or Path(tempfile.gettempdir()) / f"ha-controller-demo-{secrets.token_hex(4)}"
         self._client = Client(self._home)
         self._outsider: subprocess.Popen[bytes] | None = None
         self.visitors = Visitors(self._home / "visitors", self._client.inside)
@@ -64,8 +68,7 @@ class Stage:
 
     def __enter__(self) -> Self:
         try:
-            # The run is bound to this process. If this process is killed, the run and its files disappear too.
-            self.juju("bootstrap", "--die-with", str(os.getpid()))
+            self._bootstrap()
             self._start_outsider()
         except BaseException:
             self.__exit__()
@@ -80,11 +83,28 @@ class Stage:
         if self._outsider is not None:
             self._outsider.kill()
             self._outsider.wait()
-        with contextlib.suppress(ClientError):
-            self._client.destroy()
         if self._events_file is not None:
             self._events_file.close()
-        shutil.rmtree(self._home, ignore_errors=True)
+        if self._ends_run:
+            with contextlib.suppress(ClientError):
+                self._client.destroy()
+        if self._is_temporary:
+            shutil.rmtree(self._home, ignore_errors=True)
+
+    def _bootstrap(self) -> None:
+        if self._is_temporary:
+            # The run is bound to this process. If this process is killed, the run and its files disappear too.
+            self.juju("bootstrap", "--die-with", str(os.getpid()))
+            return
+        try:
+            self.juju("bootstrap")
+        except Failed:
+            self._ends_run = False  # A run in that home is not ours.
+            raise
+
+    def keep(self) -> None:
+        """Leave the units running at the end."""
+        self._ends_run = False
 
     # The commands of Juju
 

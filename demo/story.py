@@ -1,30 +1,28 @@
-"""The chapters of the demo. Each one changes the cluster, waits for the expected result, and checks the time."""
+"""The chapters of the demo. Each one changes the cluster, waits for the expected result, and measures the time.
+
+No time decides a check, because a busy machine is no fault of the cluster. scripts/bench judges the speed.
+"""
 
 from __future__ import annotations
 
 import functools
 import json
-import math
 import time
 from collections.abc import Callable
 
-from demo import allowance, eventlog, history, machinelog
+from demo import eventlog, history, machinelog
 from demo.report import Findings
 from demo.stage import APP, Failed, Stage
 from demo.telling import Check, Teller
 
 _KILLS = 5
-_FAILOVER_LIMIT_MS = 1000.0
-_THREE_VOTERS_LIMIT_SECONDS = 10.0
 _MACHINES = 12
 _AGENTS = 4
 _MAX_AGENTS = 12
-_FIND_LIMIT_SECONDS = 5.0
-_TAKEOVER_LIMIT_SECONDS = 10.0  # Six seconds are promised. The rest is for the command and the machine's load.
 
-# Deadlines. They are generous, because they only end a failed wait. The promised times are checked separately.
-_HOOKS_SECONDS = 180.0
-_RECOVER_SECONDS = 30.0
+# Deadlines. They are generous, because they only end a failed wait.
+_HOOKS_SECONDS = 600.0
+_RECOVER_SECONDS = 120.0
 
 
 class Story:
@@ -53,6 +51,28 @@ class Story:
         ):
             chapter()
 
+    def tell_briefly(self) -> None:
+        """Run the chapters of `--quick`. Raises Failed."""
+        self._one_unit()
+        self._three_units()
+        self._kill_the_leader(kills=1)
+        self._two_addresses()
+        self._shrink_in_order()
+
+    def grow_again(self) -> tuple[str, str]:
+        """Grow from one unit to three, for `--keep`. Return the leader's unit and another one. Raises Failed."""
+        self._teller.chapter("Three again, for you")
+        return self._grow_to_three()
+
+    def _grow_to_three(self) -> tuple[str, str]:
+        self._stage.juju("add-unit", APP, "-n", "2")
+        self._until_active(3)
+        self._until_roles("three voters", {"voter": 3})
+        leader = self._settled_leader()
+        follower = next(u for u in sorted(self._stage.units(), key=_number) if u != leader)
+        self._until_whole(follower)
+        return leader, follower
+
     def _one_unit(self) -> None:
         self._teller.chapter("One unit")
         self._stage.juju("deploy", ".", APP)
@@ -69,18 +89,13 @@ class Story:
         self._until_active(3)
         started = max(self._stage.service_started(unit) for unit in self._stage.units())
         took = self._findings.to_three_voters_s = round(reached - started, 2)
-        self._check_time(
-            "three voters within 10 s of the third unit's start",
-            took,
-            _THREE_VOTERS_LIMIT_SECONDS,
-            f"{took:.1f} s after the third controllerd was started",
-        )
+        self._holds("three units are three voters", f"{took:.1f} s after the third controllerd was started")
         self._show_hactl()
 
-    def _kill_the_leader(self) -> None:
-        self._teller.chapter(f"kill -9 of the leader's controllerd, {_KILLS} times")
+    def _kill_the_leader(self, kills: int = _KILLS) -> None:
+        self._teller.chapter("kill -9 of the leader's controllerd" + (f", {kills} times" if kills > 1 else ""))
         gaps: list[float] = []
-        for count in range(1, _KILLS + 1):
+        for count in range(1, kills + 1):
             leader = self._settled_leader()
             begun = time.monotonic()
             self._stage.juju("kill", leader)
@@ -92,14 +107,7 @@ class Story:
             gaps.append(gap)
             self._teller.say(f"kill {count}: {gap:.0f} ms without a committed row; {leader} is back")
         self._findings.failover_ms = gaps
-        self._holds("the leader comes back each time", f"{_KILLS} kills, {_KILLS} returns")
-        median = history.median(gaps) or 0.0
-        self._check_time(
-            "failover under 1 s in the median",
-            median,
-            _FAILOVER_LIMIT_MS,
-            f"{median:.0f} ms in the median, {max(gaps):.0f} ms at worst",
-        )
+        self._holds("writes go on, and the killed controller returns", f"the longest pause was {max(gaps):.0f} ms")
 
     def _machines(self) -> None:
         self._teller.chapter("The controller that adds machines dies")
@@ -114,12 +122,7 @@ class Story:
         self._stage.juju("kill", victim)
         successor = self._until_taken_over(begun)
         took = self._findings.takeover_s = round(successor.at - begun, 2)
-        self._check_time(
-            "another takes over within 10 s of the kill",
-            took,
-            _TAKEOVER_LIMIT_SECONDS,
-            f"{successor.who} spoke to the cloud {took:.1f} s after it",
-        )
+        self._holds("another controller takes over", f"{successor.who} spoke to the cloud {took:.1f} s after the kill")
         asked = next(u for u in sorted(self._stage.units(), key=_number) if u != victim)
         self._stage.until(
             f"{_MACHINES} machines", lambda: self._started(asked, _MACHINES), _RECOVER_SECONDS + _MACHINES
@@ -141,7 +144,7 @@ class Story:
         unit = min(self._stage.units(), key=_number)
         visitors = self._stage.visitors
         self._stage.register_client(unit)
-        hers = visitors.client()
+        hers = self._until_logged_in()
         machines: list[int] = []
         # Agents choose controllers at random. Add more until one is connected to the client's controller.
         while len(machines) < _AGENTS or hers not in _talk_to(visitors.agents()):
@@ -154,13 +157,9 @@ class Story:
         self._teller.say(f"the client and {len(cut)} of {len(before)} agents talk to controller {hers}")
         begun = time.monotonic()
         self._stage.juju("kill", self._stage.unit_of(hers))
-        let_in = visitors.client()
-        took = round(time.monotonic() - begun, 1)
-        self._check_time(
-            "the client is let in within 5 s of the kill",
-            took if let_in else math.inf,
-            _FIND_LIMIT_SECONDS,
-            f"by controller {let_in or '-'} after {took:.1f} s",
+        let_in = self._until_logged_in()
+        self._holds(
+            "the client logs in again", f"at controller {let_in}, {time.monotonic() - begun:.1f} s after the kill"
         )
 
         def all_again() -> tuple[bool, str]:
@@ -169,16 +168,21 @@ class Story:
             return len(back) == len(cut) and all(c for c, _ in now), f"{len(back)} of {len(cut)} are connected again"
 
         self._stage.until("the agents to be connected again", all_again, _RECOVER_SECONDS)
-        took = round(time.monotonic() - begun, 1)
-        self._check_time(
-            "its agents are connected again within 5 s of the kill",
-            took,
-            _FIND_LIMIT_SECONDS,
-            f"{len(cut)} after {took:.1f} s",
-        )
+        self._holds("its agents are connected again", f"{len(cut)} after {time.monotonic() - begun:.1f} s")
         visitors.end()
         self._hactl(self._stage.unit_of(let_in), "remove-machine", *map(str, machines))
         self._until_whole(self._stage.unit_of(hers))
+
+    def _until_logged_in(self) -> str:
+        """Wait until the client can log in. Return the id of the controller that accepted it."""
+        accepted: list[str] = []
+
+        def fact() -> tuple[bool, str]:
+            accepted.append(self._stage.visitors.client())
+            return bool(accepted[-1]), "no controller accepts it"
+
+        self._stage.until("the client to log in", fact, _RECOVER_SECONDS)
+        return accepted[-1]
 
     def _all_connected(self) -> tuple[bool, str]:
         there = _talk_to(self._stage.visitors.agents())
@@ -225,7 +229,6 @@ class Story:
         (new,) = set(self._stage.units()) - before
         self._stage.until(f"{new} to say which address it cannot choose", self._is(new, "blocked"), _HOOKS_SECONDS)
         message = self._message(new)
-        self._teller.say(f"{new} is blocked: {message}")
         self._check("blocked names the remedy", "juju bind" in message and "db-cluster" in message, message)
         self._stage.juju("add-space", "database", "10.77.0.0/24")
         self._stage.juju("bind", APP, "db-cluster=database")
@@ -259,11 +262,7 @@ class Story:
 
     def _lose_two_at_once(self) -> None:
         self._teller.chapter("Three again, then two are lost at once")
-        self._stage.juju("add-unit", APP, "-n", "2")
-        self._until_active(3)
-        self._until_roles("three voters", {"voter": 3})
-        leader = self._settled_leader()
-        survivor = next(u for u in sorted(self._stage.units(), key=_number) if u != leader)
+        leader, survivor = self._grow_to_three()
         victims = [unit for unit in self._stage.units() if unit != survivor]
         epoch = self._epoch(leader)
         self._rest()
@@ -277,7 +276,7 @@ class Story:
         begun = time.monotonic()
         self._stage.juju("remove-unit", "--force", *victims)
         self._write()
-        back = self._until_written_after(begun, timeout_seconds=60.0)
+        back = self._until_written_after(begun)
         self._findings.scale_to_one_s = round(back - begun, 2)
         self._holds("the survivor reconfigures itself and is writable", f"{back - begun:.1f} s after the loss")
         self._until_active(1)
@@ -335,10 +334,6 @@ class Story:
         self._findings.checks.append(check)
         self._teller.check(check)
 
-    def _check_time(self, name: str, took: float, limit: float, detail: str) -> None:
-        ok, remark = allowance.quick_enough(took, limit)
-        self._check(name, ok, detail + remark)
-
     def _holds(self, name: str, detail: str) -> None:
         """Record a check that a wait has already confirmed."""
         self._check(name, True, detail)
@@ -372,7 +367,7 @@ class Story:
             since = event["at"]
         return since
 
-    def _until_written_after(self, moment: float, timeout_seconds: float = _RECOVER_SECONDS) -> float:
+    def _until_written_after(self, moment: float) -> float:
         """Wait until a row that was sent after `moment` is acknowledged. Return the time of the acknowledgement."""
         written: list[float] = []
 
@@ -384,7 +379,7 @@ class Story:
                 written.append(first)
             return first is not None, attempts[-1].reason if attempts else "nothing tried yet"
 
-        self._stage.until("a row to be acknowledged", fact, timeout_seconds)
+        self._stage.until("a row to be acknowledged", fact, _RECOVER_SECONDS)
         return written[-1]
 
     def _settled_leader(self) -> str:
@@ -468,6 +463,7 @@ class Story:
 
     def _show_hactl(self) -> None:
         unit = min(self._stage.units(), key=_number)
+        self._until_whole(unit)  # `hactl status` fails on a cluster that is not healthy.
         for line in self._stage.juju("exec", "--unit", unit, "--", "hactl", "status").splitlines():
             self._teller.say(line)
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 from collections.abc import Callable, Sequence
@@ -57,10 +58,12 @@ class Visitors:
         return str(json.loads(done.stdout)["controller-id"]) if done.returncode == 0 else ""
 
     def end(self) -> None:
-        """Kill all agents."""
+        """Kill all agents, and remove their files and the client's."""
         for _, process in self._agents:
             process.kill()
             process.wait()
+        if self._agents or (self._folder / "client").exists():
+            shutil.rmtree(self._folder, ignore_errors=True)
         self._agents.clear()
 
     def _hactl(self, words: Sequence[str], stdin: str = "") -> subprocess.CompletedProcess[str]:

@@ -49,7 +49,7 @@ def test_lost_rows_are_counted():
     assert as_data(findings(verdict=LOST))["lost"] == 1
 
 
-def test_table_shows_the_median_and_a_dash_for_missing_values():
+def test_table_shows_the_median_and_leaves_out_missing_values():
     console = Console(width=100, record=True, file=open("/dev/null", "w"))  # noqa: SIM115
     console.print(as_table(findings(scale_to_one_s=None)))
     console.file.close()
@@ -57,4 +57,4 @@ def test_table_shows_the_median_and_a_dash_for_missing_values():
     shown = console.export_text()
 
     assert "200" in next(line for line in shown.splitlines() if "median" in line)
-    assert next(line for line in shown.splitlines() if "forced down" in line).split()[-2:] == ["-", "│"]
+    assert "forced down" not in shown

@@ -1,0 +1,34 @@
+"""Says what to type after `scripts/demo --keep`. Pure."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping
+from pathlib import Path
+
+
+def program(script: Path, folder: Path, home: Path, environment: Mapping[str, str]) -> str:
+    """Return the command that reaches the run in `home` from the caller's shell, which is in `folder`."""
+    words = [str(script.relative_to(folder) if script.parents[1].is_relative_to(folder) else script)]
+    # The caller's shell may have other values than the demo was given.
+    if environment.keys() & {"LOCALJUJU_HOME", "XDG_STATE_HOME", "SUDO_USER"}:
+        words += ["--home", str(home)]
+    if "SUDO_USER" in environment and environment.get("USER") == "root":
+        words.insert(0, "sudo")
+    return shlex.join(words)
+
+
+def text(localjuju: str, leader: str, follower: str) -> str:
+    """Return commands that can be pasted in this order."""
+    hactl = f"{localjuju} exec --unit {follower} -- hactl"
+    return f"""
+Three units keep running. Look at them, kill their leader, and count the demo's rows:
+
+  {localjuju} status
+  {hactl} status
+  {localjuju} kill {leader}
+  {hactl} sql --unlisted --database demo 'SELECT count(*) FROM entry'
+
+To end them, and delete their data:
+
+  {localjuju} destroy"""
