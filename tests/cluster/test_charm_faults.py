@@ -28,7 +28,7 @@ WANTED = {"one": ("append=2", "count=1", "register=1"), "two": ("register=2", "l
 JOURNEYS = ASKED or [4, 7, 9, 15, 19]
 
 pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root"),
+    pytest.mark.needs("namespaces"),
     pytest.mark.timeout(900 + 2 * SECONDS * max(5, len(ASKED))),
 ]
 

@@ -33,6 +33,7 @@ def juju(tmp_path: Path):
 @pytest.mark.slow
 @pytest.mark.timeout(900 + 2 * SECONDS)
 @pytest.mark.parametrize(("seed", "machines", "seconds"), RUNS)
+@pytest.mark.needs("namespaces")
 def test_every_machine_has_one_instance_and_none_is_leaked(
     tmp_path: Path, juju: Client, seed: int, machines: int, seconds: float
 ):

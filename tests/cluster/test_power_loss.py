@@ -11,7 +11,7 @@ import pytest
 
 from faultrun.clients import PATHS
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
+pytestmark = pytest.mark.needs("namespaces")
 
 
 @pytest.mark.timeout(240)

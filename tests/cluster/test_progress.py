@@ -29,6 +29,7 @@ def test_a_majority_is_sound_if_none_of_its_members_and_links_has_a_fault():
 @pytest.mark.timeout(300 + SECONDS)
 @pytest.mark.parametrize("members", [3, 5])
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.needs("namespaces")
 def test_a_sound_majority_writes_within_15_s(tmp_path, members, seed):
     namespaces = ("unshare", "--net", "--mount", "--propagation", "private", "--kill-child", "--fork")
     done = subprocess.run(

@@ -9,9 +9,18 @@ from pathlib import Path
 import pytest
 from localjuju.client import Client
 
+import capabilities
 import charmrun
 from workorder import pytest_collection_modifyitems as pytest_collection_modifyitems
 from workorder import pytest_xdist_make_scheduler as pytest_xdist_make_scheduler
+
+# The other tests may use a unit's other users, or look at a run from outside as only root can.
+_WITHOUT_ROOT = ("test_readme.py", "test_demo_ends.py", "test_without_root.py")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    capabilities.require("localjuju" if item.path.name in _WITHOUT_ROOT else "namespaces")
 
 
 @contextlib.contextmanager

@@ -11,7 +11,7 @@ from typedcommands import ROOT, Terminal
 
 @pytest.mark.timeout(300)
 def test_deploy_add_unit_and_get_cluster(client: Client, tmp_path):
-    block = re.findall(r"```sh\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)[0]
+    block = re.findall(r"```sh\n(juju deploy .*?)```", (ROOT / "README.md").read_text(), re.DOTALL)[0]
     deploy, add_unit, get_cluster = block.splitlines()
     terminal = Terminal(client, tmp_path)
 

@@ -72,6 +72,9 @@ class Hosts:
 
 def run(story: Callable[..., None], folder: Path, *arguments: object, seconds: float = 180) -> None:
     """Call `story(hosts, folder, *arguments)`, a module's function, in new namespaces. Fails unless it returns."""
+    import capabilities  # The stories import this module too, and have no use for pytest.
+
+    capabilities.require("namespaces")
     words = [inspect.getfile(story), story.__name__, str(folder), json.dumps(arguments)]
     # The shell is process 1, which adopts and reaps the orphans.
     shell = ["sh", "-c", 'ip link set lo up && "$@"; exit $?', "sh"]

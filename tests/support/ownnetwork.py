@@ -21,6 +21,9 @@ def address(change: str, address: str) -> None:
 
 def run_isolated(story: str, *arguments: object) -> str:
     """Run this program where nothing but loopback is, and return what it printed. Fails unless it ends well."""
+    import capabilities  # The stories import this module too, and have no use for pytest.
+
+    capabilities.require("namespaces")
     done = subprocess.run(
         ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$0" - "$@"', sys.executable, *map(str, arguments)],
         input=story,

@@ -13,7 +13,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import pytest
 import yaml
 
 # Where scripts/setup unpacks the package.
@@ -24,7 +23,9 @@ def program(name: str) -> str:
     """Return the path of `prometheus` or `promtool`. Skips the test if this machine has none."""
     found = shutil.which(name, path=f"{_UNPACKED}{os.pathsep}{os.environ['PATH']}")
     if found is None:
-        pytest.skip(f"{name} is missing: scripts/setup unpacks it if the archive has the package prometheus")
+        import capabilities  # A story imports this module too, and has no use for pytest.
+
+        capabilities.report_missing(name, "scripts/setup unpacks it if the archive has the package prometheus")
     return found
 
 

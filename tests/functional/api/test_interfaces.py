@@ -8,6 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 LIB = Path(__file__).parents[3] / "lib"
 
 STORY = """
@@ -45,6 +47,7 @@ ip -j address show up
 """
 
 
+@pytest.mark.needs("namespaces")
 def test_netlink_addresses_match_the_ip_command():
     done = subprocess.run(
         ["unshare", "--net", "bash", "-c", STORY],

@@ -15,6 +15,7 @@ STORY = Path(__file__).parents[2] / "support" / "alerts_story.py"
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
+@pytest.mark.needs("namespaces")
 def test_a_healthy_cluster_is_silent_and_each_alert_fires_in_its_fault(tmp_path: Path):
     prometheusserver.program("prometheus")
     command = ["unshare", "--mount", sys.executable, str(STORY), str(tmp_path)]

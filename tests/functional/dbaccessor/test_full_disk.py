@@ -12,6 +12,7 @@ STORY = Path(__file__).parents[2] / "support" / "fulldisk_story.py"
 
 
 @pytest.mark.slow
+@pytest.mark.needs("namespaces")
 def test_leader_with_full_disk_steps_down_and_returns_with_space(tmp_path: Path):
     command = ["unshare", "--mount", sys.executable, str(STORY), str(tmp_path)]
 
@@ -24,6 +25,7 @@ def test_leader_with_full_disk_steps_down_and_returns_with_space(tmp_path: Path)
     "free", [(24 << 10,), pytest.param((0, 4 << 10, 12 << 10, 40 << 10, 60 << 10), marks=pytest.mark.long)]
 )
 @pytest.mark.long
+@pytest.mark.needs("namespaces")
 def test_repair_on_a_full_disk_changes_nothing(tmp_path: Path, free: tuple[int, ...]):
     story = STORY.with_name("fullrepair_story.py")
     command = ["unshare", "--mount", sys.executable, str(story), str(tmp_path), *map(str, free)]
@@ -34,6 +36,7 @@ def test_repair_on_a_full_disk_changes_nothing(tmp_path: Path, free: tuple[int, 
 
 
 @pytest.mark.parametrize("count", [1, pytest.param(3, marks=pytest.mark.long)])
+@pytest.mark.needs("namespaces")
 def test_node_started_on_full_disk_keeps_data_and_serves_later(tmp_path: Path, count: int):
     story = STORY.with_name("fullstart_story.py")
     command = ["unshare", "--mount", sys.executable, str(story), str(tmp_path), str(count)]

@@ -26,6 +26,8 @@ OTHERS = ("pause", "kill", "leader", "restart", "both", "remove")
 TWO = {"controllers": 3, "managers": 2, "keys": 4, "seconds": 2.0, "faults": WAYS}
 FIVE = {"controllers": 5, "managers": 5, "keys": 4, "seconds": 2.0, "faults": WAYS}
 
+pytestmark = pytest.mark.needs("namespaces")
+
 
 def play(folder: Path, plan: dict[str, Any]) -> None:
     command = ["unshare", "--net", sys.executable, str(STORY), str(folder), json.dumps(plan)]

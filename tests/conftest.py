@@ -1,0 +1,17 @@
+"""What all tests share: the marker `needs`, and what plain `pytest` selects."""
+
+import pytest
+
+import capabilities
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Leave out the long tests, which take hours, unless the command selects tests itself."""
+    if config.args_source is pytest.Config.ArgsSource.TESTPATHS and not config.option.keyword:
+        config.option.markexpr = config.option.markexpr or "not long"
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    for marker in item.iter_markers("needs"):
+        capabilities.require(*marker.args)
