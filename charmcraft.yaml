@@ -22,6 +22,12 @@ parts:
       craftctl default
       find "$CRAFT_PART_INSTALL"/venv/lib/*/site-packages/{botocore,boto3}/data -mindepth 1 -maxdepth 1 -type d \
         ! -name s3 -exec rm -r {} +
+    # A checkout may hold an engine that was built for another machine. The other files are for the library's wheel.
+    stage:
+      - -lib/dbaccessor/dqlite/libdqlite.so.0*
+      - -lib/LICENSE
+      - -lib/licenses
+      - -lib/pyproject.toml
     prime:
       - -lib/*.egg-info
       - -venv/bin
@@ -37,31 +43,13 @@ parts:
       - icon.svg
       - licenses
 
-  # Ubuntu 24.04 has libdqlite 1.16.0, on which this project's tests never ran. So build a version on which they pass.
-  dqlite:
-    plugin: autotools
-    source: https://github.com/canonical/dqlite.git
-    source-type: git
-    source-tag: v1.18.7
-    source-depth: 1
-    autotools-configure-parameters:
-      - --prefix=/usr
-      - --libdir=/usr/lib/${CRAFT_ARCH_TRIPLET_BUILD_FOR}
-      - --disable-static
-      - --disable-backtrace
+  # The same recipe as for the wheel and the tests. A charm has no fallback: without the pinned sources, packing fails.
+  engine:
+    plugin: nil
+    source: .
     build-packages:
-      - pkgconf
-      - libuv1-dev
-      - libsqlite3-dev
-      - liblz4-dev
-    stage-packages:
-      - libuv1t64
-    # Take only the two libraries that a machine does not have, or has in an old version. Without this filter, the charm
-    # would also contain a libc, and a libc on LD_LIBRARY_PATH breaks the machine's own Python. Every Ubuntu has SQLite
-    # and LZ4.
-    stage:
-      - usr/lib/*/libdqlite.so*
-      - usr/lib/*/libuv.so*
-    prime:
-      - usr/lib/*/libdqlite.so.*
-      - usr/lib/*/libuv.so.*
+      - gcc
+      - libc6-dev
+      - make
+      - python3
+    override-build: /usr/bin/python3 -m engine "$CRAFT_PART_INSTALL/lib"

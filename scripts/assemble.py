@@ -1,4 +1,4 @@
-"""The tree that charmcraft would pack, put together from this checkout, its .venv and this machine's libdqlite.
+"""The tree that charmcraft would pack, put together from this checkout, its .venv and its engine.
 
 Called by scripts/pack where there is no charmcraft. What differs from a real .charm is said on standard error and in
 the manifest: the binaries are this machine's, so the file is for this machine and for tests, not for publication.
@@ -20,8 +20,9 @@ from pathlib import Path
 
 import yaml
 
+ENGINE = "lib/dbaccessor/dqlite/libdqlite.so.0"
 LIBRARIES = ("libdqlite.so", "libuv.so")
-FOLDERS = ("src", "lib", "licenses")
+FOLDERS = ("src", "lib/controller", "lib/dbaccessor", "licenses")
 FILES = ("metadata.yaml", "config.yaml", "actions.yaml", "LICENSE", "README.md", "icon.svg")
 NOT_PACKED = shutil.ignore_patterns("__pycache__", "*.egg-info", "*.pyc")
 OTHER_SERVICES = re.compile(r"(botocore|boto3)/data/(?!s3/)[^/]+/")  # As in charmcraft.yaml.
@@ -139,7 +140,9 @@ def system_python() -> str:
 
 
 def copy_libraries(tree: Path) -> list[str]:
-    """Copy libdqlite and libuv of this machine; whatever else they need is on every machine of the base."""
+    """Without an engine, copy this machine's libdqlite and libuv. Every machine of the base has SQLite and LZ4."""
+    if (tree / ENGINE).exists():
+        return []
     triplet = sysconfig.get_config_var("MULTIARCH") or f"{platform.machine()}-linux-gnu"
     target = tree / "usr" / "lib" / triplet
     target.mkdir(parents=True)

@@ -322,12 +322,12 @@ def _environment(charm_dir: Path) -> dict[str, str]:
 
 
 def _library_folders(charm_dir: Path) -> list[Path]:
-    """Return the folders of the shared libraries that a packed charm bundles. A source checkout has none."""
+    """Return the folders of the shared libraries in a charm that was assembled without the engine."""
     return sorted({library.parent for library in charm_dir.glob("usr/lib/*/libdqlite.so*")})
 
 
 def _code_files(charm_dir: Path) -> Iterator[Path]:
-    for pattern in ("**/*.py", "**/*.sql"):
+    for pattern in ("**/*.py", "**/*.sql", "dbaccessor/dqlite/libdqlite.so.0"):
         yield from (charm_dir / "lib").glob(pattern)
     yield from (charm_dir / "src" / "templates").glob("ha-controller.service.j2")
     for folder in _library_folders(charm_dir):

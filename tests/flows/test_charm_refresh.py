@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import platform
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,6 +15,7 @@ from localjuju import charmfiles
 from localjuju.client import Client
 
 import charmrun
+import releases
 from faultrun import client as askers
 from faultrun import verdict
 from faultrun.clients import DEFAULT, Clients
@@ -208,10 +210,7 @@ FIRST_RELEASE = "3db0a3c"
 def test_refresh_from_first_release_pauses_and_rolls_back_without_loss(tmp_path: Path):
     old = tmp_path / "old"
     old.mkdir()
-    packed = subprocess.run(["git", "archive", FIRST_RELEASE], cwd=ROOT, capture_output=True, check=False)
-    if packed.returncode:
-        pytest.skip(f"this checkout does not have the commit {FIRST_RELEASE}")
-    subprocess.run(["tar", "x", "-C", old], input=packed.stdout, check=True)
+    releases.unpack(FIRST_RELEASE, old, engine_at=f"usr/lib/{platform.machine()}-linux-gnu/libdqlite.so.0")
     juju = Client(tmp_path / "home")
     # Juju 4.0 refuses this refresh, because the charm has got new endpoints since.
     charmrun.bootstrap(juju, keep_logs=tmp_path / "logs", juju_version="3.6")

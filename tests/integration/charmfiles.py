@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import platform
 import subprocess
 import tarfile
 import zipfile
@@ -10,6 +11,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import yaml
+
+import releases
 
 ROOT = Path(__file__).resolve().parents[2]
 _DESCRIPTIONS = ("metadata.yaml", "config.yaml", "actions.yaml")
@@ -26,7 +29,18 @@ def released(packed: Path, folder: Path, commit: str) -> Path:
     archive = subprocess.run(["git", "-C", ROOT, "archive", commit, *parts], check=True, stdout=subprocess.PIPE).stdout
     with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
         files = {entry.name: tar.extractfile(entry).read() for entry in tar if entry.isfile()}
+    with zipfile.ZipFile(packed) as charm:
+        if releases.ENGINE in charm.namelist():
+            files |= _libraries_of_a_release(charm.read(releases.ENGINE))
     return _copy(packed, folder / f"{commit}.charm", parts, files)
+
+
+def _libraries_of_a_release(engine: bytes) -> dict[str, bytes]:
+    """A release had an unpatched libdqlite that used the unit's SQLite. If this machine has none, take the engine."""
+    folder = f"usr/lib/{platform.machine()}-linux-gnu"
+    if not releases.machine_has_libdqlite():
+        return {f"{folder}/libdqlite.so.0": engine}
+    return {f"{folder}/{name}": Path("/", folder, name).read_bytes() for name in ("libdqlite.so.0", "libuv.so.1")}
 
 
 def model_count(packed: Path, folder: Path) -> Path:

@@ -9,13 +9,14 @@ import pytest
 import yaml
 
 ROOT = Path(__file__).parents[2]
+ENGINE = "lib/dbaccessor/dqlite/libdqlite.so.0"
 PLAIN = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"}
 MEMBER = """
 import dbaccessor, pathlib
 from dbaccessor.dqlite import native
 with dbaccessor.connect("data", "127.86.0.1", autocommit=True, start_seconds=300) as db:
     db.execute("CREATE TABLE t AS SELECT 7 AS n")
-    print(db.execute("SELECT n FROM t").scalar(), native.load().proven)
+    print(db.execute("SELECT n FROM t").scalar(), native.load().pinned)
 db.close()
 print(*{line.split()[-1] for line in pathlib.Path("/proc/self/maps").read_text().splitlines() if "libdqlite" in line})
 """
@@ -34,7 +35,7 @@ def content(charm):
     """Return the project's files, and the names of the Python packages with their versions."""
     with zipfile.ZipFile(charm) as archive:
         names = [name for name in archive.namelist() if not name.endswith("/")]
-        own = {name: archive.read(name) for name in names if not name.startswith(("venv/", "usr/", "manifest.yaml"))}
+        own = {name: archive.read(name) for name in names if not name.startswith(("venv/", ENGINE, "manifest.yaml"))}
     return own, {
         Path(name).parent.name for name in names if name.endswith(".dist-info/METADATA") and name.count("/") == 5
     }
@@ -54,13 +55,11 @@ def test_it_runs_a_hook_and_a_member_on_its_own_libdqlite(packed, tmp_path):
     with zipfile.ZipFile(packed) as archive:
         archive.extractall(charm)
     (charm / "dispatch").chmod(0o755)
-    (libraries,) = (charm / "usr/lib").iterdir()
-    environment = PLAIN | {"PYTHONPATH": str(charm / "lib"), "LD_LIBRARY_PATH": str(libraries)}
+    environment = PLAIN | {"PYTHONPATH": str(charm / "lib")}
 
     # Without Juju, the first hook command is as far as it gets.
     hook = subprocess.run([charm / "dispatch"], env=PLAIN, capture_output=True, text=True, check=False)
     said = subprocess.check_output([charm / "venv/bin/python", "-c", MEMBER], env=environment, cwd=tmp_path, text=True)
 
     assert "No such file or directory: 'juju-log'" in hook.stderr
-    assert said.startswith(f"7 True\n{libraries}/libdqlite.so")
-    assert {file.name.partition(".")[0] for file in libraries.iterdir()} == {"libdqlite", "libuv"}
+    assert said == f"7 True\n{charm / ENGINE}\n"

@@ -10,8 +10,10 @@ import zipfile
 from pathlib import Path
 
 import pytest
+from engine import sources
 
 import memberprocesses
+import releases
 
 ROOT = Path(__file__).parents[2]
 NETWORK = f"127.87.{os.getpid() % 250}."
@@ -30,7 +32,7 @@ db.execute("INSERT INTO t VALUES (1), (2), (3)")
 db.execute("DELETE FROM t ORDER BY n LIMIT 2")
 for module in ("fts3(a)", "fts4(a)", "fts5(a)", "rtree(id, a, b)"):
     db.execute(f"CREATE VIRTUAL TABLE {module.partition('(')[0]}_table USING {module}")
-print(*db.execute("SELECT n, soundex('Robert'), sqrt(4), x'41' LIKE 'A', sqlite_source_id() FROM t").fetchone())
+print(*db.execute("SELECT n, soundex('Robert'), sqrt(4), x'41' LIKE 'A', sqlite_version() FROM t").fetchone())
 """
 NEWER_SQL = """
 import dbaccessor, subprocess, sys
@@ -123,13 +125,12 @@ def test_twine_accepts_the_wheel_and_it_names_its_licences(wheel, tmp_path):
 
 def test_the_wheel_runs_both_readmes_and_its_sqlite_can_do_what_debian_s_can(wheel, tmp_path):
     python = installed(tmp_path, wheel)
-    (source_id,) = re.findall(r'^SOURCE_ID = "(.+)"', (ROOT / "scripts/makesqlite.py").read_text(), re.MULTILINE)
 
     for n, readme in enumerate((metadata(wheel).get_payload(), (ROOT / "README.md").read_text())):
         (tmp_path / str(n)).mkdir()
         assert visits(python, readme, tmp_path / str(n)) == "3 visits\n"
     said = subprocess.check_output([python, "-c", FEATURES], cwd=tmp_path, env={}, text=True)
-    assert said == f"3 R163 2.0 0 {source_id}\n"
+    assert said == f"3 R163 2.0 0 {sources.SQLITE.version}\n"
 
 
 def test_a_schema_that_python_s_sqlite_cannot_parse_is_backed_up_and_restored(wheel, tmp_path):
@@ -142,16 +143,20 @@ def test_a_schema_that_python_s_sqlite_cannot_parse_is_backed_up_and_restored(wh
 
 
 def test_an_index_on_the_text_of_a_real_keeps_its_rows_when_the_wheel_takes_over(wheel, tmp_path):
+    if not releases.machine_has_libdqlite():
+        pytest.skip("this needs `scripts/setup --system-libdqlite`")
+    python = installed(tmp_path, wheel)
+
     (old, before), (new, after) = (
-        subprocess.check_output([python, "-c", PRICES], cwd=tmp_path, env={}, text=True).splitlines()
-        for python in (sys.executable, installed(tmp_path, wheel))
+        subprocess.check_output([python, "-c", PRICES], cwd=tmp_path, env=environment, text=True).splitlines()
+        for environment in ({"HA_CONTROLLER_LIBDQLITE": "libdqlite.so.0"}, {})
     )
 
     assert old != new
     assert before == after == "EUR 0.3 1 ok"
 
 
-@pytest.mark.parametrize("source", ["{}", "git+file://{}"])
+@pytest.mark.parametrize("source", ["{}", "git+file://{}", "git+file://{}#subdirectory=lib"])
 def test_pip_installs_the_project_and_it_runs_the_readme_without_the_checkout(source, checkout, tmp_path):
     git = ["git", "-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"]
     for words in (["init", "-q"], ["add", "."], ["commit", "-qm", "all"]):
@@ -161,9 +166,32 @@ def test_pip_installs_the_project_and_it_runs_the_readme_without_the_checkout(so
     checkout.rename(tmp_path / "gone")
 
     assert visits(python, (ROOT / "README.md").read_text(), tmp_path) == "3 visits\n"
-    subprocess.run([python.with_name("hactl"), "--version"], env={}, check=True)
     (packages,) = tmp_path.glob("venv/lib/*/site-packages")
-    assert [f for f in (ROOT / "lib").rglob("*.sql") if not (packages / f.relative_to(ROOT / "lib")).exists()] == []
+    assert (packages / "dbaccessor/dqlite/libdqlite.so.0").exists()
+    if source.endswith("lib"):
+        assert not (packages / "ops").exists()
+    else:
+        subprocess.run([python.with_name("hactl"), "--version"], env={}, check=True)
+        assert [f for f in ROOT.glob("lib/**/*.sql") if not (packages / f.relative_to(ROOT / "lib")).exists()] == []
+
+
+def test_without_a_compiler_pip_falls_back_but_never_replaces_an_engine(wheel, checkout, tmp_path):
+    python = installed(tmp_path, wheel)
+    subprocess.run([python, "-c", PRICES], cwd=tmp_path, env={}, check=True)
+    pip = [sys.executable, "-m", "pip", "--python", python]
+    install = [*pip, "install", "-v", "--no-deps", "--no-compile", checkout / "lib"]
+    bare = outside() | {"CC": "no-such-compiler", "XDG_CACHE_HOME": str(tmp_path / "cache")}
+
+    refused = subprocess.run(install, env=bare, capture_output=True, text=True, check=False)
+    subprocess.run([*pip, "uninstall", "-qy", "dbaccessor"], env=bare, check=True)
+    fallen_back = subprocess.run(install, env=bare, capture_output=True, text=True, check=True)
+    member = subprocess.run([python, "-c", PRICES], cwd=tmp_path, env={}, capture_output=True, text=True, check=False)
+
+    assert refused.returncode != 0
+    assert "The installed version stays" in refused.stderr
+    assert "members will use this machine's libdqlite, because there is no C compiler" in fallen_back.stderr
+    # The machine has an older SQLite than the data, or no libdqlite at all.
+    assert "The engine was not built, because there is no C compiler" in member.stderr
 
 
 def test_the_functional_tests_pass_on_the_wheel(wheel, checkout):

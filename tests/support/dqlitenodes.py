@@ -369,7 +369,7 @@ def _free_ports(count: int) -> list[int]:
 def _run_child(described: dict[str, Any]) -> None:
     ports = described["ports"]
     if not described["guarded"]:
-        walguard.install = lambda *_: None
+        walguard.install = lambda *_, **__: None
 
     def dial(name: str) -> int:
         stream = socket.create_connection(("127.0.0.1", ports[name]), timeout=1)

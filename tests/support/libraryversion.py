@@ -20,3 +20,5 @@ missing_databases_refused = pytest.mark.skipif(IS_OLD, reason="this libdqlite du
 returning = pytest.mark.skipif(IS_OLD, reason="this libdqlite cannot run RETURNING")
 vacuum = pytest.mark.skipif(IS_OLD, reason="this libdqlite cannot run VACUUM")
 begin_with_parameters = pytest.mark.skipif(IS_OLD, reason="this libdqlite needs BEGIN in a request of its own")
+
+patched = pytest.mark.skipif(not native.load().pinned, reason="a distribution's libdqlite lacks our patches")

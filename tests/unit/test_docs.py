@@ -97,7 +97,7 @@ def test_the_pages_that_code_and_messages_name_exist():
     texts = (
         path.read_text()
         for path in sources
-        if path.is_file() and path.suffix != ".pyc" and ".egg-info" not in str(path)
+        if path.is_file() and path.suffix != ".pyc" and path.name != "libdqlite.so.0" and ".egg-info" not in str(path)
     )
 
     assert missing({name for text in texts for name in re.findall(r"docs/[\w/-]+\.md", text)}) == []

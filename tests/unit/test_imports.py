@@ -218,6 +218,7 @@ def test_c_is_declared_where_the_library_is_loaded_and_guarded_only():
             "workarounds.client_connections",
             "workarounds.walguard",
             "workarounds.sqlitehooks",
+            "workarounds.autocommit_flag",
             "workarounds.snapshotcheck",
         )
     }

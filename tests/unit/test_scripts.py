@@ -89,12 +89,12 @@ def test_pack_fails_without_a_new_file_and_prints_no_old_one(tmp_path: Path, cha
 def test_wheel_says_in_one_line_what_to_install(tmp_path: Path):
     for program in ("bash", "dirname"):
         (tmp_path / program).symlink_to(shutil.which(program))
-    environment = {"PATH": str(tmp_path), "PYTHON": sys.executable, "HA_CONTROLLER_LIBDQLITE": "/none"}
+    environment = {"PATH": str(tmp_path), "PYTHON": sys.executable}
 
     done = subprocess.run([ROOT / "scripts/wheel"], env=environment, capture_output=True, text=True, check=False)
 
     assert (done.returncode, done.stdout, done.stderr.count("\n")) == (1, "", 1)
-    assert "install a C compiler, make, libdqlite >= 1.18; " in done.stderr
+    assert "install a C compiler, make; " in done.stderr
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")

@@ -23,7 +23,9 @@ PROVEN = frozenset({"1.18.0", "1.18.4", "1.18.7"})
 
 LIBRARY_VARIABLE = "HA_CONTROLLER_LIBDQLITE"
 _SONAME = "libdqlite.so.0"
-_BUNDLED = Path(__file__).with_name(_SONAME)  # Only in the wheel that `scripts/wheel` makes.
+_BUNDLED = Path(__file__).with_name(_SONAME)
+# A package that was built without the engine has the reason in this file.
+_NO_ENGINE = Path(__file__).with_name("no_engine.txt")
 
 # Enlarge libuv's thread pool. Each running query and each attempt to reach a member holds a thread, and raft's disk
 # writes need one too. The default is 4 threads. libuv reads this variable when it first uses the pool.
@@ -39,6 +41,8 @@ typedef struct dqlite_node dqlite_node;
 typedef struct { uint64_t size; uint64_t id; uint64_t address; uint64_t dqlite_role; } dqlite_node_info_ext;
 
 int dqlite_version_number(void);
+int sqlite3_libversion_number(void);
+int dbaccessor_peek_autocommit(void *db);
 
 int dqlite_node_create(dqlite_node_id id, const char *address, const char *data_dir, dqlite_node **n);
 void dqlite_node_destroy(dqlite_node *n);
@@ -77,7 +81,8 @@ size_t LZ4F_compressEnd(LZ4F_cctx *context, void *out, size_t out_size, const vo
 class Library:
     """The loaded library. `ffi` and `c` are cffi's own objects.
 
-    `proven` says that the functional tests have passed on this version.
+    `proven` says that the functional tests have passed on this version. `pinned` says that this is the engine
+    of our own recipe, with its patches.
     """
 
     def __init__(self, ffi: Any, c: Any) -> None:
@@ -87,6 +92,7 @@ class Library:
         self.version_info = (number // 10000, number // 100 % 100, number % 100)
         self.version = ".".join(map(str, self.version_info))
         self.proven = self.version in PROVEN
+        self.pinned = self.has("dbaccessor_peek_autocommit")
 
     def has(self, symbol: str) -> bool:
         try:
@@ -100,6 +106,16 @@ def library_path() -> str:
     return os.environ.get(LIBRARY_VARIABLE) or (str(_BUNDLED) if _BUNDLED.exists() else _SONAME)
 
 
+def remedy() -> str:
+    """Return a sentence that says how to get the pinned engine."""
+    if os.environ.get(LIBRARY_VARIABLE):
+        return f"Correct or unset {LIBRARY_VARIABLE}"
+    reinstall = "install this package again with `pip install --force-reinstall --no-cache-dir`"
+    if _NO_ENGINE.exists():
+        return f"The engine was not built, because {_NO_ENGINE.read_text(encoding='utf-8')}. Fix that, and {reinstall}"
+    return f"To build the engine, {reinstall}, or run scripts/setup in a checkout"
+
+
 @functools.cache
 def load() -> Library:
     """Load libdqlite once for this process, with our guards. Raises LibraryTooOld, which names the remedy."""
@@ -111,9 +127,9 @@ def load() -> Library:
     try:
         library = Library(ffi, ffi.dlopen(path, _NEVER_UNLOAD))
     except (OSError, AttributeError) as error:  # AttributeError: the library has no function for its version.
-        raise errors.LibraryTooOld(f"{needed}, and {path} cannot be loaded: {error}") from error
+        raise errors.LibraryTooOld(f"{needed}, and {path} cannot be loaded: {error}. {remedy()}") from error
     if library.version_info < OLDEST:
-        raise errors.LibraryTooOld(f"{needed}, and {path} is {library.version}")
-    if problem := walguard.install(path):
+        raise errors.LibraryTooOld(f"{needed}, and {path} is {library.version}. {remedy()}")
+    if problem := walguard.install(path, is_pinned=library.pinned):
         raise errors.LibraryTooOld(f"the guards against lost data cannot attach to SQLite, because {problem}")
     return library

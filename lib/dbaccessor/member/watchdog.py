@@ -98,7 +98,7 @@ class Watchdog:
         openings = CONNECTIONS.openings
         question: asyncio.Task[None] | None = None
         try:
-            # A node applies a long log in one turn, but it opens a connection for each entry.
+            # A node applies a long log in one turn, but it opens a connection at least for each checkpoint.
             while self._node() is node and CONNECTIONS.openings == openings and not (question and question.done()):
                 used_seconds = time.clock_gettime(clock) - began
                 if question is None and used_seconds > _POLL_SECONDS:

@@ -1,11 +1,10 @@
 """One member in another process, for the tests that need no fault."""
 
 import contextlib
-import subprocess
-from pathlib import Path
 
 import pytest
 
+import releases
 from dbaccessor.schema import quoted
 from embeddedmembers import Members
 from memberprocesses import no_member_outlives_its_module as no_member_outlives_its_module
@@ -18,11 +17,7 @@ RELEASES = {"0.3.0": "20f16146", "0.4.0": "bd6b14e0"}
 def released(tmp_path, request):
     """The packages of 0.3.0, or of the version that the test gives as an indirect parameter."""
     commit = RELEASES[getattr(request, "param", "0.3.0")]
-    root = Path(__file__).parents[3]
-    packed = subprocess.run(["git", "archive", commit, "lib"], cwd=root, capture_output=True, check=False)
-    if packed.returncode:
-        pytest.skip(f"this checkout does not have the commit {commit}")
-    subprocess.run(["tar", "x", "-C", tmp_path], input=packed.stdout, check=True)
+    releases.unpack(commit, tmp_path, "lib")
     return tmp_path / "lib"
 
 

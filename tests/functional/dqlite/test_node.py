@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ctypes
 import logging
 import os
 import re
@@ -266,8 +267,9 @@ def test_a_missing_library_is_an_error_that_names_the_version_needed():
 
 @pytest.mark.parametrize("how", ["LD_PRELOAD", "RTLD_GLOBAL"])
 @pytest.mark.parametrize("is_another", [True, False])
-def test_a_node_refuses_to_start_beside_another_global_sqlite(tmp_path, how, is_another):
-    native.load()
+def test_only_the_pinned_engine_starts_beside_another_global_sqlite(tmp_path, how, is_another):
+    is_refused = is_another and not native.load().pinned
+    ctypes.CDLL("libsqlite3.so.0")
     own = re.findall(r"/\S*libsqlite3\S*", Path("/proc/self/maps").read_text())[0]
     # The linker takes a library with the same SONAME for the same library.
     (other := tmp_path / "other.so").write_bytes(Path(own).read_bytes().replace(b"libsqlite3.so.0", b"libanother.so.0"))
@@ -277,7 +279,8 @@ def test_a_node_refuses_to_start_beside_another_global_sqlite(tmp_path, how, is_
         f"asyncio.run(dbaccessor.DbAccessor(pathlib.Path({str(tmp_path)!r}), ready_seconds=0).__aenter__())"
     )
     environment = {"PYTHONPATH": ":".join(sys.path), **({"LD_PRELOAD": library} if how == "LD_PRELOAD" else {})}
+    environment["HA_CONTROLLER_LIBDQLITE"] = native.library_path()
 
     said = subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True, timeout=60)
 
-    assert ("take it out of LD_PRELOAD" if is_another else "not ready after 0 s") in said.stderr.splitlines()[-1]
+    assert ("take it out of LD_PRELOAD" if is_refused else "not ready after 0 s") in said.stderr.splitlines()[-1]

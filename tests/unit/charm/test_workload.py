@@ -189,6 +189,17 @@ def test_a_library_with_the_same_name_and_other_content_requires_a_restart(machi
     assert workload.install(machine.charm_dir, UNIT, Options())
 
 
+def test_another_engine_requires_a_restart(machine: Machine):
+    engine = machine.charm_dir / "lib/dbaccessor/dqlite/libdqlite.so.0"
+    engine.parent.mkdir(parents=True)
+    engine.write_text("old")
+    workload.install(machine.charm_dir, UNIT, Options())
+
+    engine.write_text("new")
+
+    assert workload.install(machine.charm_dir, UNIT, Options())
+
+
 def test_change_outside_the_service_code_requires_no_restart(machine: Machine):
     workload.install(machine.charm_dir, UNIT, Options())
     (machine.charm_dir / "README.md").write_text("new")

@@ -22,7 +22,6 @@ from __future__ import annotations
 
 import ctypes
 import itertools
-import logging
 from collections.abc import Callable
 from ctypes import CFUNCTYPE, POINTER, c_char_p, c_int, c_int64, c_uint, c_void_p
 from typing import Any, Final
@@ -31,10 +30,8 @@ from dbaccessor import errors
 from dbaccessor.dqlite import batch, counters
 from dbaccessor.dqlite.functions import FUNCTIONS
 from dbaccessor.dqlite.growth import runaway, sizelimit
-from dbaccessor.dqlite.workarounds import commitlimit, interrupts, widerows
+from dbaccessor.dqlite.workarounds import autocommit_flag, commitlimit, interrupts, widerows
 from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
-
-log = logging.getLogger(__name__)
 
 _PRAGMAS: Final = (
     # Keep all changed pages in memory until COMMIT. If SQLite writes some of them to the log earlier, and a failed
@@ -52,10 +49,6 @@ _TRACE_CLOSE: Final = 8
 _TRANSIENT: Final = -1  # SQLite copies the value.
 # SQLITE_UTF8 and SQLITE_DIRECTONLY: no view and no trigger can call the function.
 _FUNCTION_FLAGS: Final = 1 | 0x80000
-# The start of SQLite's `struct sqlite3`, which is about three times as long.
-_CONNECTION_BYTES: Final = 256
-# Statements, and whether autocommit is on after each.
-_PROBES: Final = ((b"BEGIN", 0), (b"CREATE TABLE t (x)", 0), (b"COMMIT", 1), (b"BEGIN IMMEDIATE", 0), (b"ROLLBACK", 1))
 
 
 class Hooks:
@@ -86,7 +79,7 @@ class Hooks:
         self._integer = declare("value_int64", c_int64)
         self._trace = declare("trace_v2", c_int, c_uint, c_void_p, c_void_p)
         self._interrupt = declare("interrupt", None)
-        self._autocommit_offset = self._find_autocommit(library, declare("close", c_int))
+        self._is_autocommit = autocommit_flag.find_reader(library)
         self._text = declare("value_text", c_char_p)
         self._column_count = declare("column_count", c_int)
         self._column_name = declare("column_name", c_char_p, c_int)
@@ -129,23 +122,6 @@ class Hooks:
             if code := self._create_function(db, name.encode(), count, _FUNCTION_FLAGS, None, function, None, None):
                 return int(code)
         return int(FUNCTIONS.attach(db) or self._exec(db, _PRAGMAS + sizelimit.pragma(), None, None, None))
-
-    def _find_autocommit(self, library: ctypes.PyDLL, close: Callable[[c_void_p], int]) -> int | None:
-        """Return the offset of the byte that sqlite3_get_autocommit reads, or None if no single byte behaves like it.
-
-        In SQLite 3.53, that function waits for the connection's mutex, which an endless statement never releases.
-        """
-        db, offsets = c_void_p(), set(range(_CONNECTION_BYTES))
-        if library.sqlite3_open(b":memory:", ctypes.byref(db)):
-            offsets.clear()
-        for sql, autocommit in _PROBES:
-            self._exec(db, sql, None, None, None)
-            offsets = {offset for offset in offsets if _byte_at(db.value or 0, offset) == autocommit}
-        close(db)
-        if len(offsets) != 1:
-            log.warning("this SQLite's connections have an unknown layout: an endless write cannot be interrupted")
-            return None
-        return offsets.pop()
 
     def _describe(self, context: int, count: int, arguments: Any) -> None:
         describe = self._column_name if count == 1 else self._column_type
@@ -203,7 +179,7 @@ class Hooks:
             # The order matters. A COMMIT that has already passed the commit hook has set autocommit, which stays set
             # until its checkpoint is over. Any later COMMIT is rolled back, and so has no checkpoint.
             self._abandoned.add(db)
-            if self._autocommit_offset is not None and not _byte_at(db, self._autocommit_offset):
+            if self._is_autocommit is not None and not self._is_autocommit(db):
                 self._interrupt(db)
 
         self._take_token(db, self._integer(arguments[0]), interrupt, writes=True)
@@ -221,10 +197,6 @@ class Hooks:
         CONNECTIONS.remove(db)
         self._abandoned.discard(db)
         return 0
-
-
-def _byte_at(address: int, offset: int) -> int:
-    return ctypes.c_ubyte.from_address(address + offset).value
 
 
 def _count_pages_to_vacuum(_context: int, _schema: int, _pages: int, _free_pages: int, _page_bytes: int) -> int:

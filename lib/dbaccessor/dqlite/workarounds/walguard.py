@@ -4,11 +4,11 @@ libdqlite aborts in `vfsMainFileShmMap` if the third part is requested before th
 frames, so one transaction of 32 MiB during a read is enough. We wrap `xShmMap` to request all earlier parts first,
 through SQLite's public `sqlite3_auto_extension` and `sqlite3_io_methods`. The alternatives fail: many small
 transactions during a long read defeat a size limit. Requesting the third part in advance leaves longer logs crashing,
-and makes each write copy all parts. And we use the distributions' libdqlite, so we cannot patch it.
+and makes each write copy all parts. And a patch would not reach a distribution's libdqlite.
 
-This costs two calls of Python per new connection, and one per further part. Opening a connection with Python's
-`sqlite3` also runs our code for a few microseconds. If a signal handler raises just then, the exception is only
-printed.
+This costs two calls of Python per new connection, and one per further part. A distribution's libdqlite shares its
+SQLite with Python's `sqlite3`, so opening a connection there also runs our code for a few microseconds. If a signal
+handler raises just then, the exception is only printed.
 
 Our callbacks run on the node's threads, which must first acquire the GIL. They keep the GIL while they call SQLite
 (ctypes.PyDLL), because these calls are quick and never block.
@@ -66,13 +66,14 @@ _FCNTL_VFS_POINTER: Final = 27
 _DQLITE: Final = b"dqlite-"
 
 
-def install(path: str) -> str | None:
+def install(path: str, *, is_pinned: bool = False) -> str | None:
     """Wrap xShmMap on every connection that the libdqlite at `path` opens from now on, and attach the other hooks.
 
     Call this once per process, right after loading the library. If that is impossible, change nothing, and return the
     reason with its remedy.
     """
-    if problem := _reach_problem(path):
+    # The pinned engine is linked so that it always calls its own SQLite.
+    if not is_pinned and (problem := _reach_problem(path)):
         return problem
     sqlite = cffi.FFI()
     sqlite.cdef(_DECLARATIONS)

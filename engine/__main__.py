@@ -1,0 +1,38 @@
+"""Builds the engine, and puts it into the package dbaccessor.
+
+The exit status is 3 if a compiler or a source cannot be had. The reason is then the only line on standard output.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from pathlib import Path
+
+from engine import recipe
+from engine.errors import BuildError, Unavailable
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="python3 -m engine", description=__doc__)
+    parser.add_argument(
+        "packages",
+        nargs="?",
+        type=Path,
+        default=Path(__file__).parents[1] / "lib",
+        help="the folder that has the package (default: lib/ of this checkout)",
+    )
+    packages = parser.parse_args().packages
+    try:
+        recipe.install(recipe.build(), packages)
+    except Unavailable as reason:
+        print(reason)
+        sys.exit(3)
+    except (BuildError, OSError) as problem:
+        sys.exit(f"engine: {problem}")
+    except KeyboardInterrupt:
+        sys.exit(130)
+
+
+if __name__ == "__main__":
+    main()

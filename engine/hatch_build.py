@@ -1,0 +1,74 @@
+"""Puts the engine into each wheel that pip or `scripts/wheel` builds, or says why the wheel has none."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+import sysconfig
+import tempfile
+from pathlib import Path
+from typing import Any
+
+from hatchling.builders.hooks.plugin.interface import BuildHookInterface
+
+ROOT = Path(__file__).resolve().parents[1]
+sys.path.insert(0, str(ROOT))  # hatchling loads this file by its path.
+
+from engine import recipe  # noqa: E402
+from engine.errors import BuildError, Unavailable  # noqa: E402
+
+# `dbaccessor.dqlite.native` repeats the reason in this file, because pip hides the output of a build.
+_REASON_PATH = "dbaccessor/dqlite/no_engine.txt"
+
+
+class EngineHook(BuildHookInterface):  # type: ignore[misc]
+    def initialize(self, version: str, build_data: dict[str, Any]) -> None:
+        self._scratch = tempfile.TemporaryDirectory()
+        try:
+            library = _choose_library()
+        except Unavailable as reason:
+            _refuse_to_replace_an_engine(reason)
+            _say(f"members will use this machine's libdqlite, because {reason}")
+            if version != "editable":
+                note = Path(self._scratch.name, "reason")
+                note.write_text(str(reason), encoding="utf-8")
+                build_data["force_include"][str(note)] = _REASON_PATH
+            return
+        except (BuildError, OSError) as problem:
+            sys.exit(f"engine: {problem}")
+        if library is None:
+            return
+        if version == "editable":
+            recipe.install(library, ROOT / "lib")
+            return
+        build_data["force_include"][str(library)] = recipe.PACKAGE_PATH
+        build_data["pure_python"] = False
+        build_data["tag"] = f"py3-none-{sysconfig.get_platform().replace('-', '_')}"
+
+    def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
+        self._scratch.cleanup()
+
+
+def _choose_library() -> Path | None:
+    """Return the library for the wheel, or None if the user has chosen one of the machine."""
+    if chosen := os.environ.get(recipe.WHEEL_LIBRARY_VARIABLE):
+        return Path(chosen)
+    return None if os.environ.get("HA_CONTROLLER_LIBDQLITE") else recipe.build(_say)
+
+
+def _refuse_to_replace_an_engine(reason: Unavailable) -> None:
+    """Existing data may need the SQLite of the installed version. pip builds with the Python that it installs into."""
+    installed = Path(sysconfig.get_path("platlib"), recipe.PACKAGE_PATH)
+    if installed.exists():
+        sys.exit(
+            f"engine: cannot be built, because {reason}. The installed version stays, because it brings its own"
+            " SQLite, and this machine's may be too old for your data. Fix the cause, or install a wheel."
+        )
+
+
+def _say(line: str) -> None:
+    print(f"engine: {line}", file=sys.stderr)
+    if not sys.stderr.isatty():
+        with contextlib.suppress(OSError), Path("/dev/tty").open("r+b", buffering=0) as terminal:
+            terminal.write(f"\nengine: {line}\n".encode())

@@ -1,0 +1,89 @@
+"""Builds the library's wheel for `scripts/wheel`, with the tag of the oldest glibc on which it runs."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import zipfile
+from pathlib import Path
+
+from engine import recipe, sources
+from engine.errors import BuildError, Unavailable
+
+ROOT = Path(__file__).parents[1]
+_MIN_LIBDQLITE = 11800
+# Debian's packages of libraries that a machine's libdqlite may bring into the wheel, and that licenses/ lacks.
+_OTHER_PACKAGES = ("libatomic1", "libxxhash0")
+
+
+def build_wheel(scratch: Path) -> Path:
+    environment = dict(os.environ)
+    notices = []
+    given = os.environ.get("HA_CONTROLLER_LIBDQLITE")
+    try:
+        if given:
+            raise Unavailable("HA_CONTROLLER_LIBDQLITE is set")
+        library = recipe.build()
+    except Unavailable as reason:
+        # SQLite has no fallback here: the wheel may be installed over data that needs the pinned version.
+        sqlite = recipe.build_shared_sqlite()
+        library = _find_libdqlite(given or recipe.LIBRARY, reason)
+        print(f"wheel: using {library} instead of the patched libdqlite, because {reason}", file=sys.stderr)
+        # auditwheel copies the libraries that the linker would find.
+        search = filter(None, (str(sqlite.parent), os.environ.get("LD_LIBRARY_PATH")))
+        environment["LD_LIBRARY_PATH"] = os.pathsep.join(search)
+        notices = [Path("/usr/share/doc", package, "copyright") for package in _OTHER_PACKAGES]
+    environment[recipe.WHEEL_LIBRARY_VARIABLE] = str(library)
+
+    _run(environment, "hatchling", "build", "--target", "wheel", "--directory", scratch)
+    (plain,) = scratch.glob("*.whl")
+    with zipfile.ZipFile(plain, "a") as archive:  # auditwheel writes the wheel's RECORD again.
+        for notice in filter(Path.exists, notices):
+            archive.write(notice, f"dbaccessor.libs/{notice.parent.name}.copyright")
+    _run(environment, "auditwheel", "repair", "--wheel-dir", scratch / "out", plain)
+    (repaired,) = (scratch / "out").iterdir()
+    _check_sqlite(repaired, scratch / "unpacked")
+    return repaired
+
+
+def _run(environment: dict[str, str], *command: str | Path) -> None:
+    done = subprocess.run(command, cwd=ROOT / "lib", env=environment, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise BuildError(f"{command[0]} has failed:\n{done.stdout}{done.stderr}")
+
+
+def _find_libdqlite(name: str, reason: Unavailable) -> Path:
+    problem = f"{reason}, and {name} is missing or older than 1.18: `scripts/setup --system-libdqlite` installs one"
+    try:
+        version = ctypes.CDLL(name).dqlite_version_number()
+    except (OSError, AttributeError) as error:
+        raise BuildError(problem) from error
+    if version < _MIN_LIBDQLITE:
+        raise BuildError(problem)
+    if "/" in name:
+        return Path(name).resolve()
+    return Path(re.findall(r"/.*libdqlite\.so\S*", Path("/proc/self/maps").read_text())[0])
+
+
+def _check_sqlite(wheel: Path, folder: Path) -> None:
+    """Raise unless the wheel loads the pinned SQLite. A search path inside libdqlite could name another one."""
+    with zipfile.ZipFile(wheel) as archive:
+        archive.extractall(folder)
+    ask = "import ctypes, sys; print(ctypes.CDLL(sys.argv[1]).sqlite3_libversion_number())"
+    number = int(subprocess.check_output([sys.executable, "-c", ask, folder / recipe.PACKAGE_PATH]))
+    found = f"{number // 1_000_000}.{number // 1000 % 1000}.{number % 1000}"
+    if found != sources.SQLITE.version:
+        raise BuildError(f"libdqlite has brought SQLite {found}, not {sources.SQLITE}: link it dynamically")
+
+
+if __name__ == "__main__":
+    try:
+        with tempfile.TemporaryDirectory() as name:
+            print(shutil.copy(build_wheel(Path(name)), ROOT / "build"))
+    except (BuildError, OSError) as error:
+        sys.exit(f"wheel: {error}")

@@ -1,0 +1,152 @@
+"""Says which files of each source are compiled with which options, and links them into one library."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from engine import cache, download, patching, sources, toolchain
+from engine.sources import Files
+
+LIBRARY = "libdqlite.so.0"
+# The engine's place in a wheel, and below lib/ in a checkout and in the charm.
+PACKAGE_PATH = f"dbaccessor/dqlite/{LIBRARY}"
+# With this variable, `manylinux` tells `hatch_build` which library it has chosen.
+WHEEL_LIBRARY_VARIABLE = "HA_CONTROLLER_WHEEL_LIBRARY"
+
+_HERE = Path(__file__).parent
+
+# What a statement or a stored schema can use in Debian's SQLite, on which released versions ran.
+_SQLITE_FEATURES = ("--fts3", "--fts4", "--fts5", "--rtree", "--dbstat", "--update-limit", "--column-metadata")
+_SQLITE_FLAGS = (
+    "-DSQLITE_ENABLE_FTS3_PARENTHESIS",
+    "-DSQLITE_ENABLE_STMTVTAB",
+    "-DSQLITE_LIKE_DOESNT_MATCH_BLOBS",
+    "-DSQLITE_MAX_SCHEMA_RETRY=25",
+    "-DSQLITE_MAX_VARIABLE_NUMBER=250000",
+    "-DSQLITE_SECURE_DELETE",
+    "-DSQLITE_SOUNDEX",
+    "-DSQLITE_USE_URI",
+)
+# What libdqlite's `configure --disable-backtrace` chooses on Linux. Its assertions stay on, because they guard data.
+_LIBDQLITE_FLAGS = ("-std=c11", "-DHAVE_LINUX_AIO_ABI_H", "-DLZ4_AVAILABLE", "-DLZ4_ENABLED", "-DRAFT_API=")
+_LIBDQLITE_TEST_FILES = ("src/raft/fixture.c",)
+# The files of src/unix that libuv's CMakeLists.txt names for Linux.
+_LIBUV_UNIX_FILES = """
+    async core dl fs getaddrinfo getnameinfo linux loop loop-watcher pipe poll process procfs-exepath proctitle
+    random-devurandom random-getrandom random-sysctl-linux signal stream tcp thread tty udp
+"""
+_EXPORTS = "{ global: dbaccessor_*; dqlite_*; sqlite3_*; LZ4F_*; local: *; };"
+
+
+def _print_step(step: str) -> None:
+    print(f"engine: {step}", file=sys.stderr)
+
+
+def build(say: Callable[[str], None] = _print_step) -> Path:
+    """Return the engine's file in the cache, after building it if necessary. Raises BuildError."""
+    entry = cache.entry("engine", _read("*.py"), _read("**/*.[ch]"), _read("patches/*.patch"))
+    if not entry.exists():
+        toolchain.check()
+        with cache.lock():
+            cache.fill(entry, lambda target: _build_engine(target, say))
+    return entry / LIBRARY
+
+
+def build_shared_sqlite() -> Path:
+    """Return the pinned SQLite as a library of its own, for a wheel with the machine's libdqlite."""
+    toolchain.check()
+    with cache.lock():
+        sqlite = _compile_sqlite(download.obtain(sources.SQLITE, cache.folder()))
+        entry = cache.entry("shared-sqlite", sqlite.name)
+        cache.fill(entry, lambda target: toolchain.link(target / "libsqlite3.so.0", sqlite.glob("*.o")))
+    return entry / "libsqlite3.so.0"
+
+
+def install(library: Path, packages: Path) -> None:
+    """Put the engine into the folder that has the package dbaccessor. Running members keep their old file."""
+    target = packages / PACKAGE_PATH
+    if not target.exists() or target.read_bytes() != library.read_bytes():
+        target.parent.mkdir(parents=True, exist_ok=True)
+        partial = target.with_name(f"{LIBRARY}.partial")
+        shutil.copyfile(library, partial)
+        partial.replace(target)
+
+
+def _build_engine(target: Path, say: Callable[[str], None]) -> None:
+    files = {source: download.obtain(source, cache.folder()) for source in sources.ALL}
+    say(f"compiling {sources.LIBDQLITE} and {sources.SQLITE}, which takes about two minutes the first time")
+    with ThreadPoolExecutor(1) as pool:  # SQLite is one file, which leaves the other cores free.
+        sqlite = pool.submit(_compile_sqlite, files[sources.SQLITE])
+        dependencies = [_compile_libuv(files[sources.LIBUV]), _compile_lz4(files[sources.LZ4]), sqlite.result()]
+    includes = [f"-I{part / folder}" for part in dependencies for folder in ("include", "lib")]
+    parts = [*dependencies, _compile_libdqlite(files[sources.LIBDQLITE], includes)]
+    (target / "exports").write_text(_EXPORTS)
+    objects = [file for part in parts for file in sorted(part.glob("*.o"))]
+    # With -Bsymbolic, libdqlite calls this SQLite even if the process has loaded another one.
+    toolchain.link(target / LIBRARY, objects, "-Wl,-Bsymbolic", "-Wl,--version-script=exports")
+
+
+def _compile_libdqlite(files: Files, includes: list[str]) -> Path:
+    """Our own files are compiled as a part of libdqlite, so that they can include its headers."""
+    files = files | {f"dbaccessor/{name}": content for name, content in _read("src/*.[ch]").items()}
+    for name, patch in _read("patches/*.patch").items():
+        files = patching.apply(name, patch, files)
+    names = [name for name in files if name not in _LIBDQLITE_TEST_FILES]
+    return _compile("libdqlite", files, names, [*_LIBDQLITE_FLAGS, "-fvisibility=hidden", "-I.", *includes])
+
+
+def _compile_libuv(files: Files) -> Path:
+    names = [name for name in files if name.count("/") == 1]
+    names += [f"src/unix/{name}.c" for name in _LIBUV_UNIX_FILES.split()]
+    return _compile("libuv", files, names, ["-std=gnu11", "-Iinclude", "-Isrc"])
+
+
+def _compile_lz4(files: Files) -> Path:
+    return _compile("lz4", files, [f"lib/{name}.c" for name in ("lz4", "lz4frame", "lz4hc", "xxhash")], [])
+
+
+def _compile(part: str, files: Files, names: list[str], flags: list[str]) -> Path:
+    """Return a folder with `files`, and with an object for each C file among `names`."""
+
+    def make(target: Path) -> None:
+        _write(files, target)
+        toolchain.compile_objects(target, [name for name in names if name.endswith(".c")], flags, target)
+
+    return cache.fill(cache.entry(part, sources.checksum_of(files), sorted(names), flags, toolchain.CFLAGS), make)
+
+
+def _compile_sqlite(files: Files) -> Path:
+    """Return a folder with sqlite3.o and include/sqlite3.h."""
+    appendix = (_HERE / "sqlite_appendix.c").read_bytes()
+    flags = " ".join((*toolchain.CFLAGS, *_SQLITE_FLAGS))
+    configure = ("./configure", "--disable-tcl", "--disable-readline", *_SQLITE_FEATURES, f"CFLAGS={flags}")
+
+    def make(target: Path) -> None:
+        source = target / "source"
+        _write(files, source)
+        toolchain.run(source, *configure)
+        toolchain.run(source, "make", "TOP=.", "sqlite3.c")
+        with (source / "sqlite3.c").open("ab") as amalgamation:
+            amalgamation.write(appendix)
+        toolchain.run(source, "make", "TOP=.", "sqlite3.o")
+        (source / "sqlite3.o").rename(target / "sqlite3.o")
+        _write({"include/sqlite3.h": (source / "sqlite3.h").read_bytes()}, target)
+        shutil.rmtree(source)
+
+    return cache.fill(cache.entry("sqlite", sources.SQLITE.checksum, configure, appendix), make)
+
+
+def _read(pattern: str) -> Files:
+    return {str(file.relative_to(_HERE)): file.read_bytes() for file in sorted(_HERE.glob(pattern))}
+
+
+def _write(files: Files, folder: Path) -> None:
+    for name, content in files.items():
+        file = folder / name
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_bytes(content)
+        file.chmod(0o755 if content.startswith(b"#!") else 0o644)

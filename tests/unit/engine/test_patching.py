@@ -1,0 +1,51 @@
+"""Patches without context lines apply exactly, or not at all."""
+
+import difflib
+import re
+from pathlib import Path
+
+import pytest
+from engine import patching
+from engine.errors import BuildError
+from hypothesis import assume, given
+from hypothesis import strategies as st
+
+ROOT = Path(__file__).parents[3]
+LINES = st.lists(st.sampled_from(["a\n", "b\n", "\n", "--i;\n", "++i;\n", "@@\n"]))
+
+
+def diff(old, new, name="x.c", context=0):
+    lines = difflib.unified_diff(old, new, f"a/{name}", f"b/{name}", n=context)
+    return f"diff --git a/{name} b/{name}\n{''.join(lines)}".encode()
+
+
+@given(LINES, LINES)
+def test_a_diff_turns_the_old_files_into_the_new_ones(first, second):
+    assume(first != second)
+    texts = ["".join(lines).encode() for lines in (first, second)]
+    patch = b"Subject: swap\n\n" + diff(first, second) + diff(second, first, "y.c")
+
+    assert patching.apply("p", patch, {"x.c": texts[0], "y.c": texts[1]}) == {"x.c": texts[1], "y.c": texts[0]}
+
+
+@pytest.mark.parametrize(
+    "patch",
+    [
+        diff(["b\n"], ["c\n"]),
+        diff(["a\n", "b\n"], ["a\n", "c\n"], context=1),
+        b"",
+        diff(["a\n"], []).replace(b"\n", b"\r\n"),
+    ],
+    ids=["other line", "context", "empty", "CRLF"],
+)
+def test_a_patch_that_does_not_fit_is_refused_by_name(patch):
+    with pytest.raises(BuildError, match="0007.patch .*git diff --unified=0"):
+        patching.apply("0007.patch", patch, {"x.c": b"a\nb\n"})
+
+
+@pytest.mark.parametrize("patch", sorted(ROOT.glob("engine/patches/*")), ids=lambda path: path.name)
+def test_each_patch_names_its_test_and_is_in_the_manual(patch):
+    test = re.search(r"^Test: ([\w/]+\.py)", patch.read_text(), re.MULTILINE)[1]
+
+    assert (ROOT / test).exists()
+    assert patch.name in (ROOT / "docs/reference/libdqlite.md").read_text()
