@@ -57,8 +57,9 @@ from dbaccessor import schema as patching
 from dbaccessor.dqlite import native
 from dbaccessor.member import watchdog
 from dbaccessor.network.preamble import Outcome
-from dbaccessor.state import directorylock
+from dbaccessor.state import directorylock, sqlite_version
 from dbaccessor.state.reading import NewerFile
+from dbaccessor.state.store import NewerFile
 from dbaccessor.status import Workers
 
 log = logging.getLogger("controllerd")
@@ -239,6 +240,8 @@ def main(arguments: list[str] | None = None) -> int:
         library = native.load()
         with directorylock.sole_owner(options.state_dir):
             log.info("controllerd %s, libdqlite %s, %s", __version__, library.version, options.state_dir)
+            sqlite_version.check(options.state_dir)
+            sqlite_version.record(options.state_dir)
             _read_patches()
             cache = Cache(options.jobs_dir or Path(f"{options.state_dir.absolute()}-jobs"))
             launcher, folder = Launcher(cache, options.jobs_socket), Folder(options.state_dir)

@@ -30,7 +30,7 @@ from dbaccessor.dqlite import native, sqlfunctions
 from dbaccessor.member.reporting import statussocket
 from dbaccessor.member.worker import Worker
 from dbaccessor.schema import Patch
-from dbaccessor.state import directorylock, unixsockets
+from dbaccessor.state import directorylock, sqlite_version, unixsockets
 from dbaccessor.status import Status
 
 log = logging.getLogger(__name__)
@@ -58,6 +58,7 @@ class DbAccessor:
         Raises NotReady after `ready_seconds`, with the reasons and their remedies. Raises LibraryTooOld at once.
         """
         native.load()
+        sqlite_version.check(self._state_dir)
         sqlfunctions.load_for_own_node()
         self._owner = asyncio.current_task()
         self._failure: BaseException | None = None
@@ -68,6 +69,7 @@ class DbAccessor:
             self._lock.enter_context(directorylock.sole_owner(self._state_dir))
         except directorylock.Owned as error:
             raise errors.NotReady(str(error)) from error
+        sqlite_version.record(self._state_dir)
         self._worker = Worker(self._state_dir, self._version)
         self._task = asyncio.create_task(self._run(self._worker))
         self._task.add_done_callback(self._ended)
