@@ -59,7 +59,6 @@ from dbaccessor.member import watchdog
 from dbaccessor.network.preamble import Outcome
 from dbaccessor.state import directorylock, sqlite_version
 from dbaccessor.state.reading import NewerFile
-from dbaccessor.state.store import NewerFile
 from dbaccessor.status import Workers
 
 log = logging.getLogger("controllerd")
