@@ -1,6 +1,8 @@
 """A fault run of local reads: each member has a host of its own, with a `bankclient` that reads its copy, under TLS.
 
 Run it as root, in a new network namespace: `unshare --net python -m faultrun.onlocalreads FOLDER MEMBERS SECONDS SEED`.
+A further argument names the `lib` of a release. Member 0 then runs that release, member 1 this checkout, and the others
+change between the two at each start.
 """
 
 from __future__ import annotations
@@ -36,13 +38,15 @@ with db.transaction():
 
 
 class Stage:
-    def __init__(self, root: Path, count: int, hosts: CutCluster, seed: int) -> None:
+    def __init__(self, root: Path, count: int, hosts: CutCluster, seed: int, release: str | None) -> None:
         self.root = root
         self.numbers = range(count)
         self.random = random.Random(seed)
         self.clients: dict[int, subprocess.Popen[bytes]] = {}
         self._members: dict[int, subprocess.Popen[bytes]] = {}
         self._hosts = hosts
+        self._release = release
+        self._starts = collections.Counter[int]()
         authority.found(root / "secret")
 
     def close(self) -> None:
@@ -53,7 +57,10 @@ class Stage:
     def start(self, n: int) -> None:
         place = "--address", self._hosts.address(n), "--members", ",".join(map(self._hosts.address, self.numbers))
         options = "--secret", self.root / "secret" / authority.FILE_NAME, "--local-reads", "true", "--log-level", "info"
-        self._members[n] = self._run(n, f"member-{n}", "dbaccessor", "serve", self._directory(n), *place, *options)
+        self._starts[n] += 1
+        is_released = n == 0 or (n > 1 and self._starts[n] % 2 == 0)
+        words = "dbaccessor", "serve", self._directory(n), *place, *options
+        self._members[n] = self._run(n, f"member-{n}", *words, packages=self._release if is_released else None)
 
     def start_client(self, n: int) -> None:
         words = self._directory(n), self.root / f"history-{n}.jsonl", self.random.randrange(10**9)
@@ -67,7 +74,7 @@ class Stage:
     def settle(self, seconds: float) -> bool:
         """Return whether all members are healthy and read locally within so many seconds."""
         deadline = time.monotonic() + seconds
-        while not all(_is_well(self._status(n)) and self._is_ready(n) for n in self.numbers):
+        while not all(self._is_well(n) and self._is_ready(n) for n in self.numbers):
             ended = {n: code for n, process in self._members.items() if (code := process.poll()) is not None}
             assert not ended, f"members have ended by themselves: {ended}"
             if time.monotonic() > deadline:
@@ -140,14 +147,18 @@ class Stage:
             return dict(json.loads(statussocket.ask(self._directory(n))))
         return {}
 
-    def _run(self, n: int, name: str, *words: object) -> subprocess.Popen[bytes]:
+    def _run(self, n: int, name: str, *words: object, packages: str | None = None) -> subprocess.Popen[bytes]:
         line = ["setpriv", "--pdeathsig", "KILL", "--", *self._hosts.enter(n), sys.executable, "-m", *map(str, words)]
+        if packages is not None:
+            line = ["env", f"PYTHONPATH={packages}", *line]
         with (self.root / f"{name}.log").open("ab") as log:
             return subprocess.Popen(line, stdin=subprocess.PIPE, stdout=log, stderr=log, start_new_session=True)
 
-
-def _is_well(status: dict[str, Any]) -> bool:
-    return bool(status and status["local-reads"]["on"] and status["cluster"]["health"] == "healthy")
+    def _is_well(self, n: int) -> bool:
+        """In a mixed cluster, a member may leave its reads to a leader with another SQLite."""
+        status = self._status(n)
+        is_healthy = (status.get("cluster") or {}).get("health") == "healthy"
+        return is_healthy and (self._release is not None or status["local-reads"]["on"])
 
 
 def _disturb(stage: Stage, seconds: float) -> collections.Counter[str]:
@@ -173,9 +184,9 @@ def _disturb(stage: Stage, seconds: float) -> collections.Counter[str]:
     return done
 
 
-def run(root: Path, count: int, seconds: float, seed: int) -> list[str]:
+def run(root: Path, count: int, seconds: float, seed: int, release: str | None = None) -> list[str]:
     """Print what was done, and return the problems."""
-    with CutCluster(root) as hosts, contextlib.closing(Stage(root, count, hosts, seed)) as stage:
+    with CutCluster(root) as hosts, contextlib.closing(Stage(root, count, hosts, seed, release)) as stage:
         for n in stage.numbers:
             stage.start(n)
         assert stage.settle(_WAIT_SECONDS), "the cluster does not form"
@@ -210,6 +221,6 @@ def run(root: Path, count: int, seconds: float, seed: int) -> list[str]:
 
 if __name__ == "__main__":
     (folder := Path(sys.argv[1]).resolve()).mkdir(parents=True, exist_ok=True)
-    problems = run(folder, int(sys.argv[2]), float(sys.argv[3]), int(sys.argv[4]))
+    problems = run(folder, int(sys.argv[2]), float(sys.argv[3]), int(sys.argv[4]), *sys.argv[5:])
     print(*problems[:20], f"{len(problems)} problems; the logs are in {folder}", sep="\n")
     sys.exit(bool(problems))
