@@ -69,7 +69,7 @@ def pack_on_ubuntu(tmp_path: Path, charmcraft: str) -> subprocess.CompletedProce
     return subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount")
+@pytest.mark.needs("namespaces")
 def test_pack_prints_the_file_that_charmcraft_has_just_made(tmp_path: Path):
     done = pack_on_ubuntu(tmp_path, "echo new >ha-controller_amd64.charm")
 
@@ -77,7 +77,7 @@ def test_pack_prints_the_file_that_charmcraft_has_just_made(tmp_path: Path):
     assert Path(done.stdout.strip()).read_text() == "new\n"
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount")
+@pytest.mark.needs("namespaces")
 @pytest.mark.parametrize("charmcraft", ["true", "exit 1"])
 def test_pack_fails_without_a_new_file_and_prints_no_old_one(tmp_path: Path, charmcraft: str):
     done = pack_on_ubuntu(tmp_path, charmcraft)
@@ -97,7 +97,7 @@ def test_wheel_says_in_one_line_what_to_install(tmp_path: Path):
     assert "install a C compiler, make; " in done.stderr
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
+@pytest.mark.needs("root")
 def test_setup_runs_for_another_user_after_root_has_left_its_lock_file():
     with jobfiles.open_folder() as folder:
         command = [shutil.copy(ROOT / "scripts/setup", folder), "--check", "--wheel"]

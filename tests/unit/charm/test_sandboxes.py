@@ -23,7 +23,7 @@ from options import Options
 UNIT = "control/0"
 CENSUS, NOTHING = Release("a", (Wheel("census", "1", "00", 1),)), Release("b")
 
-needs_systemd = pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="systemd-analyze is missing")
+needs_systemd = pytest.mark.needs("systemd-analyze")
 
 
 def analyze(*words: str | Path) -> str:
