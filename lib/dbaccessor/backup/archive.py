@@ -30,7 +30,7 @@ from dbaccessor.epoch import Epoch
 
 SCHEMA = 1
 PAGE_BYTES = 4096  # libdqlite knows no other size.
-_IS_WHEEL = Path(statements.__file__).with_name("libdqlite.so.0").exists()
+_HAS_ENGINE = Path(statements.__file__).with_name("libdqlite.so.0").exists()
 _MANIFEST = "manifest.json"
 _CHECKSUM = "manifest.json.sha256"
 _FOLDER = "databases/"
@@ -202,13 +202,13 @@ def open_database(path: Path) -> sqlite3.Connection:
 
 
 def connect(path: Path, options: str = "") -> sqlite3.Connection:
-    """Open a node's database with Python's SQLite. In the wheel, skip the tables and views that it cannot parse.
+    """Open a node's database with Python's SQLite. Beside the engine, skip tables and views that it cannot parse.
 
-    The wheel's nodes have a SQLite of their own, which accepts newer syntax, such as `group_concat(a ORDER BY b)`.
+    The engine has a SQLite of its own, which accepts newer syntax, such as `group_concat(a ORDER BY b)`.
     """
     # as_uri() quotes '#' and '?'. Otherwise SQLite would end the file's name there, and open another file.
     database = sqlite3.connect(f"{path.resolve().as_uri()}?{options}", uri=True, isolation_level=None)
-    if _IS_WHEEL:
+    if _HAS_ENGINE:
         try:
             database.execute("SELECT 1 FROM sqlite_schema WHERE 0")
         except (sqlite3.DatabaseError, UnicodeError) as error:  # The caller's first statement repeats any other error.
