@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, SupportsIndex
@@ -22,7 +23,13 @@ class Row(tuple[Any, ...]):
         return row
 
     def __getitem__(self, key: SupportsIndex | slice | str) -> Any:
-        return super().__getitem__(self._position(key) if isinstance(key, str) else key)
+        return tuple.__getitem__(self, self._position(key) if isinstance(key, str) else key)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Pickle cannot find a class of `named`."""
+        is_named = "_columns" in vars(type(self))
+        state = {"_columns": self._columns} if is_named else {}
+        return Row if is_named else type(self), (tuple(self),), state | vars(self)
 
     def keys(self) -> tuple[str, ...]:
         return self._columns
@@ -36,6 +43,12 @@ class Row(tuple[Any, ...]):
         raise KeyError(f"there is no column {name}; there are {', '.join(self._columns)}")
 
 
+@functools.lru_cache(1024)
+def named(columns: tuple[str, ...]) -> type[Row]:
+    """Return the class of the rows with these columns. Unlike `Row.of`, it makes a row without running Python code."""
+    return type("Row", (Row,), {"_columns": columns})
+
+
 @dataclass(frozen=True)
 class Rows:
     """A whole result. Iterating and indexing give `Row` objects, and `rows` has the same values as plain tuples."""
@@ -44,7 +57,7 @@ class Rows:
     rows: tuple[tuple[Any, ...], ...]
 
     def __iter__(self) -> Iterator[Row]:
-        return (Row.of(self.columns, values) for values in self.rows)
+        return map(named(self.columns), self.rows)
 
     def __len__(self) -> int:
         return len(self.rows)

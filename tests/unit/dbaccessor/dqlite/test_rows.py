@@ -4,7 +4,7 @@ import pickle
 
 import pytest
 
-from dbaccessor import Rows
+from dbaccessor import Row, Rows
 
 TWO = Rows(("id", "Name", "id"), ((1, "a", 8), (2, "b", 9)))
 
@@ -39,3 +39,11 @@ def test_first_and_scalar_are_none_without_a_row():
 
     assert (empty.first(), empty.scalar()) == (None, None)
     assert (TWO.first(), TWO.scalar()) == ((1, "a", 8), 1)
+
+
+def test_a_row_of_an_iteration_is_pickled_as_a_plain_row():
+    (row,) = Rows(("a", "b"), ((1, 2),))
+
+    loaded = pickle.loads(pickle.dumps(row))
+
+    assert (type(loaded), dict(loaded)) == (Row, {"a": 1, "b": 2})
