@@ -15,9 +15,9 @@ from dbaccessor.dbapi.transactions import Transactions
 from dbaccessor.dqlite.large_result import LargeRows
 from dbaccessor.dqlite.parameters import Parameters
 from dbaccessor.dqlite.results import Result, TypedResult
-from dbaccessor.dqlite.rows import Row
+from dbaccessor.dqlite.rows import Row, named
 from dbaccessor.dqlite.values import InvalidText
-from dbaccessor.localreads.queries import PartWithInvalidText, Streamed
+from dbaccessor.localreads.queries import PartWithInvalidText, RowsWithValidText, Streamed
 
 Description = tuple[tuple[str, None, None, None, None, None, None], ...]
 
@@ -152,7 +152,8 @@ class Cursor:
             self._rows = iter(rows.rows)
         except errors.DbAccessorError as error:
             raise translate(error) from error
-        self._must_convert = any(self._converters) or _has_invalid_text(rows.rows)
+        is_valid = isinstance(rows, RowsWithValidText) or not _has_invalid_text(rows.rows)
+        self._must_convert = any(self._converters) or not is_valid
 
     def _fetching(self) -> Iterator[Any]:
         """Return the remaining rows, as the factories make them now."""
@@ -162,9 +163,7 @@ class Cursor:
         if self._must_convert or self._connection.text_factory is not str:
             rows = map(self._convert, rows)
         if factory is None or factory is Row:
-            return (
-                map(functools.partial(Row.of, self._columns), rows) if factory or self._connection.named_rows else rows
-            )
+            return map(named(self._columns), rows) if factory or self._connection.named_rows else rows
         if isinstance(factory, type) and issubclass(factory, sqlite3.Row) and self._columns:
             return map(functools.partial(factory, conversion.native_cursor(self._columns)), rows)
         return map(functools.partial(factory, self), rows)

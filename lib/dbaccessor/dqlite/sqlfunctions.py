@@ -5,7 +5,6 @@ from __future__ import annotations
 import importlib
 import importlib.util
 import logging
-import sqlite3
 from typing import Final
 
 from dbaccessor import interruptions
@@ -35,7 +34,7 @@ def load_for_own_node() -> None:
         load(framework)
 
 
-def define_on(connection: sqlite3.Connection) -> None:
+def define_on(connection: object) -> None:
     """Give a connection to a local copy the functions that this program wants of its member."""
     for framework in wanted():
         load(framework)

@@ -42,6 +42,12 @@ def file_of(folder: Path, database: str) -> Path:
     return folder / f"{database}.sqlite"
 
 
+def stamp_of(path: Path | str) -> tuple[int, int]:
+    """Return a value that changes with each write to the file. Raises OSError."""
+    status = os.stat(path)  # noqa: PTH116
+    return status.st_size, status.st_mtime_ns
+
+
 def new_descriptor() -> int:
     """Return memory for a Board. It has no file, so that neither a reboot nor a full disk leaves a wrong one."""
     if hasattr(os, "memfd_create"):

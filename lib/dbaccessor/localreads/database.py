@@ -16,7 +16,7 @@ from dbaccessor.database.database import Connector, Consistency, Database, Trans
 from dbaccessor.database.watch import Watch
 from dbaccessor.dqlite import results, statements
 from dbaccessor.dqlite.parameters import Parameters
-from dbaccessor.dqlite.rows import Row, Rows
+from dbaccessor.dqlite.rows import Row, Rows, named
 from dbaccessor.localreads import levels
 from dbaccessor.localreads.queries import Part, Streamed
 from dbaccessor.localreads.reader import LocalReader
@@ -49,11 +49,9 @@ class LocalDatabase(Database):
         if (rows := await self._read_here(sql, params, deadline, _collect)) is not None:
             return rows
         try:
-            rows = await super().read(sql, params, consistency=consistency, deadline_seconds=retry.left(deadline))
+            return await super().read(sql, params, consistency=consistency, deadline_seconds=retry.left(deadline))
         finally:
             self._left_leader_at = levels.now()
-        self._reader.note_accepted(statements.read(sql))
-        return rows
 
     async def stream(self, sql: str, params: Parameters = (), *, deadline_seconds: float = 300) -> AsyncIterator[Row]:
         deadline = self._writers.deadline(deadline_seconds)
@@ -61,12 +59,11 @@ class LocalDatabase(Database):
             async for row in super().stream(sql, params, deadline_seconds=retry.left(deadline)):
                 self._left_leader_at = levels.now()
                 yield row
-            self._reader.note_accepted(statements.read(sql))
             return
         parts = rows.parts if isinstance(rows, Streamed) else iter([rows.rows])
         while part := await asyncio.to_thread(next, parts, ()):
-            for values in part:
-                yield Row.of(rows.columns, values)
+            for row in map(named(rows.columns), part):
+                yield row
 
     def watch(self, table: str, *, after: str | None = None, deadline_seconds: float = 60) -> Watch:
         self._is_watched = True

@@ -1,4 +1,4 @@
-"""Runs a query on the copy with Python's sqlite3: never writes, never attaches, and always ends at its deadline.
+"""Runs a query on the copy: never writes, never attaches, and always ends at its deadline.
 
 A query whose outcome might differ from the leader's raises sqlite3.Error, like one that fails.
 """
@@ -7,13 +7,12 @@ from __future__ import annotations
 
 import functools
 import itertools
-import re
 import sqlite3
 import time
 import weakref
 from collections.abc import Callable, Generator, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from dbaccessor import errors, interruptions
 from dbaccessor.dqlite import one_schema, sqlfunctions
@@ -21,35 +20,52 @@ from dbaccessor.dqlite.rows import Rows
 from dbaccessor.dqlite.statements import Statement
 from dbaccessor.dqlite.values import InvalidText, Value
 from dbaccessor.dqlite.workarounds import widerows
-from dbaccessor.localreads.callbacks import Guard, GuardedSqlite
+from dbaccessor.localreads.callbacks import Guard
 
 Part = Sequence[tuple[Any, ...]]
-# Each defines one function, aggregate or collation of the program.
-Definitions = tuple[Callable[[sqlite3.Connection], object], ...]
+# Each defines one function, aggregate or collation of the program, with a method of sqlite3's connection.
+Definitions = tuple[Callable[[Any], object], ...]
 
 PART_ROWS: Final = 1000
-_PROGRESS_STEPS: Final = 50_000  # About a millisecond.
-_COLUMNS: Final = (
-    "SELECT s.name, c.name FROM sqlite_schema AS s, pragma_table_xinfo(s.name) AS c"
-    " WHERE s.type = 'table' AND s.rootpage AND "
-)
+_BUSY_SECONDS: Final = 0.1
 # libdqlite changes the values of such columns (`dbaccessor.dqlite.workarounds.columntypes`).
-_SPECIAL_COLUMNS: Final = f"{_COLUMNS} upper(c.type) IN ('BOOLEAN', 'DATE', 'DATETIME', 'TIMESTAMP')"
-# Reading one converts a value to the column's type, and so may print a number.
-_VIRTUAL_COLUMNS: Final = f"{_COLUMNS} c.hidden = 2"
-_ANY_VIEW: Final = "SELECT 1 FROM sqlite_schema WHERE type = 'view' LIMIT 1"
-# Two SQLites count as the same if this gives the same row on both.
-BUILD: Final = (
-    "SELECT sqlite_version(), x'61' LIKE 'a', 'a' LIKE 'A', upper('ä'), CAST(0.1 + 0.2 AS TEXT),"
-    " sqlite_compileoption_used('ENABLE_FTS3_PARENTHESIS')"
+_SPECIAL_COLUMNS: Final = (
+    "SELECT 1 FROM sqlite_schema AS s, pragma_table_xinfo(s.name) AS c"
+    " WHERE s.type = 'table' AND s.rootpage AND upper(c.type) IN ('BOOLEAN', 'DATE', 'DATETIME', 'TIMESTAMP')"
 )
-# Versions differ in how they print, round and sum numbers, and in much else. They agree on finding and comparing
-# values of one type, and on these functions. The last ones are in Python.
-_SAME_IN_ALL: Final = re.compile(r"(count|min|max|abs|typeof|nullif|row_number|(dense_)?rank|regexp|django_\w+)\(.*")
-_COMPUTING: Final = re.compile(r"Real|Cast|Concat|VOpen|Function|PureFunc|Agg(Step|Inverse|Value|Final)\d?")
-# A comparison may convert a real to a text, or such a text to a real. 3.40 and 3.53 differ even about '69.195411'.
-_REAL_TEXT: Final = re.compile(r"\s*[-+]?((\d*\.\d*|\d{19,})(e[-+]?\d+)?|\d+e[-+]?\d+)\s*", re.IGNORECASE)
-_MAX_JUDGED: Final = 1024
+_ANY_VIEW: Final = "SELECT 1 FROM sqlite_schema WHERE type = 'view' LIMIT 1"
+
+# The connections whose results are being read. If such a result is in a reference cycle, the garbage collector would
+# otherwise finalize its connection too, although that goes back into use.
+_streaming: set[CopyConnection] = set()
+
+
+class Sqlite(Protocol):
+    """A connection of one SQLite library. It also has sqlite3's four methods that define functions and collations.
+
+    The methods raise sqlite3.Error, and the exception with which a callback has ended the query.
+    """
+
+    def authorize(self) -> None:
+        """Ask the Guard about each statement from now on. This also compiles the cached statements again."""
+
+    def query(self, sql: str) -> Part:
+        """Return all rows of a statement. A query of `start` may be unfinished meanwhile."""
+
+    def start(self, statement: Statement, values: tuple[Value, ...]) -> tuple[Part, tuple[str, ...]]:
+        """Return the first part of the result, and the names of its columns."""
+
+    def fetch(self) -> Part:
+        """Return the next part. The last one has fewer than PART_ROWS."""
+
+    def end(self) -> None:
+        """End the query before its last part, or after an error."""
+
+    def close(self) -> None: ...
+
+
+# Takes the database's URI, and the seconds to wait for a lock.
+Connect = Callable[[str, float, Guard], Sqlite]
 
 
 class OtherSchema(Exception):
@@ -58,6 +74,10 @@ class OtherSchema(Exception):
 
 class PartWithInvalidText(list[tuple[Any, ...]]):
     """No other part has an InvalidText."""
+
+
+class RowsWithValidText(Rows):
+    """A whole result that need not be searched for an InvalidText."""
 
 
 class Parts:
@@ -120,34 +140,25 @@ class OpenResults:
 
 
 class CopyConnection:
-    """One connection to a database's copy, for one query at a time. The constructor raises sqlite3.Error.
+    """One connection to a database's copy, for one query at a time. The constructor raises sqlite3.Error."""
 
-    With `is_other_build`, it runs only the queries on which all builds of SQLite agree.
-    """
-
-    def __init__(self, path: Path, definitions: Definitions, is_other_build: bool = False) -> None:
-        self._is_other_build = is_other_build
-        self._is_portable: dict[str, bool] = {}  # For the present schema.
-        self._guard = guard = Guard()
+    def __init__(self, connect: Connect, path: Path, definitions: Definitions) -> None:
         self.is_open = True
-        self._schema_version: tuple[int] | None = None
+        self._guard = Guard()
+        self._schema_version: int | None = None
         self._is_like_the_leader = False
         self._has_views = False
         self._has_definitions = bool(definitions)
-        self._sqlite = db = GuardedSqlite(f"{path.as_uri()}?mode=ro", timeout=0.1, uri=True, check_same_thread=False)
-        db.guard = guard
+        self._sqlite = connect(f"{path.as_uri()}?mode=ro", _BUSY_SECONDS, self._guard)
         try:
-            db.execute("PRAGMA query_only = ON")
-            db.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 0)
-            sqlfunctions.define_on(db)
+            self._sqlite.query("PRAGMA query_only = ON")
+            sqlfunctions.define_on(self._sqlite)
             for define in definitions:
-                define(db)
+                define(self._sqlite)
             self._check_schema()  # This opens the write-ahead log.
         except BaseException:
-            db.close()
-            guard.raise_cause()
+            self.close()
             raise
-        db.set_progress_handler(guard.progress_handler, _PROGRESS_STEPS)
 
     def close(self) -> None:
         self._sqlite.close()
@@ -168,102 +179,67 @@ class CopyConnection:
         `schema_version`, raises OtherSchema unless the result is of that version.
         Any other exception closes the connection.
         """
-        guard, cursor = self._guard, None
-        guard.deadline, guard.is_given_up = time.monotonic() + seconds, is_given_up
+        guard = self._guard
+        guard.deadline = time.monotonic() + seconds
+        guard.is_given_up = is_given_up
         try:
-            given = statement.as_given(values)
-            if self._is_other_build and any(map(_is_real, values)):
-                raise sqlite3.NotSupportedError("the leader's SQLite may convert this value in another way")
             self._refresh_schema()
             self._require_schema(schema_version)
-            self._require_portable(statement.sql, given)
-            cursor = self._sqlite.execute(statement.sql, given)
-            first = self._fetch(cursor)
-            columns = tuple([column[0] for column in cursor.description or ()])
+            first, columns = self._sqlite.start(statement, values)
             if guard.has_compiled:
                 self._check_schema()
-                self._require_portable(statement.sql, given)
             self._require_schema(schema_version)
             if not self._is_like_the_leader or len(columns) > widerows.MAX_COLUMNS:
                 raise sqlite3.NotSupportedError("only the leader gives this query's result")
-            guard.raise_cause()
         except BaseException as error:
-            self._fail(error, cursor, done)
+            self._fail(error, done)
             raise
         if len(first) < PART_ROWS:
             done()
-            return Rows(columns, tuple(first))
-        parts = self._stream(cursor, first, guard.deadline - time.monotonic(), done)
+            return (Rows if isinstance(first, PartWithInvalidText) else RowsWithValidText)(columns, tuple(first))
+        parts = self._stream(first, guard.deadline - time.monotonic(), done)
         next(parts)  # From now on, the generator cleans up even if it is dropped.
         return Streamed(columns, Parts(parts))
 
-    def _stream(self, cursor: sqlite3.Cursor, part: Part, seconds: float, done: Callable[[], None]) -> Generator[Part]:
+    def _stream(self, part: Part, seconds: float, done: Callable[[], None]) -> Generator[Part]:
         try:
+            _streaming.add(self)
             yield ()
             while len(part) == PART_ROWS:
                 yield part
                 self._guard.deadline = time.monotonic() + seconds
-                part = self._fetch(cursor)
+                part = self._sqlite.fetch()
                 seconds = self._guard.deadline - time.monotonic()
+            _streaming.discard(self)
         except GeneratorExit:
-            cursor.close()
+            self._end()
             done()
             raise
         except BaseException as error:
-            raise translate(self._fail(error, cursor, done)) from error
-        cursor.close()
+            raise translate(self._fail(error, done)) from error
         done()
         yield part
 
-    def _fail(self, error: BaseException, cursor: sqlite3.Cursor | None, done: Callable[[], None]) -> sqlite3.Error:
-        """End a query that has raised `error`. Return that if it is SQLite's own. Otherwise raise the true cause."""
-        if cursor is not None:
-            cursor.close()
-        try:
-            if not isinstance(error, sqlite3.Error) or interruptions.is_from_handler(error):
-                raise error
-            self._guard.raise_cause(error)
-        except (errors.DbAccessorError, OtherSchema):
-            done()
-            raise
-        except BaseException:
+    def _end(self) -> None:
+        _streaming.discard(self)
+        self._sqlite.end()
+
+    def _fail(self, error: BaseException, done: Callable[[], None]) -> sqlite3.Error:
+        """End a query that has raised `error`. Return that if it is SQLite's own, and otherwise raise it."""
+        self._end()
+        is_foreseen = isinstance(error, sqlite3.Error | errors.DbAccessorError | OtherSchema)
+        if not is_foreseen or interruptions.is_from_handler(error):
             self.close()  # The exception may have left it in any state.
-            raise
+            raise error
         done()
+        if not isinstance(error, sqlite3.Error):
+            raise error
         return error
-
-    def _fetch(self, cursor: sqlite3.Cursor) -> Part:
-        rows: list[tuple[Any, ...]] = []
-        try:
-            rows.extend(itertools.islice(cursor, PART_ROWS))
-        except sqlite3.OperationalError as error:
-            if not str(error).startswith("Could not decode to UTF-8"):
-                raise
-            rows = PartWithInvalidText(rows)
-            self._sqlite.text_factory = _decode  # The cursor is still at that row.
-            try:
-                rows.extend(itertools.islice(cursor, PART_ROWS - len(rows)))
-            finally:
-                self._sqlite.text_factory = str
-        return rows
-
-    def _require_portable(self, sql: str, given: Any) -> None:
-        """The compiled program also shows what views compute."""
-        if self._is_other_build and sql not in self._is_portable:
-            if len(self._is_portable) >= _MAX_JUDGED:
-                self._is_portable.clear()
-            # SQLite would reuse an EXPLAIN of the same text after a change of the schema.
-            program = self._sqlite.execute(f"/* {self._schema_version} */ EXPLAIN {sql}", given).fetchall()
-            computed = (str(operand) for _, code, _, _, _, operand, *_ in program if _COMPUTING.fullmatch(code))
-            has_real = any(_is_real(operand) for _, _, _, _, _, operand, *_ in program)
-            self._is_portable[sql] = all(map(_SAME_IN_ALL.fullmatch, computed)) and not has_real
-        if self._is_other_build and not self._is_portable[sql]:
-            raise sqlite3.NotSupportedError("the leader's SQLite may compute another result")
 
     def _require_schema(self, version: int | None) -> None:
         if version is not None:
             self._check_schema()
-            if self._schema_version != (version,):
+            if self._schema_version != version:
                 raise OtherSchema
 
     def _refresh_schema(self) -> None:
@@ -272,7 +248,7 @@ class CopyConnection:
         Without views, a query opens a table or fails. Without definitions, the leader answers a query that fails.
         """
         if self._has_views or self._has_definitions or self._guard.has_compiled:
-            self._sqlite.execute(one_schema.REFRESH_SQL)
+            self._sqlite.query(one_schema.REFRESH_SQL)
             if self._guard.has_compiled:
                 self._check_schema()
 
@@ -280,16 +256,13 @@ class CopyConnection:
         """Call this after SQLite has compiled a statement, which it does again after each change of the schema."""
         self._guard.allows_all = True
         try:
-            (version,) = self._sqlite.execute("PRAGMA schema_version").fetchall()
+            ((version,),) = self._sqlite.query("PRAGMA schema_version")
             if version != self._schema_version:
-                self._is_portable.clear()
-                self._is_like_the_leader = not self._sqlite.execute(_SPECIAL_COLUMNS).fetchall()
-                if self._is_other_build:
-                    self._guard.denied_columns = set(self._sqlite.execute(_VIRTUAL_COLUMNS))
-                self._has_views = bool(self._sqlite.execute(_ANY_VIEW).fetchall())
-                # This also makes SQLite compile the cached statements again, even those that open no table.
-                self._sqlite.set_authorizer(self._guard.authorizer)
-            self._schema_version, self._guard.has_compiled = version, False
+                self._is_like_the_leader = not self._sqlite.query(_SPECIAL_COLUMNS)
+                self._has_views = bool(self._sqlite.query(_ANY_VIEW))
+                self._sqlite.authorize()  # SQLite itself would keep the cached statements that open no table.
+            self._schema_version = version
+            self._guard.has_compiled = False
         finally:
             self._guard.allows_all = False
 
@@ -304,11 +277,7 @@ def translate(error: sqlite3.Error) -> errors.DbAccessorError:
     return errors.from_failure(code, str(error), changes=False)
 
 
-def _is_real(value: Value) -> bool:
-    return isinstance(value, float) or (isinstance(value, str) and _REAL_TEXT.fullmatch(value) is not None)
-
-
-def _decode(data: bytes) -> str | InvalidText:
+def decode_text(data: bytes) -> str | InvalidText:
     try:
         return data.decode()
     except UnicodeDecodeError:

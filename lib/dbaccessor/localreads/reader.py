@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import itertools
 import logging
 import os
 import queue
@@ -26,7 +25,7 @@ from dbaccessor.dqlite import sqlfunctions, statements
 from dbaccessor.dqlite.rows import Rows
 from dbaccessor.dqlite.statements import Statement
 from dbaccessor.dqlite.values import Value
-from dbaccessor.localreads import board, queries, walfile
+from dbaccessor.localreads import board, library, queries
 from dbaccessor.localreads.attachment import Attachment
 from dbaccessor.localreads.queries import CopyConnection, Definitions
 from dbaccessor.member.reporting import statussocket
@@ -42,7 +41,6 @@ _LOOK_SECONDS: Final = 1.0
 _UNUSED_SECONDS: Final = 30.0
 _LEADER_LIMITS: Final = Limits(10.0, 10.0, 10.0)
 _MAX_IDLE: Final = 16
-_MAX_ACCEPTED: Final = 4096
 _STARTING: Final = LocalReads(False, "this process is not connected to the copy yet")
 _FORKED: Final = "this process was forked during a local read"
 # SQLite's codes for trouble with the files, not with the query: BUSY, READONLY, IOERR, CORRUPT, CANTOPEN and PROTOCOL.
@@ -68,8 +66,8 @@ class LocalReader:
         self._pid = os.getpid()
         self._attachment: Attachment | None = None
         self._used_at = 0.0
-        # If the leader's SQLite is another build, the statements that it has accepted. Otherwise None.
-        self._accepted: set[int] | None = None
+        self._build = library.build()
+        self._like_the_leader: Attachment | None = None  # The last attachment whose leader has this build of SQLite.
         self._idle: list[_Idle] = []
         self._results = queries.OpenResults()
         self._lock = threading.RLock()  # The garbage collector may end a result while this thread holds it.
@@ -98,12 +96,12 @@ class LocalReader:
         full. With `definitions`, which the leader lacks, it raises any error of the query. With `schema_version`, only
         a result of that version is returned.
         """
-        attachment, accepted = self.attachment(), self._accepted
+        attachment = self.attachment()
         if attachment is None or statement.verb not in VERBS or database == CONTROLLER:
             return None
         if statement.may_yield_nul and not definitions:
             return None  # The copy would return a text that the leader refuses.
-        if not definitions and (_is_adapted(values) or (accepted is not None and hash(statement.sql) not in accepted)):
+        if attachment is not self._like_the_leader and not definitions:
             return None
         self._used_at = time.monotonic()
         if not attachment.is_fresh(since):
@@ -120,7 +118,7 @@ class LocalReader:
         except sqlite3.Error as error:
             interruptions.pass_on(error)
             if str(error).startswith("malformed database schema"):
-                problem = f"this Python's SQLite {sqlite3.sqlite_version} cannot read the schema of {database}: {error}"
+                problem = f"this program's SQLite {self._build[0]} cannot read the schema of {database}: {error}"
                 if definitions:
                     raise errors.Refused(f"the query needs a local read, but {problem}") from error
                 _warn_once(problem)
@@ -137,13 +135,6 @@ class LocalReader:
         if self._wanted.empty():
             self._wanted.put(True)
         return None
-
-    def note_accepted(self, statement: Statement) -> None:
-        """Note that the leader has run this query. A newer SQLite must not accept what the leader would refuse."""
-        if (accepted := self._accepted) is not None:
-            if len(accepted) >= _MAX_ACCEPTED:
-                accepted.clear()
-            accepted.add(hash(statement.sql))
 
     def close(self) -> None:
         self._closed.set()
@@ -165,8 +156,7 @@ class LocalReader:
         if idle is None:
             path = board.file_of(attachment.folder, database)
             with _forks.opening():
-                is_other_build = self._accepted is not None and not definitions
-                idle = _Idle(key, CopyConnection(path, definitions, is_other_build), str(path))
+                idle = _Idle(key, CopyConnection(library.chosen(), path, definitions), str(path))
                 _forks.connections.add(idle.connection)
         vouched = None
         try:
@@ -219,23 +209,25 @@ class LocalReader:
         with contextlib.ExitStack() as failure:
             failure.callback(attachment.close)
             try:
-                self._compare_sqlite()
                 deadline = time.monotonic() + _LEADER_LIMITS.wait_seconds
                 attachment.dial(client.call(lambda: client.connector.find_leader(deadline=deadline)))
+                # In this order, because the attachment ends if another member has become the leader meanwhile.
+                self._like_the_leader = attachment if self._has_leaders_build() else None
             except (errors.DbAccessorError, OSError) as error:
                 return LocalReads(False, str(error))
             failure.pop_all()
         self._attachment, self._used_at = attachment, time.monotonic()
         return LocalReads(True)
 
-    def _compare_sqlite(self) -> None:
+    def _has_leaders_build(self) -> bool:
         session = Session(self.client, CONTROLLER, _LEADER_LIMITS, foreign_keys=False)
-        theirs = session.run(statements.read(queries.BUILD), ()).returned.rows[0]
-        with contextlib.closing(sqlite3.connect(":memory:")) as local:
-            ours = local.execute(queries.BUILD).fetchone()
-        if ours != theirs and self._accepted is None:
-            log.info("this Python's SQLite %s is not the leader's %s: only plain queries are local", ours[0], theirs[0])
-        self._accepted = None if ours == theirs else self._accepted or set()
+        theirs = session.run(statements.read(library.BUILD), ()).returned.rows[0]
+        if theirs != self._build:
+            _warn_once(
+                f"this program's SQLite {self._build[0]} is another build than the leader's {theirs[0]}; install the"
+                " same wheel of dbaccessor for both"
+            )
+        return theirs == self._build
 
     def _ask_member(self, error: OSError) -> LocalReads:
         with contextlib.suppress(OSError, msgspec.DecodeError):
@@ -249,7 +241,7 @@ def _vouch_for(idle: _Idle) -> _Idle | None:
     """Return the connection if its files are the keeper's. Only the keeper can tell a checkpoint from another write."""
     attachment, database, *_ = idle.key
     try:
-        stamp = walfile.stamp_of(idle.path)
+        stamp = board.stamp_of(idle.path)
     except (FileNotFoundError, NotADirectoryError, PermissionError) as error:
         interruptions.pass_on(error)
         return None
@@ -261,11 +253,6 @@ def _vouch_for(idle: _Idle) -> _Idle | None:
 @functools.lru_cache(256)
 def _warn_once(problem: str) -> None:
     log.warning("reads go to the leader: %s", problem)
-
-
-def _is_adapted(values: tuple[Value, ...]) -> bool:
-    """Return whether sqlite3 would apply an adapter to a value that has passed the adapters already."""
-    return not sqlite3.adapters.keys().isdisjoint(zip(map(type, values), itertools.repeat(sqlite3.PrepareProtocol)))
 
 
 class _Forks:

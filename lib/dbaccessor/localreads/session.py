@@ -38,11 +38,9 @@ class LocalSession(Session):
             if (result := self._read_copy(statement, values, since, ())) is not None:
                 return result
         try:
-            result = super().run(statement, values)
+            return super().run(statement, values)
         finally:
             self._left_leader_at = levels.now()
-        self.reader.note_accepted(statement)
-        return result
 
     def close_results(self) -> None:
         """End the queries whose rows are not all fetched."""

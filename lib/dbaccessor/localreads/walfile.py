@@ -13,12 +13,15 @@ import contextlib
 import fcntl
 import mmap
 import os
-import sqlite3
 import struct
 import time
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
+
+from dbaccessor.localreads import library
+from dbaccessor.localreads.board import stamp_of
+from dbaccessor.localreads.callbacks import Guard
 
 PAGE_BYTES: Final = 4096
 _PAGE_COUNT: Final = slice(28, 32)  # In the first page.
@@ -56,12 +59,6 @@ def create(path: Path, pages: Pages) -> None:
     new.rename(path)
 
 
-def stamp_of(path: Path | str) -> tuple[int, int]:
-    """Return a value that changes with each write to the file. Raises OSError."""
-    status = os.stat(path)  # noqa: PTH116
-    return status.st_size, status.st_mtime_ns
-
-
 class WalFile:
     """Raises OSError and sqlite3.Error. After either, only `close` may be called."""
 
@@ -74,11 +71,12 @@ class WalFile:
         self._checkpoint_at = _CHECKPOINT_FRAMES * _FRAME_BYTES
         with contextlib.ExitStack() as opened:
             uri = f"{path.as_uri()}?mode=rw"
-            self._sqlite = sqlite3.connect(uri, _CHECKPOINT_WAIT_SECONDS, uri=True)
+            self._sqlite = library.chosen()(uri, _CHECKPOINT_WAIT_SECONDS, Guard())
             opened.callback(self._sqlite.close)
             # With writable_schema, an older SQLite than the leader's skips what it cannot parse.
-            self._sqlite.executescript("PRAGMA writable_schema = ON; PRAGMA synchronous = OFF")
-            (self.pages,) = self._sqlite.execute("PRAGMA page_count").fetchone()
+            self._sqlite.query("PRAGMA writable_schema = ON")
+            self._sqlite.query("PRAGMA synchronous = OFF")
+            (self.pages,) = self._sqlite.query("PRAGMA page_count")[0]
             # Closing any descriptor of a file drops the locks of this process's SQLite. So these stay open.
             beside = self._log_path, Path(f"{path}-shm")
             self._log, self._index = (opened.enter_context(each.open("r+b", buffering=0)).fileno() for each in beside)
@@ -137,9 +135,9 @@ class WalFile:
         if self.log_bytes >= self._checkpoint_at:
             self.check_unchanged()
             # Only the truncation needs the write lock. So the pages are moved first, and the lock is free very briefly.
-            self._sqlite.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
+            self._sqlite.query("PRAGMA wal_checkpoint(PASSIVE)")
             self._set_lock(fcntl.F_UNLCK)
-            is_busy, *_ = self._sqlite.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
+            is_busy, *_ = self._sqlite.query("PRAGMA wal_checkpoint(TRUNCATE)")[0]
             self._take_write_lock()
             if self._read_head()[_COMMIT_COUNT] != self._head[_COMMIT_COUNT]:
                 raise self._changed()

@@ -19,14 +19,16 @@ import pytest
 import sqlalchemy
 
 import dbaccessor
+import random_queries
 import randomsql
 from dbaccessor import dbapi
 from dbaccessor.database import lastwrite
 from dbaccessor.database.groupcommit import Batch
 from dbaccessor.dqlite import statements
-from dbaccessor.localreads import board, levels
+from dbaccessor.localreads import board, levels, library
 from dbaccessor.localreads.attachment import Attachment
-from dbaccessor.localreads.queries import BUILD, CopyConnection
+from dbaccessor.localreads.callbacks import Guard
+from dbaccessor.localreads.queries import CopyConnection
 from embeddedmembers import Members
 
 NUMBERS = "WITH RECURSIVE n (i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n WHERE i < 2500) "
@@ -103,10 +105,9 @@ def pair(three, answers):
 
 
 @pytest.fixture
-def one_sqlite(pair):
-    with contextlib.closing(sqlite3.connect(":memory:")) as python:
-        if python.execute(BUILD).fetchone() != tuple(pair.remote.execute(BUILD).fetchone()):
-            pytest.skip("the members have another SQLite than Python, so only plain queries are local")
+def sqlite_class():
+    with contextlib.closing(library.chosen()(":memory:", 0, Guard())) as db:
+        return type(db)
 
 
 def test_a_local_read_sees_each_write_of_another_machine(three, pair, answers, monkeypatch):
@@ -192,7 +193,6 @@ def outcome(db, sql, values=()):
         return type(error), str(error), error.sqlite_errorcode
 
 
-@pytest.mark.usefixtures("one_sqlite")
 @pytest.mark.parametrize("text_factory", [str, bytes])
 def test_values_and_errors_are_those_of_the_leader(pair, text_factory):
     pair.local.text_factory = pair.remote.text_factory = text_factory
@@ -217,6 +217,29 @@ def test_values_and_errors_are_those_of_the_leader(pair, text_factory):
         pair.connect(statement_seconds=0.5).execute(f"{NUMBERS} SELECT count(*) FROM n, n AS b, n AS c, n AS d")
 
 
+@pytest.mark.parametrize("count", [400, pytest.param(20_000, marks=pytest.mark.long)])
+def test_random_queries_are_local_and_get_the_leaders_answers(pair, answers, count):
+    pair.remote.executescript(random_queries.SCHEMA)
+    pair.remote.executemany(random_queries.INSERT, [(value,) for value in random_queries.VALUES])
+    local = pair.connect(stale_seconds=3600)  # So no query goes to the leader for want of a proof.
+    local.create_function("here", 0, lambda: 1)
+    local.text_factory = pair.remote.text_factory = lambda data: ("text", data)
+    failed = 0
+
+    for sql, values in random_queries.take(count, seed=count):
+        expected = outcome(pair.remote, sql, values)
+        answers.clear()
+        assert outcome(local, sql, values) == expected, (sql, values)
+        if isinstance(expected[0], type):
+            failed += 1
+            # The leader repeats a query that fails on the copy, unless it calls a function of the program.
+            assert outcome(local, f"{sql} LIMIT -here()", values) == expected, (sql, values)
+        else:
+            assert answers == [sql]
+
+    assert 0 < failed < count / 2
+
+
 def play(pair, seed, statements):
     script = randomsql.Script(seed)
 
@@ -226,7 +249,7 @@ def play(pair, seed, statements):
         return None
 
     def compared(sql):
-        found = rows(pair.local, sql)  # With another SQLite than the leader's, only the second run can be local.
+        found = rows(pair.local, sql)
         assert outcome(pair.local, sql) == outcome(pair.remote, sql), f"seed {seed}: {sql}"
         return found
 
@@ -273,9 +296,9 @@ def test_close_ends_a_half_read_query(pair, closed):
     assert not [link for link in Path("/proc/self/fd").iterdir() if pair.name in os.path.realpath(link)]
 
 
-def test_an_interrupted_stream_does_not_look_complete(pair, monkeypatch):
+def test_an_interrupted_stream_does_not_look_complete(pair, sqlite_class, monkeypatch):
     cursor = pair.until_local(lambda: pair.local.execute(f"{NUMBERS} SELECT i FROM n"))
-    monkeypatch.setattr(CopyConnection, "_fetch", lambda *_: signal.raise_signal(signal.SIGINT))
+    monkeypatch.setattr(sqlite_class, "fetch", lambda *_: signal.raise_signal(signal.SIGINT))
     with pytest.raises(KeyboardInterrupt):
         cursor.fetchall()
 
@@ -290,9 +313,9 @@ def test_an_interrupted_stream_does_not_look_complete(pair, monkeypatch):
         ("PRAGMA max_page_count = 1; CREATE TABLE t (a)", "this machine's temporary"),
     ],
 )
-def test_a_query_that_is_too_costly_for_the_copy_spares_the_leader(pair, monkeypatch, script, words):
+def test_a_query_that_is_too_costly_for_the_copy_spares_the_leader(pair, sqlite_class, monkeypatch, script, words):
     with contextlib.closing(sqlite3.connect(":memory:")) as failing:
-        monkeypatch.setattr(CopyConnection, "_fetch", lambda *_: failing.executescript(script))
+        monkeypatch.setattr(sqlite_class, "start", lambda *_: failing.executescript(script))
 
         with pytest.raises(dbapi.DatabaseError, match=words):
             pair.until_local(pair.value)
@@ -356,12 +379,19 @@ def test_a_query_calls_the_programs_functions_outside_a_transaction(pair):
         pair.connect().execute("SELECT inverse(2)")
 
 
-def test_a_sqlite_of_another_version_runs_only_what_the_leader_has_accepted(pair, answers, monkeypatch):
-    monkeypatch.setattr(pair.local._session.reader, "_accepted", set())
-    answers.clear()
+def test_another_build_of_sqlite_runs_only_the_queries_with_the_programs_functions(pair, answers, caplog):
+    reader = pair.local._session.reader
+    pair.local.create_function("here", 0, lambda: 1)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(reader, "_build", ("3.0.0", *reader._build[1:]))
+        reader._attachment.close()
+        answers.clear()
 
-    assert pair.value() == 0
-    assert not answers
+        assert [pair.local.execute("SELECT here()").scalar(), pair.value(), pair.value()] == [1, 0, 0]
+        assert answers == ["SELECT here()"]
+        assert "SQLite 3.0.0 is another build than the leader's" in caplog.text
+    reader._attachment.close()  # A new leader has this effect.
+
     assert pair.until_local(pair.value) == 0
 
 
@@ -448,7 +478,6 @@ os.wait()
 """
 
 
-@pytest.mark.usefixtures("one_sqlite")
 def test_django_shares_one_proof_for_a_request_also_after_a_fork(pair):
     line = [sys.executable, "-c", DJANGO, json.dumps(pair.arguments)]
 

@@ -58,4 +58,10 @@ def changed(self, term, last):
         "lambda self, *_: True",
         f"{_UNIT}/test_queries.py::test_what_writes_attaches_or_describes_the_copy_raises",
     ),
+    Change(
+        "a local read runs on another build of SQLite than the leader's",
+        "dbaccessor.localreads.reader:LocalReader._has_leaders_build",
+        "lambda self: original(self) or True",
+        f"{_REAL}::test_another_build_of_sqlite_runs_only_the_queries_with_the_programs_functions",
+    ),
 )

@@ -9,7 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from dbaccessor.localreads import walfile
+from dbaccessor.dqlite import statements
+from dbaccessor.localreads import library, walfile
+from dbaccessor.localreads.python_sqlite import PythonSqlite
+from dbaccessor.localreads.queries import CopyConnection
 from dbaccessor.localreads.walfile import PAGE_BYTES, WalFile
 
 _STATE = "SELECT count(*), total(length(a)) FROM t"
@@ -47,7 +50,8 @@ class Source:
 
 
 @pytest.fixture
-def source(tmp_path: Path):
+def source(tmp_path: Path, monkeypatch):
+    monkeypatch.setattr(library, "chosen", lambda: PythonSqlite)  # The readers of these tests use that library.
     source = Source(tmp_path)
     with contextlib.closing(source.db), contextlib.closing(source.copy):
         yield source
@@ -74,6 +78,18 @@ def test_an_open_query_keeps_its_state_and_only_delays_the_checkpoint(source: So
         assert source.is_shown_by(new)
         assert source.copy.log_bytes > 4e6
         assert rows.fetchall() == [(1,), (2,), (3,)]
+
+
+def test_the_writer_sees_the_locks_of_a_local_read_in_its_own_process(tmp_path: Path):
+    source = Source(tmp_path)
+    source.write(f"INSERT INTO t SELECT zeroblob(1500) FROM json_each('{[0] * 2000}')")
+    reader = CopyConnection(library.chosen(), source.path, ())
+    with contextlib.closing(source.db), contextlib.closing(source.copy), contextlib.closing(reader):
+        rows = reader.run(statements.read("SELECT a FROM t"), (), 30, bool, bool)
+        source.write("UPDATE t SET a = randomblob(1500)")
+        source.copy.checkpoint_if_due()
+
+        assert set(rows.rows) == {(bytes(1500),)}
 
 
 def test_sqlite_recovers_the_log_without_its_index(source: Source, tmp_path: Path):
