@@ -86,7 +86,11 @@ class Attachment:
         if self._fresh_at <= since:
             # The threads that have waited for the lock share the next question.
             self._converse(lambda: self._fresh_at > since or self._prove())
-        return self._fresh_at > since and (self._dialer.caller is self._caller or self._dialer.caller == self._caller)
+        if (caller := self._dialer.caller) is not self._caller:
+            if caller != self._caller:
+                return False
+            self._caller = caller  # The next comparison is quicker.
+        return self._fresh_at > since
 
     def has_files(self, database: str) -> bool:
         """Return whether the names of this database's files have led to the keeper's until now."""

@@ -150,7 +150,7 @@ class LocalReader:
     def _take(self, attachment: Attachment, database: str, definitions: Definitions) -> _Idle | None:
         key = attachment, database, definitions, sqlfunctions.wanted()
         with self._lock:
-            idle = next((each for each in self._idle if each.key == key), None)
+            idle = self._find_idle(key)
             if idle is not None:
                 self._idle.remove(idle)
         if idle is None:
@@ -165,6 +165,12 @@ class LocalReader:
         finally:
             if vouched is None:
                 idle.connection.close()
+
+    def _find_idle(self, key: object) -> _Idle | None:
+        for idle in self._idle:
+            if idle.key == key:
+                return idle
+        return None
 
     def _give_back(self, idle: _Idle) -> None:
         with self._lock:
