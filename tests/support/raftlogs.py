@@ -41,9 +41,9 @@ def members(*names: str) -> bytes:
 
 
 def change(*names: str) -> bytes:
-    """A batch with an ordinary entry, and one that makes these the members."""
+    """A batch with a barrier, and an entry that makes these the members."""
     data = members(*names)
-    head = struct.pack("<QQB3xIQB3xI", 2, 1, 1, 5, 1, 3, len(data))
+    head = struct.pack("<QQB3xIQB3xI", 2, 1, 2, 5, 1, 3, len(data))
     return (
         struct.pack("<II", fileformat.checksum([head]), fileformat.checksum([bytes(8), data])) + head + bytes(8) + data
     )

@@ -24,6 +24,10 @@ from dbaccessor.schema.namespaces import CONTROLLER
 # A raft entry is a transaction if it is of the kind _COMMAND, and has the type _FRAMES in its first word.
 _COMMAND: Final = 1
 _FRAMES: Final = 2
+_BARRIER: Final = 2  # A kind of entry that changes nothing.
+_IGNORED_TYPES: Final = (1, 3, 4)  # Commands of old versions, which libdqlite skips.
+_FORMAT: Final = 1  # The first byte of a command, and the first word of a snapshot.
+_IS_COMMIT_OFFSET: Final = 12  # Behind the database's name.
 # The page count and page size in a transaction's entry. They follow the database's name and two words that we skip.
 _PAGES: Final = struct.Struct("<IH2x")
 # The bytes in a database's first page that contain its number of pages, and its application id.
@@ -75,7 +79,9 @@ def write_snapshot(path: Path, into: Path) -> dict[str, Path]:
     """Write the snapshot's databases into a folder, and return their files by name. Raises OSError and ValueError."""
     state = _Reader(snapshotfile.decompressed(path))
     databases = {}
-    _version, count = state.words(2)
+    version, count = state.words(2)
+    if version != _FORMAT:
+        raise ValueError(f"{path.name} has the unknown format {version}")
     for number in range(count):
         name = state.text()
         databases[name] = file = into / f"{number}.sqlite"
@@ -132,6 +138,22 @@ def _transactions(directory: Path, listing: Listing) -> Iterator[tuple[int, byte
 
 def is_transaction(kind: int, entry: bytes | memoryview) -> bool:
     return kind == _COMMAND and entry[1] == _FRAMES
+
+
+def is_understood(kind: int, entry: bytes | memoryview, page_bytes: int) -> bool:
+    """Return whether this entry has a known form. A later libdqlite may write others. Raises ValueError."""
+    if kind != _COMMAND:
+        return kind == _BARRIER or (kind == fileformat.CHANGE and entry[:1] == fileformat.MEMBERS_VERSION)
+    if len(entry) < WORD.size or entry[0] != _FORMAT:
+        return False
+    if entry[1] != _FRAMES:
+        return entry[1] in _IGNORED_TYPES
+    head = bytes(entry[:_MAX_HEAD_BYTES])
+    _, offset = values.text_at(head, WORD.size)
+    end = values.within(head, offset + 2 * WORD.size + _PAGES.size)
+    count, size = _PAGES.unpack_from(head, end - _PAGES.size)
+    is_whole = head[offset + _IS_COMMIT_OFFSET] == 1 and len(entry) == end + count * (WORD.size + size)
+    return bool(is_whole and size == page_bytes)
 
 
 def decode(entry: _Bytes) -> tuple[str, list[tuple[int, _Bytes]]]:

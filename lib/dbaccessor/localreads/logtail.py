@@ -95,6 +95,8 @@ class LogTail:
             segment = failure.enter_context(contextlib.closing(_Segment(self._directory / name, first)))
             # The name of an open segment has no index. Its first entry follows the files that were there when it came.
             if next(segment.batches(), None) is not None and Listing.of(self._directory) == listing:
+                if not segment.has_known_format():
+                    raise fileformat.UnknownFormat(f"{name} has an unknown format: install a proven libdqlite")
                 failure.pop_all()
                 return segment
         return None
@@ -133,6 +135,9 @@ class _Segment:
 
     def close(self) -> None:
         os.close(self._fd)
+
+    def has_known_format(self) -> bool:
+        return self._read(0, WORD.size) == fileformat.BEGINNING
 
     def batches(self) -> Iterator[_Batch]:
         """Yield the batches with an intact header. The next call begins with the batch at which the caller stops."""

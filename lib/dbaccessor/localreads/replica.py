@@ -61,6 +61,8 @@ class Replica:
         changes: dict[str, dict[int, bytes | memoryview]] = {}
         count = 0
         for entry in self._tail.read(term, last):
+            if not logcontent.is_understood(entry.kind, entry.data, walfile.PAGE_BYTES):
+                raise ValueError(f"the log's entry {entry.number} has an unknown format: install a proven libdqlite")
             if entry.kind == fileformat.CHANGE:
                 self.voters, self.changed = membership.voters_in(bytes(entry.data)), entry.number
             elif logcontent.is_transaction(entry.kind, entry.data):

@@ -29,12 +29,13 @@ def until(fact: Callable[[], object]) -> None:
         time.sleep(0.005)
 
 
-def creation(database: str) -> bytes:
+def creation(database: str, *, kind=1, version=1, command=2, is_commit=1, more=b"") -> bytes:
     """A batch whose entry writes the first page of a database."""
     with contextlib.closing(sqlite3.connect(":memory:")) as db:
         page = db.execute("PRAGMA user_version = 1").connection.serialize()
-    data = struct.pack("<BB6x8s16xIH2xQ", 1, 2, database.encode(), 1, len(page), 1) + page[:18] + b"\2\2" + page[20:]
-    head = struct.pack("<QQB3xI", 1, 1, 1, len(data))
+    data = struct.pack("<BB6x8s12xB3xIH2xQ", version, command, database.encode(), is_commit, 1, len(page), 1)
+    data += page[:18] + b"\2\2" + page[20:] + more
+    head = struct.pack("<QQB3xI", 1, 1, kind, len(data))
     return struct.pack("<II", fileformat.checksum([head]), fileformat.checksum([data])) + head + data
 
 
@@ -71,6 +72,23 @@ def test_too_many_databases_lose_the_copy_before_they_take_the_nodes_descriptors
     running.terms.indexes.committed = 1, 7
 
     until(lambda: "limit of 100 open files" in running.reason and not (tmp_path / board.FOLDER).exists())
+
+
+@pytest.mark.parametrize("novelty", [{"kind": 4}, {"version": 2}, {"command": 5}, {"is_commit": 0}, {"more": bytes(8)}])
+def test_an_entry_of_a_later_libdqlite_ends_the_copy(running: CopyKeeper, tmp_path: Path, novelty):
+    with (tmp_path / store.DATA / "open-1").open("ab") as log:
+        log.write(creation("known") + creation("later", **novelty))
+    running.terms.indexes.committed = 1, 4
+
+    until(lambda: "entry 4 has an unknown format" in running.reason and not (tmp_path / board.FOLDER).exists())
+
+
+def test_a_segment_of_a_later_libdqlite_ends_the_copy(running: CopyKeeper, tmp_path: Path):
+    (tmp_path / store.DATA / f"{3:016}-{3:016}").write_bytes(struct.pack("<Q", 2) + creation("later"))
+    (tmp_path / store.DATA / "open-1").rename(tmp_path / store.DATA / f"{1:016}-{2:016}")
+    running.terms.indexes.committed = 1, 3
+
+    until(lambda: "0003 has an unknown format" in running.reason)
 
 
 def test_the_copy_ends_with_its_node(running: CopyKeeper, tmp_path: Path):
