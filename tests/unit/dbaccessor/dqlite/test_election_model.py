@@ -13,6 +13,8 @@ import pytest
 import rafttalk
 from dbaccessor.dqlite.workarounds.raftaliases import Aliases
 
+pytestmark = pytest.mark.needs("spin", "gcc")
+
 MODELS = Path(rafttalk.__file__).parent
 IDS = (1, 2, 3)
 
