@@ -48,7 +48,7 @@ class NoHosts:
 async def served(log: Path, hosts: NoHosts | None = None) -> AsyncIterator[str]:
     """The service in this loop; yields its address."""
     server = await cloudserver.serve(Cloud(hosts or NoHosts(), cloudlog.CloudLog(log)), "127.0.0.1", 0)
-    async with server:
+    with contextlib.closing(server):  # From Python 3.12 on, `async with` would wait for every caller to hang up.
         yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
         # Whoever was accepted in this very moment has its socket in a task that has not begun. Cancelled now, it would
         # leave the socket open; so would it in a server that is closed. So nobody is accepted any more, the task goes

@@ -136,7 +136,7 @@ class Model:
         self._now, self._fail, self._act_on_reload = host, fails, node_acts
         for name, path in (("STATE_DIR", "state"), ("UNIT_FILE", "unit"), ("HACTL", "hactl")):
             self.patch.setattr(paths, name, host.root / path)
-        for name in ("JOBS_DIR", "JOBS_TMP_LINK"):
+        for name in ("JOBS_DIR", "JOBS_TMP_LINK", "JOBS_SOCKET", "START_PERMIT", "BACKUPS", "S3_ACCESS"):
             self.patch.setattr(paths, name, host.root / name.lower())
         self.patch.setattr(confinement, "DROP_IN", host.root / "unconfined.conf")
         relation = testing.PeerRelation(
@@ -236,5 +236,6 @@ class Model:
         self.patch.setattr(controlsocket, "status", lambda _: None)
         self.patch.setattr(controlsocket, "wait_until_serving", lambda *_: None)
         self.patch.setattr(workload, "install", lambda *_: False)
+        self.patch.setattr(workload, "permit_start", lambda: False)
         self.patch.setattr(workload, "ensure_running", ensure_running)
         self.patch.setattr(workload, "ask_for_hook", lambda *_: None)
