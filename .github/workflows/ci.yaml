@@ -14,18 +14,20 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
-  lint:
+  # What a newcomer runs first, as an ordinary user.
+  quick:
     runs-on: ubuntu-24.04
-    container: debian:12
-    timeout-minutes: 20
+    timeout-minutes: 30
     permissions:
       contents: read
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
-      - run: scripts/setup
-      - run: .venv/bin/tox -e lint,static,charmlint
+      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends nftables
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - run: scripts/test --quick
+      - run: scripts/demo --quick
 
   test:
     runs-on: ubuntu-24.04
@@ -38,12 +40,14 @@ jobs:
       contents: read
     steps:
       # Some tests take released versions from the history.
-      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git
+      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git systemd
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
           fetch-depth: 0
       - run: git config --system safe.directory "$GITHUB_WORKSPACE"
+      # The runner's kernel restricts the user namespaces that one test makes.
+      - run: echo 0 >/proc/sys/kernel/apparmor_restrict_unprivileged_userns
       - run: scripts/test
       - if: failure()
         uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
@@ -149,22 +153,11 @@ jobs:
       # The build fails if a library needs a newer glibc.
       AUDITWHEEL_PLAT: manylinux_2_28_${{ matrix.machine }}
     steps:
-      - run: dnf install -y --enablerepo=powertools automake gcc git libtool libuv-devel lz4-devel make python3.12
+      - run: dnf install -y gcc git python3.12
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
-      - name: Build the charm's version of libdqlite, with the wheel's SQLite
-        run: |
-          sqlite=$("$PYTHON" scripts/makesqlite.py)
-          tag=$(awk '$1 == "source-tag:" {print $2}' charmcraft.yaml)
-          git clone --depth 1 --branch "$tag" https://github.com/canonical/dqlite.git /tmp/dqlite
-          cd /tmp/dqlite
-          autoreconf -i
-          ./configure --prefix=/tmp/built --libdir=/tmp/built --disable-static --disable-backtrace \
-            SQLITE_CFLAGS="-I$sqlite" SQLITE_LIBS="-L$sqlite -lsqlite3"
-          make -j"$(nproc)" install
-          echo "LIBRARIES=/tmp/built:$sqlite" >>"$GITHUB_ENV"
-      - run: LD_LIBRARY_PATH=$LIBRARIES scripts/wheel
+      - run: scripts/wheel
       - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
         with:
           name: wheel-${{ matrix.machine }}
@@ -206,7 +199,7 @@ jobs:
   # so that a rerun repeats no upload. The environment `release` needs the secret CHARMCRAFT_AUTH.
   charmhub:
     if: startsWith(github.ref, 'refs/tags/v')
-    needs: [lint, test, juju, terraform, wheel-tests]
+    needs: [quick, test, juju, terraform, wheel-tests]
     runs-on: ubuntu-24.04
     environment: release
     timeout-minutes: 30
