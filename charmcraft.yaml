@@ -25,8 +25,8 @@ parts:
     # A checkout may hold an engine that was built for another machine. The other files are for the library's wheel.
     stage:
       - -lib/dbaccessor/dqlite/libdqlite.so.0*
-      - -lib/LICENSE
-      - -lib/licenses
+      - -lib/LICENSE*  # Here these two are dangling links, which only a wildcard matches.
+      - -lib/licenses*
       - -lib/pyproject.toml
     prime:
       - -lib/*.egg-info

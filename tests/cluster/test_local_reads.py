@@ -12,6 +12,8 @@ import pytest
 import preloaded
 import releases
 
+pytestmark = pytest.mark.needs("namespaces")
+
 SEEDS = [int(seed) for seed in os.environ.get("HA_CONTROLLER_SEEDS", "1").split()]
 SECONDS = float(os.environ.get("HA_CONTROLLER_FAULT_SECONDS", "90"))
 

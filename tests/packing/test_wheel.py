@@ -148,7 +148,9 @@ def test_an_index_on_the_text_of_a_real_keeps_its_rows_when_the_wheel_takes_over
     python = installed(tmp_path, wheel)
 
     (old, before), (new, after) = (
-        subprocess.check_output([python, "-c", PRICES], cwd=tmp_path, env=environment, text=True).splitlines()
+        subprocess.check_output(
+            [*memberprocesses.SHELL, python, "-c", PRICES], cwd=tmp_path, env=environment, text=True
+        ).splitlines()
         for environment in ({"HA_CONTROLLER_LIBDQLITE": "libdqlite.so.0"}, {})
     )
 
@@ -177,7 +179,7 @@ def test_pip_installs_the_project_and_it_runs_the_readme_without_the_checkout(so
 
 def test_without_a_compiler_pip_falls_back_but_never_replaces_an_engine(wheel, checkout, tmp_path):
     python = installed(tmp_path, wheel)
-    subprocess.run([python, "-c", PRICES], cwd=tmp_path, env={}, check=True)
+    subprocess.run([*memberprocesses.SHELL, python, "-c", PRICES], cwd=tmp_path, env={}, check=True)
     pip = [sys.executable, "-m", "pip", "--python", python]
     install = [*pip, "install", "-v", "--no-deps", "--no-compile", checkout / "lib"]
     bare = outside() | {"CC": "no-such-compiler", "XDG_CACHE_HOME": str(tmp_path / "cache")}
@@ -185,7 +187,14 @@ def test_without_a_compiler_pip_falls_back_but_never_replaces_an_engine(wheel, c
     refused = subprocess.run(install, env=bare, capture_output=True, text=True, check=False)
     subprocess.run([*pip, "uninstall", "-qy", "dbaccessor"], env=bare, check=True)
     fallen_back = subprocess.run(install, env=bare, capture_output=True, text=True, check=True)
-    member = subprocess.run([python, "-c", PRICES], cwd=tmp_path, env={}, capture_output=True, text=True, check=False)
+    member = subprocess.run(
+        [*memberprocesses.SHELL, python, "-c", PRICES],
+        cwd=tmp_path,
+        env={},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
 
     assert refused.returncode != 0
     assert "The installed version stays" in refused.stderr

@@ -196,7 +196,7 @@ def script() -> Any:
 def checkout(root: Path) -> Path:
     for name in ("src", "lib", "licenses"):
         # Byte code in the making has a name that is gone at the next moment.
-        shutil.copytree(ROOT / name, root / name, ignore=shutil.ignore_patterns("*.pyc.*"))
+        shutil.copytree(ROOT / name, root / name, symlinks=True, ignore=shutil.ignore_patterns("*.pyc.*"))
     for path in (*ROOT.glob("*.yaml"), *(ROOT / n for n in ("requirements.txt", "icon.svg", "LICENSE", "README.md"))):
         shutil.copy(path, root)
     return root
