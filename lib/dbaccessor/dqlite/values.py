@@ -6,12 +6,16 @@ is too short.
 
 from __future__ import annotations
 
+import functools
 import struct
 from collections.abc import Callable, Sequence
-from typing import Final
+from typing import Any, Final, TypeVar
 
 Value = int | float | str | bytes | None
 Parameters = Sequence[Value]
+
+_T = TypeVar("_T")
+_Reader = Callable[[bytes, int], tuple[_T, int]]
 
 WORD: Final = 8
 _U64: Final = struct.Struct("<Q")
@@ -76,23 +80,29 @@ def _encode_value(value: Value) -> tuple[int, bytes]:
 def within(body: bytes, end: int) -> int:
     """Check that `body` has at least `end` bytes, and return `end`. Raises ProtocolError."""
     if end > len(body):
-        raise ProtocolError(f"a response ends {end - len(body)} bytes too early")
+        raise _too_short(body, end)
     return end
 
 
-def u64_at(body: bytes, offset: int) -> tuple[int, int]:
-    end = within(body, offset + WORD)
-    return _U64.unpack_from(body, offset)[0], end
+def _too_short(body: bytes, end: int) -> ProtocolError:
+    return ProtocolError(f"a response ends {end - len(body)} bytes too early")
 
 
-def i64_at(body: bytes, offset: int) -> tuple[int, int]:
-    end = within(body, offset + WORD)
-    return _I64.unpack_from(body, offset)[0], end
+def _number_reader(layout: struct.Struct) -> _Reader[Any]:
+    unpack = layout.unpack_from
+
+    def number_at(body: bytes, offset: int) -> tuple[Any, int]:
+        try:
+            return unpack(body, offset)[0], offset + WORD
+        except struct.error:
+            raise _too_short(body, offset + WORD) from None
+
+    return number_at
 
 
-def _f64_at(body: bytes, offset: int) -> tuple[float, int]:
-    end = within(body, offset + WORD)
-    return _F64.unpack_from(body, offset)[0], end
+u64_at: Final[_Reader[int]] = _number_reader(_U64)
+i64_at: Final[_Reader[int]] = _number_reader(_I64)
+_f64_at: Final[_Reader[float]] = _number_reader(_F64)
 
 
 def text_at(body: bytes, offset: int) -> tuple[str, int]:
@@ -121,7 +131,7 @@ def _boolean_at(body: bytes, offset: int) -> tuple[bool, int]:
     return bool(value), end
 
 
-VALUES: Final[dict[int, Callable[[bytes, int], tuple[Value, int]]]] = {
+_READERS: Final[dict[int, _Reader[Value]]] = {
     _INTEGER: i64_at,
     _FLOAT: _f64_at,
     _TEXT_CODE: _stored_text_at,
@@ -131,3 +141,14 @@ VALUES: Final[dict[int, Callable[[bytes, int], tuple[Value, int]]]] = {
     _ISO8601: _stored_text_at,
     _BOOLEAN: _boolean_at,
 }
+
+
+# Most rows of a result have the same types.
+@functools.lru_cache(maxsize=256)
+def readers(codes: bytes, count: int) -> tuple[_Reader[Value], ...]:
+    """Return the function that reads each value of a row. `codes` has four bits for each. Raises ProtocolError."""
+    within(codes, (count + 1) // 2)
+    try:
+        return tuple(_READERS[codes[column // 2] >> column % 2 * 4 & 0xF] for column in range(count))
+    except KeyError as error:
+        raise ProtocolError(f"a value of the unknown type {error}") from None

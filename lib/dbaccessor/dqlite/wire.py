@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from dbaccessor.dqlite import values
-from dbaccessor.dqlite.values import WORD, i64_at, text_at, u64_at, within
+from dbaccessor.dqlite.values import WORD, i64_at, text_at, u64_at
 from dbaccessor.dqlite.values import Parameters as Parameters
 from dbaccessor.dqlite.values import ProtocolError as ProtocolError
 from dbaccessor.dqlite.values import Value as Value
@@ -233,6 +233,12 @@ def _decode_members(body: bytes) -> Members:
     return Members(tuple(members))
 
 
+# A program's statements report the same few counts again and again.
+@functools.lru_cache(maxsize=8)
+def _decode_result(body: bytes) -> Result:
+    return Result(*_fields(body, i64_at, u64_at))
+
+
 def _decode_empty(body: bytes) -> Empty:
     _fields(body, u64_at)
     return Empty()
@@ -253,14 +259,10 @@ def _decode_rows(body: bytes) -> RowsPart:
     while (marker := body[offset : offset + WORD]) != _ROWS_DONE and marker != _ROWS_MORE:
         if not count:
             raise ProtocolError("a row without columns")
-        codes = body[offset : offset + code_bytes]
-        offset = within(body, offset + code_bytes)
+        readers = values.readers(body[offset : offset + code_bytes], count)
+        offset += code_bytes
         row: list[Value] = []
-        for i in range(count):
-            code = codes[i // 2] >> i % 2 * 4 & 0xF
-            read = values.VALUES.get(code)
-            if read is None:
-                raise ProtocolError(f"a value of the unknown type {code}")
+        for read in readers:
             value, offset = read(body, offset)
             row.append(value)
         rows.append(tuple(row))
@@ -274,7 +276,7 @@ _RESPONSES: Final[dict[int, Callable[[bytes], Response]]] = {
     1: _decode_server,
     3: _decode_members,
     4: _decode_empty,
-    6: lambda body: Result(*_fields(body, i64_at, u64_at)),
+    6: _decode_result,
     _ROWS: _decode_rows,
     8: _decode_empty,
 }
