@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import itertools
 import struct
+
+from dbaccessor.dqlite.raft import protocol
+from dbaccessor.dqlite.workarounds import raftaliases
 
 
 def words(*values: int) -> bytes:
@@ -54,3 +58,10 @@ def install_snapshot(term: int, configuration: bytes, data: bytes, unused: bytes
 
 def timeout_now(term: int) -> bytes:
     return message(6, words(term, 10, term))
+
+
+def with_aliases(data: bytes, *cuts: int) -> bytes:
+    """Return what a proxy's aliases make of a connection's bytes, which arrive cut at these offsets."""
+    messages = protocol.Messages()
+    chunks = [memoryview(data)[start:end] for start, end in itertools.pairwise([0, *sorted(cuts), len(data)])]
+    return b"".join(protocol.join(raftaliases.rewrite(messages.feed(chunk))) for chunk in chunks)

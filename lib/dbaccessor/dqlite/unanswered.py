@@ -5,7 +5,7 @@ A client may send several requests at once, so this module counts them and their
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 from dbaccessor.dqlite import wire
 
@@ -69,23 +69,25 @@ class _Messages:
         self._skip = skip
         self._kind: int | None = None
         self._mark = 0
-        self._head = bytearray()
+        self._held = b""  # The beginning of a header.
 
-    def feed(self, data: memoryview) -> Iterator[tuple[int, int, int]]:
-        """Yield (type, last byte, `Request.mark`) for each message that ends in `data`. Exhaust this generator."""
-        while data and not self.lost:
-            if self._skip:
-                passed = min(self._skip, len(data))
-                self._skip -= passed
-                if not self._skip and self._kind is not None:
-                    yield self._kind, data[passed - 1], self._mark
-                data = data[passed:]
-                continue
-            missing = wire.HEADER.size - len(self._head)
-            self._head += data[:missing]
-            data = data[missing:]
-            if len(self._head) == wire.HEADER.size:
-                words, self._kind, _schema, self._mark = wire.HEADER.unpack(self._head)
-                self._head.clear()
-                self._skip = 8 * words
-                self.lost = not words
+    def feed(self, data: memoryview) -> list[tuple[int, int, int]]:
+        """Return (type, last byte, `Request.mark`) for each message that ends in `data`."""
+        if self._held:
+            data = memoryview(self._held + data)
+            self._held = b""
+        ended = []
+        size = len(data)
+        end = self._skip  # Where the present message ends in `data`.
+        while end <= size and not self.lost:
+            if end and self._kind is not None:
+                ended.append((self._kind, data[end - 1], self._mark))
+            if size - end < wire.HEADER.size:
+                self._held = data[end:].tobytes()
+                end = size
+                break
+            words, self._kind, _schema, self._mark = wire.HEADER.unpack_from(data, end)
+            self.lost = not words
+            end += wire.HEADER.size + 8 * words
+        self._skip = end - size
+        return ended

@@ -23,9 +23,8 @@ from dbaccessor.dqlite import localnode
 from dbaccessor.dqlite.localnode import LocalNode
 from dbaccessor.dqlite.raft import logcomparison
 from dbaccessor.dqlite.unanswered import PendingResponses
-from dbaccessor.dqlite.workarounds import datacopy, interrupts
+from dbaccessor.dqlite.workarounds import datacopy, interrupts, raftaliases
 from dbaccessor.dqlite.workarounds.oldentries import OldEntries
-from dbaccessor.dqlite.workarounds.raftaliases import Aliases
 from dbaccessor.network import admission, listener, peeruser, preamble, succession
 from dbaccessor.network.admission import Refusal
 from dbaccessor.network.dial import prepare
@@ -250,11 +249,11 @@ class Proxy:
             if (terms := self._terms_of(dqlite_id)) is None:
                 inner.close()
                 return
-            hearing, arriving, stale_seconds = Listener(terms, hello.dqlite_id), self._mending(terms), _STALE_SECONDS
+            hearing = Listener(terms, hello.dqlite_id)
+            arriving = self._mending(terms, hearing)
+            stale_seconds = _STALE_SECONDS
         owed = PendingResponses(self.thread.loop.time) if hello.purpose == "client" else None
-        guest.pump = Pump(
-            stream, inner, node=True, listener=hearing, stale_seconds=stale_seconds, owed=owed, arriving=arriving
-        )
+        guest.pump = Pump(stream, inner, node=True, stale_seconds=stale_seconds, owed=owed, arriving=arriving)
         if hearing is not None:
             hearing.is_taken = guest.pump.is_taken
         try:
@@ -267,10 +266,10 @@ class Proxy:
     def _encode_read_index(self, terms: Terms, report: TermReport) -> bytes:
         return terms.indexes.report(report.newest, self.is_changing).encode()
 
-    def _mending(self, terms: Terms) -> Filter:
-        """Return the workarounds that change the messages of one raft connection before the node gets them."""
-        aliases, old = Aliases(), OldEntries(self._data_dir, lambda: terms.following.offered > 0)
-        return lambda data: old.without(aliases.rewrite(data))
+    def _mending(self, terms: Terms, hearing: Listener) -> Filter:
+        """Return the filter of one raft connection. `hearing` reads each message before the workarounds change it."""
+        old = OldEntries(self._data_dir, lambda: terms.following.offered > 0)
+        return lambda data: old.without(raftaliases.rewrite(hearing(data)))
 
     def _terms_of(self, dqlite_id: int) -> Terms | None:
         """Return the raft terms of the local node. None if it is stopping, or no longer has this Dqlite id."""

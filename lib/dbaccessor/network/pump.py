@@ -24,7 +24,7 @@ from dbaccessor.dqlite.workarounds import draining
 from dbaccessor.network.tlsstream import NOT_NOW, Socket, Stream, forget_failure
 
 _CHUNK = 64 * 1024
-# One read under TLS returns at most one record.
+# One read under TLS returns at most one record. A chunk is larger, so no decrypted bytes stay behind after a read.
 _RECORD = 16 * 1024
 # After this many reads, the loop's other callbacks get their turn.
 _BURST = 8
@@ -39,19 +39,17 @@ class Pump:
     """Copies bytes both ways between a connection to another controller and a local socket, until one of them ends.
 
     - `node`: true if the local socket leads to a Dqlite node, and must be closed by `workarounds.draining`.
-    - `listener` receives the other controller's bytes, each before the local socket gets it.
     - `stale_seconds`: if the local side accepts nothing for this long, and then accepts data again, the pump ends. The
       sender then opens a new connection, and repeats only what is still needed.
     - `owed` sees all bytes on a client's connection, and knows which requests are unanswered.
     - `passing` decides which of the local side's bytes the other controller gets.
-    - `arriving` does the same in the other direction, after `listener`.
+    - `arriving` does the same in the other direction.
     """
 
     outer: Stream
     inner: socket.socket
     _: KW_ONLY
     node: bool
-    listener: Listener | None = None
     stale_seconds: float = math.inf
     owed: PendingResponses | None = None
     passing: Filter | None = None
@@ -62,7 +60,7 @@ class Pump:
         self._loop = asyncio.get_running_loop()
         self._over: asyncio.Future[bool] = self._loop.create_future()
         buffer, stream, inner = memoryview(bytearray(_CHUNK)), self.outer.socket, self.inner
-        asked, answers = (self.listener, None) if self.owed is None else (self.owed.asked, self.owed.answered)
+        asked, answers = (None, None) if self.owed is None else (self.owed.asked, self.owed.answered)
         loop, stale_seconds = self._loop, self.stale_seconds
         self._ways = (
             _Direction(
@@ -198,9 +196,6 @@ class _Direction:
             return
         except OSError:
             self._fail()
-            return
-        if isinstance(self.source, ssl.SSLSocket) and self.source.pending():
-            self.loop.call_soon(self._move)
 
     def _push(self, data: memoryview) -> None:
         """Write `data` to the sink. Keep what the sink does not accept, and read nothing more until it is written."""

@@ -15,9 +15,10 @@ from collections.abc import Callable
 from typing import Final
 
 from dbaccessor.dqlite import localnode
+from dbaccessor.dqlite.raft import protocol
 from dbaccessor.dqlite.raft.protocol import Message, UnknownMessage
+from dbaccessor.dqlite.workarounds import raftaliases
 from dbaccessor.dqlite.workarounds.deadlinks import DeadLinks
-from dbaccessor.dqlite.workarounds.raftaliases import Aliases
 from dbaccessor.dqlite.workarounds.raftrepeats import Repeats
 from dbaccessor.network import dial, preamble
 from dbaccessor.network.dial import Dialer, DialError, RefusedByPeer
@@ -138,16 +139,16 @@ class RaftDialer:
             stored=lambda: self._stored(answer.dqlite_id),
         )
         # The other controller's proxy sets the aliases too, unless it runs an earlier version, as during a refresh.
-        pump = Pump(stream, ours, node=False, passing=functools.partial(self._guard, repeats, Aliases()))
+        pump = Pump(stream, ours, node=False, passing=functools.partial(self._guard, repeats))
         task = self._thread.own(pump.run(), pump.close)
         self.processes[task] = answer.process
         task.add_done_callback(self.processes.pop)
         self.dead_links.add(stream.socket, task.cancel)
         return theirs
 
-    def _guard(self, repeats: Repeats, aliases: Aliases, data: memoryview) -> memoryview:
+    def _guard(self, repeats: Repeats, data: memoryview) -> memoryview:
         try:
-            return aliases.rewrite(repeats.without(data))
+            return protocol.join(raftaliases.rewrite(repeats.without(data)))
         except UnknownMessage as error:
             self._on_unparsed(error)
             raise

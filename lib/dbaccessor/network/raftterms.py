@@ -25,7 +25,7 @@ from typing import Final, NamedTuple, cast
 from dbaccessor import transports
 from dbaccessor.dqlite.raft.following import Following
 from dbaccessor.dqlite.raft.progress import Progress
-from dbaccessor.dqlite.raft.protocol import LogEnd, Message, Traffic, UnknownMessage
+from dbaccessor.dqlite.raft.protocol import LogEnd, Message, Pieces, Traffic, UnknownMessage
 from dbaccessor.dqlite.raft.readindex import Indexes
 from dbaccessor.network.tlsstream import NOT_NOW, Stream, forget_failure
 
@@ -157,13 +157,13 @@ class Listener:
     def log_end(self) -> LogEnd | None:
         return self._traffic.log_end
 
-    def __call__(self, data: memoryview) -> None:
+    def __call__(self, data: memoryview) -> Pieces:
         self.heard_at = time.monotonic()
         self.silent = False
         try:
-            self._traffic.feed(data)
+            return self._traffic.feed(data)
         except UnknownMessage as error:
-            # The messages before it in `data` were recorded, but will not reach the node. So the records are void.
+            # The sender may be a later version, whose earlier messages were misread. So the records are void.
             self._terms.end()
             self._terms.record_unparsed(error)
             raise

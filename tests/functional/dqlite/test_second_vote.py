@@ -13,7 +13,6 @@ import rafttalk
 from dbaccessor import errors
 from dbaccessor.dqlite.raft import requests
 from dbaccessor.dqlite.workarounds.nodehandle import MAX_ID
-from dbaccessor.dqlite.workarounds.raftaliases import Aliases
 from dqlitenodes import DEADLINE_SECONDS, Processes, until
 
 # A handover stays open for 15 latencies.
@@ -22,9 +21,9 @@ LATENCY_MS = 200
 
 def say(nodes: Processes, to: int, speaker: int, message: bytes, *, aliases: bool) -> None:
     """Return when the node has handled the message: it closes the connection only then."""
-    said = memoryview(requests.introduction(nodes.ids[speaker], nodes.name(speaker)) + message)
+    said = requests.introduction(nodes.ids[speaker], nodes.name(speaker)) + message
     with socket.create_connection(("127.0.0.1", nodes.ports[to]), DEADLINE_SECONDS) as stream:
-        stream.sendall(Aliases().rewrite(said) if aliases else said)
+        stream.sendall(rafttalk.with_aliases(said) if aliases else said)
         stream.shutdown(socket.SHUT_WR)
         assert stream.recv(1) == b""
 

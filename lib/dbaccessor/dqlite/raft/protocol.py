@@ -11,7 +11,7 @@ pre-vote, the sender asks about a term that it is not in yet. So a message about
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from dbaccessor.dqlite import wire
@@ -58,7 +58,15 @@ class Message(NamedTuple):
     payload_bytes: int
 
 
-def _read_message(kind: int, header: bytearray) -> Message:
+# Consecutive bytes of a connection. The piece that is a raft header, and only that one, comes with its message.
+Pieces = list[tuple[bytes | memoryview, Message | None]]
+
+
+def join(pieces: Pieces) -> memoryview:
+    return memoryview(b"".join([piece for piece, _ in pieces]))
+
+
+def _read_message(kind: int, header: memoryview) -> Message:
     words = struct.unpack_from(f"<{len(header) // 8}Q", header)
     if len(header) in _BARE.get(kind, ()):
         return Message(kind, words, 0)
@@ -74,61 +82,73 @@ def _read_message(kind: int, header: bytearray) -> Message:
 class Messages:
     """Splits the bytes that one node sends on a connection into messages.
 
-    `rest` is how many payload bytes of the last message are still missing. `held` has the bytes that have arrived, but
-    that `feed` has not yielded yet.
+    A connection has one such parser, and all its guards work on the resulting pieces. `rest` is how many payload bytes
+    of the last message are still missing.
     """
 
     def __init__(self) -> None:
         self.rest = 0
-        self.held = bytearray()
-        self._need = len(wire.HELLO)
-        self._greeted = self._is_raft = False
+        self._held = bytearray()  # The beginning of a header.
+        self._needed_bytes = 0  # That header has at least this length.
+        self._greeted = False
+        self._is_raft = False
 
-    def feed(self, data: memoryview) -> Iterator[tuple[memoryview | bytearray, Message | None]]:
-        """Yield all bytes in order, as (piece, message). `message` is None unless the piece is a raft header.
+    def feed(self, data: memoryview) -> Pieces:
+        """Return all bytes in order, except an incomplete header. The pieces are valid as long as `data` is.
 
-        Exhaust this generator. Raises UnknownMessage; do not call `feed` again after that.
+        Raises UnknownMessage; do not call `feed` again after that.
         """
+        if self._held:
+            self._held += data
+            if len(self._held) < self._needed_bytes:
+                return []
+            data = memoryview(self._held)
+            self._held = bytearray()
+        pieces: Pieces = []
         while data:
-            if self.rest:
-                part, data = data[: self.rest], data[self.rest :]
-                self.rest -= len(part)
-                yield part, None
-                continue
-            missing = self._need - len(self.held)
-            self.held += data[:missing]
-            data = data[missing:]
-            if len(self.held) < self._need:
-                return
             message = None
-            if self._is_raft:
-                message = self._read_raft()
+            if self.rest:
+                size = min(self.rest, len(data))
+                self.rest -= size
+            elif self._is_raft:
+                size, message = self._read_raft(data)
             else:
-                self._read_request()
-            if len(self.held) >= self._need:
-                piece, self.held = self.held, bytearray()
-                self._need = _HEAD.size if self._is_raft else wire.HEADER.size
-                yield piece, message
+                size = self._read_request(data)
+            if size > len(data):
+                self._held += data
+                self._needed_bytes = size
+                break
+            pieces.append((data[:size], message))
+            data = data[size:]
+        return pieces
 
-    def _read_request(self) -> None:
+    def _read_request(self, data: memoryview) -> int:
+        """Read the version or a request's header, if `data` has all of it. Return its length, which is one word."""
+        size = wire.HEADER.size
+        if len(data) < size:
+            return size
         if self._greeted:
-            words, request, _, _ = wire.HEADER.unpack(self.held)
-            self.rest, self._is_raft = 8 * words, request == CONNECT
-        elif self.held != wire.HELLO:
-            raise UnknownMessage(f"the protocol's version is {int.from_bytes(self.held, 'little')}")
+            words, request, _, _ = wire.HEADER.unpack_from(data)
+            self.rest = 8 * words
+            self._is_raft = request == CONNECT
+        elif data[:size] != wire.HELLO:
+            raise UnknownMessage(f"the protocol's version is {int.from_bytes(data[:size], 'little')}")
         self._greeted = True
+        return size
 
-    def _read_raft(self) -> Message | None:
-        """Return the message if its whole header has arrived. If not, set `_need` to the header's length."""
-        kind, length = _HEAD.unpack_from(self.held)
+    def _read_raft(self, data: memoryview) -> tuple[int, Message | None]:
+        """Return the header's length as far as it is known, and the message if `data` has the whole header."""
+        if len(data) < _HEAD.size:
+            return _HEAD.size, None
+        kind, length = _HEAD.unpack_from(data)
         if not 8 <= length <= _MAX_HEADER:
             raise UnknownMessage(f"a message of type {kind} has a header of {length} bytes")
-        self._need = _HEAD.size + length
-        if len(self.held) < self._need:
-            return None
-        message = _read_message(kind, self.held[_HEAD.size :])
+        size = _HEAD.size + length
+        if len(data) < size:
+            return size, None
+        message = _read_message(kind, data[_HEAD.size : size])
         self.rest = message.payload_bytes
-        return message
+        return size, message
 
 
 class Traffic:
@@ -166,11 +186,13 @@ class Traffic:
         """
         return self._earlier_end if self._messages.rest else self._log_end
 
-    def feed(self, data: memoryview) -> None:
-        """Take the next bytes, in pieces of any size. Raises UnknownMessage; do not call `feed` again after that."""
-        for _, message in self._messages.feed(data):
+    def feed(self, data: memoryview) -> Pieces:
+        """Do what `Messages.feed` does, and report the messages."""
+        pieces = self._messages.feed(data)
+        for _, message in pieces:
             if message is not None:
                 self._report(message)
+        return pieces
 
     def _report(self, message: Message) -> None:
         self._on_message(message)

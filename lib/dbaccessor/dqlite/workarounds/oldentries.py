@@ -33,7 +33,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from dbaccessor.dqlite.raft.fileformat import Listing
-from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, Message, Messages
+from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, Message, Pieces
 
 
 class OldEntries:
@@ -45,18 +45,17 @@ class OldEntries:
     def __init__(self, directory: Path, is_offered: Callable[[], bool]) -> None:
         self._directory = directory
         self._is_offered = is_offered
-        self._messages = Messages()
         self._last_index = -1  # The index at which the previous AppendEntries ended.
         self._skip_bytes = 0
         self._has_first_entry = False  # Whether the message that is passing begins with entry 1.
 
-    def without(self, data: memoryview) -> memoryview:
-        """Take the leader's next bytes, in pieces of any size. Return the bytes to give to the node now.
+    def without(self, pieces: Pieces) -> memoryview:
+        """Take the leader's next pieces. Return the bytes to give to the node now.
 
         Raises OSError if the connection has to end. The leader then sends its entries again.
         """
         kept = bytearray()
-        for part, message in self._messages.feed(data):
+        for part, message in pieces:
             if message is not None:
                 kept += self._header(message) or part
                 continue

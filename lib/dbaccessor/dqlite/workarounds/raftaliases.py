@@ -23,7 +23,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from dbaccessor.dqlite.raft.protocol import REQUEST_VOTE, Messages
+from dbaccessor.dqlite.raft.protocol import REQUEST_VOTE, Pieces
 
 # A vote request begins with four little-endian words: its type, its length, the term, and the candidate's id.
 _TOP_BYTE_OF_ID: Final = 4 * 8 - 1
@@ -31,18 +31,15 @@ _TOP_BYTE_OF_ID: Final = 4 * 8 - 1
 _TOP_BIT: Final = 0x80
 
 
-class Aliases:
-    """Rewrites one direction of one raft connection. A request that already has an alias stays as it is."""
+def rewrite(pieces: Pieces) -> Pieces:
+    """Return the pieces with an alias in each vote request. A request that already has an alias stays as it is."""
+    return [
+        (_with_alias(piece) if message is not None and message.kind == REQUEST_VOTE else piece, message)
+        for piece, message in pieces
+    ]
 
-    def __init__(self) -> None:
-        self._messages = Messages()
 
-    def rewrite(self, data: memoryview) -> memoryview:
-        """Take the sender's next bytes, in pieces of any size. Return those to forward now. Raises UnknownMessage."""
-        rewritten = bytearray()
-        for part, message in self._messages.feed(data):
-            start = len(rewritten)
-            rewritten += part
-            if message is not None and message.kind == REQUEST_VOTE:
-                rewritten[start + _TOP_BYTE_OF_ID] |= _TOP_BIT
-        return memoryview(rewritten)
+def _with_alias(request: bytes | memoryview) -> bytes:
+    rewritten = bytearray(request)
+    rewritten[_TOP_BYTE_OF_ID] |= _TOP_BIT
+    return bytes(rewritten)

@@ -24,7 +24,7 @@ from collections.abc import Callable
 from typing import Final
 
 from dbaccessor.dqlite.raft import protocol
-from dbaccessor.dqlite.raft.protocol import Message, Messages
+from dbaccessor.dqlite.raft.protocol import Message, Messages, Pieces
 
 # Smaller duplicates are forwarded, because they delay nothing: at 1 Gbit/s, this much takes half a millisecond.
 _LARGE_BYTES: Final = 64 * 1024
@@ -57,14 +57,14 @@ class Repeats:
         self._passed_at = float("-inf")  # The time at which payload was last forwarded.
         self._repeated_since: float | None = None  # Since when `_last` is repeated without an acknowledgement.
 
-    def without(self, data: memoryview) -> memoryview:
-        """Take the leader's next bytes, in pieces of any size. Return the bytes to send to the follower now.
+    def without(self, data: memoryview) -> Pieces:
+        """Take the leader's next bytes, in any amount. Return the pieces to send to the follower now.
 
         Raises ConnectionError if the connection has to end.
         """
         if self._has_given_up:  # Raise one call late, so that the follower gets the last forwarded message whole.
             raise ConnectionAbortedError("the follower does not acknowledge entries")
-        kept = bytearray()
+        kept: Pieces = []
         for part, message in self._messages.feed(data):
             if message is not None:
                 self._on_message(message)
@@ -72,8 +72,8 @@ class Repeats:
             elif self._passes:
                 self._passed_at = self._clock()
             if self._passes:
-                kept += part
-        return memoryview(kept)
+                kept.append((part, message))
+        return kept
 
     def _is_news(self, message: Message) -> bool:
         if self._has_given_up:

@@ -6,7 +6,7 @@ CHANGES = (
     Change(
         "a member that began with a snapshot is sent entries from before it",
         "dbaccessor.dqlite.workarounds.oldentries:OldEntries.without",
-        "lambda self, data: data",
+        "lambda self, pieces: memoryview(b''.join(piece for piece, _ in pieces))",
         "tests/functional/dbaccessor/test_catching_up.py"
         "::test_member_that_began_with_a_snapshot_follows_a_leader_that_it_has_missed",
     ),

@@ -12,9 +12,9 @@ CHANGES = (
         """
 def changed(self, data):
     try:
-        yield from original(self, data)
+        return original(self, data)
     except UnknownMessage:
-        yield data, None
+        return [(data, None)]
 """,
         "tests/unit/dbaccessor/network/proxy/test_terms.py::test_no_vote_request_passes_behind_an_unparsable_message",
     ),

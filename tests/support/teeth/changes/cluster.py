@@ -109,8 +109,8 @@ def changed(library, *rest):
     ),
     Change(
         "a leader that hands over votes twice in one term",
-        "dbaccessor.dqlite.workarounds.raftaliases:Aliases.rewrite",
-        "lambda self, data: data",
+        "dbaccessor.dqlite.workarounds.raftaliases:rewrite",
+        "lambda pieces: pieces",
         "tests/unit/dbaccessor/dqlite/test_election_model.py::test_no_term_has_two_leaders",
     ),
     Change(

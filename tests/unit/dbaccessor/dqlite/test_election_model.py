@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 import rafttalk
-from dbaccessor.dqlite.workarounds.raftaliases import Aliases
 
 pytestmark = pytest.mark.needs("spin", "gcc")
 
@@ -25,7 +24,7 @@ def ids_after_a_proxy() -> list[int]:
     found = []
     for dqlite_id in IDS:
         request = rafttalk.opening(dqlite_id) + rafttalk.request_vote(2, pre=False, candidate=dqlite_id)
-        _term, candidate, *_ = struct.unpack("<5Q", Aliases().rewrite(memoryview(request))[-40:])
+        _term, candidate, *_ = struct.unpack("<5Q", rafttalk.with_aliases(request)[-40:])
         found.append(small.setdefault(candidate, len(small) + 1))
     return found
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import struct
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import rafttalk
+from dbaccessor.dqlite.raft.protocol import Messages
 from dbaccessor.dqlite.workarounds.oldentries import OldEntries
+from dbaccessor.network.pump import Filter
 
 OPENING = rafttalk.opening(8)
 # A leader's log: the term and the content of the entries 1 to 12.
@@ -33,9 +36,15 @@ def add_snapshot(directory: Path, index: int) -> None:
         (directory / f"snapshot-77-{index}-1{suffix}").touch()
 
 
-def passed(old: OldEntries, data: bytes, *cuts: int) -> bytes:
+def connection(directory: Path, is_offered: Callable[[], bool]) -> Filter:
+    messages = Messages()
+    old = OldEntries(directory, is_offered)
+    return lambda data: old.without(messages.feed(data))
+
+
+def passed(old: Filter, data: bytes, *cuts: int) -> bytes:
     ends = [0, *sorted(cuts), len(data)]
-    return b"".join(bytes(old.without(memoryview(data)[a:b])) for a, b in itertools.pairwise(ends))
+    return b"".join(bytes(old(memoryview(data)[a:b])) for a, b in itertools.pairwise(ends))
 
 
 @given(st.data(), st.integers(0, 14), st.integers(1, len(LOG)))
@@ -47,13 +56,13 @@ def test_message_begins_at_the_snapshot_and_keeps_its_last_entry_for_any_chunkin
         if snapshot:
             add_snapshot(Path(folder), snapshot)
 
-        found = passed(OldEntries(Path(folder), lambda: False), said, *cuts)
+        found = passed(connection(Path(folder), lambda: False), said, *cuts)
 
     assert found == OPENING + 2 * (sent(min(last, max(after, snapshot)), last) + OTHERS)
 
 
 def test_snapshot_that_appears_during_a_connection_counts(tmp_path):
-    old = OldEntries(tmp_path, lambda: False)
+    old = connection(tmp_path, lambda: False)
     assert passed(old, OPENING + sent(2)) == OPENING + sent(2)
 
     add_snapshot(tmp_path, 7)
@@ -62,11 +71,11 @@ def test_snapshot_that_appears_during_a_connection_counts(tmp_path):
 
 
 def test_node_that_may_be_installing_a_snapshot_never_gets_entry_1(tmp_path):
-    assert passed(OldEntries(tmp_path, lambda: True), OPENING + sent(0)) == OPENING + sent(1)
+    assert passed(connection(tmp_path, lambda: True), OPENING + sent(0)) == OPENING + sent(1)
 
 
 def test_message_from_entry_1_is_not_completed_once_the_node_has_a_snapshot(tmp_path):
-    old = OldEntries(tmp_path, lambda: False)
+    old = connection(tmp_path, lambda: False)
     passed(old, OPENING + sent(0)[:-1])
 
     add_snapshot(tmp_path, 7)
@@ -80,4 +89,4 @@ def test_unknown_raft_messages_end_the_connection(tmp_path):
     strange = OPENING + rafttalk.message(99, rafttalk.words(3)) + sent(0)
 
     with pytest.raises(ConnectionError, match="type 99"):
-        passed(OldEntries(tmp_path, lambda: False), strange, 5, len(strange) - 70)
+        passed(connection(tmp_path, lambda: False), strange, 5, len(strange) - 70)

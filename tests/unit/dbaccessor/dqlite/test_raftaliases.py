@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import itertools
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 import rafttalk
 from dbaccessor.dqlite.workarounds.nodehandle import MAX_ID
-from dbaccessor.dqlite.workarounds.raftaliases import Aliases
 
 OPENING = rafttalk.opening(8)
 # A row may contain any bytes, also those of a vote request.
@@ -25,12 +22,6 @@ OTHERS = (
 )
 
 
-def rewritten(data: bytes, *cuts: int) -> bytes:
-    aliases = Aliases()
-    ends = [0, *sorted(cuts), len(data)]
-    return b"".join(bytes(aliases.rewrite(memoryview(data)[a:b])) for a, b in itertools.pairwise(ends))
-
-
 @given(st.data(), st.integers(1, MAX_ID), st.booleans(), st.lists(st.sampled_from(OTHERS), max_size=4))
 def test_only_the_candidate_id_changes_for_any_chunking(data, candidate: int, pre: bool, others: list[bytes]):
     def conversation(dqlite_id: int) -> bytes:
@@ -39,17 +30,17 @@ def test_only_the_candidate_id_changes_for_any_chunking(data, candidate: int, pr
     said = conversation(candidate)
     cuts = data.draw(st.lists(st.integers(0, len(said)), max_size=20))
 
-    assert rewritten(said, *cuts) == conversation(candidate + MAX_ID + 1)
+    assert rafttalk.with_aliases(said, *cuts) == conversation(candidate + MAX_ID + 1)
 
 
 def test_the_second_proxy_keeps_the_alias_of_the_first():
-    once = rewritten(OPENING + rafttalk.request_vote(3, pre=False))
+    once = rafttalk.with_aliases(OPENING + rafttalk.request_vote(3, pre=False))
 
-    assert rewritten(once) == once
+    assert rafttalk.with_aliases(once) == once
 
 
 def test_unknown_raft_messages_end_the_connection():
     strange = OPENING + rafttalk.heartbeat(3) + rafttalk.message(99, rafttalk.words(3)) + rafttalk.heartbeat(3)
 
     with pytest.raises(ConnectionError, match="type 99"):
-        rewritten(strange, 5, len(strange) - 70, len(strange) - 8)
+        rafttalk.with_aliases(strange, 5, len(strange) - 70, len(strange) - 8)

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 import rafttalk
 from dbaccessor.dqlite import wire
+from dbaccessor.dqlite.raft import protocol
 from dbaccessor.dqlite.workarounds.raftrepeats import Repeats
 
 PAUSE, PATIENCE = 0.1, 60
@@ -19,7 +20,7 @@ LOG = rafttalk.append_entries(3, 40_000, 40_000)
 def passed(data: bytes, *cuts: int) -> bytes:
     repeats = Repeats(PAUSE, PATIENCE)
     ends = [0, *sorted(cuts), len(data)]
-    return b"".join(bytes(repeats.without(memoryview(data)[a:b])) for a, b in itertools.pairwise(ends))
+    return b"".join(protocol.join(repeats.without(memoryview(data)[a:b])) for a, b in itertools.pairwise(ends))
 
 
 SAID = st.one_of(
@@ -60,7 +61,7 @@ def send_at(*schedule, stored=0):
     clock = [0.0]
     repeats = Repeats(PAUSE, PATIENCE, lambda: clock[0], stored=lambda: stored)
     for clock[0], data in [(0.0, rafttalk.opening(8)), *schedule]:
-        sent = bytes(repeats.without(memoryview(data)))
+        sent = bytes(protocol.join(repeats.without(memoryview(data))))
     return sent
 
 

@@ -265,7 +265,7 @@ def received(stream: socket.socket, count: int) -> bytes:
 
 @pytest.mark.parametrize("earlier_version", [proxy, raftdial], ids=["voter", "candidate"])
 def test_vote_request_gets_an_alias_if_only_one_side_sets_it(pair, monkeypatch, earlier_version):
-    monkeypatch.setattr(earlier_version, "Aliases", lambda: SimpleNamespace(rewrite=lambda data: data))
+    monkeypatch.setattr(earlier_version, "raftaliases", SimpleNamespace(rewrite=lambda pieces: pieces))
     near, far = connect(*pair)
     wanted = rafttalk.opening(8) + rafttalk.request_vote(3, pre=False, candidate=8 + 2**63)
 
