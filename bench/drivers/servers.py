@@ -59,11 +59,23 @@ def _members(folder: Path, databases: Sequence[str]) -> Iterator[Path]:
             stack.callback(stack.enter_context(subprocess.Popen(line)).kill)
         stack.callback(dbaccessor.close_all)
         deadline = time.monotonic() + _START_SECONDS
-        while len(followers := [a for a in addresses if _is_a_ready_follower(folder / a)]) != 2:
-            if time.monotonic() > deadline:
-                raise BenchError(f"there are no three voters with local reads after {_START_SECONDS} s")
+        while time.monotonic() < deadline:
+            followers = [folder / address for address in addresses if _is_a_ready_follower(folder / address)]
+            if len(followers) == 2 and all(_has_database(followers[0], name) for name in databases):
+                yield followers[0]
+                return
             time.sleep(0.2)
-        yield folder / followers[0]
+        raise BenchError(f"there are no three voters with databases and local reads after {_START_SECONDS} s")
+
+
+def _has_database(directory: Path, name: str) -> bool:
+    with (
+        contextlib.suppress(dbapi.OperationalError),
+        contextlib.closing(dbaccessor.connect(directory, database=name)) as db,
+    ):
+        db.execute("SELECT count(*) FROM sqlite_schema")
+        return True
+    return False
 
 
 def _is_a_ready_follower(directory: Path) -> bool:
