@@ -13,6 +13,8 @@ from dbaccessor.network.dial import AddressBook, Caller, Dialer, DialError
 from dbaccessor.network.preamble import Answer
 from situations import E1
 
+pytestmark = pytest.mark.needs("root")
+
 NOBODY = 65534
 
 

@@ -138,6 +138,7 @@ def test_batches_purpose_of_the_previous_version_is_refused(start, caplog, tls):
     far.close()
 
 
+@pytest.mark.needs("root")
 def test_without_tls_another_user_is_refused_and_learns_nothing(start):
     one = start("1", tls=False)
     with socket.socket() as stream:
