@@ -7,7 +7,7 @@ What a local read shows counts as acknowledged from then on, so every later read
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from dataclasses import dataclass, field
 
 from dbaccessor.dqlite.raft import fileformat, protocol
@@ -26,12 +26,18 @@ class Member(Server):
     copy: list[Entry] = field(default_factory=list)
     stored: int = 0
     is_slow: bool = False
+    is_pinned: bool = False
+    is_proven: bool = True
 
     def restart(self, leaves_out: str = "") -> None:
         if self.state == "leader":
             del self.log[max(self.stored, self.commit) :]
         super().restart(leaves_out)
         self.indexes, self.inbox, self.outbox, self.copy = Indexes(), [], [], []
+        self.indexes.consult(self)
+
+    def commit_index(self) -> int:
+        return self.commit
 
     def is_changing(self) -> bool:
         return any(entry.voters is not None for entry in self.log[self.commit :])
@@ -52,9 +58,14 @@ def _on_the_wire(message: Message, most: int) -> protocol.Message:
 
 
 class CopyWorld(World):
-    def __init__(self, seed: int, voters: int | None = None, leaves_out: str = "") -> None:
+    """`pinned` has the numbers of the members that run our engine."""
+
+    def __init__(self, seed: int, voters: int | None = None, leaves_out: str = "", pinned: Container[int] = ()) -> None:
         super().__init__(seed, voters, leaves_out)
         self.members = [Member(server.number, server.log) for server in self.servers]
+        for member in self.members:
+            member.is_pinned = member.number in pinned
+            member.indexes.consult(member)
         self.servers = list(self.members)
         self._keepers: dict[int, Iterator[None]] = {}
         self._just_stored = 0
@@ -70,8 +81,7 @@ class CopyWorld(World):
                 source = self.random.choice(member.inbox).source
                 self._take(member, next(message for message in member.inbox if message.source == source))
             if member.state == "leader" and self.random.random() < (0.01 if member.is_slow else 0.2):
-                member.stored = self._just_stored = len(member.log)
-                self._commit(member)
+                self.store(member)
             if self.random.random() < 0.3 and next(self._keepers.get(member.number, iter(())), "over") == "over":
                 self._keepers[member.number] = self.advance(member, *member.indexes.committed)
 
@@ -100,6 +110,10 @@ class CopyWorld(World):
             self._receive(other, message)
             self.take_all(other)
             self._receive(leader, self.messages.pop())
+
+    def store(self, leader: Member) -> None:
+        leader.stored = self._just_stored = len(leader.log)
+        self._commit(leader)
 
     def take_all(self, member: Member) -> None:
         while member.inbox:
@@ -201,6 +215,13 @@ def _weaken(leader: Member, answer: ReadIndex, leaves_out: str) -> ReadIndex:
     if leaves_out == "the entries of earlier terms":
         highest = max((index for index, _ in leader.indexes._acknowledged.values()), default=0)
         return answer._replace(needed=max(answer.commit, highest))
+    if leaves_out == "the leader's own disk":
+        matches = [index for n, index in leader.match.items() if n in leader.voters - {leader.number}]
+        has_majority = [i for i in matches if 2 * (1 + sum(other >= i for other in matches)) > len(leader.voters)]
+        commit = max([answer.commit, *has_majority])
+        return answer._replace(needed=max(answer.needed, commit), commit=commit)
+    if leaves_out == "the log's end beside the commit index":
+        return answer._replace(needed=max(answer.commit, 1))
     return answer
 
 

@@ -13,6 +13,7 @@ from typing import Any
 import cffi
 
 from dbaccessor import errors
+from dbaccessor.dqlite import library_file
 from dbaccessor.dqlite.workarounds import walguard
 
 OLDEST = (1, 18, 0)
@@ -21,9 +22,7 @@ OLDEST = (1, 18, 0)
 # `dbaccessor.network.succession` is off. To prove a version, add it here first, and then run the tests.
 PROVEN = frozenset({"1.18.0", "1.18.4", "1.18.7"})
 
-LIBRARY_VARIABLE = "HA_CONTROLLER_LIBDQLITE"
-_SONAME = "libdqlite.so.0"
-_BUNDLED = Path(__file__).with_name(_SONAME)
+LIBRARY_VARIABLE = library_file.LIBRARY_VARIABLE
 # A package that was built without the engine has the reason in this file.
 _NO_ENGINE = Path(__file__).with_name("no_engine.txt")
 
@@ -43,6 +42,7 @@ typedef struct { uint64_t size; uint64_t id; uint64_t address; uint64_t dqlite_r
 int dqlite_version_number(void);
 int sqlite3_libversion_number(void);
 int dbaccessor_peek_autocommit(void *db);
+uint64_t dbaccessor_commit_index(dqlite_node *n);
 
 int dqlite_node_create(dqlite_node_id id, const char *address, const char *data_dir, dqlite_node **n);
 void dqlite_node_destroy(dqlite_node *n);
@@ -103,7 +103,7 @@ class Library:
 
 
 def library_path() -> str:
-    return os.environ.get(LIBRARY_VARIABLE) or (str(_BUNDLED) if _BUNDLED.exists() else _SONAME)
+    return library_file.path()
 
 
 def remedy() -> str:

@@ -1,6 +1,6 @@
 """Runs one Dqlite node in this process, and changes a node's data directory while the node is stopped.
 
-All calls here block. Only `Node.pace_snapshots` is thread-safe.
+All calls here block. Only `Node.pace_snapshots` and `Node.commit_index` are thread-safe.
 
 To reach a member, the library calls our connect function, on threads of its own, at any time between start and stop.
 The library's own role management stays off: `dbaccessor.dqlite.roles` assigns the roles. docs/contribute/workarounds.md
@@ -75,6 +75,14 @@ class Node:
     def running(self) -> bool:
         return self._handle is not None
 
+    @property
+    def is_pinned(self) -> bool:
+        return self._library.pinned
+
+    @property
+    def is_proven(self) -> bool:
+        return self._library.proven
+
     def start(self) -> None:
         """Start the node. When this returns, the node accepts connections.
 
@@ -110,6 +118,11 @@ class Node:
             with self._settings_lock:
                 if (settings := self._snapshot_settings) is not None:
                     settings[1], settings[0] = pace.trailing, pace.threshold
+
+    def commit_index(self) -> int | None:
+        """Return raft's commit index, or None if the node does not run. This needs the pinned engine."""
+        with self._settings_lock:  # `stop` takes the handle away under this lock.
+            return None if self._handle is None else int(self._library.c.dbaccessor_commit_index(self._handle))
 
     def _configure(self, handle: Any, *, is_paced: bool) -> Iterator[tuple[str, int]]:
         """Apply the settings. Yield the name of each, and the library's return code."""

@@ -109,6 +109,7 @@ class OwnNode:
         except BaseException:
             self.terms = None
             raise
+        terms.indexes.consult(node)
         terms.begin(node.stored_term)
         self._node = node
         self._name, self._latency_ms = identity.name, latency_ms

@@ -1,13 +1,14 @@
 """Bounds for what a leader has committed, taken from the raft messages that pass its proxy. No I/O.
 
-libdqlite reports no commit index. docs/explanation/consistency.md has the proof that local reads build on these bounds.
+Only our engine reports its commit index, which makes the bounds exact. docs/explanation/consistency.md has the proof
+that local reads build on them.
 """
 
 from __future__ import annotations
 
 import struct
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from dbaccessor.dqlite.raft.fileformat import CHANGE
 from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, APPEND_ENTRIES_RESULT, Message
@@ -21,7 +22,7 @@ class ReadIndex(NamedTuple):
     """What a proxy knows about `term`, in which its node has led. `term` is 0 if it has seen a later one, or none.
 
     - `needed`: the node has committed nothing beyond this index.
-    - `commit`: the last commit index that the node has sent.
+    - `commit`: the node's commit index, or else the last one that it has sent.
     - `changed`: no entry behind this index changes the members. It is at most `needed`.
     - `followers`: the Dqlite ids of those that have acknowledged exactly `needed`, in messages that the node has read.
     """
@@ -41,6 +42,16 @@ class ReadIndex(NamedTuple):
         return cls(term, needed, commit, changed, tuple(filter(None, followers)))
 
 
+class Node(Protocol):
+    """What `Indexes` asks of `dbaccessor.dqlite.node.Node`."""
+
+    @property
+    def is_pinned(self) -> bool: ...
+    @property
+    def is_proven(self) -> bool: ...
+    def commit_index(self) -> int | None: ...
+
+
 class Indexes:
     """Covers one run of a node. Only the proxy's thread uses it, except that any thread may read `committed`.
 
@@ -52,6 +63,14 @@ class Indexes:
         self._term = self._sent = self._needed = self._commit = self._changed = 0
         # Each follower's highest acknowledged index, and the function that says whether the node has read it.
         self._acknowledged: dict[int, tuple[int, Callable[[], bool]]] = {}
+        self._read_commit: Callable[[], int | None] | None = None
+        self._names_followers = True
+
+    def consult(self, node: Node) -> None:
+        """Adapt the reports to this node's library. Call this before the first one."""
+        self._read_commit = node.commit_index if node.is_pinned else None
+        # Another version might read an acknowledgement, and serve a query before it applies the entry.
+        self._names_followers = node.is_proven
 
     def record_sent(self, message: Message) -> None:
         if message.kind != APPEND_ENTRIES or message.words[0] < self._term:
@@ -87,10 +106,18 @@ class Indexes:
         """`newest_term` is that of `raftterms`. `is_changing`: whether it changes the members."""
         if newest_term > self._term:
             return ReadIndex()
+        if self._read_commit is not None:
+            return self._report_exactly(self._read_commit())
         followers: tuple[int, ...] = ()
-        if self._commit < self._needed:
+        if self._names_followers and self._commit < self._needed:
             known = self._acknowledged.items()
             followers = tuple(each for each, (index, is_taken) in known if index == self._needed and is_taken())
             # During a change, the node may have counted these messages by members that the proxy has not seen yet.
             followers = () if is_changing() else followers
         return ReadIndex(self._term, self._needed, self._commit, self._changed, followers)
+
+    def _report_exactly(self, commit: int | None) -> ReadIndex:
+        """The commit index also counts what the leader itself has stored, which no message shows."""
+        if commit is None:
+            return ReadIndex()
+        return ReadIndex(self._term, max(commit, self._changed), commit, self._changed)

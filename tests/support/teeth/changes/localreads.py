@@ -64,4 +64,17 @@ def changed(self, term, last):
         "lambda self: original(self) or True",
         f"{_REAL}::test_another_build_of_sqlite_runs_only_the_queries_with_the_programs_functions",
     ),
+    Change(
+        "a local read counts the leader for an entry that it has not stored",
+        "dbaccessor.dqlite.raft.readindex:Indexes._report_exactly",
+        "lambda self, commit: original(self, self._needed)",
+        f"{_UNIT}/test_local_proof.py"
+        "::test_with_one_member_down_a_read_shows_a_write_as_soon_as_the_leader_has_stored_it",
+    ),
+    Change(
+        "the copy for local reads skips an entry that it does not understand",
+        "dbaccessor.backup.logcontent:is_understood",
+        "lambda kind, entry, page_bytes: True",
+        f"{_UNIT}/test_copykeeper.py::test_an_entry_of_a_later_libdqlite_ends_the_copy",
+    ),
 )

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
 from dbaccessor.dqlite.raft.fileformat import CHANGE
@@ -62,3 +64,20 @@ def test_an_acknowledgement_beyond_what_was_sent_proves_nothing(indexes: Indexes
 
 def test_a_newer_term_leaves_no_answer(indexes: Indexes):
     assert indexes.report(8, bool) == Indexes().report(0, bool) == ReadIndex()
+
+
+@pytest.mark.parametrize(("commit", "needed"), [(9, 10), (10, 10), (11, 11)])
+def test_the_engines_commit_index_replaces_the_acknowledgements(indexes: Indexes, commit: int, needed: int):
+    indexes.consult(SimpleNamespace(is_pinned=True, is_proven=True, commit_index=[None, commit].pop))
+    acknowledge(indexes, 2, 11)
+
+    assert indexes.report(7, bool) == ReadIndex(7, needed, commit, changed=10)
+    assert indexes.report(7, bool) == ReadIndex()  # The node has stopped.
+
+
+def test_on_an_unproven_library_only_a_sent_commit_index_counts(indexes: Indexes):
+    indexes.consult(SimpleNamespace(is_pinned=False, is_proven=False))
+    acknowledge(indexes, 2, 11)
+    acknowledge(indexes, 3, 11)
+
+    assert indexes.report(7, bool) == ReadIndex(7, needed=11, commit=10, changed=10)

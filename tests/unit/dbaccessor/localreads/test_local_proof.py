@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 
 import pytest
 
 from copymodel import CopyWorld, read_locally
 from raftmodel import Entry, read
 
+ALL = range(100)
 
-def verdicts(seeds: Iterable[int], leaves_out: str = "") -> Iterator[tuple[str, bool]]:
+
+def verdicts(seeds: Iterable[int], leaves_out: str = "", pinned: Container[int] = ()) -> Iterator[tuple[str, bool]]:
     """Yield for each read its kind, and whether it saw all that was acknowledged or shown before it began."""
     for seed in seeds:
-        world = CopyWorld(seed, leaves_out=leaves_out)
+        world = CopyWorld(seed, leaves_out=leaves_out, pinned=pinned)
         readers: list[tuple[str, Iterator[bool | None]]] = []
         for _ in range(600):
             world.happen()
@@ -31,12 +33,13 @@ def verdicts(seeds: Iterable[int], leaves_out: str = "") -> Iterator[tuple[str, 
 
 
 def is_sound(seed: int, leaves_out: str) -> bool:
-    return all(is_fresh for _, is_fresh in verdicts([seed], leaves_out))
+    return all(is_fresh for _, is_fresh in verdicts([seed], leaves_out, ALL if leaves_out in ON_OUR_ENGINE else ()))
 
 
 @pytest.mark.properties
 def test_local_and_leader_reads_see_all_that_was_acknowledged_or_shown(tries: int):
-    found = list(verdicts(range(tries)))
+    engines = ALL, (), ALL[::2]  # All members run our engine, or none, or some.
+    found = [verdict for seed in range(tries) for verdict in verdicts([seed], pinned=engines[seed % 3])]
 
     assert {kind for kind, _ in found} == {"local", "leader"}
     assert len(found) > 10 * tries
@@ -57,6 +60,8 @@ STEPS = {
     "log matching": 0,
     "matching before reading": 18,
 }
+ON_OUR_ENGINE = {"the leader's own disk": 5, "the log's end beside the commit index": 46}
+STEPS |= ON_OUR_ENGINE
 
 
 @pytest.mark.parametrize("leaves_out", STEPS)
@@ -86,3 +91,20 @@ def test_the_leader_shows_no_less_than_a_local_read_has_shown(leaves_out: str, i
 
     on_the_leader = {entry.write for entry in leader.log[: leader.commit]}
     assert (not world.acknowledged <= on_the_leader) == is_stale
+
+
+def test_with_one_member_down_a_read_shows_a_write_as_soon_as_the_leader_has_stored_it():
+    world = CopyWorld(0, voters=3, pinned=ALL)
+    leader, own, *_ = world.members
+    leader.state, leader.term = "leader", 2
+    world.replicate(leader, Entry(2), own)
+    world.store(leader)
+    world.replicate(leader, Entry(2, write=1), own)
+    world.take_all(leader)
+    list(world.advance(own, 2, leader.commit))
+
+    assert True in read_locally(world, own, leader)
+    assert own.copy[-1].write is None
+    world.store(leader)
+    assert True in read_locally(world, own, leader)
+    assert own.copy[-1].write == 1

@@ -1,0 +1,11 @@
+/* Shows raft's commit index, which libdqlite does not report. docs/explanation/consistency.md says how reads use it. */
+
+#include "src/server.h"
+
+_Static_assert(sizeof(raft_index) == sizeof(uint64_t), "Python declares the result as 64 bits");
+
+/* Any thread may call this until the node is destroyed. Raft's thread writes the aligned word as a whole. */
+__attribute__((visibility("default"))) raft_index dbaccessor_commit_index(const dqlite_node *node)
+{
+	return __atomic_load_n(&node->raft.commit_index, __ATOMIC_SEQ_CST);
+}
