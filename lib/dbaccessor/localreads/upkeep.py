@@ -6,36 +6,35 @@ import asyncio
 import math
 import platform
 import shutil
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from dbaccessor import ticks
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.database.readproof import MIN_VOTERS
-from dbaccessor.dqlite import native
+from dbaccessor.dqlite.wire import Member, Role
 from dbaccessor.localreads import board
 from dbaccessor.localreads.keeper import BUILDING, CopyKeeper
 from dbaccessor.status import Cluster, LocalReads, Status
 
 OFF: Final = "`local_reads` is off"
 _WITHOUT_READ_INDEX: Final = ("0.1.", "0.2.", "0.3.")
-_LOOK_SECONDS: Final = 0.25
+_LOOK_SECONDS: Final = 1.0
 _STOP_SECONDS: Final = 5.0
 
 
-def lasting_obstacle(is_wanted: bool, cluster: Cluster | None) -> str | None:
+def lasting_obstacle(is_wanted: bool, members: Sequence[Member], own_id: int | None) -> str | None:
     """Return why this member keeps no copy, until its arguments or the members change."""
     if not is_wanted:
         return OFF
     if platform.machine() != "x86_64":
         return f"they are not proven on the processor {platform.machine()}"
-    if not native.load().proven:
-        return f"they are not proven with libdqlite {native.load().version}"
-    members = cluster.members if cluster is not None else ()
-    if 0 < (voters := sum(member.role == "voter" for member in members)) < MIN_VOTERS:
+    if 0 < (voters := sum(member.role is Role.VOTER for member in members)) < MIN_VOTERS:
         return f"they need {MIN_VOTERS} voters, and the cluster has {voters}"
-    if any(member.here and member.role == "spare" for member in members):
+    if any(member.dqlite_id == own_id and member.role is Role.SPARE for member in members):
         return "this member is a spare, which has no data"
     return None
 
@@ -58,18 +57,23 @@ class CopyingAccessor(DbAccessor):
         try:
             while self._is_wanted:
                 node = self._worker.running_node() if self._worker is not None else None
-                if node is None or lasting_obstacle(True, super().describe().cluster):
+                if node is not None and self._obstacle():
+                    node = None
+                if self._keeper is not None and (node is None or self._keeper.terms is not node[1]):
                     await self._stop_keeper()
-                elif self._keeper is None:
+                elif self._keeper is None and node is not None:
                     self._keeper = CopyKeeper(self._state_dir, *node)
-                elif self._keeper.terms is not node[1]:
-                    await self._stop_keeper()
-                await asyncio.sleep(_LOOK_SECONDS)
+                else:
+                    await ticks.next_tick(_LOOK_SECONDS)
         finally:
             await self._stop_keeper()
 
+    def _obstacle(self) -> str | None:
+        identity = self._running.identity
+        return lasting_obstacle(self._is_wanted, self._running.members, identity.dqlite_id if identity else None)
+
     def _describe_reads(self, cluster: Cluster | None) -> LocalReads:
-        if obstacle := lasting_obstacle(self._is_wanted, cluster):
+        if obstacle := self._obstacle():
             return LocalReads(False, obstacle, lasting=True)
         if self._running.running_node() is None:
             return LocalReads(False, "the node does not run")

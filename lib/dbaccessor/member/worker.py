@@ -29,6 +29,7 @@ from dbaccessor.database.confirm import Confirmer
 from dbaccessor.database.connectors import MemberConnector
 from dbaccessor.dqlite.growth import value_limit
 from dbaccessor.dqlite.roles.manager import RoleManager
+from dbaccessor.dqlite.wire import Member
 from dbaccessor.dqlite.workarounds.blocked_loop import BlockedLoopWatch
 from dbaccessor.dqlite.workarounds.snapshotwriting import SnapshotWriting
 from dbaccessor.dqlite.workarounds.walwatch import WalWatch
@@ -383,6 +384,10 @@ class Worker:
     @property
     def id_in_cluster(self) -> str | None:
         return self._addresses.id_in_cluster()
+
+    @property
+    def members(self) -> tuple[Member, ...]:
+        return self._cluster_view().members
 
     @property
     def is_member(self) -> bool:
