@@ -34,7 +34,7 @@ _APPEND = "INSERT INTO entry (number, times) VALUES (?, 1) ON CONFLICT (number) 
 _ROW_SECONDS = 2.0  # Timeout for one row. After that, it counts as refused.
 _PAUSE_SECONDS = 0.02  # Pause between rows. It also limits how exactly a failover can be measured.
 _WATCH_SECONDS = 0.1
-_READ_SECONDS = 20.0
+_READ_SECONDS = 90.0
 
 
 class Outsider:

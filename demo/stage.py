@@ -273,8 +273,8 @@ class Stage:
         except Failed:
             return  # The unit has just been removed. The next look asks another one.
         self.outsider("addresses", map=book, certificates=self._certificates(addresses))
-        # Remember the addresses only if all units have published theirs. Otherwise try again at the next look.
-        if len(book) == len(addresses):
+        # The map may lack new units, and still have as many removed ones. Then try again at the next look.
+        if set(book.values()) == set(addresses.values()):
             self._known_addresses = addresses
 
     def _certificates(self, units: Iterable[str]) -> str:
