@@ -62,11 +62,15 @@ MOVES: Final = Batch(
 )
 
 # Writes heartbeats. Each request is an array: incarnation, expected `beats`, new `beats`, count of late heartbeats.
+# A row with its old rowid is updated in place, which writes one page and spares the index. While the trigger for the
+# first release exists, the row is replaced instead, because only an insert fires that trigger.
 BEATS: Final = Batch(
-    write="INSERT OR REPLACE INTO heartbeat (incarnation, beats, late)"
-    " SELECT j.value->>0, j.value->>2, j.value->>3"
+    write="INSERT OR REPLACE INTO heartbeat (rowid, incarnation, beats, late)"
+    " SELECT iif(EXISTS (SELECT 1 FROM sqlite_schema WHERE name = 'heartbeat_renews_leases'), NULL, h.rowid),"
+    " j.value->>0, j.value->>2, j.value->>3"
     " FROM json_each(?) AS j LEFT JOIN heartbeat AS h ON h.incarnation = j.value->>0"
-    " WHERE coalesce(h.beats, 0) = j.value->>1",
+    " WHERE coalesce(h.beats, 0) = j.value->>1"
+    " ON CONFLICT (rowid) DO UPDATE SET beats = excluded.beats, late = excluded.late",
     ask="SELECT j.key, h.beats FROM json_each(?) AS j JOIN heartbeat AS h ON h.incarnation = j.value->>0",
     rising=True,
 )

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import sqlite3
 from collections.abc import Iterator
 
 from hypothesis import given
@@ -83,3 +85,15 @@ def test_a_poll_reads_only_what_changed_by_the_index():
     plan = node.sqlite.execute(f"EXPLAIN QUERY PLAN {store.CHANGES}", (7,)).fetchall()
     assert any("lease USING INDEX lease_changed" in step[3] for step in plan)
     database.close()
+
+
+def test_a_heartbeat_writes_one_page(tmp_path):
+    with contextlib.closing(sqlite3.connect(tmp_path / "leases", isolation_level=None)) as db:
+        db.executescript(";".join(statement for patch in store.patches() for statement in patch.statements))
+        db.execute(store.BEATS.write, ['[["x", 0, 1, 0], ["y", 0, 1, 0]]'])
+        db.execute("PRAGMA journal_mode = WAL").fetchall()
+
+        db.execute(store.BEATS.write, ['[["x", 1, 2, 7]]'])
+
+        assert db.execute("SELECT * FROM heartbeat ORDER BY 1").fetchall() == [("x", 2, 7), ("y", 1, 0)]
+        assert db.execute("PRAGMA wal_checkpoint").fetchone()[1] == 1
