@@ -114,7 +114,7 @@ class Node:
     def pace_snapshots(self) -> None:
         """Adapt the time of the next snapshot to the node's files. Call this whenever their names have changed."""
         with contextlib.suppress(OSError):  # The node has just deleted a file, so another call follows.
-            pace = snapshotpace.choose(snapshotpace.measure(self.directory), self._spread)
+            pace = snapshotpace.choose(snapshotpace.measure(self.directory), self._spread, pinned=self._library.pinned)
             with self._settings_lock:
                 if (settings := self._snapshot_settings) is not None:
                     settings[1], settings[0] = pace.trailing, pace.threshold

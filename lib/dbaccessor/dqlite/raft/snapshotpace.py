@@ -3,15 +3,21 @@
 libdqlite counts only entries. A node that starts or joins applies all entries after the snapshot in one call, and hears
 nothing meanwhile. It also loads all kept entries into memory. A thousand large transactions can be gigabytes.
 
-| | by entries | by bytes |
-|---|---|---|
-| a snapshot is due after | 1,024, or 8 for each MiB of state, up to 6,144 | 32 MiB, or a quarter of the state |
-| the log keeps at most | 8,192 | 128 MiB, or half of the state |
+| | by entries | by bytes | by bytes, if that is less |
+|---|---|---|---|
+| a snapshot is due after | 1,024 to 6,144 | 32 MiB, or a quarter of the state | 8 MiB, or twice the state |
+| the log keeps at most | 8,192 | 128 MiB, or half of the state | 16 MiB, or four times the state |
 
-So a large database writes at most four bytes of snapshot for each byte of a log of large entries. Each node adds a
-random part to both intervals, so that the members do not all write a snapshot at once. The log reaches back to the
-previous snapshot, which `salvage` needs if the newest one is damaged. A follower that is further behind gets the
-snapshot, or copies the files if that is too large for one message (`workarounds.datacopy`).
+In each cell, the larger value counts. The last column keeps a small member small: its snapshot is cheap to write, and
+cheaper to send than a long log.
+
+The pinned engine replays entries cheaply. It waits for 64 of them for each MiB of state, and even entries of one page
+are then due by bytes. Another libdqlite waits for 8. The limit of 6,144 holds for both, because a data directory may be
+started by either, and by an earlier release, which expects fewer than 8,192 entries after the snapshot.
+
+Each node adds a random part to both intervals, so that the members do not all write a snapshot at once. The log reaches
+back to the previous snapshot, which `salvage` needs if the newest one is damaged. A follower that is further behind
+gets the snapshot, or copies the files if that is too large for one message (`workarounds.datacopy`).
 """
 
 from __future__ import annotations
@@ -28,6 +34,7 @@ MIN_ENTRIES: Final = 1024
 MAX_KEPT_ENTRIES: Final = 8192
 MIN_BYTES: Final = 32 << 20
 MIN_KEPT_BYTES: Final = 128 << 20
+_SMALL_BYTES: Final = 8 << 20
 # Even a sound follower is some entries behind, however large they are.
 _MIN_KEPT_ENTRIES: Final = 16
 
@@ -60,23 +67,31 @@ def measure(directory: Path) -> Sizes:
     return Sizes(index, snapshotfile.state_bytes(directory / name) if name else 0, segments, writing_index)
 
 
-def choose(sizes: Sizes, spread: float) -> Pace:
+def choose(sizes: Sizes, spread: float, *, pinned: bool = False) -> Pace:
     """Return the settings for a node with these files. `spread` is the node's random number, from 0 to 1."""
-    entries = min(max(MIN_ENTRIES, sizes.state_bytes >> 17), MAX_KEPT_ENTRIES * 3 // 4)
+    entries_per_mib = 64 if pinned else 8
+    entries = min(max(MIN_ENTRIES, (sizes.state_bytes >> 20) * entries_per_mib), MAX_KEPT_ENTRIES * 3 // 4)
     threshold = int(entries * (1 + spread / 4))
     recent = [segment for segment in sizes.segments if segment[0] > sizes.snapshot_index]
-    is_due = sum(size for *_, size in recent) >= max(MIN_BYTES, sizes.state_bytes // 4) * (1 + spread / 2)
+    due_bytes = min(max(MIN_BYTES, sizes.state_bytes // 4), _small_interval_bytes(sizes))
+    is_due = sum(size for *_, size in recent) >= due_bytes * (1 + spread / 2)
     if is_due and not sizes.writing_index:
         # This makes the next entry start a snapshot. So would 1, but then a second one could follow at once.
         threshold = min(threshold, recent[-1][1] - sizes.snapshot_index)
     return Pace(threshold, _trailing(sizes, sizes.writing_index or sizes.snapshot_index + threshold))
 
 
+def _small_interval_bytes(sizes: Sizes) -> int:
+    return max(_SMALL_BYTES, 2 * sizes.state_bytes)
+
+
 def _trailing(sizes: Sizes, next_index: int) -> int:
     """Return how many entries to keep before a snapshot at `next_index`. Never 0, which would drop the whole log."""
-    left_bytes = max(MIN_KEPT_BYTES, sizes.state_bytes // 2)
+    left_bytes = min(max(MIN_KEPT_BYTES, sizes.state_bytes // 2), 2 * _small_interval_bytes(sizes))
+    # The snapshot may come later than planned, because the entries of the open segment are not counted.
+    to_previous = (next_index - sizes.snapshot_index) * 3 // 2
     for first, _, size in reversed(sizes.segments):
         left_bytes -= size
         if left_bytes <= 0 and first <= sizes.snapshot_index + 1:
-            return min(max(_MIN_KEPT_ENTRIES, next_index - first + 1), MAX_KEPT_ENTRIES)
+            return min(max(_MIN_KEPT_ENTRIES, to_previous, next_index - first + 1), MAX_KEPT_ENTRIES)
     return MAX_KEPT_ENTRIES
