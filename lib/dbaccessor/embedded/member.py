@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Coroutine
 from pathlib import Path
 from typing import NoReturn
 
-from dbaccessor import authority, errors, process
+from dbaccessor import authority, errors, process, ticks
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.conf import BadConf, Changes
 from dbaccessor.dqlite import native
@@ -31,6 +31,8 @@ from dbaccessor.text import hostport
 log = logging.getLogger(__name__)
 
 _TICK_SECONDS = 0.1
+# Once a member is ready, its users need its state only for the text of an error.
+_SETTLED_SECONDS = 2.0
 # A killed process may release its lock a moment before its port.
 _PORT_SECONDS = 2.0
 _PORT_REMEDY = "give an address of this machine, and a `port` that no other cluster or program uses there"
@@ -139,11 +141,12 @@ class Member:
         servers = [] if users_socket is None else [await asyncio.start_unix_server(self.users.serve, sock=users_socket)]
         while True:
             self._exit_if_moved()
+            self.users.changed.clear()
             self.users.tick()
             if self.users.is_unused and len(servers) == 1:
                 with contextlib.suppress(OSError):
                     servers.append(await asyncio.start_unix_server(self.users.make_room, self._port_socket))
-            await asyncio.sleep(_TICK_SECONDS)
+            await ticks.next_tick(_SETTLED_SECONDS if self.users.is_settled else _TICK_SECONDS, self.users.changed)
 
     def _exit_if_moved(self) -> None:
         """Exit if the last program has gone, and the directory was deleted or moved.

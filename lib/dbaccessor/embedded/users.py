@@ -35,6 +35,8 @@ class Users:
         self, own: Hello | None, state: Callable[[], State], give_leadership_away: Callable[[], Awaitable[None]]
     ) -> None:
         self.must_stop = asyncio.Event()
+        self.changed = asyncio.Event()
+        """Set when a user has come or gone."""
         self._own = own
         self._state = state
         self._give_leadership_away = give_leadership_away
@@ -49,6 +51,11 @@ class Users:
     @property
     def is_unused(self) -> bool:
         return self._stop_at < math.inf
+
+    @property
+    def is_settled(self) -> bool:
+        """Return whether the member is needed, and no user waits for it to become ready."""
+        return not self.is_unused and all(self._told.get(writer, State()).is_ready for writer in self._hellos)
 
     async def load(self, frameworks: tuple[str, ...]) -> None:
         for framework in frameworks:
@@ -127,6 +134,7 @@ class Users:
         self.tick()
 
     def _review(self) -> None:
+        self.changed.set()
         if self._own is None:
             return
         if not self._hellos:

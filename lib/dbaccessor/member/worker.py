@@ -88,7 +88,7 @@ class Worker:
         state_dir: Path,
         application: int = 0,
         start_permit: Path | None = None,
-        request_hook: Callable[[], None] = lambda: None,
+        request_hook: Callable[[], None] | None = None,
         workers: Callable[[], Workers] = Workers,
     ) -> None:
         self._loop = asyncio.get_running_loop()
@@ -207,7 +207,8 @@ class Worker:
             records=records,
             cluster_view=view,
             status=self._document.build,
-            notify=request_hook,
+            notify=request_hook or (lambda: None),
+            has_charm=request_hook is not None,
         )
         snapshots = SnapshotWriting(store.data_dir, own.pace_snapshots)
         loops = BlockedLoopWatch(own.ask), watchdog.Watchdog(lambda: own.local)

@@ -16,7 +16,7 @@ from collections import defaultdict
 from pathlib import Path
 from typing import Final, NoReturn
 
-from dbaccessor import errors
+from dbaccessor import errors, ticks
 from dbaccessor.database.confirm import Confirmer
 from dbaccessor.database.instruments import Namespace
 from dbaccessor.dqlite import sqlfunctions
@@ -32,6 +32,7 @@ from dbaccessor.state import directorylock
 log = logging.getLogger(__name__)
 
 _PAUSE_SECONDS: Final = 0.1
+_READY_SECONDS: Final = 2.0
 _REPLACE_SECONDS: Final = 1.0
 
 
@@ -143,5 +144,4 @@ async def _tell_systemd(member: Member) -> None:
                     told = news
             if stops:
                 return
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(member.users.must_stop.wait(), _PAUSE_SECONDS)
+            await ticks.next_tick(_READY_SECONDS if state.is_ready else _PAUSE_SECONDS, member.users.must_stop)

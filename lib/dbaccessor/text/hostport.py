@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import ipaddress
 import re
 from typing import Final, NamedTuple
 
+# A member parses the same few addresses dozens of times a second.
+_CACHED: Final = 256
 _MAX_NAME_CHARACTERS: Final = 253
 # Compose's names may have underscores.
 _NAME: Final = re.compile(r"(?:[a-z0-9_][a-z0-9_-]{0,62}\.)*([a-z0-9_][a-z0-9_-]{0,62})\.?")
@@ -49,6 +52,7 @@ class HostPort(NamedTuple):
         return not self.is_name and not self.is_loopback
 
 
+@functools.lru_cache(_CACHED)
 def parse(text: str) -> HostPort:
     """Raises BadAddress."""
     with contextlib.suppress(ValueError):
@@ -80,6 +84,7 @@ def with_port(text: str, common_port: int) -> str:
         return text
 
 
+@functools.lru_cache(_CACHED)
 def _ip(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
     try:
         ip = ipaddress.ip_address(host)

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import datetime
 import errno
+import functools
 import logging
 import os
 import ssl
@@ -121,7 +122,7 @@ class Keyring:
 
     def _reload(self) -> None:
         """Load the files if they have changed or were last rejected: a certificate may have become valid since."""
-        signature = tuple(files.stamp(self.directory / name) for name in certfiles.FILES)
+        signature = tuple(files.stamp(path) for path in _paths(self.directory))
         if signature == self._signature and self._bad is None:
             return
         try:
@@ -157,6 +158,11 @@ class Keyring:
                 problem = f"{path} cannot be read: {error.strerror}"
                 raise BadCredentials(problem, "see the folder's owner and modes") from error
         return found
+
+
+@functools.lru_cache
+def _paths(directory: Path) -> tuple[Path, ...]:
+    return tuple(directory / name for name in certfiles.FILES)
 
 
 def explain(error: OSError | EOFError) -> str:

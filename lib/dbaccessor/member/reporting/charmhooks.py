@@ -64,6 +64,7 @@ class CharmHooks:
     cluster_view: Callable[[], ClusterView]
     status: Callable[[], Status]
     notify: Callable[[], None]
+    has_charm: bool = True  # Without a charm, only db-state.json is kept, from which a lost identity is restored.
 
     def __post_init__(self) -> None:
         self._pause = _FIRST_PAUSE_SECONDS
@@ -98,8 +99,9 @@ class CharmHooks:
                     await self.update(identity, cluster_view)
                 except OSError as error:
                     log.log(logging.DEBUG if self.disk.problem else logging.WARNING, "db-state: %s", error)
-            self.compare(headline.of(self.status()))
-            self.ask_for_a_newer_map(self.roster.conf, cluster_view)
+            if self.has_charm:
+                self.compare(headline.of(self.status()))
+                self.ask_for_a_newer_map(self.roster.conf, cluster_view)
 
     async def update(self, identity: Identity, cluster_view: ClusterView) -> None:
         """Save a new db-state if the role or the voters have changed, with a log index at or after that change."""
