@@ -44,6 +44,7 @@ API_SERVER = "juju-apiserver"
 
 _CONTROLLER = "urn:ha-controller:controller:"
 _BLOCK = re.compile(r"-----BEGIN CERTIFICATE-----[^-]*(?:-----END CERTIFICATE-----)?")
+_MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 # OpenSSL's numbers for a wrong signature, a self-signed certificate and an unknown issuer.
 _NOT_SIGNED = (7, 18, 20, 21)
 
@@ -148,7 +149,10 @@ def _describe(certificate: str, key: bytes, authorities: Iterable[str]) -> dict[
 
 
 def _moment(text: str) -> datetime.datetime:
-    return datetime.datetime.fromtimestamp(ssl.cert_time_to_seconds(text), datetime.UTC)
+    """Parse "Jan  5 09:34:43 2018 GMT". `ssl.cert_time_to_seconds` would import modules in the middle of a query."""
+    month, day, clock, year, *_ = text.split()
+    date = datetime.date(int(year), _MONTHS.index(month) + 1, int(day))
+    return datetime.datetime.combine(date, datetime.time.fromisoformat(clock), datetime.UTC)
 
 
 def _read(files: Mapping[str, bytes], name: str) -> tuple[str, ...]:

@@ -50,14 +50,14 @@ def describe(certificate_and_key: bytes, anchors: str) -> dict[str, Any]:
     owner = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     owner.check_hostname = False
     owner.verify_mode = ssl.CERT_NONE
-    load_chain(verifier, certificate_and_key)
-    load_chain(owner, certificate_and_key)
+    for context in (verifier, owner):
+        load_chain(context, certificate_and_key)
+        context.set_ecdh_curve("prime256v1")  # The machine may prefer a slow curve, and nothing here is secret.
     inward = ssl.MemoryBIO()
     outward = ssl.MemoryBIO()
     client = owner.wrap_bio(inward, outward)
     server = verifier.wrap_bio(outward, inward, server_side=True)
-    # The third turn is needed if the server asks for another key exchange.
-    for side in (client, server) * 3:
+    for side in (client, server, client, server):
         with contextlib.suppress(ssl.SSLWantReadError):
             side.do_handshake()
     return dict(server.getpeercert() or {})
