@@ -46,7 +46,9 @@ class SqliteChannel:
         return Result(cursor.lastrowid if statement.inserts and count else None, count, rows)
 
     def _connect(self) -> sqlite3.Connection:
-        self._connection = sqlite3.connect(self._file, _LOCK_SECONDS, isolation_level=None, check_same_thread=False)
+        self._connection = sqlite3.connect(
+            self._file, timeout=_LOCK_SECONDS, isolation_level=None, check_same_thread=False
+        )
         self._connection.executescript(f"PRAGMA foreign_keys = {self._foreign_keys:d}; PRAGMA journal_mode = WAL")
         return self._connection
 

@@ -34,7 +34,7 @@ def connect(**options):
 WAITS = "connect(); print('ready'); sys.stdin.read()"
 NOBODY = 65534
 
-as_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+as_root = pytest.mark.needs("namespaces")
 
 
 @pytest.fixture

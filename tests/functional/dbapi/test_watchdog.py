@@ -43,7 +43,11 @@ def run(directory, sql, seconds=30):
     return dbaccessor.connect(directory, autocommit=True, local_reads=False, **limits).execute(sql).fetchall()
 
 
-@pytest.mark.parametrize("prefix", [(), pytest.param(AS_FIRST_PROCESS, marks=pytest.mark.long)], ids=["plain", "pid 1"])
+@pytest.mark.parametrize(
+    "prefix",
+    [(), pytest.param(AS_FIRST_PROCESS, marks=[pytest.mark.long, pytest.mark.needs("localjuju")])],
+    ids=["plain", "pid 1"],
+)
 def test_a_call_that_keeps_the_gil_ends_the_member(tmp_path, prefix):
     with member(tmp_path, prefix) as process:
         run(tmp_path, "SELECT 1")

@@ -107,6 +107,7 @@ def test_the_runtime_has_all_that_sqlalchemys_dialect_imports(launcher):
     assert subprocess.check_output([sys.executable, "-SPBc", code], env={"PYTHONPATH": path}) == b"sqlite\n"
 
 
+@pytest.mark.needs("root")
 def test_job_has_no_privileges_and_nothing_of_controllerds_environment(trial, monkeypatch, tmp_path):
     monkeypatch.setenv("KEY_OF_CONTROLLERD", "1")
     body = f"""

@@ -313,6 +313,7 @@ def test_a_service_that_ends_leaves_no_socket_open(
             caller.connect((end.host, end.port))
             await moment(caller)
 
+    gc.collect()  # What earlier tests have left must not count.
     with warnings.catch_warnings(record=True) as found, socket.socket() as caller:
         warnings.simplefilter("always")
         asyncio.run(story())
