@@ -107,7 +107,7 @@ try:
 except ChildProcessError:
     children = None
 is_closed = bool(select.select([reading], [], [], 0)[0])
-print(own() == before, "libdqlite" in open("/proc/self/maps").read(), is_closed, children)
+print(own() == before, "dbaccessor.dqlite.native" in sys.modules, is_closed, children)
 sys.stdin.read()
 print(db.execute("SELECT 7").scalar())
 """
