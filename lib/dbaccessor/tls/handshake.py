@@ -92,6 +92,7 @@ class Keyring:
         self._lock = threading.Lock()
         self._contexts: Contexts | None = None
         self._bad: BadCredentials | None = None
+        self._refused: tuple[object, str, str] = (None, "", "")
         self._signature: tuple[tuple[int, ...], ...] = ()
 
     def current(self) -> Contexts:
@@ -126,7 +127,7 @@ class Keyring:
         if signature == self._signature and self._bad is None:
             return
         try:
-            credentials = certfiles.check(self._read(), self.controller_id)
+            credentials = self._check(self._read())
             fresh = _contexts(credentials, also_retired=self.controller_id is not None)
             if self._contexts is not None and self._contexts.credentials.holds(self._now()):
                 fresh.credentials.at(self._now())
@@ -140,6 +141,17 @@ class Keyring:
             self._contexts, self._bad = fresh, None
         # `signature` was taken before the reading. If the files were replaced since, the next call reads them again.
         self._signature = signature
+
+    def _check(self, contents: dict[str, bytes]) -> Credentials:
+        """Remember the last refusal, because a check takes milliseconds, and each connection asks again."""
+        refused, problem, remedy = self._refused
+        if refused == (contents, self.controller_id):
+            raise BadCredentials(problem, remedy)
+        try:
+            return certfiles.check(contents, self.controller_id)
+        except BadCredentials as error:
+            self._refused = (contents, self.controller_id), str(error), error.remedy
+            raise
 
     def _read(self) -> dict[str, bytes]:
         found = {}

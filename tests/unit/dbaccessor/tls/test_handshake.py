@@ -289,6 +289,15 @@ class TestReload:
         put(tmp_path / "0" / name, good)
         assert ring.problem() is None
 
+    def test_refused_files_are_not_checked_again_for_each_connection(self, authority, tmp_path, monkeypatch):
+        ring = keyring(authority, tmp_path, "0")
+        put(tmp_path / "0" / "key.pem", signing.new_key().encode())
+        ring.problem()
+
+        monkeypatch.delattr(certfiles, "check")
+
+        assert "for another key" in str(ring.problem())
+
     def test_late_files_are_loaded_once_all_are_present(self, authority, tmp_path):
         ring = Keyring(tmp_path, "0")
         files = authority.files("0")
