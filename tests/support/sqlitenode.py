@@ -96,7 +96,7 @@ class SqliteConnection:
         return await self.query(question.sql, tuple(question.params))
 
     async def answer_as_leader(
-        self, question: Question, sent: Callable[[], None], *, deadline_seconds: float | None = None
+        self, question: Question, sent: Callable[[], None], **_: object
     ) -> tuple[Result | errors.Refused, tuple[Member, ...]]:
         sent()
         try:

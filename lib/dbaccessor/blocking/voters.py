@@ -152,10 +152,10 @@ class BlockingProof(readproof.ReadProof[Poll]):
         self._ask_afterwards(connection, members, deadline)
 
     async def run(
-        self, connection: Exchange, call: Call, deadline: float, wait_seconds: float
+        self, connection: Exchange, call: Call, deadline: float, wait_seconds: float, *, in_transaction: bool = False
     ) -> Result | errors.Refused:
         try:
-            return await super().run(connection, call, deadline, wait_seconds)
+            return await super().run(connection, call, deadline, wait_seconds, in_transaction=in_transaction)
         finally:
             if self._poll is not None:
                 self._poll.close()

@@ -84,12 +84,13 @@ class ReadProof(Generic[_P]):
         return max(0.0, deadline - self.now())
 
     async def run(
-        self, connection: Exchange, call: Call, deadline: float, wait_seconds: float
+        self, connection: Exchange, call: Call, deadline: float, wait_seconds: float, *, in_transaction: bool = False
     ) -> Result | errors.Refused:
         """Return the confirmed outcome of a statement. An error like "no such table" can come from stale data too."""
         beside = self.ask_beside(connection)
+        sent = beside.begin if beside is not None else lambda: None
         said, members = await connection.answer_as_leader(
-            call, beside.begin if beside is not None else lambda: None, deadline_seconds=self.left(deadline)
+            call, sent, in_transaction=in_transaction, deadline_seconds=self.left(deadline)
         )
         if not await self.is_confirmed(beside, connection, members):
             await self.confirm_read(connection, members, deadline=min(deadline, self.now() + wait_seconds))

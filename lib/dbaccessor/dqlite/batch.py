@@ -13,9 +13,8 @@ from dbaccessor.dqlite.exchange import Exchange
 from dbaccessor.dqlite.results import Result, Rows
 from dbaccessor.dqlite.wire import RequestType
 
-_BEGIN_SQL: Final = f"BEGIN IMMEDIATE; {one_schema.REFRESH_SQL}"
 _BEGIN, _COMMIT, _ROLLBACK = (
-    wire.encode(wire.Request(RequestType.EXEC_SQL, (0, sql))) for sql in (_BEGIN_SQL, "COMMIT", "ROLLBACK")
+    wire.encode(wire.Request(RequestType.EXEC_SQL, (0, sql))) for sql in (one_schema.LOCK_SQL, "COMMIT", "ROLLBACK")
 )
 # The node's function that fails while a deferred foreign key is violated. Otherwise a later statement could hide that.
 CHECK_FUNCTION: Final = "ha_controller_check_deferred"
@@ -74,7 +73,7 @@ async def commit(
     following = wire.encode(wire.Request(RequestType.QUERY_SQL, (0, ask), (argument,))) + _COMMIT
     async with channel.conversation(True, deadline_seconds):
         if not channel.begins_apart:
-            begun = wire.Request(RequestType.EXEC_SQL, (0, f"{_BEGIN_SQL}; {write}"), (argument,))
+            begun = wire.Request(RequestType.EXEC_SQL, (0, f"{one_schema.LOCK_SQL}; {write}"), (argument,))
             try:
                 return await _carry_out(channel, wire.encode(begun) + following)
             except errors.Refused as error:

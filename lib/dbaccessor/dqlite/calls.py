@@ -12,7 +12,7 @@ LEADER = wire.Request(RequestType.LEADER, (0,))
 MEMBERS = wire.Request(RequestType.CLUSTER, (1,))
 # An empty statement that tests leadership: it needs an open database, and a node that steps down closes its databases.
 STILL_LEADS = wire.Request(RequestType.EXEC_SQL, (0, ""))
-_MARKS = {"BEGIN IMMEDIATE": wire.LOCKS, "COMMIT": wire.UNLOCKS, "ROLLBACK": wire.UNLOCKS}
+_MARKS = {"COMMIT": wire.UNLOCKS, "ROLLBACK": wire.UNLOCKS}
 _COUNTS = wire.encode(STILL_LEADS)
 
 

@@ -119,15 +119,19 @@ class Exchange(Channel):
         statement = statements.read(sql)
         if statement.kind is Kind.READ or statement.returning:
             raise errors.Refused(f"{statement.verb} yields rows: run it with query(), not execute()")
-        call = Call(statement, statement.bind(params))
+        values = statement.bind(params)
+        locks = statement.sql == "BEGIN IMMEDIATE"
+        request = one_schema.LOCK if locks else Call(statement, values).request
         if statement.kind is Kind.CONTROL:
             self._knows_schema = False
         async with self.conversation(True, deadline_seconds):
-            self.send(call.request)
+            self.send(request)
             answer = await self.receive()
             if isinstance(answer, wire.Failure) and answer.code == errors.ERROR and statement.verb == "COMMIT":
                 answer = await self._find_cause(answer)
-            return Result.of(statement, self.expect(answer, wire.Result, changes=True))
+            counts = self.expect(answer, wire.Result, changes=True)
+            self._knows_schema |= locks
+            return Result.of(statement, counts)
 
     async def run(self, call: Call, *, deadline_seconds: float | None = None) -> Result:
         """Run a statement in the transaction that `execute` has begun. The rows are in `Result.returned`."""
@@ -230,14 +234,19 @@ class Exchange(Channel):
             self._is_enlarged = True
 
     async def answer_as_leader(
-        self, question: Call, sent: Callable[[], None], *, deadline_seconds: float | None = None
+        self,
+        question: Call,
+        sent: Callable[[], None],
+        *,
+        in_transaction: bool = False,
+        deadline_seconds: float | None = None,
     ) -> tuple[Result | errors.Refused, tuple[Member, ...]]:
         """Return what `run` returns, and the members. Both were read while this node led.
 
         This takes one round trip. `sent` is called as soon as the requests are sent. If the node refuses the statement,
         return the Refused error in place of the rows. Raises what `still_leads` raises.
         """
-        outcome, members = await self._perform(question, deadline_seconds, sent=sent)
+        outcome, members = await self._perform(question, deadline_seconds, in_transaction=in_transaction, sent=sent)
         return outcome if isinstance(outcome, errors.Refused) else pipeline.result_of(outcome), members
 
     async def still_leads(self, *, deadline_seconds: float | None = None) -> None:

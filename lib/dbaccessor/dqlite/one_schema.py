@@ -8,6 +8,7 @@ only when a statement opens a table. That is too late in three cases:
 - The statement opens no table, like most pragmas, or the query of a view of constants.
 
 So REFRESH goes before a statement, in the same round trip. Within a transaction, the schema then stays as it is.
+A write transaction refreshes it in the request that takes the write lock, which saves a response.
 Outside a transaction, a query whose columns depend on the schema runs between HOLD and RELEASE.
 """
 
@@ -29,6 +30,8 @@ def _requests(*statements: str) -> Requests:
 
 REFRESH_SQL: Final = "SELECT 1 FROM sqlite_schema LIMIT 0"
 REFRESH: Final = _requests(REFRESH_SQL)
+LOCK_SQL: Final = f"BEGIN IMMEDIATE; {REFRESH_SQL}"
+LOCK: Final = wire.encode(wire.Request(wire.RequestType.EXEC_SQL, (0, LOCK_SQL), mark=wire.LOCKS))
 # Unlike BEGIN, a savepoint also works within a transaction.
 HOLD: Final = _requests("SAVEPOINT one_schema", REFRESH_SQL)
 RELEASE: Final = _requests("RELEASE one_schema")[0]

@@ -76,7 +76,7 @@ class Failover(Generic[_L]):
     async def run_first(self, link: _L, call: Call, wait_seconds: float) -> Outcome:
         """Run and confirm the first statement. After a refusal, ask the link whether the transaction goes on."""
         self._note(call)
-        outcome = await self._proof.run(link, call, self._route.statement_deadline(), wait_seconds)
+        outcome = await self._proof.run(link, call, self._route.statement_deadline(), wait_seconds, in_transaction=True)
         self._journal.add(call, outcome)
         return outcome
 

@@ -26,8 +26,8 @@ def changed(channel, before, call, after, *more):
     ),
     Change(
         "a pooled connection refuses a value for a new column",
-        "dbaccessor.dqlite.one_schema:is_needed",
-        "lambda verb, tokens: verb != 'INSERT'",
+        "dbaccessor.dqlite.one_schema:LOCK",
+        "_requests('BEGIN IMMEDIATE')[0]",
         f"{_MIGRATIONS}::test_a_write_is_compiled_with_the_newest_schema",
     ),
     Change(
