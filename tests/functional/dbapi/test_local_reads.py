@@ -481,7 +481,9 @@ os.wait()
 def test_django_shares_one_proof_for_a_request_also_after_a_fork(pair):
     line = [sys.executable, "-c", DJANGO, json.dumps(pair.arguments)]
 
-    assert subprocess.run(line, stdout=subprocess.PIPE, timeout=100, check=True).stdout.startswith(b"this process was")
+    said = subprocess.check_output(line, env=os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}, timeout=100)
+
+    assert said.startswith(b"this process was")
 
 
 @pytest.mark.parametrize("pattern", [pytest.param("*", marks=pytest.mark.long), "*/*.sqlite-*"])
