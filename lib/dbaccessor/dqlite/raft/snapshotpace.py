@@ -74,10 +74,15 @@ def choose(sizes: Sizes, spread: float, *, pinned: bool = False) -> Pace:
     threshold = int(entries * (1 + spread / 4))
     recent = [segment for segment in sizes.segments if segment[0] > sizes.snapshot_index]
     due_bytes = min(max(MIN_BYTES, sizes.state_bytes // 4), _small_interval_bytes(sizes))
-    is_due = sum(size for *_, size in recent) >= due_bytes * (1 + spread / 2)
-    if is_due and not sizes.writing_index:
-        # This makes the next entry start a snapshot. So would 1, but then a second one could follow at once.
-        threshold = min(threshold, recent[-1][1] - sizes.snapshot_index)
+    excess_bytes = sum(size for *_, size in recent) - due_bytes * (1 + spread / 2)
+    if excess_bytes >= 0 and not sizes.writing_index:
+        first, last, size = recent[-1]
+        # Members often become due with the same segment. Unless the snapshot is small, each waits for its own part of
+        # one more segment.
+        is_staggered = due_bytes >= MIN_BYTES and excess_bytes < size
+        delay = int(spread * (last - first)) if is_staggered else 0
+        # Without a delay, the next entry starts a snapshot. So would 1, but then a second one could follow at once.
+        threshold = min(threshold, last + delay - sizes.snapshot_index)
     return Pace(threshold, _trailing(sizes, sizes.writing_index or sizes.snapshot_index + threshold))
 
 

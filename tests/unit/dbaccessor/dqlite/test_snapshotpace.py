@@ -59,6 +59,11 @@ def test_members_take_their_snapshots_at_different_sizes():
     assert [choose(log(0, 32, 5), spread).threshold for spread in (0, 0.99)] == [40, 1277]
 
 
+def test_members_that_are_due_with_one_segment_spread_over_the_next_and_no_further():
+    assert [choose(log(0, 32, 5, entries=101), spread).threshold for spread in (0.1, 0.4)] == [515, 545]
+    assert choose(log(0, 32, 6, entries=101), 0.4).threshold == 606
+
+
 def test_no_second_snapshot_is_due_while_one_is_written():
     assert choose(dataclasses.replace(log(800, 32, 104), writing_index=835), 0) == Pace(1024, 131)
 
