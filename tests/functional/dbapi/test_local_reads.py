@@ -19,17 +19,19 @@ import pytest
 import sqlalchemy
 
 import dbaccessor
+import libraryversion
 import random_queries
 import randomsql
 from dbaccessor import dbapi
 from dbaccessor.database import lastwrite
 from dbaccessor.database.groupcommit import Batch
-from dbaccessor.dqlite import statements
+from dbaccessor.dqlite import native, statements
 from dbaccessor.localreads import board, levels, library
 from dbaccessor.localreads.attachment import Attachment
 from dbaccessor.localreads.callbacks import Guard
 from dbaccessor.localreads.queries import CopyConnection
 from embeddedmembers import Members
+from interrupter import Interrupter
 
 NUMBERS = "WITH RECURSIVE n (i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n WHERE i < 2500) "
 SEEDS = [int(seed) for seed in os.environ.get("HA_CONTROLLER_SEEDS", "").split()]
@@ -294,6 +296,17 @@ def test_close_ends_a_half_read_query(pair, closed):
     pair.local._session.reader.close_idle()
 
     assert not [link for link in Path("/proc/self/fd").iterdir() if pair.name in os.path.realpath(link)]
+
+
+@libraryversion.patched
+def test_opening_a_copy_beside_a_node_runs_no_callback_that_would_discard_an_exception():
+    native.load()
+    tracer = Interrupter()
+
+    tracer.run(lambda: library.chosen()(":memory:", 0, Guard())).close()
+
+    files = {Path(point.file).name for point in tracer.passed}
+    assert files & {"engine_sqlite.py", "walguard.py"} == {"engine_sqlite.py"}
 
 
 def test_an_interrupted_stream_does_not_look_complete(pair, sqlite_class, monkeypatch):

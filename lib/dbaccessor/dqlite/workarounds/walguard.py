@@ -44,6 +44,7 @@ typedef struct {
 struct sqlite3_file { const io_methods_2 *pMethods; };
 
 int sqlite3_auto_extension(int (*entry)(void *db, const char **error, const void *api));
+int dbaccessor_node_extension(int (*entry)(void *db, const char **error, const void *api));
 int sqlite3_file_control(void *db, const char *name, int op, void *arg);
 """
 _ENTRY: Final = "int (*)(void *, const char **, const void *)"
@@ -81,7 +82,8 @@ def install(path: str, *, is_pinned: bool = False) -> str | None:
         sqlite.typeof(each)
     # Load SQLite's functions through libdqlite, so that they belong to the copy of SQLite that libdqlite uses.
     functions: Any = sqlite.dlopen(path, os.RTLD_NOW | os.RTLD_NODELETE)
-    file_control, auto_extension = ctypes.PyDLL(path).sqlite3_file_control, functions.sqlite3_auto_extension
+    auto_extension = functions.dbaccessor_node_extension if is_pinned else functions.sqlite3_auto_extension
+    file_control = ctypes.PyDLL(path).sqlite3_file_control
     file_control.argtypes = (ctypes.c_void_p, ctypes.c_char_p, ctypes.c_int, ctypes.c_void_p)
     hooks, check = sqlitehooks.Hooks(path), snapshotcheck.Check(path)
     # Our copy of each table of file methods, by the address of the original table.
@@ -93,8 +95,8 @@ def install(path: str, *, is_pinned: bool = False) -> str | None:
         return sqlite.cast(kind, out.value or 0)
 
     def opened(db: Any, _error: Any, _api: Any) -> int:
-        # SQLite calls this for every new connection of the process, before its first statement. So `opened` also gets
-        # the connections of Python's own sqlite3 module, and must leave them unchanged.
+        # SQLite calls this for a new connection, before its first statement. With a distribution's libdqlite, `opened`
+        # also gets the connections of Python's own sqlite3 module, and must leave them unchanged.
         vfs = pointer("sqlite3_vfs *", db, _FCNTL_VFS_POINTER)
         name: Any = sqlite.string(vfs.zName) if vfs else b""
         if name.startswith(_DQLITE):
