@@ -14,7 +14,7 @@ import sqlalchemy
 
 import dbaccessor
 from dbaccessor.blocking.link import Link, finish
-from dbaccessor.dqlite import wire
+from dbaccessor.dqlite import calls, wire
 from dbaccessor.dqlite.wire import Request, RequestType
 
 SCHEMA = ("CREATE TABLE item (id INTEGER PRIMARY KEY, n INTEGER NOT NULL)", "INSERT INTO item VALUES (1, 0)")
@@ -82,7 +82,7 @@ def bare(link: Link) -> Caller:
     for statement in SCHEMA:
         execute(statement)
     return _blocking(
-        lambda: finish(link.query(_READ, (1,), deadline_seconds=_STATEMENT_SECONDS)), lambda: execute(_WRITE, 1)
+        lambda: finish(link.ask_rows(calls.encode_query(_READ, (1,)), _STATEMENT_SECONDS)), lambda: execute(_WRITE, 1)
     )
 
 

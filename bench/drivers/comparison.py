@@ -1,8 +1,8 @@
 """Times one caller through each of our interfaces, psycopg and bare libdqlite, in turn and round after round.
 
 Our drivers have local reads off, so that every statement passes the leader's proxy. Bare libdqlite gets the wire code
-of DB-API. It has no TLS, and its reads ask no voter. SQLAlchemy runs text statements with the isolation level
-AUTOCOMMIT.
+of DB-API. It has no TLS, and its reads neither ask a voter nor refresh the schema. SQLAlchemy runs text statements
+with the isolation level AUTOCOMMIT.
 """
 
 from __future__ import annotations
