@@ -208,7 +208,12 @@ def test_the_demo_does_not_import_the_benchmark():
 
 def test_c_is_declared_where_the_library_is_loaded_and_guarded_only():
     declaring = {m for m in modules() if {"cffi", "ctypes"} & set(imports(m))} - {*below("localjuju"), *below("bench")}
-    elsewhere = {"controller.jobs.processes", "dbaccessor.member.cpu_timer", "dbaccessor.localreads.engine_sqlite"}
+    elsewhere = {
+        "controller.jobs.processes",
+        "dbaccessor.member.cpu_timer",
+        "dbaccessor.localreads.engine_sqlite",
+        "dbaccessor.localreads.wal_checksum",
+    }
 
     assert declaring - elsewhere == {
         f"dbaccessor.dqlite.{name}"

@@ -19,7 +19,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from dbaccessor.localreads import library
+from dbaccessor.localreads import library, wal_checksum
 from dbaccessor.localreads.board import stamp_of
 from dbaccessor.localreads.callbacks import Guard
 
@@ -113,17 +113,17 @@ class WalFile:
         if not frames:
             salt = os.urandom(8)
             begin = _LOG_HEAD.pack(_MAGIC, _VERSION, PAGE_BYTES, 0, salt)
-            sums = _checksum(begin, 0, 0)
+            sums = wal_checksum.extend(begin, 0, 0)
             self._write(0, begin + _TWO_WORDS.pack(*sums))
         for number in kept:
             begin = _TWO_WORDS.pack(number, self.pages if number == kept[-1] else 0)
-            sums = _checksum(pages[number], *_checksum(begin, *sums))
+            sums = wal_checksum.extend(pages[number], *wal_checksum.extend(begin, *sums))
             frame = begin + salt + _TWO_WORDS.pack(*sums) + pages[number]
             self._write(_LOG_HEAD_BYTES + frames * _FRAME_BYTES, frame)
             frames += 1
             self._add_to_index(frames, number)
         new = _INDEX_HEAD.pack(_VERSION, (changes + 1) % 2**32, 1, 0, PAGE_BYTES, frames, self.pages, *sums, salt)
-        new += _SUMMED.pack(*_checksum(new, 0, 0))
+        new += _SUMMED.pack(*wal_checksum.extend(new, 0, 0))
         # A reader compares the two headers in the opposite order. Only x86 keeps this order without a barrier.
         head[len(new) : 2 * len(new)] = new
         head[: len(new)] = new
@@ -199,10 +199,3 @@ class WalFile:
 
 def _count_pages(first_page: bytes | memoryview) -> int:
     return int.from_bytes(first_page[_PAGE_COUNT]) or 1  # libdqlite marks a deleted database with 0.
-
-
-def _checksum(data: bytes | memoryview, first: int, second: int) -> tuple[int, int]:
-    for x, y in _SUMMED.iter_unpack(data):
-        first = (first + x + second) & 0xFFFFFFFF
-        second = (second + y + first) & 0xFFFFFFFF
-    return first, second
