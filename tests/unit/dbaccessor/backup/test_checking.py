@@ -53,7 +53,7 @@ def test_no_content_fails_the_check_or_the_restore(tmp_path: Path):
 def test_damaged_page_fails_the_check_and_the_restore(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, damage: str, is_wheel: bool
 ):
-    monkeypatch.setattr(archive, "_IS_WHEEL", is_wheel)
+    monkeypatch.setattr(archive, "_HAS_ENGINE", is_wheel)
     backup = pack(tmp_path / "a.tar", {"bad": awkwardcontent.write_damaged(tmp_path / "bad", damage)})
 
     for step in (checking.check, restore):
@@ -108,11 +108,11 @@ def test_in_the_wheel_a_schema_in_newer_sql_than_python_s_passes_the_check_and_l
             "UPDATE sqlite_schema SET sql = sql || ' WORDS OF TOMORROW' WHERE name IN ('newer', 'v')"
         )
     backup = pack(tmp_path / "a.tar", {name: tmp_path / name})
-    monkeypatch.setattr(archive, "_IS_WHEEL", False)
+    monkeypatch.setattr(archive, "_HAS_ENGINE", False)
     with pytest.raises(BadArchive, match="malformed database schema"):
         checking.check(backup)
 
-    monkeypatch.setattr(archive, "_IS_WHEEL", True)
+    monkeypatch.setattr(archive, "_HAS_ENGINE", True)
     (tmp_path / "unpacked").mkdir()
     content = checking.unpack(backup, tmp_path / "unpacked")
     compacted = sqlitefiles.compact(name, content.databases[name]).read_bytes()
