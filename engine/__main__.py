@@ -24,7 +24,8 @@ def main() -> None:
     )
     packages = parser.parse_args().packages
     try:
-        recipe.install(recipe.build(), packages)
+        if not recipe.is_installed(packages):
+            recipe.install(recipe.build(), packages)
     except Unavailable as reason:
         print(reason)
         sys.exit(3)

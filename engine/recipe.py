@@ -48,7 +48,7 @@ def _print_step(step: str) -> None:
 
 def build(say: Callable[[str], None] = _print_step) -> Path:
     """Return the engine's file in the cache, after building it if necessary. Raises BuildError."""
-    entry = cache.entry("engine", _read("*.py"), _read("**/*.[ch]"), _read("patches/*.patch"))
+    entry = _engine_entry()
     if not entry.exists():
         toolchain.check()
         with cache.lock():
@@ -61,9 +61,18 @@ def build_shared_sqlite() -> Path:
     toolchain.check()
     with cache.lock():
         sqlite = _compile_sqlite(download.obtain(sources.SQLITE, cache.folder()))
-        entry = cache.entry("shared-sqlite", sqlite.name)
-        cache.fill(entry, lambda target: toolchain.link(target / "libsqlite3.so.0", sqlite.glob("*.o")))
+        flags = ["-std=c11", f"-I{sqlite}/include"]
+        local_reads = _compile("local-reads", _read("src/*.[ch]"), ["src/local_query.c"], flags)
+        objects = [*sqlite.glob("*.o"), *local_reads.glob("*.o")]
+        entry = cache.entry("shared-sqlite", objects)
+        cache.fill(entry, lambda target: toolchain.link(target / "libsqlite3.so.0", objects, "-Wl,-Bsymbolic"))
     return entry / "libsqlite3.so.0"
+
+
+def is_installed(packages: Path) -> bool:
+    """Return whether the package has the engine of this recipe, even if it came from another user's cache."""
+    target = packages / PACKAGE_PATH
+    return target.exists() and _recipe_symbol().encode() in target.read_bytes()
 
 
 def install(library: Path, packages: Path) -> None:
@@ -74,6 +83,15 @@ def install(library: Path, packages: Path) -> None:
         partial = target.with_name(f"{LIBRARY}.partial")
         shutil.copyfile(library, partial)
         partial.replace(target)
+
+
+def _engine_entry() -> Path:
+    return cache.entry("engine", _read("*.py"), _read("**/*.[ch]"), _read("patches/*.patch"))
+
+
+def _recipe_symbol() -> str:
+    """Return the name of a symbol that marks the library with a digest of all its inputs."""
+    return f"dbaccessor_{_engine_entry().name.replace('-', '_')}"
 
 
 def _build_engine(target: Path, say: Callable[[str], None]) -> None:
@@ -87,7 +105,8 @@ def _build_engine(target: Path, say: Callable[[str], None]) -> None:
     (target / "exports").write_text(_EXPORTS)
     objects = [file for part in parts for file in sorted(part.glob("*.o"))]
     # With -Bsymbolic, libdqlite calls this SQLite even if the process has loaded another one.
-    toolchain.link(target / LIBRARY, objects, "-Wl,-Bsymbolic", "-Wl,--version-script=exports")
+    flags = ("-Wl,-Bsymbolic", "-Wl,--version-script=exports", f"-Wl,--defsym={_recipe_symbol()}=0")
+    toolchain.link(target / LIBRARY, objects, *flags)
 
 
 def _compile_libdqlite(files: Files, includes: list[str]) -> Path:

@@ -203,6 +203,22 @@ def test_without_a_compiler_pip_falls_back_but_never_replaces_an_engine(wheel, c
     assert "The engine was not built, because there is no C compiler" in member.stderr
 
 
+def test_a_wheel_with_the_machine_s_libdqlite_has_the_pinned_sqlite_also_for_local_reads(checkout, tmp_path):
+    if not releases.machine_has_libdqlite():
+        pytest.skip("this needs `scripts/setup --system-libdqlite`")
+    chosen = outside() | {"HA_CONTROLLER_LIBDQLITE": "libdqlite.so.0"}
+    python = installed(tmp_path, subprocess.check_output([checkout / "scripts/wheel"], env=chosen, text=True).strip())
+    # Only the local copy can run a program's own function, and if() came with SQLite 3.48.
+    local = """
+db.create_function("same", 1, str)
+print(db.execute("SELECT same(if(1, 'new')) FROM visit").scalar())
+input()
+```"""
+    readme = re.sub(r"\ninput\(.*\n```", local, (ROOT / "README.md").read_text())
+
+    assert visits(python, readme, tmp_path) == "new\n"
+
+
 def test_the_functional_tests_pass_on_the_wheel(wheel, checkout):
     (checkout / "lib/dbaccessor").rename(checkout.parent / "source")
     with zipfile.ZipFile(wheel) as archive:

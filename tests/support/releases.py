@@ -7,12 +7,15 @@ from pathlib import Path
 
 import pytest
 
+import capabilities
+
 ROOT = Path(__file__).parents[2]
 ENGINE = "lib/dbaccessor/dqlite/libdqlite.so.0"
 
 
 def unpack(commit, folder, *parts, engine_at=ENGINE):
     """The release runs on the machine's libdqlite, as it did then. Without one, it gets the engine of this checkout."""
+    capabilities.require("git")
     packed = subprocess.run(["git", "archive", commit, *parts], cwd=ROOT, capture_output=True, check=False)
     if packed.returncode:
         pytest.skip(f"this checkout does not have the commit {commit}")

@@ -82,7 +82,7 @@ class Library:
     """The loaded library. `ffi` and `c` are cffi's own objects.
 
     `proven` says that the functional tests have passed on this version. `pinned` says that this is the engine
-    of our own recipe, with its patches.
+    of our own recipe, with its patches. `has_pinned_sqlite` also holds for a wheel with a distribution's libdqlite.
     """
 
     def __init__(self, ffi: Any, c: Any) -> None:
@@ -92,7 +92,8 @@ class Library:
         self.version_info = (number // 10000, number // 100 % 100, number % 100)
         self.version = ".".join(map(str, self.version_info))
         self.proven = self.version in PROVEN
-        self.pinned = self.has("dbaccessor_peek_autocommit")
+        self.pinned = self.has("dbaccessor_commit_index")
+        self.has_pinned_sqlite = self.has("dbaccessor_peek_autocommit")
 
     def has(self, symbol: str) -> bool:
         try:

@@ -18,7 +18,7 @@ FILE = "sqlite-version"
 def check(state_dir: Path) -> None:
     """Raise LibraryTooOld if the pinned engine has used this directory, and the fallback has an older SQLite."""
     library = native.load()
-    if library.pinned or os.environ.get(native.LIBRARY_VARIABLE):
+    if library.has_pinned_sqlite or os.environ.get(native.LIBRARY_VARIABLE):
         return
     try:
         recorded = int((state_dir / FILE).read_bytes())
@@ -35,7 +35,7 @@ def check(state_dir: Path) -> None:
 def record(state_dir: Path) -> None:
     """Note the version of the pinned engine's SQLite. Hold the directory's lock."""
     library = native.load()
-    if library.pinned:
+    if library.has_pinned_sqlite:
         with contextlib.suppress(OSError):  # A member with a full disk must start, to say so in its status.
             files.replace(state_dir / FILE, b"%d\n" % library.c.sqlite3_libversion_number())
 

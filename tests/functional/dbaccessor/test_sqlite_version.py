@@ -11,7 +11,7 @@ from dbaccessor.dqlite import native
 
 def start(folder, monkeypatch, *, pinned):
     """Return the error of a start. Without a configuration, an admitted start ends with NotReady."""
-    monkeypatch.setattr(native.load(), "pinned", pinned)
+    monkeypatch.setattr(native.load(), "has_pinned_sqlite", pinned)
     with pytest.raises(errors.DbAccessorError) as raised:
         asyncio.run(dbaccessor.DbAccessor(folder, ready_seconds=0).__aenter__())
     return raised.value
