@@ -7,12 +7,14 @@ import subprocess
 import sys
 from pathlib import Path
 
+import libraryversion
 import memberprocesses
 
 ROOT = Path(__file__).parents[3]
 NETWORK = f"127.86.{os.getpid() % 250}."
 
 
+@libraryversion.returning
 def test_three_members_count_their_visits(tmp_path):
     program = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)[0]
     command = [*memberprocesses.SHELL, sys.executable, "-u", "-c", program.replace("127.0.0.", NETWORK)]
