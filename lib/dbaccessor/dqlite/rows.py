@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, SupportsIndex
 
@@ -25,12 +25,6 @@ class Row(tuple[Any, ...]):
     def __getitem__(self, key: SupportsIndex | slice | str) -> Any:
         return tuple.__getitem__(self, self._position(key) if isinstance(key, str) else key)
 
-    def __reduce__(self) -> tuple[Any, ...]:
-        """Pickle cannot find a class of `named`."""
-        is_named = "_columns" in vars(type(self))
-        state = {"_columns": self._columns} if is_named else {}
-        return Row if is_named else type(self), (tuple(self),), state | vars(self)
-
     def keys(self) -> tuple[str, ...]:
         return self._columns
 
@@ -43,10 +37,12 @@ class Row(tuple[Any, ...]):
         raise KeyError(f"there is no column {name}; there are {', '.join(self._columns)}")
 
 
-@functools.lru_cache(1024)
-def named(columns: tuple[str, ...]) -> type[Row]:
-    """Return the class of the rows with these columns. Unlike `Row.of`, it makes a row without running Python code."""
-    return type("Row", (Row,), {"_columns": columns})
+def named(columns: tuple[str, ...]) -> Callable[[tuple[Any, ...]], Row]:
+    """Return a function that makes rows with these columns.
+
+    A subclass for each result would be faster, but serializers such as PyYAML go by a row's exact type.
+    """
+    return functools.partial(Row.of, columns)
 
 
 @dataclass(frozen=True)

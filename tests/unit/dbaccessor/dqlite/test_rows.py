@@ -41,9 +41,5 @@ def test_first_and_scalar_are_none_without_a_row():
     assert (TWO.first(), TWO.scalar()) == ((1, "a", 8), 1)
 
 
-def test_a_row_of_an_iteration_is_pickled_as_a_plain_row():
-    (row,) = Rows(("a", "b"), ((1, 2),))
-
-    loaded = pickle.loads(pickle.dumps(row))
-
-    assert (type(loaded), dict(loaded)) == (Row, {"a": 1, "b": 2})
+def test_each_row_is_exactly_a_row_so_that_a_serializer_finds_it():
+    assert {type(row) for row in (*TWO, TWO[0])} == {Row}
