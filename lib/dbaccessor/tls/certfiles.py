@@ -46,7 +46,7 @@ _CONTROLLER = "urn:ha-controller:controller:"
 _BLOCK = re.compile(r"-----BEGIN CERTIFICATE-----[^-]*(?:-----END CERTIFICATE-----)?")
 _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 # OpenSSL's numbers for a wrong signature, a self-signed certificate and an unknown issuer.
-_NOT_SIGNED = (7, 18, 20, 21)
+_NOT_SIGNED = (2, 7, 18, 20, 21)
 
 
 class BadCredentials(Exception):

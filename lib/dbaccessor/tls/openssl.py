@@ -46,7 +46,7 @@ def describe(certificate_and_key: bytes, anchors: str) -> dict[str, Any]:
     ssl.SSLCertVerificationError unless one of the authorities has signed the certificate, and ssl.SSLError for the key.
     """
     verifier = verifying(ssl.PROTOCOL_TLS_SERVER, anchors)
-    verifier.verify_flags = ssl.VERIFY_X509_PARTIAL_CHAIN | _NO_CHECK_TIME
+    verifier.verify_flags = ssl.VERIFY_DEFAULT | _NO_CHECK_TIME
     owner = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     owner.check_hostname = False
     owner.verify_mode = ssl.CERT_NONE

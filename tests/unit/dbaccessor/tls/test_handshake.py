@@ -155,6 +155,7 @@ def having(name: str, content: bytes) -> Callable[[dict[str, bytes]], dict[str, 
         (lambda files: {**files, "ca.pem": files["ca.pem"] + files["ca.pem"][:-40]}, "its certificate 2 is damaged"),
         (having("key.pem", other_key(serialization.BestAvailableEncryption(b"word"))), "key.pem holds no private key"),
         (having("key.pem", other_key(serialization.NoEncryption())), "cert.pem is for another key than key.pem"),
+        (lambda files: {**files, "ca.pem": files["cert.pem"]}, "cert.pem is not signed by an authority in ca.pem"),
         (having("key.pem", b"garbage"), "key.pem holds no private key"),
         (having("key.pem", signing.new_key().encode()), "cert.pem is for another key than key.pem"),
         (
