@@ -47,6 +47,10 @@ class Content:
     index: int
 
 
+class MarkMissing(errors.NotReady):
+    """The copied log lacks the mark, for example because a snapshot has come after it. A new mark helps."""
+
+
 def write_marked(directory: Path, into: Path, mark: int) -> Content:
     """Replay the raft log in `directory` into one SQLite file for each database. The log is only read.
 
@@ -72,7 +76,7 @@ def write_marked(directory: Path, into: Path, mark: int) -> Content:
                     for file in opened.values():
                         _cut(file, len(page))
                     return Content(databases, index)
-    raise errors.NotReady("the copied log ends too early, because too much was written meanwhile: try again")
+    raise MarkMissing("the copied log ends too early, because too much was written meanwhile: try again")
 
 
 def write_snapshot(path: Path, into: Path) -> dict[str, Path]:

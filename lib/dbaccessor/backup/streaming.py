@@ -29,6 +29,7 @@ from dbaccessor.network.dial import Dialer
 from dbaccessor.schema.namespaces import CONTROLLER
 
 _MARK_SECONDS = 10.0
+_MAX_RETRIES = 2
 _CHUNK = 4 << 20  # Each part changes threads twice, and waits for a busy event loop each time.
 
 
@@ -46,7 +47,7 @@ async def stream(
     content yet, its file in the archive is empty. This function adds `index` and `databases` to `manifest`.
     """
     with _temporary_folder() as folder:
-        content = await _take(connector, dialer, own_data, folder)
+        content = await _take_with_retries(connector, dialer, own_data, folder)
         if missing := [name for name in wanted if name not in listed and name not in content.databases]:
             raise errors.NotReady(f"there is no database {missing[0]}")
         entries: list[Entry] = []
@@ -88,6 +89,15 @@ def _append(file: IO[bytes], part: bytes) -> None:
     file.write(part)
     file.flush()
     files.begin_writing(file.fileno())
+
+
+async def _take_with_retries(connector: Connector, dialer: Dialer, own_data: Path, folder: Path) -> Content:
+    for _ in range(_MAX_RETRIES):
+        with contextlib.suppress(logcontent.MarkMissing):
+            return await _take(connector, dialer, own_data, folder)
+        for file in folder.iterdir():
+            await asyncio.to_thread(file.unlink)
+    return await _take(connector, dialer, own_data, folder)
 
 
 async def _take(connector: Connector, dialer: Dialer, own_data: Path, folder: Path) -> Content:
