@@ -39,7 +39,8 @@ def test_a_real_node_answers_the_golden_conversation_byte_for_byte(nodes: InProc
     if not file.exists():
         pytest.skip(f"there are no golden bytes of {library}")
     golden = json.loads(file.read_text())
-    if golden["sqlite"] != sqlite:
+    # The recording is of an unpatched library, so on the engine this shows that our patches keep the wire format.
+    if golden["sqlite"] != sqlite and not native.load().pinned:
         # A database's first page names the version of SQLite that wrote it, and messages change their words.
         pytest.skip(f"the golden bytes are of SQLite {golden['sqlite']}, this is {sqlite}")
     assert _comparable(steps) == _comparable(golden["steps"])
