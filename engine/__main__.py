@@ -22,7 +22,11 @@ def main() -> None:
         default=Path(__file__).parents[1] / "lib",
         help="the folder that has the package (default: lib/ of this checkout)",
     )
-    packages = parser.parse_args().packages
+    parser.add_argument("--check", action="store_true", help="build nothing; exit 1 unless the engine is up to date")
+    options = parser.parse_args()
+    packages = options.packages
+    if options.check:
+        sys.exit(not recipe.is_installed(packages))
     try:
         if not recipe.is_installed(packages):
             recipe.install(recipe.build(), packages)

@@ -25,13 +25,15 @@ def obtain(source: Source, cache: Path) -> Files:
     """Return the verified files. Raises BuildError if a given file is wrong, and Unavailable if no server has them."""
     kept = cache / f"{source.name.lower()}-{source.version}.source"
     if given := os.environ.get(source.variable):
+        if not Path(given).expanduser().is_file():
+            raise BuildError(f"{source.variable}={given} is no file: give an absolute path, since pip builds elsewhere")
         try:
             archive = Path(given).expanduser().read_bytes()
             files = sources.verified_files(source, archive)
         except (OSError, BuildError) as error:
             raise BuildError(
                 f"{source.variable}={given} is not the source of {source} ({error}):"
-                f" give the absolute path of a copy of {source.upstream_url}"
+                f" give a copy of {source.upstream_url}"
             ) from error
     else:
         with contextlib.suppress(OSError, BuildError):

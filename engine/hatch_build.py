@@ -29,7 +29,7 @@ class EngineHook(BuildHookInterface):  # type: ignore[misc]
             library = _choose_library()
         except Unavailable as reason:
             _refuse_to_replace_an_engine(reason)
-            _say(f"members will use this machine's libdqlite, because {reason}")
+            _say(f"not built, because {reason}. A member starts only if this machine has libdqlite >= 1.18")
             if version != "editable":
                 note = Path(self._scratch.name, "reason")
                 note.write_text(str(reason), encoding="utf-8")

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import sys
+import tempfile
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -145,16 +147,18 @@ def _compile_sqlite(files: Files) -> Path:
     configure = ("./configure", "--disable-tcl", "--disable-readline", *_SQLITE_FEATURES, f"CFLAGS={flags}")
 
     def make(target: Path) -> None:
-        source = target / "source"
-        _write(files, source)
-        toolchain.run(source, *configure)
-        toolchain.run(source, "make", "TOP=.", "sqlite3.c")
-        with (source / "sqlite3.c").open("ab") as amalgamation:
-            amalgamation.write(appendix)
-        toolchain.run(source, "make", "TOP=.", "sqlite3.o")
-        (source / "sqlite3.o").rename(target / "sqlite3.o")
-        _write({"include/sqlite3.h": (source / "sqlite3.h").read_bytes()}, target)
-        shutil.rmtree(source)
+        # SQLite's build refuses a path with a space. Otherwise prefer the cache, because /tmp may forbid programs.
+        is_plain = re.fullmatch(r"[\w./-]+", str(target.resolve()), re.ASCII)
+        with tempfile.TemporaryDirectory(dir=target if is_plain else None) as name:
+            source = Path(name)
+            _write(files, source)
+            toolchain.run(source, *configure)
+            toolchain.run(source, "make", "TOP=.", "sqlite3.c")
+            with (source / "sqlite3.c").open("ab") as amalgamation:
+                amalgamation.write(appendix)
+            toolchain.run(source, "make", "TOP=.", "sqlite3.o")
+            shutil.copy(source / "sqlite3.o", target)
+            _write({"include/sqlite3.h": (source / "sqlite3.h").read_bytes()}, target)
 
     return cache.fill(cache.entry("sqlite", sources.SQLITE.checksum, configure, appendix), make)
 

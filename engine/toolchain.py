@@ -38,6 +38,8 @@ def check() -> None:
     try:
         subprocess.run([*compiler(), "-E", "-"], input=probe, capture_output=True, check=True)
     except (OSError, subprocess.CalledProcessError) as error:
+        if chosen := os.environ.get("CC"):
+            raise Unavailable(f"there is no C compiler with headers for Linux at CC={chosen}") from error
         raise Unavailable("there is no C compiler with headers for Linux (package build-essential)") from error
     if shutil.which("make") is None:
         raise Unavailable("make is missing (package build-essential)")
@@ -59,7 +61,7 @@ def run(folder: Path, *command: str | Path) -> None:
     except (subprocess.CalledProcessError, subprocess.TimeoutExpired) as error:
         raise BuildError(
             f"{command[0]} has failed:\n{(error.output or b'').decode(errors='replace')[-3000:]}\n"
-            "To use the machine's libdqlite instead, set HA_CONTROLLER_LIBDQLITE=libdqlite.so.0"
+            "If this machine has libdqlite >= 1.18, HA_CONTROLLER_LIBDQLITE=libdqlite.so.0 selects that instead"
         ) from error
 
 

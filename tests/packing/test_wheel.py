@@ -10,7 +10,7 @@ import zipfile
 from pathlib import Path
 
 import pytest
-from engine import sources
+from engine import recipe, sources
 
 import memberprocesses
 import releases
@@ -198,7 +198,7 @@ def test_without_a_compiler_pip_falls_back_but_never_replaces_an_engine(wheel, c
 
     assert refused.returncode != 0
     assert "The installed version stays" in refused.stderr
-    assert "members will use this machine's libdqlite, because there is no C compiler" in fallen_back.stderr
+    assert "engine: not built, because there is no C compiler" in fallen_back.stderr
     # The machine has an older SQLite than the data, or no libdqlite at all.
     assert "The engine was not built, because there is no C compiler" in member.stderr
 
@@ -217,6 +217,14 @@ input()
     readme = re.sub(r"\ninput\(.*\n```", local, (ROOT / "README.md").read_text())
 
     assert visits(python, readme, tmp_path) == "new\n"
+
+
+def test_the_engine_builds_from_nothing_in_a_cache_whose_path_has_a_space(tmp_path):
+    environment = outside() | {"XDG_CACHE_HOME": str(tmp_path / "my cache")}
+
+    subprocess.run([sys.executable, "-m", "engine", tmp_path], cwd=ROOT, env=environment, check=True)
+
+    assert recipe.is_installed(tmp_path)
 
 
 def test_the_functional_tests_pass_on_the_wheel(wheel, checkout):

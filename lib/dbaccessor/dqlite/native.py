@@ -111,7 +111,7 @@ def remedy() -> str:
     """Return a sentence that says how to get the pinned engine."""
     if os.environ.get(LIBRARY_VARIABLE):
         return f"Correct or unset {LIBRARY_VARIABLE}"
-    reinstall = "install this package again with `pip install --force-reinstall --no-cache-dir`"
+    reinstall = "repeat your `pip install` with the options --force-reinstall --no-cache-dir"
     if _NO_ENGINE.exists():
         return f"The engine was not built, because {_NO_ENGINE.read_text(encoding='utf-8')}. Fix that, and {reinstall}"
     return f"To build the engine, {reinstall}, or run scripts/setup in a checkout"

@@ -21,7 +21,7 @@ def test_without_a_compiler_the_reason_is_one_line_and_nothing_is_installed(tmp_
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
 
     assert done.returncode == 3
-    assert done.stdout + done.stderr == "there is no C compiler with headers for Linux (package build-essential)\n"
+    assert done.stdout + done.stderr == "there is no C compiler with headers for Linux at CC=no-such-compiler\n"
     assert not (tmp_path / "lib").exists()
 
 
