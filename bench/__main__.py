@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import typer
-from demo import pace, resultfile
+from demo import pace, result_file
 from rich.console import Console
 
-from bench import busyprogram, cutoff, etcd, growth, promises, scale, steal, table, wakeups
+from bench import busy_program, cutoff, etcd, growth, promises, scale, steal, table, wakeups
 from bench.cluster import BenchError, Cluster
 from bench.drivers import application, comparison
 from bench.numbers import ratio, spread
@@ -111,7 +111,7 @@ class Bench:
 
     def busy_program(self) -> None:
         with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name:
-            busyprogram.measure(self.note, Path(name), 2 * self._rounds + 1, self._seconds / 2)
+            busy_program.measure(self.note, Path(name), 2 * self._rounds + 1, self._seconds / 2)
 
     def failover(self, cluster: Cluster, rounds: int) -> None:
         """Kill or stop the leader while another member writes."""
@@ -224,7 +224,7 @@ class Bench:
             )
             if before and during:
                 compared[f"one {whom} peer, p50 while / before"] = ratio(during, before)
-        compared |= busyprogram.ratios(self.values) | application.ratios(self.values)
+        compared |= busy_program.ratios(self.values) | application.ratios(self.values)
         return {
             "schema": 1,
             "machine": {"cpus": os.cpu_count(), "python": platform.python_version(), "kernel": platform.release()},
@@ -244,7 +244,7 @@ def _sum(said: Mapping[int, Mapping[str, Any]], key: str) -> float:
 
 @app.command()
 def main(
-    json_file: Annotated[Path | None, resultfile.option("--json", "Write all numbers to this file as well.")] = None,
+    json_file: Annotated[Path | None, result_file.option("--json", "Write all numbers to this file as well.")] = None,
     quick: Annotated[bool, typer.Option("--quick", help="One short round of each measure, about two minutes.")] = False,
     only_growth: Annotated[
         bool, typer.Option("--growth", help="Only join, backup and restore with 10 MB, 100 MB and 1 GB.")
@@ -287,7 +287,7 @@ def main(
     verdicts = promises.judge({**document["measures"], **document["ratios"]}, document["skipped"], judged)
     document["promises"] = [verdict.record() for verdict in verdicts]
     content = (json.dumps(document, indent=2) + "\n").encode()
-    written = json_file is None or resultfile.save(console, json_file, content)
+    written = json_file is None or result_file.save(console, json_file, content)
     console.print()
     console.print(table.table(document, verdicts))
     if only_drivers:

@@ -24,9 +24,9 @@ from typing import Any, Self
 
 from bench.cluster import ROOT, BenchError
 from bench.controllers import Controllers
-from controller.api.agent.agentconf import FILE_NAME
+from controller.api.agent.agent_conf import FILE_NAME
 from controller.api.agent.runner import Agent
-from dbaccessor import transports
+from dbaccessor.support import transports
 
 _PROCESSES = 4
 _AT_ONCE = 100  # The most machines that one request may add.

@@ -14,7 +14,7 @@ from typing import Any, Self
 
 import yaml
 
-from dbaccessor.tls import certfiles, signing
+from dbaccessor.network.tls import cert_files, signing
 
 ROOT = Path(__file__).parents[1]
 _COUNT = 3
@@ -94,13 +94,13 @@ class Cluster:
             return
         key = signing.new_key()
         leaf = signing.sign(self._authority, signing.request(key), str(n), self._now)
-        folder = self._folder / str(n) / certfiles.DIRECTORY
+        folder = self._folder / str(n) / cert_files.DIRECTORY
         folder.mkdir(mode=0o700)
         for name, text in (
-            (certfiles.CA, self._authority.certificate),
-            (certfiles.CERTIFICATE, leaf),
-            (certfiles.KEY, key),
-            (certfiles.RETIRED, ""),
+            (cert_files.CA, self._authority.certificate),
+            (cert_files.CERTIFICATE, leaf),
+            (cert_files.KEY, key),
+            (cert_files.RETIRED, ""),
         ):
             (folder / name).touch(mode=0o600)
             (folder / name).write_text(text)

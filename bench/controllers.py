@@ -13,9 +13,9 @@ from typing import Any
 
 import yaml
 
-from bench import moreleases
+from bench import more_leases
 from bench.cluster import BenchError, Cluster
-from controller.control import unixhttp
+from controller.unit import unix_http
 
 _READY_SECONDS = 120.0
 _STOP_SECONDS = 60.0
@@ -32,12 +32,12 @@ class Controllers(Cluster):
 
     def install_plugin(self) -> None:
         """Give more leases to each controller that starts after this call."""
-        moreleases.install(self._plugins)
+        more_leases.install(self._plugins)
 
     def request(self, n: int, method: str, target: str, document: object = None) -> dict[str, Any]:
         """Return a controller's answer. Raises BenchError if it is an error, and OSError if there is none."""
         body = b"" if document is None else json.dumps(document).encode()
-        status, answer = unixhttp.request(self.state_dir(n) / unixhttp.CONTROL, method, target, body, 30)
+        status, answer = unix_http.request(self.state_dir(n) / unix_http.CONTROL, method, target, body, 30)
         if status != 200:
             raise BenchError(f"controller {n}, {target}: {answer.decode()}")
         found: dict[str, Any] = json.loads(answer)
@@ -50,7 +50,7 @@ class Controllers(Cluster):
         new = path.with_name(".new")
         new.write_text(yaml.safe_dump({**conf, "api-port": port, "generation": conf["generation"] + 1}))
         new.replace(path)
-        unixhttp.reload(self.state_dir(n))
+        unix_http.reload(self.state_dir(n))
         return f"{self._address(n)}:{port}"
 
     def status(self, n: int) -> dict[str, Any]:

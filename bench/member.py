@@ -19,8 +19,8 @@ from bench.leases import Leases
 from bench.numbers import summary
 from dbaccessor import errors, process, schema
 from dbaccessor.accessor import DbAccessor
-from dbaccessor.database.database import Transaction
-from dbaccessor.database.groupcommit import Batch
+from dbaccessor.client.aio.batch_writer import Batch
+from dbaccessor.client.aio.database import Transaction
 
 _PATCHES = (
     schema.parse("0001-entry.sql", "CREATE TABLE entry (k TEXT NOT NULL PRIMARY KEY, v TEXT NOT NULL, n INTEGER);"),

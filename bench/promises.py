@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from bench import busyprogram
+from bench import busy_program
 from controller.leases import timing as timings
 
 _LEASE_SECONDS = timings.for_latency().duration_seconds
@@ -58,7 +58,7 @@ GROWTH_PROMISES = (
         for name in ("join", "backup")
     ),
 )
-BUSY_PROMISE = Promise(busyprogram.RATIO, "at most", 1.5, "times")
+BUSY_PROMISE = Promise(busy_program.RATIO, "at most", 1.5, "times")
 PROMISES = (
     Promise(
         "group commit at 64 / etcd's puts by 500 clients", "at least", 1, "times", needs=("etcd", "etcd, 500 clients")

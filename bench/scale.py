@@ -25,7 +25,7 @@ from pathlib import Path
 
 from demo import pace
 
-from bench import agents, moreleases
+from bench import agents, more_leases
 from bench.cluster import ROOT, BenchError
 from bench.controllers import Controllers
 
@@ -45,7 +45,7 @@ def measure(note: Note, folder: Path, models: int, agent_count: int, agents_per_
     controllers = Controllers(folder)
     controllers.install_plugin()
     # Each model has several leases, also the controllers' own model. The cluster has one more.
-    leases = (models + 1) * moreleases.LEASES_PER_MODEL + 1
+    leases = (models + 1) * more_leases.LEASES_PER_MODEL + 1
     with controllers as cluster:
         note("a fixed piece of work beside the reads, ms", pace.work_ms())
         for number in range(models):

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from rich.table import Table
 
-from bench import busyprogram
+from bench import busy_program
 from bench.drivers import application, comparison
 from bench.drivers.workloads import WORKLOADS
 from bench.promises import LARGE_MB, SMALL_MB, Promise, Verdict
@@ -87,9 +87,9 @@ HEADINGS: Final[Mapping[str, Mapping[str, str]]] = {
         "one cut off peer, p50 while / before": "cut off, while / before",
     },
     "Commits beside four busy threads": {
-        busyprogram.INSIDE: "in the leader's program, p50 ms",
-        busyprogram.BESIDE: "in another process, p50 ms",
-        busyprogram.RATIO: "leader's program / another",
+        busy_program.INSIDE: "in the leader's program, p50 ms",
+        busy_program.BESIDE: "in another process, p50 ms",
+        busy_program.RATIO: "leader's program / another",
     },
     "Longest gap in a failover": {
         "failover by kill -9, longest gap between two rows, ms": "kill -9 of the leader, ms",

@@ -16,7 +16,7 @@ from localjuju import home as homes
 from localjuju import prerequisites
 from rich.console import Console
 
-from demo import history, next_steps, picture, resultfile
+from demo import history, next_steps, picture, result_file
 from demo.picture import Mark
 from demo.report import Findings, as_data, as_table
 from demo.stage import ROOT, Failed, Stage
@@ -32,13 +32,13 @@ def main(
     quick: Annotated[bool, typer.Option("--quick", help="Tell the short story, in about 90 s.")] = False,
     keep: Annotated[bool, typer.Option("--keep", help="Leave three units running at the end.")] = False,
     json_file: Annotated[
-        Path | None, resultfile.option("--json", "Write what was measured and checked to this file.")
+        Path | None, result_file.option("--json", "Write what was measured and checked to this file.")
     ] = None,
     history_file: Annotated[
-        Path | None, resultfile.option("--history", "Keep the writer's history in this file.")
+        Path | None, result_file.option("--history", "Keep the writer's history in this file.")
     ] = None,
     html_file: Annotated[
-        Path | None, resultfile.option("--html", "Draw the run in this file. FILE.svg: only the picture.")
+        Path | None, result_file.option("--html", "Draw the run in this file. FILE.svg: only the picture.")
     ] = None,
 ) -> None:
     """Units of the real charm form a real Dqlite cluster, survive kills and a power cut, and shrink to one."""
@@ -61,7 +61,7 @@ def main(
         results = {json_file: (json.dumps(as_data(findings), indent=2) + "\n").encode(), history_file: told}
         if html_file is not None and told:
             results[html_file] = _drawn(html_file, told, tells.marks, findings).encode()
-        written = [resultfile.save(console, path, content) for path, content in results.items() if path is not None]
+        written = [result_file.save(console, path, content) for path, content in results.items() if path is not None]
     console.print()
     console.print(as_table(findings))
     verdict = "everything held" if findings.ok else "SOMETHING DID NOT HOLD"

@@ -18,11 +18,11 @@ from pathlib import Path
 from typing import Any
 
 from dbaccessor import errors
-from dbaccessor.database.connectors import OutsideConnector
-from dbaccessor.database.database import Database, Transaction
-from dbaccessor.dqlite.connection import Connection
+from dbaccessor.client.aio.database import Database, Transaction
+from dbaccessor.client.connectors import OutsideConnector
+from dbaccessor.dqlite.protocol.connection import Connection
+from dbaccessor.network.tls import tls_contexts
 from dbaccessor.state.identity import controller_of
-from dbaccessor.tls import handshake
 from demo import history
 
 DATABASE = "demo"
@@ -43,7 +43,7 @@ class Outsider:
     def __init__(self) -> None:
         self._addresses: dict[str, str] = {}
         # It has no certificate of its own, so it uses that of a unit, as a program on that unit would.
-        self._keyring = handshake.Keyring(Path())
+        self._keyring = tls_contexts.Keyring(Path())
         self._connector = OutsideConnector(lambda: self._addresses, keyring=self._keyring)
         self._database = Database(self._connector, DATABASE)
         self._writing = asyncio.Event()
@@ -158,5 +158,5 @@ async def _main() -> None:
 
 if __name__ == "__main__":
     # A unit that has just joined has no certificate yet. Until it has one, the keyring keeps the previous certificate.
-    logging.getLogger("dbaccessor.tls").setLevel(logging.ERROR)
+    logging.getLogger("dbaccessor.network.tls").setLevel(logging.ERROR)
     asyncio.run(_main())

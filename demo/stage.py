@@ -19,9 +19,9 @@ from typing import IO, Any, Self
 import msgspec
 from localjuju.client import Client, ClientError
 
-from controller.control import controllerd, unixhttp
-from controller.control.failure import Failure
-from dbaccessor.dqlite.raft import disklog
+from controller.unit import control_client, unix_http
+from controller.unit.failure import Failure
+from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.status import Status
 from demo import history
 from demo.telling import Teller
@@ -149,9 +149,9 @@ class Stage:
     def hactl(self, unit: str) -> Status | None:
         """Return what `hactl status` shows on `unit`, or None while controllerd does not answer there."""
         try:
-            _, body = unixhttp.request(self._state_dir(unit) / unixhttp.CONTROL, "GET", "/status")
-            return controllerd.parse_status(body)
-        except (unixhttp.NoSocket, unixhttp.SocketTimeout, Failure):
+            _, body = unix_http.request(self._state_dir(unit) / unix_http.CONTROL, "GET", "/status")
+            return control_client.parse_status(body)
+        except (unix_http.NoSocket, unix_http.SocketTimeout, Failure):
             return None
 
     def cloud(self) -> str:
@@ -164,10 +164,10 @@ class Stage:
 
     def machines(self, unit: str) -> list[dict[str, Any]]:
         """Return the machines as reported by the unit's controllerd, or [] while it cannot do so."""
-        path = self._state_dir(unit) / unixhttp.CONTROL
+        path = self._state_dir(unit) / unix_http.CONTROL
         try:
-            status, body = unixhttp.request(path, "POST", "/machines", b"{}", 20.0)
-        except (unixhttp.NoSocket, unixhttp.SocketTimeout):
+            status, body = unix_http.request(path, "POST", "/machines", b"{}", 20.0)
+        except (unix_http.NoSocket, unix_http.SocketTimeout):
             return []
         return list(json.loads(body)["machines"]) if status == 200 else []
 
@@ -194,7 +194,7 @@ class Stage:
 
     def last_index(self, unit: str) -> int:
         """Return the last index in the raft log on the unit's disk."""
-        last = disklog.last_entry_on_disk(self._state_dir(unit) / "dqlite")
+        last = disk_log.last_entry_on_disk(self._state_dir(unit) / "dqlite")
         assert last is not None, "the demo runs on a libdqlite whose files are known"
         return last.index
 

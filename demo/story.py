@@ -10,7 +10,7 @@ import json
 import time
 from collections.abc import Callable
 
-from demo import eventlog, history, machinelog
+from demo import event_log, history, machine_log
 from demo.report import Findings
 from demo.stage import APP, Failed, Stage
 from demo.telling import Check, Teller
@@ -115,7 +115,7 @@ class Story:
         self._hactl(unit, "controller-config", f"local-provider={self._stage.cloud()}")
         self._hactl(unit, "add-machine", "-n", str(_MACHINES))
         self._stage.until("the first machines", lambda: self._started(unit, 2), _RECOVER_SECONDS)
-        first = machinelog.askers(self._stage.cloud_log())[-1]
+        first = machine_log.askers(self._stage.cloud_log())[-1]
         victim = self._stage.unit_of(_controller(first))
         self._teller.say(f"{first} makes them, which is {victim}")
         begun = time.monotonic()
@@ -127,8 +127,8 @@ class Story:
         self._stage.until(
             f"{_MACHINES} machines", lambda: self._started(asked, _MACHINES), _RECOVER_SECONDS + _MACHINES
         )
-        lives = machinelog.lives(self._stage.cloud_log())
-        doubled = machinelog.doubled(lives)
+        lives = machine_log.lives(self._stage.cloud_log())
+        doubled = machine_log.doubled(lives)
         there = self._findings.machines = sum(life.ended is None for life in lives)
         self._check(
             "each machine has one instance, by the cloud's own log",
@@ -188,12 +188,12 @@ class Story:
         there = _talk_to(self._stage.visitors.agents())
         return all(there), f"{sum(map(bool, there))} of {len(there)} agents are connected"
 
-    def _until_taken_over(self, moment: float) -> machinelog.Takeover:
+    def _until_taken_over(self, moment: float) -> machine_log.Takeover:
         """Wait until another controller sends a request to the cloud."""
-        found: list[machinelog.Takeover] = []
+        found: list[machine_log.Takeover] = []
 
         def fact() -> tuple[bool, str]:
-            if (taken := machinelog.takeover(self._stage.cloud_log(), moment)) is not None:
+            if (taken := machine_log.takeover(self._stage.cloud_log(), moment)) is not None:
                 found.append(taken)
             return bool(found), "nobody asked the cloud for anything yet"
 
@@ -205,7 +205,7 @@ class Story:
         return states.count("started") >= count, f"{states.count('started')} of {len(states)} machines started"
 
     def _no_instance(self) -> tuple[bool, str]:
-        there = sum(life.ended is None for life in machinelog.lives(self._stage.cloud_log()))
+        there = sum(life.ended is None for life in machine_log.lives(self._stage.cloud_log()))
         return there == 0, f"{there} are still there"
 
     def _hactl(self, unit: str, *words: str) -> None:
@@ -298,7 +298,7 @@ class Story:
                 self._teller.say(f"{event['time'][11:19]}  {event['text']}")
         leaders = [each["leader"] for each in seen if each["leader"] is not None]
         joined = sorted({member for each in seen for member in each["roles"]} - {leaders[0]})
-        lacking = eventlog.missing([event["text"] for event in events], leaders, joined)
+        lacking = event_log.missing([event["text"] for event in events], leaders, joined)
         self._check(
             "the history has every leader, every join and the forced reconfiguration",
             not lacking,

@@ -2,11 +2,11 @@
 
 It is for development and trials, and is not part of the charm. These modules lead from a command to a hook:
 
-- `localjuju.jujucommand` has Juju's commands, and `localjuju.cli` adds localjuju's own. Both send them to the daemon
+- `localjuju.juju_command` has Juju's commands, and `localjuju.cli` adds localjuju's own. Both send them to the daemon
   through `localjuju.client`.
 - `localjuju.server.daemon` and `localjuju.server.verbs` carry it out, and change `localjuju.state.model`.
 - `localjuju.server.agent` runs the hooks of one unit. `localjuju.state.events` decides which hook is next.
-- `localjuju.server.hookrun` runs one hook in a process of its own.
+- `localjuju.server.hook_run` runs one hook in a process of its own.
 - `localjuju.hooks.tools` answers the hook's commands, which it gets from toolclient.
 - `localjuju.hooks.context` collects the hook's writes, and applies them if the hook exits with 0.
 
@@ -14,7 +14,7 @@ It is for development and trials, and is not part of the charm. These modules le
 
 `localjuju.models` starts further models, each as a run of its own.
 
-`localjuju.asjuju` runs the tools of charm authors, unmodified: `localjuju.modelapi` serves Juju's API to them.
+`localjuju.as_juju` runs the tools of charm authors, unmodified: `localjuju.model_api` serves Juju's API to them.
 
 `localjuju.lxd` has hosts that are LXD containers, for runs that ask for them.
 

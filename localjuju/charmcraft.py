@@ -10,14 +10,14 @@ import tempfile
 import zipfile
 from pathlib import Path
 
-from localjuju import charmfiles
+from localjuju import charm_files
 
 
 def pack(project: Path, target: Path) -> Path:
     """Pack the charm of this source tree into the folder `target`, and return its file. Raises BadCharm."""
     with tempfile.TemporaryDirectory() as folder:
         tree = Path(folder) / "charm"
-        charm = charmfiles.stage(project, tree, 0)
+        charm = charm_files.stage(project, tree, 0)
         file = target / f"{charm.name}_localjuju.charm"
         with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
             for path in sorted(tree.rglob("*")):
@@ -36,7 +36,7 @@ def main() -> int:
         return 1
     try:
         print(f"Packed {pack(Path.cwd(), Path.cwd()).name}", file=sys.stderr)
-    except charmfiles.BadCharm as error:
+    except charm_files.BadCharm as error:
         print(f"ERROR {error}", file=sys.stderr)
         return 1
     return 0

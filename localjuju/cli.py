@@ -1,4 +1,4 @@
-"""The program `localjuju`: Juju's commands from `localjuju.jujucommand`, and those that Juju does not have."""
+"""The program `localjuju`: Juju's commands from `localjuju.juju_command`, and those that Juju does not have."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 from localjuju.client import Client
-from localjuju.jujucommand import controllers, dispatch, options
+from localjuju.juju_command import controllers, dispatch, options
 from localjuju.server import view
 
 _USAGE = """usage: localjuju [--home DIR] COMMAND
@@ -30,9 +30,10 @@ def as_juju(words: list[str]) -> int:
     parser = options.Parser("as-juju", model=False)
     controllers.add_run_options(parser)
     chosen = _parse_with_command(parser, words)
-    from localjuju import asjuju  # Its packages take half a second to import, and no other command needs them.
+    # Its packages take half a second to import, and no other command needs them.
+    from localjuju.as_juju import run as run_as_juju
 
-    return asjuju.run(chosen.command, Client(), options.listed(chosen.preload), chosen.cloud, chosen.juju_version)
+    return run_as_juju(chosen.command, Client(), options.listed(chosen.preload), chosen.cloud, chosen.juju_version)
 
 
 def exec(words: list[str]) -> None:  # noqa: A001 - The command's name.

@@ -16,22 +16,22 @@ import ops
 from ops import hookcmds
 from ops.log import JujuLogHandler
 
-import dbcluster
-import hookfacts
+import db_cluster
+import hook_facts
 import paths
-import unitstatus
+import unit_status
 import workload
 from actions import backups, jobs, users, workers
 from actions.cluster import UnitActions
-from applications import clientrelation
-from backup import s3relation
-from dbaccessor.plaintext import PlainFormatter
-from jobs import settingsfile
+from applications import client_relation
+from backup import s3_relation
+from dbaccessor.support.sanitize import PlainFormatter
+from jobs import settings_file
 from monitoring import endpoint, relations
 from reconcile import Reconciler
 from removal import handover
-from sharedmachine import SharedMachine
-from tls import tlsrelation
+from shared_machine import SharedMachine
+from tls import tls_relation
 
 # Drop the DEBUG records of these two packages. Each record starts a process (juju-log), which in total took longer than
 # the hook's own work, and operators do not need them.
@@ -61,14 +61,14 @@ class ControllerCharm(ops.CharmBase):
         for handler in logging.getLogger().handlers:
             if isinstance(handler, JujuLogHandler):
                 handler.setFormatter(PlainFormatter())
-        if other_unit := workload.other_unit(self.unit.name, lambda: hookfacts.goal_state()):
+        if other_unit := workload.other_unit(self.unit.name, lambda: hook_facts.goal_state()):
             self._shared_machine = SharedMachine(self, other_unit)
             return
         self._reconciler = Reconciler(self)
-        cluster, bucket = self.on[dbcluster.ENDPOINT], self.on[s3relation.ENDPOINT]
-        authority = self.on[tlsrelation.ENDPOINT]
+        cluster, bucket = self.on[db_cluster.ENDPOINT], self.on[s3_relation.ENDPOINT]
+        authority = self.on[tls_relation.ENDPOINT]
         prometheus, agent = self.on[endpoint.SCRAPE], self.on[relations.AGENT]
-        application = self.on[clientrelation.ENDPOINT]
+        application = self.on[client_relation.ENDPOINT]
         for event in (
             self.on.install,
             self.on.config_changed,
@@ -154,18 +154,18 @@ class ControllerCharm(ops.CharmBase):
         self._reconciler.let_storage_go(event)
 
     def _on_secret_changed(self, event: ops.SecretChangedEvent) -> None:
-        from tls import certificatesecret
+        from tls import certificate_secret
 
-        certificatesecret.track_newest_revision(event)
-        if settingsfile.is_for_jobs(self.model, event.secret):
+        certificate_secret.track_newest_revision(event)
+        if settings_file.is_for_jobs(self.model, event.secret):
             self._reconciler.reconcile(event)
         with self._reconciler.status.writing():
-            s3relation.sync(self, self._reconciler.s3_library)
+            s3_relation.sync(self, self._reconciler.s3_library)
 
     def _on_secret_remove(self, event: ops.SecretRemoveEvent) -> None:
-        from tls import certificatesecret
+        from tls import certificate_secret
 
-        certificatesecret.forget_old_revision(event)
+        certificate_secret.forget_old_revision(event)
 
     def _on_stop(self, _: ops.StopEvent) -> None:
         self._reconciler.stop()
@@ -198,7 +198,7 @@ def main() -> None:
     except sqlite3.OperationalError as error:
         if error.sqlite_errorcode != sqlite3.SQLITE_FULL or not event.startswith("hooks/") or event in _LAST_HOOKS:
             raise
-        hookcmds.status_set("blocked", unitstatus.full_disk(Path.cwd()))
+        hookcmds.status_set("blocked", unit_status.full_disk(Path.cwd()))
 
 
 if __name__ == "__main__":  # pragma: no cover

@@ -9,25 +9,27 @@ import uuid
 
 import ops
 
-import dbcluster
+import db_cluster
 import topology
 import workload
-from hookfacts import Facts
-from hookstatus import HookStatus
-from tls import apilinks, certificates
+from hook_facts import Facts
+from hook_status import HookStatus
+from tls import api_links, certificates
 from topology import Rendered
 
 logger = logging.getLogger(__name__)
 
 
-def publish(charm: ops.CharmBase, facts: Facts, own: dbcluster.UnitBag, status: HookStatus) -> dbcluster.AppBag | None:
+def publish(
+    charm: ops.CharmBase, facts: Facts, own: db_cluster.UnitBag, status: HookStatus
+) -> db_cluster.AppBag | None:
     """Publish the leader's decisions, and return them; None if only a later hook may write them to controller.conf."""
     assert facts.relation is not None
-    on_disk = Rendered(facts.on_disk.generation, dbcluster.digest(facts.on_disk)) if facts.on_disk else Rendered()
+    on_disk = Rendered(facts.on_disk.generation, db_cluster.digest(facts.on_disk)) if facts.on_disk else Rendered()
     units, today = {**facts.peers, facts.unit: own}, datetime.datetime.now(datetime.UTC).date()
     view = topology.View(facts.app, units, facts.goal, on_disk, facts.management.name, today)
     proposal = topology.propose(view, lambda: str(uuid.uuid4()))
-    pki = apilinks.add(charm, _certificates(charm.model, view, proposal.app, status))
+    pki = api_links.add(charm, _certificates(charm.model, view, proposal.app, status))
     app = dataclasses.replace(proposal.app, pki=pki, ports=facts.ports)
     status.map_problem = proposal.map_problem
     if proposal.map_problem:
@@ -35,7 +37,7 @@ def publish(charm: ops.CharmBase, facts: Facts, own: dbcluster.UnitBag, status: 
     if proposal.app != facts.app:
         for reason in proposal.reasons:
             logger.info("leader: %s", reason)
-    dbcluster.write(facts.relation.data[charm.app], app.dump())
+    db_cluster.write(facts.relation.data[charm.app], app.dump())
     acts = proposal.acts_on(facts.app)
     if not acts or app.pki.in_use(facts.controller_id) != facts.app.pki.in_use(facts.controller_id):
         workload.ask_for_hook(charm.charm_dir, charm.unit.name)
@@ -43,7 +45,7 @@ def publish(charm: ops.CharmBase, facts: Facts, own: dbcluster.UnitBag, status: 
 
 
 def _certificates(
-    model: ops.Model, view: topology.View, app: dbcluster.AppBag, status: HookStatus
+    model: ops.Model, view: topology.View, app: db_cluster.AppBag, status: HookStatus
 ) -> certificates.PublishedCertificates:
     """Return what the leader publishes about certificates. Reads the authority's key only if it must sign."""
     dying = view.goal.dying if view.goal is not None else frozenset[str]()
@@ -60,11 +62,11 @@ def _certificates(
     for reason in reasons:
         logger.info("leader: %s", reason)
     # Import it only here: it loads the cryptography package, which most hooks do not need.
-    from tls import certificatesecret
+    from tls import certificate_secret
 
     try:
-        pki, problems = certificatesecret.Vault(model).issue(pki, units, app.departed, clock)
-    except certificatesecret.Refused as error:
+        pki, problems = certificate_secret.Vault(model).issue(pki, units, app.departed, clock)
+    except certificate_secret.Refused as error:
         logger.warning("leader: %s", error)
         status.add(ops.BlockedStatus(str(error)))
         return pki

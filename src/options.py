@@ -12,13 +12,13 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from addresses import managementspace
+from addresses import management_space
 from dbaccessor import conf
 
 LATENCY = "network-latency-ms"
 LATENCY_RANGE = range(5, 1001)
 LATENCY_DEFAULT = 60
-SPACE = managementspace.OPTION
+SPACE = management_space.OPTION
 LEASE = "lease-seconds"
 LEASE_RANGE = range(5, 301)
 LEASE_DEFAULT = conf.LEASE_DEFAULT_SECONDS

@@ -10,19 +10,18 @@ from dataclasses import dataclass
 
 import ops
 
-import controllerconf
-import controlsocket
-import dbcluster
+import control_socket
+import controller_conf
+import db_cluster
 import leader
 import paths
 import workload
-from controller.control import unixhttp
-from controller.unitstate import hold
+from controller.unit import hold, unix_http
 from dbaccessor.status import Cluster
-from hookfacts import Facts
-from hookstatus import HookStatus
-from removal import earlyjoin
-from tls import certificatefiles
+from hook_facts import Facts
+from hook_status import HookStatus
+from removal import early_join
+from tls import certificate_files
 
 logger = logging.getLogger(__name__)
 
@@ -47,10 +46,10 @@ def publish(charm: ops.CharmBase, facts: Facts, address: str, status: HookStatus
     is_kept = facts.own.serves_with == code and workload.due_seconds() is None
     request = facts.own.request
     with status.writing():
-        request = certificatefiles.request(paths.STATE_DIR)
+        request = certificate_files.request(paths.STATE_DIR)
     own = dataclasses.replace(
         facts.own,
-        schema=dbcluster.SCHEMA,
+        schema=db_cluster.SCHEMA,
         code=code,
         serves_with=code if is_kept else "",
         resumed=code if facts.own.resumed == code else "",
@@ -62,7 +61,7 @@ def publish(charm: ops.CharmBase, facts: Facts, address: str, status: HookStatus
         request=request,
         management=_subnets(facts),
     )
-    installed, certified = certificatefiles.Installed(facts.own.certificate), False
+    installed, certified = certificate_files.Installed(facts.own.certificate), False
     with status.writing():
         installed = _certify(charm.model, facts, request, status)
         certified = bool(installed.uses)
@@ -72,10 +71,10 @@ def publish(charm: ops.CharmBase, facts: Facts, address: str, status: HookStatus
     with status.writing():
         changed = app is not None and _render(charm, facts, app, address, status)
     if installed.changed and not changed:
-        unixhttp.reload(paths.STATE_DIR)
-    if on_disk := controllerconf.read(paths.STATE_DIR):
-        own = dataclasses.replace(own, rendered=on_disk.generation, digest=dbcluster.digest(on_disk))
-    dbcluster.write(facts.relation.data[charm.unit], own.dump())
+        unix_http.reload(paths.STATE_DIR)
+    if on_disk := controller_conf.read(paths.STATE_DIR):
+        own = dataclasses.replace(own, rendered=on_disk.generation, digest=db_cluster.digest(on_disk))
+    db_cluster.write(facts.relation.data[charm.unit], own.dump())
     # `has_news` makes the hook wait until the node serves. Set it for the first certificate, which lets the node start.
     # Do not set it for a renewed certificate: the wait could be in vain, because the cluster may have no quorum until a
     # later hook writes a new controller.conf.
@@ -90,21 +89,21 @@ def _subnets(facts: Facts) -> tuple[str, ...] | None:
     return request.subnets if request.name else None
 
 
-def _certify(model: ops.Model, facts: Facts, request: str, status: HookStatus) -> certificatefiles.Installed:
+def _certify(model: ops.Model, facts: Facts, request: str, status: HookStatus) -> certificate_files.Installed:
     """Install the certificates that were published for this unit. Call this before controller.conf is written."""
     clock = datetime.datetime.now(datetime.UTC)
     pki = facts.app.pki
-    if not certificatefiles.has_certificate(paths.STATE_DIR):
-        pki = earlyjoin.with_own_certificate(model, facts, request, clock)
-    installed = certificatefiles.install(paths.STATE_DIR, pki, facts.controller_id, clock)
+    if not certificate_files.has_certificate(paths.STATE_DIR):
+        pki = early_join.with_own_certificate(model, facts, request, clock)
+    installed = certificate_files.install(paths.STATE_DIR, pki, facts.controller_id, clock)
     if installed.waiting:
         status.add(ops.WaitingStatus(installed.waiting))
     return installed
 
 
 def _decisions(
-    charm: ops.CharmBase, facts: Facts, own: dbcluster.UnitBag, status: HookStatus
-) -> dbcluster.AppBag | None:
+    charm: ops.CharmBase, facts: Facts, own: db_cluster.UnitBag, status: HookStatus
+) -> db_cluster.AppBag | None:
     """Return the app bag for controller.conf: the leader's new bag, or else the published one. None if unusable."""
     if facts.problem:
         status.add(ops.BlockedStatus(facts.problem))
@@ -123,13 +122,13 @@ def _decisions(
         gone = f"controller {facts.controller_id} has departed for good: remove this unit, add another"
         status.add(ops.BlockedStatus(gone))
     elif own.address and not (
-        facts.controller_id in app.addresses or earlyjoin.provisional_address(facts, app, own.address)
+        facts.controller_id in app.addresses or early_join.provisional_address(facts, app, own.address)
     ):
         status.add(ops.WaitingStatus(app.missing_address(own.address)))
     return app
 
 
-def _render(charm: ops.CharmBase, facts: Facts, app: dbcluster.AppBag, address: str, status: HookStatus) -> bool:
+def _render(charm: ops.CharmBase, facts: Facts, app: db_cluster.AppBag, address: str, status: HookStatus) -> bool:
     """Write controller.conf and notify controllerd. Return whether the file changed."""
     view = app.conf(
         facts.controller_id,
@@ -139,17 +138,17 @@ def _render(charm: ops.CharmBase, facts: Facts, app: dbcluster.AppBag, address: 
         application=charm.app.name,
         dying=facts.goal.dying if facts.goal is not None else (),
         metrics=facts.metrics,
-        provisional_address=earlyjoin.provisional_address(facts, app, address),
+        provisional_address=early_join.provisional_address(facts, app, address),
         failure_domain=facts.zone,
     )
     try:
-        changed = controllerconf.write(view, paths.STATE_DIR)
-    except controllerconf.NotRendered as error:
+        changed = controller_conf.write(view, paths.STATE_DIR)
+    except controller_conf.NotRendered as error:
         logger.warning("controller.conf stays as it is: %s", error)
         status.add(ops.WaitingStatus(f"controller.conf not written: {error}"))
         return False
     if changed:
-        heard = unixhttp.reload(paths.STATE_DIR)
+        heard = unix_http.reload(paths.STATE_DIR)
         reader = "reads it" if heard else "does not run yet"
         logger.info("controller.conf has generation %s, and controllerd %s", view.generation, reader)
     return changed
@@ -157,12 +156,12 @@ def _render(charm: ops.CharmBase, facts: Facts, app: dbcluster.AppBag, address: 
 
 def publish_state(charm: ops.CharmBase, facts: Facts) -> None:
     """Publish the node's new state in this hook, so that the other units need not wait for this unit's next hook."""
-    state = controlsocket.db_state(paths.STATE_DIR)
+    state = control_socket.db_state(paths.STATE_DIR)
     if state and facts.relation is not None:
-        dbcluster.write(facts.relation.data[charm.unit], {"db-state": state})
+        db_cluster.write(facts.relation.data[charm.unit], {"db-state": state})
 
 
-def publish_node(charm: ops.CharmBase, facts: Facts, node: controlsocket.Status | None) -> None:
+def publish_node(charm: ops.CharmBase, facts: Facts, node: control_socket.Status | None) -> None:
     """Publish the digest of the code that the node runs, and the list of members that do not answer the node.
 
     After a refresh, the new digest tells the next unit that it may restart. A change of the list makes Juju run a hook
@@ -173,10 +172,10 @@ def publish_node(charm: ops.CharmBase, facts: Facts, node: controlsocket.Status 
         return
     bag = facts.relation.data[charm.unit]
     if node is not None and node.is_ready and workload.due_seconds() is None:
-        dbcluster.write(bag, {dbcluster.SERVES_WITH: workload.installed_code()})
+        db_cluster.write(bag, {db_cluster.SERVES_WITH: workload.installed_code()})
     if node is not None and node.serves and facts.own.former_members:
-        dbcluster.write(bag, {dbcluster.FORMER_MEMBERS: ""})
+        db_cluster.write(bag, {db_cluster.FORMER_MEMBERS: ""})
         workload.ask_for_hook(charm.charm_dir, charm.unit.name)  # The leader unit gets no hook for its own write.
     cluster = node.cluster if node is not None and node.cluster is not None else Cluster()
     silent = cluster.silent if next((member.here for member in cluster.members if member.answers), False) else ()
-    dbcluster.write(bag, {dbcluster.SILENT: json.dumps(silent) if silent else ""})
+    db_cluster.write(bag, {db_cluster.SILENT: json.dumps(silent) if silent else ""})

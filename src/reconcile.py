@@ -11,25 +11,25 @@ import logging
 import ops
 from charmlibs import systemd
 
-import controllerconf
-import controlsocket
-import hookfacts
+import control_socket
+import controller_conf
+import hook_facts
 import paths
 import publish
 import storage
-import unitstatus
+import unit_status
 import workload
-from addresses import bindaddress
-from applications import clientrelation
-from backup import hookwork, s3relation, schedule
-from controller.unitstate import hold
-from hookfacts import Facts
-from hookstatus import HookStatus
-from jobs import settingsfile
+from addresses import bind_address
+from applications import client_relation
+from backup import hook_work, s3_relation, schedule
+from controller.unit import hold
+from hook_facts import Facts
+from hook_status import HookStatus
+from jobs import settings_file
 from monitoring import endpoint, relations
-from refresh import turns
-from removal import handover, olddata
-from tls import apicertificate
+from refresh import rolling_restart
+from removal import handover, old_data
+from tls import api_certificate
 
 logger = logging.getLogger(__name__)
 
@@ -42,10 +42,10 @@ class Reconciler:
     def __init__(self, charm: ops.CharmBase) -> None:
         self._charm = charm
         self._unit = charm.unit
-        self._node: controlsocket.Status | None = None
+        self._node: control_socket.Status | None = None
         self._has_seen_node = False
         self.status = HookStatus()
-        self.s3_library = s3relation.requirer(charm)
+        self.s3_library = s3_relation.requirer(charm)
 
     def reconcile(self, event: ops.EventBase, *, resumes: bool = False) -> None:
         """Bring databags, controller.conf and the service in line with all facts.
@@ -53,31 +53,31 @@ class Reconciler:
         If `resumes` is true, this unit's controllerd may restart even though the refresh is paused.
         """
         workload.clear_predecessor(self._unit.name)
-        facts = hookfacts.read(self._charm, event)
+        facts = hook_facts.read(self._charm, event)
         if facts.leaving:
             logger.info("this unit is leaving: nothing is published or rendered")
             self.status.add(ops.MaintenanceStatus(_LEAVING))
             self._revive(facts.disk)
-            controlsocket.unit_leaves(paths.STATE_DIR)
+            control_socket.unit_leaves(paths.STATE_DIR)
             return
         with self.status.writing():
             if storage.adopt(self._charm.model) or storage.sync(self._charm.model, facts.own):
-                facts = hookfacts.read(self._charm, event)
+                facts = hook_facts.read(self._charm, event)
         if absence := storage.absence(self._charm.model):
             self.status.add(absence)
             return
         with self.status.writing():
             if storage.is_used():
-                facts = olddata.take_over(self._charm.model, facts)
+                facts = old_data.take_over(self._charm.model, facts)
         restart_due = False
         with self.status.writing():
             restart_due = workload.install(self._charm.charm_dir, self._unit.name, facts.options)
         backup_note = None
         with self.status.writing():
-            backup_note = hookwork.sync(self._charm, self.s3_library, facts.options)
+            backup_note = hook_work.sync(self._charm, self.s3_library, facts.options)
         problems = facts.options.against(facts.ports)
         with self.status.writing():
-            problems += tuple(settingsfile.sync(self._charm.model))
+            problems += tuple(settings_file.sync(self._charm.model))
         # `juju expose` shows these ports to the world. Dqlite's is not among them: units reach each other without it.
         self._unit.set_ports(facts.ports.api, *endpoint.open_ports(facts.metrics))
         relations.publish(self._charm, facts.metrics)
@@ -88,29 +88,29 @@ class Reconciler:
         published = publish.publish(self._charm, facts, shared, self.status)
         changed = self._run_controllerd(event, facts, restart_due, resumes) or published.has_news
         if changed and _is_named() and published.certified:
-            self._node = controlsocket.wait_until_serving(paths.STATE_DIR, controlsocket.SERVING_TIMEOUT_SECONDS)
+            self._node = control_socket.wait_until_serving(paths.STATE_DIR, control_socket.SERVING_TIMEOUT_SECONDS)
             publish.publish_state(self._charm, facts)
         else:
-            self._node = controlsocket.status(paths.STATE_DIR)
+            self._node = control_socket.status(paths.STATE_DIR)
         publish.publish_node(self._charm, facts, self._node)
-        clients = clientrelation.sync(self._charm, self._node, self.status)
+        clients = client_relation.sync(self._charm, self._node, self.status)
         api_note = None
         with self.status.writing():
-            api_note = apicertificate.sync(self._charm, facts.app.pki, self._node, facts.options.hostnames)
+            api_note = api_certificate.sync(self._charm, facts.app.pki, self._node, facts.options.hostnames)
         if not isinstance(event, ops.InstallEvent):
-            if storage.is_used() and (about_old_data := olddata.status(facts, self._node)):
+            if storage.is_used() and (about_old_data := old_data.status(facts, self._node)):
                 self.status.add(about_old_data)
-            notes = (storage.unused(self._charm.model), olddata.note(self._node), backup_note, api_note)
-            self.status.add(unitstatus.of_node(self._node, *notes, workload.confinement_note()))
-            controlsocket.has_shown(paths.STATE_DIR, self._node, of_cluster=self._unit.is_leader(), clients=clients)
+            notes = (storage.unused(self._charm.model), old_data.note(self._node), backup_note, api_note)
+            self.status.add(unit_status.of_node(self._node, *notes, workload.confinement_note()))
+            control_socket.has_shown(paths.STATE_DIR, self._node, of_cluster=self._unit.is_leader(), clients=clients)
             self._has_seen_node = True
             today = datetime.datetime.now(datetime.UTC).date()
-            self.status.previous_note = unitstatus.after_loss(facts.app.previous, self._node, today)
+            self.status.previous_note = unit_status.after_loss(facts.app.previous, self._node, today)
         if self._node is not None and self._node.version:
             self._unit.set_workload_version(self._node.version)
         if hold.is_held(paths.STATE_DIR):
             # Show only this status. All others can wait until the operator starts controllerd again.
-            self.status.replace(unitstatus.held(self._unit.name))
+            self.status.replace(unit_status.held(self._unit.name))
 
     def stop(self, relation: ops.Relation | None = None) -> None:
         """Leave the cluster for good, and stop controllerd. Waits while this unit may hold the last copy.
@@ -125,7 +125,7 @@ class Reconciler:
 
     def remove(self) -> None:
         schedule.remove()
-        s3relation.forget()
+        s3_relation.forget()
         outcome = workload.remove()
         logger.info("service removed; %s", outcome)
         self.status.replace(ops.MaintenanceStatus(outcome))
@@ -138,7 +138,7 @@ class Reconciler:
         """
         if not storage.is_used():
             return
-        if hookfacts.leaving(self._charm, event, hookfacts.goal_state()):
+        if hook_facts.leaving(self._charm, event, hook_facts.goal_state()):
             self.stop()
             self.remove()
         else:
@@ -151,7 +151,7 @@ class Reconciler:
         Juju runs this hook for a peer relation if the unit's agent has restarted since it entered the relation. Juju 4
         then deletes the unit and its machine seconds after this hook, even during the hook stop.
         """
-        goal = hookfacts.goal_state()
+        goal = hook_facts.goal_state()
         if goal is not None and self._unit.name in goal.alive:
             self.reconcile(event)
         else:
@@ -163,21 +163,21 @@ class Reconciler:
         if not self._has_seen_node:
             return None
         if hold.is_held(paths.STATE_DIR):
-            return unitstatus.held(self._unit.name)
-        return unitstatus.one_line(unitstatus.of_cluster(self._node, self.status.notes))
+            return unit_status.held(self._unit.name)
+        return unit_status.one_line(unit_status.of_cluster(self._node, self.status.notes))
 
     def _shared_address(self, facts: Facts) -> str:
         """Return the address to publish, and report any problem of the binding in the status."""
         match facts.network.choice:
-            case bindaddress.Ambiguous() | bindaddress.NoneLocal() as choice:
+            case bind_address.Ambiguous() | bind_address.NoneLocal() as choice:
                 self.status.add(ops.BlockedStatus(choice.reason(self._charm.app.name)))
-            case bindaddress.Missing() as choice:
+            case bind_address.Missing() as choice:
                 self.status.add(ops.WaitingStatus(choice.reason))
             case None:
                 self.status.add(ops.WaitingStatus(facts.network.failure))
-            case bindaddress.Unique():
+            case bind_address.Unique():
                 pass
-        return bindaddress.share(facts.network.choice, facts.own.address)
+        return bind_address.share(facts.network.choice, facts.own.address)
 
     def _show_management_space(self, facts: Facts) -> None:
         self.status.space_note = facts.management.note
@@ -197,7 +197,9 @@ class Reconciler:
         with self.status.writing():
             permitted = workload.permit_start()
         may_restart = (
-            restart_due and workload.is_running() and turns.is_its_turn(self._unit, facts, self.status, resumes=resumes)
+            restart_due
+            and workload.is_running()
+            and rolling_restart.is_its_turn(self._unit, facts, self.status, resumes=resumes)
         )
         return self._start(restart=may_restart) or permitted
 
@@ -211,10 +213,10 @@ class Reconciler:
             return False
 
     def _revive_and_wait(self) -> None:
-        if self._revive(hookfacts.identity()):
-            controlsocket.wait_until_serving(paths.STATE_DIR, controlsocket.REVIVAL_TIMEOUT_SECONDS)
+        if self._revive(hook_facts.identity()):
+            control_socket.wait_until_serving(paths.STATE_DIR, control_socket.REVIVAL_TIMEOUT_SECONDS)
 
-    def _revive(self, disk: hookfacts.Identity) -> bool:
+    def _revive(self, disk: hook_facts.Identity) -> bool:
         """Start a stopped member whose unit is leaving, and return whether that was needed.
 
         The machine may have rebooted since the last hook. Without this member's vote, the cluster may have no quorum,
@@ -230,5 +232,5 @@ class Reconciler:
 
 def _is_named() -> bool:
     """Return whether controller.conf gives this controller an address."""
-    on_disk = controllerconf.read(paths.STATE_DIR)
+    on_disk = controller_conf.read(paths.STATE_DIR)
     return on_disk is not None and on_disk.own_address is not None

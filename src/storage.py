@@ -3,7 +3,7 @@
 A unit that has the storage when it is installed keeps its state directory there, and /var/lib/ha-controller is a link.
 A unit without the storage keeps its data on its machine, even if it gets the storage later. Only Juju knows where the
 storage is mounted: the place differs between Juju's versions, and Juju 4 chooses a new one at each attachment.
-`removal.olddata` decides about data that a new unit finds there.
+`removal.old_data` decides about data that a new unit finds there.
 """
 
 from __future__ import annotations
@@ -14,11 +14,10 @@ from pathlib import Path
 
 import ops
 
-import controllerconf
+import controller_conf
 import paths
-from controller.jobworkers import charmsettings
-from controller.unitstate import hold
-from dbcluster import UnitBag
+from controller.unit import charm_settings, hold
+from db_cluster import UnitBag
 
 logger = logging.getLogger(__name__)
 
@@ -48,7 +47,7 @@ def sync(model: ops.Model, own: UnitBag) -> bool:
     """
     if not is_used() or (folder := _mounted_folder(model)) is None:
         return False
-    found = controllerconf.read(folder) if folder != paths.STATE_DIR.readlink() else None
+    found = controller_conf.read(folder) if folder != paths.STATE_DIR.readlink() else None
     if found is None or found.controller_id != own.controller_id or own.cluster_uuid not in ("", found.cluster_uuid):
         return False
     link = paths.STATE_DIR.with_suffix(".new")
@@ -74,7 +73,7 @@ def clean(folder: Path) -> None:
 
 def forget_job_settings(folder: Path) -> None:
     """Delete the file with the secrets of jobs, and any temporary copy that a killed hook has left."""
-    for file in folder.glob(f"*{charmsettings.FILE_NAME}*"):
+    for file in folder.glob(f"*{charm_settings.FILE_NAME}*"):
         file.unlink()
 
 

@@ -29,9 +29,10 @@ import datetime
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from dbaccessor import conf, naturalorder
+from db_cluster import ID_STEP, SCHEMA, AppBag, PreviousCluster, UnitBag, controller_id
+from dbaccessor import conf
 from dbaccessor.state.identity import DbState
-from dbcluster import ID_STEP, SCHEMA, AppBag, PreviousCluster, UnitBag, controller_id
+from dbaccessor.support import natural_order
 
 
 @dataclass(frozen=True)
@@ -140,9 +141,9 @@ def incomplete(view: View) -> str | None:
     """Return why the leader's view is incomplete; None if the leader sees all units that should exist."""
     if view.goal is None:
         return "goal-state is not known"
-    if unseen := naturalorder.sort(view.goal.alive - view.units.keys()):
+    if unseen := natural_order.sort(view.goal.alive - view.units.keys()):
         return f"{', '.join(unseen)} not in the relation yet"
-    if newer := naturalorder.sort(unit for unit, bag in view.units.items() if bag.schema > SCHEMA):
+    if newer := natural_order.sort(unit for unit, bag in view.units.items() if bag.schema > SCHEMA):
         return f"{', '.join(newer)} writes a newer schema: refresh this unit"
     return None
 
@@ -176,7 +177,7 @@ def _with_members(view: View, old: AppBag, reasons: list[str]) -> AppBag:
         units, gone = {**dict.fromkeys(sorted((gone | former) - set(old.departed)), ""), **units}, set()
     departed = tuple(sorted({*old.departed, *gone}))
     if gone:
-        reasons.append(f"departed: {', '.join(naturalorder.sort(gone))} (goal-state no longer names the unit)")
+        reasons.append(f"departed: {', '.join(natural_order.sort(gone))} (goal-state no longer names the unit)")
 
     addresses = _addresses(view, old, units, reasons)
     unresolved = tuple(sorted(set(units) - set(addresses)))
@@ -210,15 +211,15 @@ def _addresses(view: View, old: AppBag, units: Mapping[str, str], reasons: list[
         if bag is not None and bag.controller_id and bag.address:
             claims[i] = bag.address
     owners: dict[str, str] = {}
-    for i in sorted(claims, key=lambda i: (units[i] in dying, claims[i] != old.addresses.get(i), naturalorder.key(i))):
+    for i in sorted(claims, key=lambda i: (units[i] in dying, claims[i] != old.addresses.get(i), natural_order.key(i))):
         owner = owners.setdefault(claims[i], i)
         if owner != i:
             reasons.append(f"controller {i} does not get {claims[i]}: controller {owner} has this address")
-    for i in naturalorder.sort(set(units) - set(owners.values())):
+    for i in natural_order.sort(set(units) - set(owners.values())):
         if i in old.addresses:
             owners.setdefault(old.addresses[i], i)
     addresses = {i: address for address, i in owners.items()}
-    changed = [i for i in naturalorder.sort(addresses) if old.addresses.get(i) != addresses[i]]
+    changed = [i for i in natural_order.sort(addresses) if old.addresses.get(i) != addresses[i]]
     reasons.extend(f"controller {i} has address {addresses[i]}" for i in changed)
     return addresses
 
@@ -300,7 +301,7 @@ def _is_lost(view: View, app: AppBag) -> bool:
 
 def _founder(view: View, app: AppBag) -> str | None:
     fit = [i for i in app.addresses if app.units.get(i) in view.staying]
-    return min(fit, key=naturalorder.key, default=None)
+    return min(fit, key=natural_order.key, default=None)
 
 
 def _numbered(view: View, app: AppBag, reasons: list[str]) -> AppBag:

@@ -1,8 +1,8 @@
 """Runs controllerd as a service of this machine, and puts hactl on its PATH.
 
 Both run from the charm's own folder, and nothing is downloaded. The service starts at boot, unless an operator has
-stopped it on purpose (`controller.unitstate.hold`). After a boot, controllerd may have to wait for a hook before it
-starts its node (`dbaccessor.policy.afterreboot`).
+stopped it on purpose (`controller.unit.hold`). After a boot, controllerd may have to wait for a hook before it
+starts its node (`dbaccessor.member.policy.after_reboot`).
 """
 
 from __future__ import annotations
@@ -20,12 +20,11 @@ from pathlib import Path
 
 from charmlibs import systemd
 
-import controllerconf
+import controller_conf
 import paths
 import storage
-from controller.packages import confinement
-from controller.unitstate import hold
-from dbaccessor import files
+from controller.unit import confinement, hold
+from dbaccessor.support import files
 from jobs import services
 from options import LOG_LEVEL_DEFAULT, Options
 from topology import Goal
@@ -62,7 +61,7 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
         unit=unit,
         python=sys.executable,
         # hactl needs the last two variables to stop and start the service when it replaces data
-        # (`controller.hactl.unitservice`).
+        # (`controller.hactl.unit_service`).
         environment={
             **environment,
             "HA_CONTROLLER_STATE_DIR": str(paths.STATE_DIR),
@@ -335,7 +334,7 @@ def _code_files(charm_dir: Path) -> Iterator[Path]:
 
 
 def _rendered(template: str, **values: object) -> str:
-    return controllerconf.environment().get_template(template).render(**values)
+    return controller_conf.environment().get_template(template).render(**values)
 
 
 def _write(path: Path, text: str, mode: int) -> bool:

@@ -13,9 +13,9 @@ import psycopg
 import sqlalchemy
 
 import dbaccessor
-from dbaccessor.blocking.link import Link, finish
-from dbaccessor.dqlite import calls, wire
-from dbaccessor.dqlite.wire import Request, RequestType
+from dbaccessor.client.sync.link import Link, finish
+from dbaccessor.dqlite.protocol import calls, wire
+from dbaccessor.dqlite.protocol.wire import Request, RequestType
 
 SCHEMA = ("CREATE TABLE item (id INTEGER PRIMARY KEY, n INTEGER NOT NULL)", "INSERT INTO item VALUES (1, 0)")
 _READ = "SELECT n FROM item WHERE id = ?"

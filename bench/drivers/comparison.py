@@ -12,7 +12,7 @@ import statistics
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from bench.drivers import barenodes, callers, servers
+from bench.drivers import bare_nodes, callers, servers
 from bench.numbers import paired_ratio
 
 WORK = ("reads", "commits")
@@ -33,7 +33,7 @@ def measure(note: Callable[[str, float], None], folder: Path, rounds: int, secon
             "DB-API": use(callers.db_api(arguments)),
             "async API": use(callers.async_api(arguments)),
             "SQLAlchemy": use(callers.alchemy("dbaccessor:///bench", **arguments)),
-            "bare libdqlite": callers.bare(use(barenodes.running(folder))),
+            "bare libdqlite": callers.bare(use(bare_nodes.running(folder))),
         }
         if running.url is not None:
             found["psycopg"] = use(callers.postgres(running.url))

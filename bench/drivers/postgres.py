@@ -13,7 +13,7 @@ from pathlib import Path
 import psycopg
 
 from bench.cluster import ROOT, BenchError
-from dbaccessor.tls import certfiles
+from dbaccessor.network.tls import cert_files
 
 _START_SECONDS = 30
 _QUORUM = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'"
@@ -55,8 +55,8 @@ def running(folder: Path, tls: Path, databases: Sequence[str]) -> Iterator[str]:
                 _run(programs / "pg_basebackup", "-d", url, "-D", directory, "--write-recovery-conf", "-c", "fast")
             settings = [f"--listen_addresses={host}", "--unix_socket_directories=", "--jit=off"]
             settings.append("--synchronous_standby_names=ANY 1 (*)")
-            settings += ["--ssl=on", f"--ssl_cert_file={tls / certfiles.CERTIFICATE}"]
-            settings.append(f"--ssl_key_file={tls / certfiles.KEY}")
+            settings += ["--ssl=on", f"--ssl_cert_file={tls / cert_files.CERTIFICATE}"]
+            settings.append(f"--ssl_key_file={tls / cert_files.KEY}")
             with directory.with_suffix(".log").open("wb") as log:
                 words = [*_NOT_ROOT, str(programs / "postgres"), "-D", str(directory), *settings]
                 server = started.enter_context(subprocess.Popen(words, stdout=log, stderr=log, env=_environment()))

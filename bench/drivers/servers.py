@@ -18,8 +18,8 @@ import dbaccessor
 from bench.cluster import BenchError
 from bench.drivers import postgres
 from dbaccessor import authority, dbapi, errors
-from dbaccessor.member.reporting import statussocket
-from dbaccessor.tls import certfiles
+from dbaccessor.network.tls import cert_files
+from dbaccessor.state import status_socket
 
 _START_SECONDS = 120
 
@@ -40,7 +40,7 @@ def running(folder: Path, databases: Sequence[str]) -> Iterator[Servers]:
             if (problem := postgres.available()) is not None:
                 yield Servers(follower, None, {"PostgreSQL": problem})
             else:
-                with postgres.running(folder, follower / certfiles.DIRECTORY, databases) as url:
+                with postgres.running(folder, follower / cert_files.DIRECTORY, databases) as url:
                     yield Servers(follower, url, {})
     except (dbapi.Error, errors.DbAccessorError, psycopg.Error) as error:
         raise BenchError(f"a driver failed: {error}") from error
@@ -80,7 +80,7 @@ def _has_database(directory: Path, name: str) -> bool:
 
 def _is_a_ready_follower(directory: Path) -> bool:
     with contextlib.suppress(OSError, ValueError):
-        status = json.loads(statussocket.ask(directory))
+        status = json.loads(status_socket.ask(directory))
         if status["local-reads"]["on"]:
             return any(m["here"] and m["role"] == "voter" and not m["leader"] for m in status["cluster"]["members"])
     return False

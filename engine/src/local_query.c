@@ -1,4 +1,4 @@
-/* Runs the queries of local reads on the engine's SQLite. lib/dbaccessor/localreads/engine_sqlite.py is the caller.
+/* Runs the queries of local reads on the engine's SQLite. lib/dbaccessor/client/local_reads/engine_sqlite.py is the caller.
  *
  * One call compiles, binds and steps a query, and encodes many rows, because a call through ctypes for each value would
  * cost more than the query. All rules are in Python, which gets SQLite's callbacks as questions.
@@ -12,7 +12,7 @@
 #define CACHED_STATEMENTS 128
 /* A call returns after so many bytes of rows, so that a result of large values is not in memory twice. */
 #define OUTPUT_BYTES (MP_MAX_KEPT_BYTES / 4)
-/* The digits of a real as text, as on the leader (lib/dbaccessor/dqlite/workarounds/sqlitehooks.py). */
+/* The digits of a real as text, as on the leader (lib/dbaccessor/dqlite/workarounds/sqlite_hooks.py). */
 #define REAL_DIGITS 15
 
 enum topic { PROGRESS, AUTHORIZE, COMPARE, CALL, STEP, INVERSE, VALUE, FINALIZE };

@@ -1,4 +1,4 @@
-/* The checksum of SQLite's write-ahead log, for lib/dbaccessor/localreads/wal_checksum.py. */
+/* The checksum of SQLite's write-ahead log, for lib/dbaccessor/member/replica/wal_checksum.py. */
 
 #include <endian.h>
 #include <stddef.h>

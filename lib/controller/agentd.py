@@ -26,11 +26,11 @@ from typing import Any
 
 import msgspec
 
-from controller import __version__, logs, ownmachine
-from controller.api.agent.agentconf import FILE_NAME
+from controller import __version__, local_machine, logs
+from controller.api.agent.agent_conf import FILE_NAME
 from controller.api.agent.runner import STATE_FILE, Agent
-from dbaccessor import decoding
-from dbaccessor.state import directorylock
+from dbaccessor.state import directory_lock
+from dbaccessor.support import decoding
 
 log = logging.getLogger("agentd")
 
@@ -41,23 +41,23 @@ _ALREADY_RUNS = 75
 
 def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="agentd", description="Be the agent of one machine.")
-    parser.add_argument("--state-dir", type=Path, metavar="DIR", help=f"default: {ownmachine.STATE_DIR}")
+    parser.add_argument("--state-dir", type=Path, metavar="DIR", help=f"default: {local_machine.STATE_DIR}")
     parser.add_argument("--agent-conf", type=Path, metavar="PATH", help=f"default: {FILE_NAME} in the state directory")
     parser.add_argument("--log-level", default="info", choices=["debug", "info", "warning", "error"])
     parser.add_argument("--status", action="store_true", help="print what the running agentd is connected to, as JSON")
     options = parser.parse_args(arguments)
     beside = None if options.agent_conf is None else options.agent_conf.parent
-    state_dir: Path = options.state_dir or beside or ownmachine.STATE_DIR
+    state_dir: Path = options.state_dir or beside or local_machine.STATE_DIR
     if options.status:
         return _status(state_dir)
     logs.start(options.log_level)
     try:
-        with directorylock.sole_owner(state_dir, _LOCK):
+        with directory_lock.sole_owner(state_dir, _LOCK):
             _run_until_signal(state_dir, options.agent_conf or state_dir / FILE_NAME)
-    except directorylock.Owned as error:
+    except directory_lock.Owned as error:
         log.error("%s", error)
         return _ALREADY_RUNS
-    except (ownmachine.Unknown, OSError) as error:
+    except (local_machine.Unknown, OSError) as error:
         log.error("%s", error)
         return 1
     except BaseExceptionGroup as group:
@@ -69,18 +69,18 @@ def main(arguments: list[str] | None = None) -> int:
 
 def _run_until_signal(state_dir: Path, agent_conf: Path) -> None:
     log.info("agentd %s, %s", __version__, agent_conf)
-    needed = (state_dir / ownmachine.MACHINE).exists() or not agent_conf.exists()
-    machine = ownmachine.read_machine(state_dir) if needed else None
+    needed = (state_dir / local_machine.MACHINE).exists() or not agent_conf.exists()
+    machine = local_machine.read_machine(state_dir) if needed else None
     asyncio.run(_run(Agent(agent_conf, state_dir / STATE_FILE), state_dir, machine))
 
 
-async def _run(agent: Agent, state_dir: Path, machine: ownmachine.Machine | None) -> None:
+async def _run(agent: Agent, state_dir: Path, machine: local_machine.Machine | None) -> None:
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
     # `introduce` writes our pid to agentd.json. Set the handlers first: a reader of that file may signal us at once.
     if machine is not None:
-        ownmachine.introduce(state_dir, machine)
+        local_machine.introduce(state_dir, machine)
         log.info("machine %d of model %s (%s)", machine.number, machine.model, machine.uuid)
     async with asyncio.TaskGroup() as group:
         running = group.create_task(agent.run())
@@ -90,7 +90,7 @@ async def _run(agent: Agent, state_dir: Path, machine: ownmachine.Machine | None
 
 
 def _status(state_dir: Path) -> int:
-    if not directorylock.is_owned(state_dir, _LOCK):
+    if not directory_lock.is_owned(state_dir, _LOCK):
         print(f"no agentd runs in {state_dir}", file=sys.stderr)
         return _UNREACHABLE
     try:

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from dbaccessor.database.database import Transaction
-from dbaccessor.dqlite.results import Rows
-from dbaccessor.dqlite.wire import Parameters
+from dbaccessor.client.aio.database import Transaction
+from dbaccessor.dqlite.protocol.results import Rows
+from dbaccessor.dqlite.protocol.wire import Parameters
 
 _BUMP = (
     "INSERT INTO change_counter (subject, count) VALUES (?, 1) ON CONFLICT (subject) DO UPDATE SET count = count + 1"

@@ -6,11 +6,11 @@ quorum, 5 no answer. The verbs are in `lib/controller/hactl/verbs/`.
 
 from __future__ import annotations
 
-from controller.hactl import ownarguments
+from controller.hactl import process_title
 
 
 def main() -> None:
-    ownarguments.hide()  # Hide secrets from `ps` before the import below, which takes most of a second.
+    process_title.hide()  # Hide secrets from `ps` before the import below, which takes most of a second.
     try:
         from controller.hactl import app
     except KeyboardInterrupt:

@@ -1,4 +1,4 @@
-"""controllerd, the daemon of one controller: start-up, signals, exit codes. `controller.manifolds` has its workers.
+"""controllerd, the daemon of one controller: start-up, signals, exit codes. `controllerd.manifolds` has its workers.
 
 controllerd runs in the foreground under a service manager, logs to stderr, and ends with
 
@@ -10,7 +10,7 @@ controllerd runs in the foreground under a service manager, logs to stderr, and 
 | 75 | another controllerd uses the state directory |
 
 To load other packages of workers, it stops in order and executes itself again, under the same process id. On a
-unit it exits instead, so that systemd can change its sandbox (`controller.packages.confinement`).
+unit it exits instead, so that systemd can change its sandbox (`controller.unit.confinement`).
 """
 
 from __future__ import annotations
@@ -30,34 +30,36 @@ from itertools import chain
 from pathlib import Path
 from typing import Any
 
-from controller import __version__, domainschema, logs, manifolds, metrics, node, plugins, schema
+from controller import __version__, logs, node, schema
 from controller.apiserver import apiserver
 from controller.apiserver.apiserver import ApiServer
 from controller.apiserver.pages import Sources
-from controller.control import auditing, routes, unixhttp, workerroutes
-from controller.control.databaseroutes import DatabaseRoutes
-from controller.control.noderoutes import NodeRoutes
-from controller.control.routes import Sockets
-from controller.engine import Engine, Missing, compartment
-from controller.health import Health
-from controller.jobworkers import manager as jobmanager
-from controller.jobworkers.cache import Cache
-from controller.jobworkers.launcher import Launcher
-from controller.jobworkers.manager import JobManager
+from controller.controllerd import manifolds, metrics
+from controller.controllerd.control import auditing, routes, worker_routes
+from controller.controllerd.control.database_routes import DatabaseRoutes
+from controller.controllerd.control.node_routes import NodeRoutes
+from controller.controllerd.control.routes import Sockets
+from controller.controllerd.health import Health
+from controller.controllerd.notifier import Notifier
+from controller.domain import domain_schema
+from controller.engine import Engine, Missing
 from controller.leases import store as leasestore
 from controller.node import Fatal, Node
-from controller.notifier import Notifier
-from controller.packages import confinement, installer
-from controller.packages.admission import Admission
-from controller.packages.folder import Folder
-from controller.plugins import Plugins
-from controller.unitstate import backuptimes
+from controller.plugins import installer, isolation, loader
+from controller.plugins.admission import Admission
+from controller.plugins.folder import Folder
+from controller.plugins.loader import Plugins
+from controller.scheduler import manager as jobmanager
+from controller.scheduler.cache import Cache
+from controller.scheduler.launcher import Launcher
+from controller.scheduler.manager import JobManager
+from controller.unit import backup_times, confinement, unix_http
 from dbaccessor import errors, process
-from dbaccessor import schema as patching
+from dbaccessor.client.aio import schema as patching
 from dbaccessor.dqlite import native
 from dbaccessor.member import watchdog
-from dbaccessor.network.preamble import Outcome
-from dbaccessor.state import directorylock, sqlite_version
+from dbaccessor.network.handshake import Outcome
+from dbaccessor.state import directory_lock, sqlite_version
 from dbaccessor.state.reading import NewerFile
 from dbaccessor.status import Workers
 
@@ -87,7 +89,7 @@ class Daemon:
         notifier = Notifier(shlex.split(os.environ.get("HA_CONTROLLER_NOTIFY", "")))
         admission = Admission(folder, lambda package, only_missing: self._health.bounce(package, only_missing))
         admission.prepare()
-        self._plugins, model_plugins = (Plugins(group, None, admission.compartment) for group in plugins.GROUPS)
+        self._plugins, model_plugins = (Plugins(group, None, admission.compartment) for group in loader.GROUPS)
         self._health: Health = Health(lambda: self._engine, (self._plugins, model_plugins))
         self._node = own = Node(state_dir, start_permit, notifier.ask, self._workers)
         code = os.environ.get("HA_CONTROLLER_CODE", "")
@@ -104,7 +106,7 @@ class Daemon:
             self.report,
             lambda: chain(
                 metrics.collect(self._engine.report(), self._starts),
-                metrics.of_backups(backuptimes.read(state_dir)),
+                metrics.of_backups(backup_times.read(state_dir)),
                 metrics.of_jobs([jobs.status_of(job) for job in jobs.jobs()] if (jobs := self._jobs()) else []),
             ),
             self._address_notes,
@@ -113,7 +115,7 @@ class Daemon:
         control = {
             **node_routes.control(),
             **DatabaseRoutes(own.worker, loop, __version__, library.version).routes(),
-            **routes.handlers(workerroutes.ROUTES, lambda name: self._engine.output(name), loop, node_routes.status),
+            **routes.handlers(worker_routes.ROUTES, lambda name: self._engine.output(name), loop, node_routes.status),
         }
         control_sockets = Sockets(state_dir, node_routes.configchange(), auditing.audited(control, state_dir))
         self._starts: Counter[tuple[str, ...]] = Counter()
@@ -163,7 +165,7 @@ class Daemon:
 
     async def _leave(self) -> Outcome:
         # This stops all workers that use the databases. The node keeps running meanwhile, so they can stop cleanly.
-        self._engine.hold_back(domainschema.NAME)
+        self._engine.hold_back(domain_schema.NAME)
         deadline = self._loop.time() + _WITHDRAW_SECONDS
         while self._engine.report()["manifolds"][manifolds.LEASES]["state"] in ("started", "stopping"):
             if self._loop.time() >= deadline:
@@ -172,7 +174,7 @@ class Daemon:
             await asyncio.sleep(_POLL_SECONDS)
         outcome = await self._node.worker.commands.leave()
         if not outcome.done:
-            self._engine.let_go(domainschema.NAME)
+            self._engine.let_go(domain_schema.NAME)
         return outcome
 
     def _workers(self) -> Workers:
@@ -234,10 +236,10 @@ def main(arguments: list[str] | None = None) -> int:
     process.prepare()
     watchdog.enable()
     try:
-        unixhttp.require_short(options.state_dir)
+        unix_http.require_short(options.state_dir)
         options.state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         library = native.load()
-        with directorylock.sole_owner(options.state_dir):
+        with directory_lock.sole_owner(options.state_dir):
             log.info("controllerd %s, libdqlite %s, %s", __version__, library.version, options.state_dir)
             sqlite_version.check(options.state_dir)
             sqlite_version.record(options.state_dir)
@@ -245,9 +247,9 @@ def main(arguments: list[str] | None = None) -> int:
             cache = Cache(options.jobs_dir or Path(f"{options.state_dir.absolute()}-jobs"))
             launcher, folder = Launcher(cache, options.jobs_socket), Folder(options.state_dir)
             folder.load()
-            compartment.run(_run(options.state_dir, options.start_permit, library, folder, launcher, command))
+            isolation.run(_run(options.state_dir, options.start_permit, library, folder, launcher, command))
             gc.freeze()  # Speeds up the exit: Python's last garbage collection then skips all existing objects.
-    except directorylock.Owned as error:
+    except directory_lock.Owned as error:
         log.error("%s", error)
         return _ALREADY_RUNS
     except (errors.DbAccessorError, NewerFile, OSError) as error:
@@ -261,7 +263,7 @@ def main(arguments: list[str] | None = None) -> int:
 
 def _without_threads(status: int) -> int:
     """Return the status. Exit at once if a plugin's thread still works: another controller has its lease by now."""
-    if compartment.has_busy_threads():
+    if isolation.has_busy_threads():
         log.warning("exiting before the threads of plugins end")
         logging.shutdown()
         os._exit(status)

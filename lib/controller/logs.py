@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from typing import Final
 
-from dbaccessor.plaintext import PlainFormatter
+from dbaccessor.support.sanitize import PlainFormatter
 
 FORMATTER: Final = PlainFormatter("%(asctime)s.%(msecs)03dZ %(levelname)s %(name)s: %(message)s", "%Y-%m-%dT%H:%M:%S")
 _OURS: Final = ("controller", "controllerd", "dbaccessor")

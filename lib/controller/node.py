@@ -16,7 +16,7 @@ from typing import Any
 
 from controller import schema
 from controller.engine import Getter, Manifold, Missing, Worker
-from controller.unitstate import hold
+from controller.unit import hold
 from dbaccessor import errors
 from dbaccessor.epoch import Epoch
 from dbaccessor.member import worker as dbworker
@@ -110,7 +110,7 @@ class Databases:
     """What the node offers to other workers: the cluster's databases, and the node's identity and membership.
 
     `database`, `permanent`, `names`, `create`, `delete` and `forget` are the methods of
-    `dbaccessor.schema.namespaces.Databases`.
+    `dbaccessor.client.aio.namespaces.Databases`.
     """
 
     def __init__(self, worker: dbworker.Worker) -> None:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import logging
 
-from dbaccessor import errors, ticks
+from dbaccessor import errors
+from dbaccessor.support import ticks
 
 log = logging.getLogger(__name__)
 

@@ -9,7 +9,7 @@ import importlib
 import sys
 from pathlib import Path
 
-from controller.packages import confinement
+from controller.unit import confinement
 
 
 def store_byte_code() -> None:

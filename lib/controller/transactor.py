@@ -11,8 +11,8 @@ from collections.abc import Awaitable, Callable
 from typing import Protocol, TypeVar
 
 from dbaccessor import errors
-from dbaccessor.database import retry
-from dbaccessor.database.database import Transaction
+from dbaccessor.client import retry
+from dbaccessor.client.aio.database import Transaction
 
 log = logging.getLogger(__name__)
 

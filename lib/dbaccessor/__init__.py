@@ -2,8 +2,8 @@
 
 Programs import what they need from here; docs/how-to/use-from-python.md begins with five lines.
 
-To read the code, begin with `dbaccessor.policy.decide`: it decides what the node does, and `dbaccessor.member.worker`
-does it. CONTRIBUTING.md says what each folder is about, and which others it may import.
+To read the code, begin with `dbaccessor.member.policy.decide`: it decides what the node does, and
+`dbaccessor.member.worker` does it. CONTRIBUTING.md says what each folder is about, and which others it may import.
 """
 
 from __future__ import annotations
@@ -13,13 +13,12 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from dbaccessor.accessor import DbAccessor
-    from dbaccessor.database.connectors import OutsideConnector
-    from dbaccessor.database.database import Database
-    from dbaccessor.database.transaction import Transaction
+    from dbaccessor.client.aio.database import Database
+    from dbaccessor.client.aio.transaction import Transaction
+    from dbaccessor.client.connectors import OutsideConnector
+    from dbaccessor.client.local_reads.levels import one_proof
     from dbaccessor.dbapi.connecting import connect, connect_async
-    from dbaccessor.dqlite.results import Result
-    from dbaccessor.dqlite.rows import Row, Rows
-    from dbaccessor.embedded.clusters import close_all
+    from dbaccessor.dqlite.protocol.results import Result
     from dbaccessor.errors import (
         ChangesMissed,
         ConstraintFailed,
@@ -30,8 +29,9 @@ if TYPE_CHECKING:
         Overloaded,
         Refused,
     )
-    from dbaccessor.localreads.levels import one_proof
-    from dbaccessor.tls.handshake import Keyring
+    from dbaccessor.network.tls.tls_contexts import Keyring
+    from dbaccessor.sql.rows import Row, Rows
+    from dbaccessor.standalone.program.clusters import close_all
 
 __version__ = "0.5.0"
 
@@ -60,18 +60,18 @@ __all__ = [
 
 # The module that defines each exported name. Names that are missing here are in `dbaccessor.errors`.
 _HOMES = {
-    "Database": "dbaccessor.database.database",
+    "Database": "dbaccessor.client.aio.database",
     "DbAccessor": "dbaccessor.accessor",
-    "Keyring": "dbaccessor.tls.handshake",
-    "OutsideConnector": "dbaccessor.database.connectors",
-    "Result": "dbaccessor.dqlite.results",
-    "Row": "dbaccessor.dqlite.rows",
-    "Rows": "dbaccessor.dqlite.rows",
-    "Transaction": "dbaccessor.database.transaction",
-    "close_all": "dbaccessor.embedded.clusters",
+    "Keyring": "dbaccessor.network.tls.tls_contexts",
+    "OutsideConnector": "dbaccessor.client.connectors",
+    "Result": "dbaccessor.dqlite.protocol.results",
+    "Row": "dbaccessor.sql.rows",
+    "Rows": "dbaccessor.sql.rows",
+    "Transaction": "dbaccessor.client.aio.transaction",
+    "close_all": "dbaccessor.standalone.program.clusters",
     "connect": "dbaccessor.dbapi.connecting",
     "connect_async": "dbaccessor.dbapi.connecting",
-    "one_proof": "dbaccessor.localreads.levels",
+    "one_proof": "dbaccessor.client.local_reads.levels",
 }
 
 

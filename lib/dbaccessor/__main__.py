@@ -2,7 +2,7 @@
 
 import sys
 
-from dbaccessor.shell.commands import main
+from dbaccessor.cli.entry_point import main
 
 if __name__ == "__main__":
     sys.exit(main())

@@ -24,13 +24,12 @@ import msgspec
 from dbaccessor import __version__, errors
 from dbaccessor.backup import streaming as backup
 from dbaccessor.backup.archive import Manifest
-from dbaccessor.database import retry
-from dbaccessor.database.database import Database
-from dbaccessor.dqlite import native, sqlfunctions
-from dbaccessor.member.reporting import statussocket
+from dbaccessor.client import retry
+from dbaccessor.client.aio.database import Database
+from dbaccessor.client.aio.schema import Patch
+from dbaccessor.dqlite import native, udf_loader
 from dbaccessor.member.worker import Worker
-from dbaccessor.schema import Patch
-from dbaccessor.state import directorylock, sqlite_version, unixsockets
+from dbaccessor.state import directory_lock, sqlite_version, status_socket, unix_sockets
 from dbaccessor.status import Status
 
 log = logging.getLogger(__name__)
@@ -59,15 +58,15 @@ class DbAccessor:
         """
         native.load()
         sqlite_version.check(self._state_dir)
-        sqlfunctions.load_for_own_node()
+        udf_loader.load_for_own_node()
         self._owner = asyncio.current_task()
         self._failure: BaseException | None = None
         self._stopping = self._cancelled_owner = False
         self._lock = contextlib.ExitStack()
         self._state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         try:
-            self._lock.enter_context(directorylock.sole_owner(self._state_dir))
-        except directorylock.Owned as error:
+            self._lock.enter_context(directory_lock.sole_owner(self._state_dir))
+        except directory_lock.Owned as error:
             raise errors.NotReady(str(error)) from error
         sqlite_version.record(self._state_dir)
         self._worker = Worker(self._state_dir, self._version)
@@ -253,7 +252,7 @@ async def _serving_status(state_dir: Path, status: Callable[[], object]) -> Asyn
         writer.close()
 
     with (
-        unixsockets.listening(state_dir, statussocket.FILE_NAME) as listener,
+        unix_sockets.listening(state_dir, status_socket.FILE_NAME) as listener,
         contextlib.closing(await asyncio.start_unix_server(answer, sock=listener)),
     ):
         yield

@@ -19,10 +19,10 @@ from pathlib import Path
 
 import msgspec
 
-from dbaccessor import decoding, files
-from dbaccessor.text import pem, reader
-from dbaccessor.tls import certfiles, signing
-from dbaccessor.tls.signing import Authority
+from dbaccessor.network.tls import cert_files, signing
+from dbaccessor.network.tls.signing import Authority
+from dbaccessor.support import decoding, files
+from dbaccessor.support.text import pem, reader
 
 FILE_NAME = "authority.json"
 SCHEMA = 1
@@ -64,7 +64,7 @@ def sign(directory: Path, controller_id: str, state_dir: Path) -> datetime.datet
     """
     if not controller_id:
         raise NotDone("a controller's id is not empty")
-    return _issue(_load(directory), controller_id, state_dir / certfiles.DIRECTORY)
+    return _issue(_load(directory), controller_id, state_dir / cert_files.DIRECTORY)
 
 
 def sign_client(directory: Path, folder: Path) -> datetime.datetime:
@@ -89,7 +89,7 @@ def retire(directory: Path) -> None:
 def _issue(kept: Stored, controller_id: str, folder: Path) -> datetime.datetime:
     for each in (folder.parent, folder):  # mkdir applies the mode only to the last part of a path.
         each.mkdir(mode=0o700, parents=True, exist_ok=True)
-    key_file, now = folder / certfiles.KEY, _now()
+    key_file, now = folder / cert_files.KEY, _now()
     try:
         key = pem.clean(reader.read(key_file)) if key_file.exists() else signing.new_key()
         leaf = signing.sign(kept.authority, signing.request(key), controller_id, now)
@@ -98,15 +98,15 @@ def _issue(kept: Stored, controller_id: str, folder: Path) -> datetime.datetime:
     except (ValueError, TypeError) as error:  # Also BadRequest. Omit the error's text: it may quote the key.
         raise NotDone(f"{key_file} holds no key that can be signed: move it away, and sign again") from error
     contents = {
-        certfiles.KEY: key.encode(),
+        cert_files.KEY: key.encode(),
         # Replace the authorities before the certificate: nodes refuse a certificate whose authority they do not trust.
-        certfiles.CA: "".join(kept.trusted).encode(),
-        certfiles.RETIRED: "".join(kept.retired).encode(),
-        certfiles.CERTIFICATE: "".join((leaf, *kept.chain)).encode(),
+        cert_files.CA: "".join(kept.trusted).encode(),
+        cert_files.RETIRED: "".join(kept.retired).encode(),
+        cert_files.CERTIFICATE: "".join((leaf, *kept.chain)).encode(),
     }
     try:
-        certfiles.check(contents, controller_id or None).at(now)
-    except certfiles.BadCredentials as error:
+        cert_files.check(contents, controller_id or None).at(now)
+    except cert_files.BadCredentials as error:
         raise NotDone(f"members would not accept the new files: {error}") from error
     for name, content in contents.items():
         files.replace(folder / name, content)
@@ -157,7 +157,7 @@ def _carry_out(options: argparse.Namespace) -> str:
             return f"{directory / FILE_NAME} is the authority now: anyone who has this file can make members"
         case "sign":
             ends = sign(directory, options.controller_id, options.state_dir)
-            where = options.state_dir / certfiles.DIRECTORY
+            where = options.state_dir / cert_files.DIRECTORY
             return f"{where} is valid for controller {options.controller_id} until {ends:%Y-%m-%d}: sign again before"
         case "client":
             ends = sign_client(directory, options.folder)

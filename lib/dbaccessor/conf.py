@@ -15,8 +15,9 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from dbaccessor import decoding, naturalorder, timing
-from dbaccessor.text import hostport, reader, yamltext
+from dbaccessor import timing
+from dbaccessor.support import decoding, natural_order
+from dbaccessor.support.text import host_port, reader, yaml_text
 
 FILE_NAME = "controller.conf"
 SCHEMA = 1
@@ -89,8 +90,8 @@ class Changes(msgspec.Struct, frozen=True, rename="kebab"):
 class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     """One published controller configuration, as seen by one controller.
 
-    - `db_bind_addresses` maps controller ids to addresses (`dbaccessor.text.hostport`). `dqlite_port` applies to those
-      without a port. The charm's file has only IP addresses without a port.
+    - `db_bind_addresses` maps controller ids to addresses (`dbaccessor.support.text.host_port`). `dqlite_port` applies
+      to those without a port. The charm's file has only IP addresses without a port.
     - `listen` is the address to listen on, if that is not this controller's own.
     - `db_voters`, `db_epoch`, `db_last_index` and `db_last_term` are advisory keys: they can only forbid a node to
       start or to go on alone. They contain the newest report that any member gave to its charm: the voters and the
@@ -110,7 +111,7 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `application` is the charm's name in Juju, "" without a charm. If it is set, our messages recommend Juju's
       commands.
     - `changes` is None unless `dbaccessor.connect` or `serve` has written the file. The other keys include its effect.
-    - `kept` are the members that stay listed although `members` omits them (`dbaccessor.embedded.memberids`).
+    - `kept` are the members that stay listed although `members` omits them (`dbaccessor.standalone.member_ids`).
     - `tls` is "required" or "off". It may be "off" only if every address belongs to this machine, so that no
       unencrypted data leaves it. A name then counts only with its loopback addresses.
     """
@@ -276,20 +277,20 @@ def own_space_problem(name: str) -> str | None:
 
 def is_loopback(address: str) -> bool:
     """Return whether this is an IP address without a port, and data that is sent to it never leaves the machine."""
-    return hostport.HostPort(address).is_loopback
+    return host_port.HostPort(address).is_loopback
 
 
 def listen_address(own: str, listen: str | None, common_port: int) -> str:
     """Return where the member with the address `own` listens, as HOST:PORT. Raises BadAddress."""
-    return hostport.with_port(listen or own, hostport.split(own, common_port)[1])
+    return host_port.with_port(listen or own, host_port.split(own, common_port)[1])
 
 
 def _load(text: str) -> Mapping[str, Any]:
     with contextlib.suppress(msgspec.DecodeError, UnicodeEncodeError):
         return decoding.from_json(text, dict[str, Any])  # See `ownconf.render`.
     try:
-        document = yamltext.load(text)
-    except yamltext.NotYaml as error:
+        document = yaml_text.load(text)
+    except yaml_text.NotYaml as error:
         raise BadConf(str(error)) from None
     if not isinstance(document, dict):
         raise BadConf("not a mapping of keys to values")
@@ -318,7 +319,7 @@ def _check(conf: ControllerConf) -> None:
         raise BadConf(f"{MAX_VALUE_KEY} is not a whole number between {MIN_VALUE_MIB} and {MAX_VALUE_MIB}")
     _check_addresses(conf)
     for key, ids in (("db-unresolved", conf.db_unresolved), ("departed", conf.departed)):
-        both = naturalorder.sort(set(ids) & set(conf.db_bind_addresses))
+        both = natural_order.sort(set(ids) & set(conf.db_bind_addresses))
         if both:
             raise BadConf(f"controller {both[0]} is both in db-bind-addresses and in {key}")
     if (space := conf.management_space) is None:
@@ -352,8 +353,8 @@ def _check_addresses(conf: ControllerConf) -> None:
         raise BadConf(f"tls is off, and listen is {conf.listen}, which is no loopback address: remove tls")
 
 
-def _address(key: str, text: str) -> hostport.HostPort:
+def _address(key: str, text: str) -> host_port.HostPort:
     try:
-        return hostport.parse(text)
-    except hostport.BadAddress as error:
+        return host_port.parse(text)
+    except host_port.BadAddress as error:
         raise BadConf(f"{key}: {error}") from None

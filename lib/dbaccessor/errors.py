@@ -76,15 +76,15 @@ RANGE: Final = 25
 ROW: Final = 100
 CORRUPT_VTAB: Final = 11 | 1 << 8
 CORRUPT_INDEX: Final = 11 | 3 << 8
-TOO_LARGE: Final = CONSTRAINT | 2 << 8  # SQLITE_CONSTRAINT_COMMITHOOK, see `dqlite.workarounds.commitlimit`.
-RUNAWAY: Final = IOERR | 100 << 8  # Ours: TOO_LARGE before the COMMIT, see `dqlite.growth.runaway`.
-READER_ENDED: Final = IOERR | 101 << 8  # Ours, see `dqlite.workarounds.walwatch`.
+TOO_LARGE: Final = CONSTRAINT | 2 << 8  # SQLITE_CONSTRAINT_COMMITHOOK, see `dqlite.workarounds.commit_limit`.
+RUNAWAY: Final = IOERR | 100 << 8  # Ours: TOO_LARGE before the COMMIT, see `dqlite.workarounds.runaway`.
+READER_ENDED: Final = IOERR | 101 << 8  # Ours, see `dqlite.workarounds.wal_watch`.
 NOT_RESENT: Final = IOERR | 110 << 8  # Ours: a slow statement has lost its leader. No retry loop may repeat it.
 NOT_LEADER: Final = IOERR | 40 << 8
 LEADERSHIP_LOST: Final = IOERR | 41 << 8
 
 # libdqlite sends one of these messages if the node loses its leadership during a query. "nonempty statement tail" can
-# also mean a query with several statements, but not here: `dbaccessor.dqlite.statements` never lets one through.
+# also mean a query with several statements, but not here: `dbaccessor.sql.statements` never lets one through.
 _LOST_MEANWHILE = frozenset({"nonempty statement tail", "barrier error"})
 
 _TOO_LARGE = (

@@ -1,3 +1,3 @@
 """Keeps the first documented import path of OutsideConnector working. New programs import it from `dbaccessor`."""
 
-from dbaccessor.database.connectors import OutsideConnector as OutsideConnector
+from dbaccessor.client.connectors import OutsideConnector as OutsideConnector

@@ -14,11 +14,12 @@ from typing import Literal
 import msgspec
 import yaml
 
-from dbaccessor import conf, files, naturalorder, timing
+from dbaccessor import conf, timing
 from dbaccessor.conf import BadConf, ControllerConf
-from dbaccessor.state import knownaddresses
+from dbaccessor.state import known_addresses
 from dbaccessor.state.store import Store
-from dbaccessor.text import reader, yamltext
+from dbaccessor.support import files, natural_order
+from dbaccessor.support.text import reader, yaml_text
 
 _NOT_A_CLONE = "start with this member's own directory, or with an empty one, but never with a copy of another's"
 _SAME_NAME = "give the id and the name that it has, or use another state directory"
@@ -79,8 +80,8 @@ def write(
                 f"{path} is of controller {old.controller_id} of cluster {old.cluster_uuid}, not of controller"
                 f" {controller_id} of cluster {cluster}: {_NOT_A_CLONE if is_other else _SAME_NAME}"
             )
-        before = knownaddresses.apply(old, members).db_bind_addresses
-        if lost := naturalorder.sort(before.keys() - addresses.keys() - gone - {*forgotten}):
+        before = known_addresses.apply(old, members).db_bind_addresses
+        if lost := natural_order.sort(before.keys() - addresses.keys() - gone - {*forgotten}):
             remedy = _LIST_IT if changes is None else _LIST_MEMBER.format(lost[0])
             raise BadConf(f"{path} has controller {lost[0]} as a member: {remedy}")
     elif identity is not None and identity.cluster_uuid != cluster:
@@ -140,7 +141,7 @@ def render(view: ControllerConf) -> str:
     if view.changes is not None:
         with contextlib.suppress(TypeError, ValueError):
             as_json = json.dumps(document, indent=1) + "\n"
-            if yamltext.load(as_json) == yamltext.load(text):
+            if yaml_text.load(as_json) == yaml_text.load(text):
                 return as_json
     return text
 

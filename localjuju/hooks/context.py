@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from localjuju.state import events, secretstore
+from localjuju.state import events, secret_store
 from localjuju.state.entities import Status, Unit
 from localjuju.state.model import Model
 from localjuju.state.relations import Relation
@@ -68,8 +68,8 @@ class HookContext:
         self._opened: set[str] = set()
         self._closed: set[str] = set()
         self._state: dict[str, str | None] = {}
-        self._secrets: secretstore.SecretStore | None = None
-        self._secret_writes: list[Callable[[secretstore.SecretStore], None]] = []
+        self._secrets: secret_store.SecretStore | None = None
+        self._secret_writes: list[Callable[[secret_store.SecretStore], None]] = []
         self._status: Status | None = None
         self.reboot = ""
 
@@ -101,7 +101,7 @@ class HookContext:
         own = self.unit.app
         owner = member
         if app:
-            owner = secretstore.application_of(member) or relation.remote(own)
+            owner = secret_store.application_of(member) or relation.remote(own)
             may_read_own = relation.is_peer or self.is_leader() or self.model.juju.follower_reads_own_application
             if owner not in relation.ends or (owner == own and not may_read_own):
                 raise ToolError("permission denied")
@@ -145,11 +145,11 @@ class HookContext:
 
     # Secrets
 
-    def secrets(self) -> secretstore.SecretStore:
+    def secrets(self) -> secret_store.SecretStore:
         """Return the model's secrets. If the hook has changed some, return a copy with these changes."""
         return self.model.secrets if self._secrets is None else self._secrets
 
-    def write_secret(self, change: Callable[[secretstore.SecretStore], None]) -> None:
+    def write_secret(self, change: Callable[[secret_store.SecretStore], None]) -> None:
         """Apply a change to a copy now, so that an error is raised at once. commit() applies it to the model."""
         if self._secrets is None:
             self._secrets = copy.deepcopy(self.model.secrets)
@@ -157,15 +157,15 @@ class HookContext:
         self._secret_writes.append(change)
 
     def read_secret(self, secret_id: str, label: str, *, refresh: bool, peek: bool) -> dict[str, str]:
-        def read(store: secretstore.SecretStore) -> dict[str, str]:
+        def read(store: secret_store.SecretStore) -> dict[str, str]:
             return store.read(secret_id, label, self.unit.name, refresh=refresh, peek=peek)
 
         content = read(self.secrets())
         # Which revision a unit tracks is Juju's own data, not a write of the hook. So it stays even if the hook fails.
-        if self._secrets is not None and (secretstore.id_of(secret_id) in self.model.secrets.secrets or not secret_id):
+        if self._secrets is not None and (secret_store.id_of(secret_id) in self.model.secrets.secrets or not secret_id):
             try:
                 read(self.model.secrets)
-            except secretstore.SecretProblem:
+            except secret_store.SecretProblem:
                 pass  # This hook has created the secret, and commit() will add it.
         return content
 
@@ -179,7 +179,7 @@ class HookContext:
             staged = copy.deepcopy(self.model.secrets)
             for change in self._secret_writes:
                 change(staged)
-        except secretstore.SecretProblem as problem:
+        except secret_store.SecretProblem as problem:
             raise ToolError(str(problem)) from None
         if self._secret_writes:
             self.model.secrets.secrets = staged.secrets

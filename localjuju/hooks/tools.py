@@ -8,12 +8,12 @@ from typing import Any
 
 import yaml
 
-from localjuju import toolwire, versions
-from localjuju.debuglog import DebugLog
-from localjuju.hooks import secrettools
+from localjuju import tool_wire, versions
+from localjuju.debug_log import DebugLog
+from localjuju.hooks import secret_tools
 from localjuju.hooks.context import ActionRun, BadArgument, HookContext, ToolError
-from localjuju.hooks.toolargs import Options, pairs, show, take_apart
-from localjuju.state import secretstore, spaces
+from localjuju.hooks.tool_args import Options, pairs, show, take_apart
+from localjuju.state import secret_store, spaces
 from localjuju.state.entities import Application, Status, Unit
 
 
@@ -33,16 +33,16 @@ class Tools:
     def __init__(self, log: DebugLog) -> None:
         self.log = log
 
-    def run(self, context: HookContext, call: toolwire.Call) -> toolwire.Answer:
+    def run(self, context: HookContext, call: tool_wire.Call) -> tool_wire.Answer:
         tool = _TABLE.get(call.name)
         if tool is None:
-            return toolwire.Answer(1, "", f"ERROR {call.name} is not supported by localjuju\n")
+            return tool_wire.Answer(1, "", f"ERROR {call.name} is not supported by localjuju\n")
         try:
-            return toolwire.Answer(0, tool(self, context, take_apart(call.arguments), call.stdin) or "")
+            return tool_wire.Answer(0, tool(self, context, take_apart(call.arguments), call.stdin) or "")
         except ToolError as error:
-            return toolwire.Answer(error.code, "", f"ERROR {error}\n")
-        except secretstore.SecretProblem as error:
-            return toolwire.Answer(1, "", f"ERROR {error}\n")
+            return tool_wire.Answer(error.code, "", f"ERROR {error}\n")
+        except secret_store.SecretProblem as error:
+            return tool_wire.Answer(1, "", f"ERROR {error}\n")
 
     # Relations
 
@@ -316,14 +316,14 @@ _TABLE: dict[str, Tool] = {
     "resource-get": Tools.resource_get,
     "storage-list": Tools.storage_list,
     "storage-get": Tools.storage_get,
-    "secret-add": _plain(secrettools.secret_add),
-    "secret-set": _plain(secrettools.secret_set),
-    "secret-get": _plain(secrettools.secret_get),
-    "secret-info-get": _plain(secrettools.secret_info_get),
-    "secret-ids": _plain(secrettools.secret_ids),
-    "secret-remove": _plain(secrettools.secret_remove),
-    "secret-grant": _plain(secrettools.secret_grant),
-    "secret-revoke": _plain(secrettools.secret_revoke),
+    "secret-add": _plain(secret_tools.secret_add),
+    "secret-set": _plain(secret_tools.secret_set),
+    "secret-get": _plain(secret_tools.secret_get),
+    "secret-info-get": _plain(secret_tools.secret_info_get),
+    "secret-ids": _plain(secret_tools.secret_ids),
+    "secret-remove": _plain(secret_tools.secret_remove),
+    "secret-grant": _plain(secret_tools.secret_grant),
+    "secret-revoke": _plain(secret_tools.secret_revoke),
 }
 
 

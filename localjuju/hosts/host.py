@@ -12,9 +12,9 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from localjuju import charmfiles, forks, namespaces, storages
+from localjuju import charm_files, forks, namespaces, storages
 from localjuju import home as homes
-from localjuju.hosts import network, toolfiles
+from localjuju.hosts import network, tool_files
 
 _BOOT_SECONDS = 60.0
 _MAX_LINE = 1024 * 1024
@@ -64,7 +64,7 @@ class Host:
             "disk": str(self.disk),
             "volatile": str(self.volatile),
             "hostname": self.hostname,
-            "tool": toolfiles.install_client(self.disk),
+            "tool": tool_files.install_client(self.disk),
             "visible": _visible(),
             "home": str(self._home.path),
             "forks": self._home.fork_socket.name if self._home.fork_socket.exists() else "",
@@ -152,7 +152,7 @@ class Host:
     ) -> asyncio.subprocess.Process | forks.Fork:
         """Start a program on this host, without input and with pipes for its output. Raises HostFailed."""
         if self.pid and self._home.fork_socket.exists():
-            command, told = charmfiles.bypass_dispatch(argv, environment, self.charm_folder, self.charm_inside)
+            command, told = charm_files.bypass_dispatch(argv, environment, self.charm_folder, self.charm_inside)
             if forked := forks.forkable(command, told, self.disk):
                 try:
                     program = forks.Program(forked, told, folder, self.pid)

@@ -19,7 +19,7 @@ import sys
 from pathlib import Path
 
 from localjuju import home as homes
-from localjuju import namespaces, toolwire
+from localjuju import namespaces, tool_wire
 from localjuju.systemd import supervisor, systemctl
 
 _LAYERED = ("/etc", "/usr/local", "/opt", "/srv", "/var/log")
@@ -173,7 +173,7 @@ async def _serve(fork_server: Path | None) -> None:
     loop.add_signal_handler(signal.SIGCHLD, services.reap)
     Path("/run/systemd").mkdir()
     listener = homes.listen(Path("/run/systemd/localjuju.socket"))
-    async with await toolwire.serve(listener, systemctl.Systemctl(services).answer):
+    async with await tool_wire.serve(listener, systemctl.Systemctl(services).answer):
         await services.boot()
         print("up", flush=True)
         await asyncio.Event().wait()

@@ -1,7 +1,7 @@
 # Every hook command, juju-exec, systemctl and journalctl: one client under many names. It only asks and prints.
 #
 # In Perl, which each Debian and Ubuntu has and which starts in a sixth of the time that a Python takes: some sixteen of
-# these run in a hook. A message is its length, then fields, each with its length; lengths are four bytes (toolwire.py).
+# these run in a hook. A message is its length, then fields, each with its length; lengths are four bytes (tool_wire.py).
 use strict;
 
 my ($name) = $0 =~ m{([^/]*)$};

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from localjuju.provider.cloudlog import CloudLog
+from localjuju.provider.cloud_log import CloudLog
 
 # On two cores, this many hosts start at once about as fast as one after another, and the units keep running.
 _LAUNCHES = 4

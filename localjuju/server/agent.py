@@ -10,14 +10,14 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from localjuju import charmfiles, toolwire
+from localjuju import charm_files, tool_wire
 from localjuju import home as homes
-from localjuju.debuglog import DebugLog
+from localjuju.debug_log import DebugLog
 from localjuju.hooks import tools
 from localjuju.hooks.context import ActionRun, HookContext, ToolError
-from localjuju.hosts import toolfiles
+from localjuju.hosts import tool_files
 from localjuju.hosts.host import Host, HostFailed
-from localjuju.server import hookrun
+from localjuju.server import hook_run
 from localjuju.state import events
 from localjuju.state.entities import Unit
 from localjuju.state.model import Model, Refused
@@ -121,7 +121,7 @@ class Agent:
         unit, host = self.unit, self.host
         if not host.charm_folder.exists():
             host.charm_folder.parent.mkdir(parents=True, exist_ok=True)
-            toolfiles.install(host.disk, unit.name, self._model.juju)
+            tool_files.install(host.disk, unit.name, self._model.juju)
             self._install_charm()
         while True:
             try:
@@ -141,7 +141,7 @@ class Agent:
         self._idle()
 
     async def _work(self) -> None:
-        server = await toolwire.serve(homes.listen(self.host.agent_socket), self._answer)
+        server = await tool_wire.serve(homes.listen(self.host.agent_socket), self._answer)
         async with server:
             while not self.unit.seen.removed and not self._reboot_wanted:
                 self._poked.clear()
@@ -181,7 +181,7 @@ class Agent:
 
     def _install_charm(self) -> None:
         """Give the unit its application's present charm."""
-        charmfiles.install(self._model.apps[self.unit.app].charm, self.host.charm_folder)
+        charm_files.install(self._model.apps[self.unit.app].charm, self.host.charm_folder)
         self._model.upgrade(self.unit)
 
     # Hooks
@@ -254,7 +254,7 @@ class Agent:
             if job:
                 (job.err if is_error else job.out).append(line)
 
-        env = hookrun.environment(context, host, dispatch_path)
+        env = hook_run.environment(context, host, dispatch_path)
         return await self._run(context, [f"{host.charm_inside}/{entry}"], env, on_line, timeout_seconds)
 
     async def _run(
@@ -269,7 +269,7 @@ class Agent:
         self._context = context
         try:
             process = await self.host.start(argv, env, self.host.charm_inside)
-            code = await hookrun.run(process, on_line, limit)
+            code = await hook_run.run(process, on_line, limit)
         except HostFailed as error:
             return str(error)
         finally:
@@ -326,25 +326,25 @@ class Agent:
         def on_line(is_error: bool, line: str) -> None:
             (job.err if is_error else job.out).append(line)
 
-        env = hookrun.environment(context, self.host, "")
+        env = hook_run.environment(context, self.host, "")
         del env["JUJU_DISPATCH_PATH"]
-        env |= hookrun.task_environment("juju-exec", job.task_id) if job.task_id else {}
+        env |= hook_run.task_environment("juju-exec", job.task_id) if job.task_id else {}
         words = ["/bin/bash", "-c", job.command]
         return await self._run(context, words, env, on_line, self._model.settings.hook_seconds)
 
-    async def _answer(self, call: toolwire.Call) -> toolwire.Answer:
+    async def _answer(self, call: tool_wire.Call) -> tool_wire.Answer:
         """Answer a hook command, or a juju-exec from any process on this host."""
         if not self._model.reachable:
-            return toolwire.Answer(1, "", f"ERROR {_UNREACHABLE}\n")
+            return tool_wire.Answer(1, "", f"ERROR {_UNREACHABLE}\n")
         if call.name in ("juju-exec", "juju-run"):
             return await self._juju_exec(call)
         if self._context is None or call.context != self._context.id:
-            return toolwire.Answer(1, "", f'ERROR bad request: bad context: unknown context ID "{call.context}"\n')
+            return tool_wire.Answer(1, "", f'ERROR bad request: bad context: unknown context ID "{call.context}"\n')
         return self._tools.run(self._context, call)
 
-    async def _juju_exec(self, call: toolwire.Call) -> toolwire.Answer:
+    async def _juju_exec(self, call: tool_wire.Call) -> tool_wire.Answer:
         if call.context:
-            return toolwire.Answer(1, "", "ERROR juju-exec cannot be called from within a hook, have context\n")
+            return tool_wire.Answer(1, "", "ERROR juju-exec cannot be called from within a hook, have context\n")
         words, unit = list(call.arguments), ""
         while words and words[0].startswith("-"):
             option, _, value = words.pop(0).partition("=")
@@ -354,23 +354,23 @@ class Agent:
             if option in ("-u", "--unit"):
                 unit = value
             else:
-                return toolwire.Answer(2, "", f"ERROR juju-exec {option} is not supported by localjuju\n")
+                return tool_wire.Answer(2, "", f"ERROR juju-exec {option} is not supported by localjuju\n")
         if not unit and words and "/" in words[0] and not words[0].startswith("/"):
             unit = words.pop(0)  # The old form: juju-run <unit> <commands>.
         if unit and unit.replace("unit-", "").replace("/", "-") != self.unit.name.replace("/", "-"):
-            return toolwire.Answer(1, "", f"ERROR unit {unit} not found on this machine\n")
+            return tool_wire.Answer(1, "", f"ERROR unit {unit} not found on this machine\n")
         if not words:
-            return toolwire.Answer(2, "", "ERROR missing commands\n")
+            return tool_wire.Answer(2, "", "ERROR missing commands\n")
         done = asyncio.get_running_loop().create_future()
         try:
             self.submit(Job(None, " ".join(words), done))
             async with asyncio.timeout(self._model.settings.hook_seconds * 2):
                 code, out, err = await done
         except Refused as error:
-            return toolwire.Answer(1, "", f"ERROR {error}\n")
+            return tool_wire.Answer(1, "", f"ERROR {error}\n")
         except TimeoutError:
-            return toolwire.Answer(1, "", f"ERROR {self.unit.name} did not get to it in time\n")
-        return toolwire.Answer(code, out, err)
+            return tool_wire.Answer(1, "", f"ERROR {self.unit.name} did not get to it in time\n")
+        return tool_wire.Answer(code, out, err)
 
     def _release_storage(self, storage_id: str) -> None:
         self.host.detach(self._model.storages.get(storage_id))

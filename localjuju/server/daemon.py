@@ -18,19 +18,19 @@ from typing import Any, Protocol
 
 from localjuju import forks, storages
 from localjuju import home as homes
-from localjuju.charmfiles import BadCharm
-from localjuju.debuglog import DebugLog
+from localjuju.charm_files import BadCharm
+from localjuju.debug_log import DebugLog
 from localjuju.hosts import network
 from localjuju.hosts.host import Host, HostFailed
 from localjuju.lxd.container import Container
 from localjuju.lxd.server import Server
-from localjuju.provider import cloudserver
+from localjuju.provider import cloud_server
 from localjuju.provider.cloud import Cloud
-from localjuju.provider.cloudlog import CloudLog
+from localjuju.provider.cloud_log import CloudLog
 from localjuju.provider.instances import HostLauncher
 from localjuju.server import agent as agents
 from localjuju.server.agent import Agent
-from localjuju.state import secretstore, spaces
+from localjuju.state import secret_store, spaces
 from localjuju.state.entities import Unit
 from localjuju.state.model import Model, Refused
 
@@ -40,7 +40,7 @@ _REFUSALS = (
     BadCharm,
     spaces.BadNetwork,
     storages.BadStorage,
-    secretstore.SecretProblem,
+    secret_store.SecretProblem,
     network.NetworkFailed,
     HostFailed,
 )
@@ -84,7 +84,7 @@ class Daemon:
         await self.network.start()
         verbs = make_verbs(self)
         # Listen on all addresses of the run, which only processes in its namespace can reach.
-        cloud_server = await cloudserver.serve(self.cloud, "0.0.0.0", cloudserver.PORT)
+        cloud_listener = await cloud_server.serve(self.cloud, "0.0.0.0", cloud_server.PORT)
         server = await asyncio.start_unix_server(
             lambda r, w: self._serve_connection(verbs, r, w),
             sock=homes.listen(self.home.path / "api.socket"),
@@ -97,7 +97,7 @@ class Daemon:
         stopping = asyncio.create_task(self.stopping.wait())
         await asyncio.wait({ticking, stopping}, return_when=asyncio.FIRST_COMPLETED)
         server.close()
-        cloud_server.close()
+        cloud_listener.close()
         if ticking.done():
             ticking.result()  # It never ends but by an error, which must be seen.
 

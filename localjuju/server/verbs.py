@@ -8,19 +8,19 @@ import shutil
 from pathlib import Path
 from typing import Any
 
-from localjuju import charmfiles, storages
-from localjuju.provider import cloudlog, cloudserver
+from localjuju import charm_files, storages
+from localjuju.provider import cloud_log, cloud_server
 from localjuju.server import view
 from localjuju.server.agent import Agent
 from localjuju.server.daemon import Daemon
-from localjuju.server.faultverbs import FaultVerbs
-from localjuju.server.secretverbs import SecretVerbs
-from localjuju.server.taskverbs import TaskVerbs
+from localjuju.server.fault_verbs import FaultVerbs
+from localjuju.server.secret_verbs import SecretVerbs
+from localjuju.server.task_verbs import TaskVerbs
 from localjuju.state import config as configs
-from localjuju.state import events, sshkeys
+from localjuju.state import events, ssh_keys
 from localjuju.state.entities import ModelSettings, Unit
 from localjuju.state.model import Refused
-from localjuju.systemd import unitfile
+from localjuju.systemd import unit_file
 
 _SETTINGS = {
     "update-status-hook-interval": "update_status_seconds",
@@ -40,7 +40,7 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
         self._daemon = daemon
         self._model = daemon.model
         self._revisions = 0
-        self._uploaded: dict[str, charmfiles.Charm] = {}
+        self._uploaded: dict[str, charm_files.Charm] = {}
         self.wants_end = False
 
     async def do_ping(self) -> dict[str, Any]:
@@ -90,11 +90,11 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
             raise
         return {"application": app.name, "units": added}
 
-    def _stage(self, path: str) -> charmfiles.Charm:
+    def _stage(self, path: str) -> charm_files.Charm:
         if path in self._uploaded:
             return self._uploaded[path]
         revision, self._revisions = self._revisions, self._revisions + 1
-        return charmfiles.stage(Path(path), self._daemon.home.charms / str(revision), revision)
+        return charm_files.stage(Path(path), self._daemon.home.charms / str(revision), revision)
 
     async def do_refresh(self, app: str, path: str, storage: dict[str, str] | None = None) -> dict[str, Any]:
         charm = await asyncio.to_thread(self._stage, path)
@@ -242,8 +242,8 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
         for key, value in (changes or {}).items():
             if key in _SETTINGS:
                 try:
-                    setattr(settings, _SETTINGS[key], unitfile.seconds(value))
-                except unitfile.BadUnitFile:
+                    setattr(settings, _SETTINGS[key], unit_file.seconds(value))
+                except unit_file.BadUnitFile:
                     raise Refused(f"{key} is a number of seconds, not {value!r}") from None
             elif only_known:
                 raise Refused(f'unknown key "{key}"; known: {", ".join(_SETTINGS)}')
@@ -264,12 +264,12 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
         """Add public keys, and remove keys by their fingerprints or comments. Return the model's keys."""
         keys = self._model.ssh_keys
         for key in add or []:
-            if not sshkeys.fingerprint(key):
+            if not ssh_keys.fingerprint(key):
                 raise Refused(f'cannot add key "{key}": invalid ssh key')
-            if sshkeys.fingerprint(key) not in map(sshkeys.fingerprint, keys):
+            if ssh_keys.fingerprint(key) not in map(ssh_keys.fingerprint, keys):
                 keys.append(key)
         for name in remove or []:
-            keys[:] = [key for key in keys if name not in (sshkeys.fingerprint(key), sshkeys.comment(key))]
+            keys[:] = [key for key in keys if name not in (ssh_keys.fingerprint(key), ssh_keys.comment(key))]
         return keys
 
     async def do_bind(self, app: str, bindings: dict[str, str], force: bool = False) -> None:
@@ -320,10 +320,10 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
     async def do_cloud(self) -> dict[str, Any]:
         """Return the address of the cloud, as units reach it, and its instances."""
         gateway = self._model.topology.subnets[0].gateway.ip
-        return {"endpoint": f"http://{gateway}:{cloudserver.PORT}", "instances": self._daemon.cloud.list({})}
+        return {"endpoint": f"http://{gateway}:{cloud_server.PORT}", "instances": self._daemon.cloud.list({})}
 
     async def do_cloud_log(self) -> list[dict[str, Any]]:
-        return list(cloudlog.read(self._daemon.home.cloud_log))
+        return list(cloud_log.read(self._daemon.home.cloud_log))
 
     async def do_enter_instance(self, instance: str) -> dict[str, int]:
         """Return the same as `enter`, for an instance by its id."""

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from localjuju import storages
-from localjuju.charmfiles import Charm
+from localjuju.charm_files import Charm
 from localjuju.state import config as configs
 from localjuju.state import events, leadership, relations, spaces
 

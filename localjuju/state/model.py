@@ -13,9 +13,9 @@ from dataclasses import replace
 from typing import Any
 
 from localjuju import storages, versions
-from localjuju.charmfiles import Charm
+from localjuju.charm_files import Charm
 from localjuju.state import config as configs
-from localjuju.state import events, leadership, relations, secretstore, spaces
+from localjuju.state import events, leadership, relations, secret_store, spaces
 from localjuju.state.entities import Application, ModelSettings, Status, Unit
 from localjuju.state.relations import BadRelation, Relation
 
@@ -44,7 +44,7 @@ class Model:
         self.relations = relations.Relations()
         self.topology = spaces.Topology()
         self.topology.add_subnet("10.77.0.0/24", spaces.ALPHA)
-        self.secrets = secretstore.SecretStore(juju=juju)
+        self.secrets = secret_store.SecretStore(juju=juju)
         self.storages = storages.Storages(juju)
         self.ssh_keys: list[str] = []
         self.next_machine = 0
@@ -83,7 +83,7 @@ class Model:
         return [u for a in self.apps.values() for u in a.units.values()]
 
     def is_leader(self, unit: str) -> bool:
-        app = self.apps.get(secretstore.application_of(unit))
+        app = self.apps.get(secret_store.application_of(unit))
         return app is not None and app.lease.holder == unit
 
     # Changing

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from localjuju.charmfiles import Charm
-from localjuju.state.secretstore import application_of
+from localjuju.charm_files import Charm
+from localjuju.state.secret_store import application_of
 
 
 class BadRelation(Exception):

@@ -10,12 +10,12 @@ import socket
 from collections.abc import Callable, Collection
 from pathlib import Path
 
-from localjuju.systemd import unitfile
+from localjuju.systemd import unit_file
 
 _DYNAMIC_USERS = range(61184, 65520)  # As in systemd.
 
 
-def listen(spec: unitfile.Socket, serve: Callable[[socket.socket], None]) -> Callable[[], None]:
+def listen(spec: unit_file.Socket, serve: Callable[[socket.socket], None]) -> Callable[[], None]:
     """Pass each connection to `serve`, which owns it. Return a function that closes the listener. Raises OSError."""
     path, loop = Path(spec.path), asyncio.get_running_loop()
     path.parent.mkdir(mode=spec.folder_mode, parents=True, exist_ok=True)

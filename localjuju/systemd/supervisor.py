@@ -26,7 +26,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from localjuju import forks, namespaces
-from localjuju.systemd import connections, unitfile
+from localjuju.systemd import connections, unit_file
 
 UNIT_FOLDER = Path("/etc/systemd/system")
 RUN_FOLDER = Path("/run/systemd/system")
@@ -44,7 +44,7 @@ class Running:
     """One service as it is now: active, activating, deactivating, inactive or failed, and why."""
 
     name: str
-    spec: unitfile.Service
+    spec: unit_file.Service
     state: str = "inactive"
     sub: str = "dead"
     result: str = "success"
@@ -78,7 +78,7 @@ class Supervisor:
     def __init__(self, fork_server: Path | None = None) -> None:
         self._fork_server = fork_server
         self.services: dict[str, Running] = {}
-        self._specs: dict[str, unitfile.Service] = {}
+        self._specs: dict[str, unit_file.Service] = {}
         self._exits: dict[int, Callable[[int], None]] = {}
         self._instances = itertools.count()
 
@@ -114,7 +114,7 @@ class Supervisor:
             if uid is not None and not changes_user:
                 namespaces.become(uid)  # The service loses root's capabilities, but still owns root's files.
 
-        command = unitfile.expand(argv, environment)
+        command = unit_file.expand(argv, environment)
         is_plain = uid is None and running.connection is None
         forked = forks.forkable(command, environment) if self._fork_server and is_plain else None
         try:
@@ -153,19 +153,19 @@ class Supervisor:
         self._exits[pid] = ended
         return pid, done
 
-    def _environment(self, spec: unitfile.Service) -> dict[str, str]:
+    def _environment(self, spec: unit_file.Service) -> dict[str, str]:
         values = {"PATH": _PATH, "LANG": "C.UTF-8", "HOME": "/root", "USER": spec.user or "root"} | dict(
             spec.environment
         )
         for path, optional in spec.environment_files:
             try:
-                values |= unitfile.environment_file(Path(path).read_text())
+                values |= unit_file.environment_file(Path(path).read_text())
             except OSError as error:
                 if not optional:
                     raise Refused(f"Failed to load environment file {path}: {error.strerror}") from None
         return values
 
-    async def _run_all(self, running: Running, commands: tuple[unitfile.Command, ...], limit: float) -> None:
+    async def _run_all(self, running: Running, commands: tuple[unit_file.Command, ...], limit: float) -> None:
         extra = {"MAINPID": str(running.pid)} if running.pid else {}
         for command in commands:
             pid, done = self._spawn(running, command.argv, extra)
@@ -198,18 +198,18 @@ class Supervisor:
         running.spec = spec
         return running
 
-    def _spec(self, name: str) -> unitfile.Service:
+    def _spec(self, name: str) -> unit_file.Service:
         if name not in self._specs:
             drop_ins = [file for folder in (RUN_FOLDER, UNIT_FOLDER) for file in (folder / f"{name}.d").glob("*.conf")]
             parts = [UNIT_FOLDER / name, *sorted(drop_ins, key=lambda file: file.name)]
-            self._specs[name] = unitfile.parse(name, "\n".join(part.read_text() for part in parts))
+            self._specs[name] = unit_file.parse(name, "\n".join(part.read_text() for part in parts))
         return self._specs[name]
 
     def _serve(self, template: str, connection: socket.socket) -> None:
         """Run an instance of a socket's service for one connection, and then forget it."""
         try:
             running = Running(template.replace("@", f"@{next(self._instances)}"), self._spec(template))
-        except (OSError, unitfile.BadUnitFile):
+        except (OSError, unit_file.BadUnitFile):
             connection.close()
             return
         running.connection, self.services[running.name] = connection, running
@@ -235,7 +235,7 @@ class Supervisor:
             running.become("active", "listening")
             return
         for name in running.spec.wants:
-            with contextlib.suppress(Refused, unitfile.BadUnitFile, OSError):
+            with contextlib.suppress(Refused, unit_file.BadUnitFile, OSError):
                 await self.start(self.load(name))
         if running.keeper and not running.keeper.done():
             await asyncio.wait([running.keeper], timeout=running.spec.stop_seconds + 1)
@@ -316,7 +316,7 @@ class Supervisor:
                     self._signal(running, signal.SIGKILL)
                     if status != 0 and not command.may_fail:
                         break
-        except (Refused, unitfile.BadUnitFile) as error:
+        except (Refused, unit_file.BadUnitFile) as error:
             self._journal(running, str(error))
         code = os.waitstatus_to_exitcode(status)
         by_signal = code < 0
@@ -445,7 +445,7 @@ class Supervisor:
         """Start what is enabled, as multi-user.target would."""
         JOURNAL.mkdir(parents=True, exist_ok=True)
         for link in sorted(WANTS.iterdir()) if WANTS.is_dir() else []:
-            with contextlib.suppress(Refused, unitfile.BadUnitFile):
+            with contextlib.suppress(Refused, unit_file.BadUnitFile):
                 await self.start(self.load(link.name))
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import signal
 import time
 
-from localjuju import toolwire
-from localjuju.systemd import supervisor, unitfile
+from localjuju import tool_wire
+from localjuju.systemd import supervisor, unit_file
 
 _SWITCHES = {
     "--quiet",
@@ -30,7 +30,7 @@ class Systemctl:
     def __init__(self, services: supervisor.Supervisor) -> None:
         self._services = services
 
-    async def answer(self, call: toolwire.Call) -> toolwire.Answer:
+    async def answer(self, call: tool_wire.Call) -> tool_wire.Answer:
         values: dict[str, str] = {}
         words: list[str] = []
         arguments = list(call.arguments)
@@ -50,23 +50,23 @@ class Systemctl:
             if call.name == "journalctl":
                 return self._journal(values)
             return await self._verb(words, values, switches)
-        except (supervisor.Refused, unitfile.BadUnitFile, OSError) as error:
+        except (supervisor.Refused, unit_file.BadUnitFile, OSError) as error:
             code = 5 if "not found" in str(error) else 1
-            return toolwire.Answer(code, "", f"{error}\n")
+            return tool_wire.Answer(code, "", f"{error}\n")
 
-    async def _verb(self, words: list[str], values: dict[str, str], switches: set[str]) -> toolwire.Answer:
+    async def _verb(self, words: list[str], values: dict[str, str], switches: set[str]) -> tool_wire.Answer:
         verb, names = (words[0] if words else "list-units"), words[1:]
         match verb:
             case "daemon-reload" | "daemon-reexec":
                 self._services.forget_files()
-                return toolwire.Answer()
+                return tool_wire.Answer()
             case "list-units":
                 rows = [f"{s.name} loaded {s.state} {s.sub} {s.spec.description}\n" for s in self._all()]
-                return toolwire.Answer(0, "".join(rows))
+                return tool_wire.Answer(0, "".join(rows))
             case "list-timers":
-                return toolwire.Answer(0, self._timers({n if "." in n else f"{n}.timer" for n in names}))
+                return tool_wire.Answer(0, self._timers({n if "." in n else f"{n}.timer" for n in names}))
             case "is-system-running":
-                return toolwire.Answer(0, "running\n")
+                return tool_wire.Answer(0, "running\n")
             case "is-active" | "is-failed" | "is-enabled":
                 return self._ask(verb, names, quiet=bool(switches & {"--quiet", "-q"}))
             case "show":
@@ -74,11 +74,11 @@ class Systemctl:
             case "status":
                 return self._status(names)
         if not names:
-            return toolwire.Answer(1, "", "Too few arguments.\n")
+            return tool_wire.Answer(1, "", "Too few arguments.\n")
         out = ""
         for name in names:
             out += await self._act(verb, name, values, now="--now" in switches)
-        return toolwire.Answer(0, "", out)
+        return tool_wire.Answer(0, "", out)
 
     async def _act(self, verb: str, name: str, values: dict[str, str], *, now: bool) -> str:
         manage = self._services
@@ -141,7 +141,7 @@ class Systemctl:
         return [self._services.services[n] for n in sorted(self._services.services)]
 
     def _timers(self, names: set[str]) -> str:
-        """Return the timers that run, of these names if there are any. None is ever due here (`unitfile`)."""
+        """Return the timers that run, of these names if there are any. None is ever due here (`unit_file`)."""
         timers = [s.name for s in self._all() if s.name.endswith(".timer") and s.state == "active"]
         chosen = [name for name in timers if name in names or not names]
         rows = [f"-    -    -    -      {name} {name.removesuffix('timer')}service" for name in chosen]
@@ -150,10 +150,10 @@ class Systemctl:
     def _find(self, name: str) -> supervisor.Running | None:
         try:
             return self._services.load(name)
-        except (supervisor.Refused, unitfile.BadUnitFile):
+        except (supervisor.Refused, unit_file.BadUnitFile):
             return None
 
-    def _ask(self, verb: str, names: list[str], *, quiet: bool) -> toolwire.Answer:
+    def _ask(self, verb: str, names: list[str], *, quiet: bool) -> tool_wire.Answer:
         states = []
         for name in names:
             service = self._find(name)
@@ -167,9 +167,9 @@ class Systemctl:
                 states.append(service.state if service else "inactive")
         wanted = {"is-active": "active", "is-failed": "failed", "is-enabled": "enabled"}[verb]
         code = 0 if wanted in states else {"is-active": 3, "is-failed": 1, "is-enabled": 1}[verb]
-        return toolwire.Answer(code, "" if quiet else "".join(s + "\n" for s in states))
+        return tool_wire.Answer(code, "" if quiet else "".join(s + "\n" for s in states))
 
-    def _show(self, names: list[str], values: dict[str, str], *, bare: bool) -> toolwire.Answer:
+    def _show(self, names: list[str], values: dict[str, str], *, bare: bool) -> tool_wire.Answer:
         wanted = [w for k in ("-p", "--property") for w in values.get(k, "").split(",") if w]
         out = ""
         for name in names:
@@ -191,9 +191,9 @@ class Systemctl:
             for key in wanted or properties:
                 if key in properties:
                     out += f"{properties[key]}\n" if bare else f"{key}={properties[key]}\n"
-        return toolwire.Answer(0, out)
+        return tool_wire.Answer(0, out)
 
-    def _status(self, names: list[str]) -> toolwire.Answer:
+    def _status(self, names: list[str]) -> tool_wire.Answer:
         out, code = "", 0
         for name in names:
             s = self._services.load(name)
@@ -208,13 +208,13 @@ class Systemctl:
                 out += f"   Main PID: {s.pid}\n"
             out += "".join(f"{line}\n" for line in _tail(s.name, 10))
             code = code or (0 if s.state == "active" else 3)
-        return toolwire.Answer(code, out)
+        return tool_wire.Answer(code, out)
 
-    def _journal(self, values: dict[str, str]) -> toolwire.Answer:
+    def _journal(self, values: dict[str, str]) -> tool_wire.Answer:
         name = values.get("-u") or values.get("--unit") or ""
         name = values.get("-t") or values.get("--identifier") or (name if "." in name else name + ".service")
         count = int(values.get("-n") or values.get("--lines") or 1000)
-        return toolwire.Answer(0, "".join(f"{line}\n" for line in _tail(name, count)))
+        return tool_wire.Answer(0, "".join(f"{line}\n" for line in _tail(name, count)))
 
 
 def _tail(name: str, count: int) -> list[str]:

@@ -6,7 +6,7 @@ import ops
 
 from actions import results
 from backup import archives
-from controller.control.failure import Failure
+from controller.unit.failure import Failure
 
 
 class BackupActions(ops.Object):

@@ -7,17 +7,16 @@ from collections.abc import Callable
 import ops
 from charmlibs import systemd
 
-import controlsocket
-import dbcluster
-import hookfacts
+import control_socket
+import db_cluster
+import hook_facts
 import paths
-import unitstatus
+import unit_status
 import workload
-from actions import datarepair, parameters, preparation, results
+from actions import data_repair, parameters, preparation, results
 from backup import archives
-from controller.control import controllerd
-from controller.control.failure import Failure
-from controller.unitstate import hold
+from controller.unit import control_client, hold
+from controller.unit.failure import Failure
 from dbaccessor import conf
 from tls import certificates
 
@@ -38,7 +37,7 @@ class UnitActions(ops.Object):
         if isinstance(status, str):
             event.fail(status)
         else:
-            event.set_results(unitstatus.action_results(status, json=event.load_params(parameters.GetCluster).json))
+            event.set_results(unit_status.action_results(status, json=event.load_params(parameters.GetCluster).json))
 
     def switchover(self, event: ops.ActionEvent) -> None:
         status, (_, app), target = self._status(), self._bags(), event.load_params(parameters.Switchover).to.strip()
@@ -46,7 +45,7 @@ class UnitActions(ops.Object):
             event.fail(problem)
             return
         with results.failing(event):
-            event.set_results({"result": controllerd.switch_over(paths.STATE_DIR, target or None)})
+            event.set_results({"result": control_client.switch_over(paths.STATE_DIR, target or None)})
 
     def pre_refresh_check(self, event: ops.ActionEvent) -> None:
         units, _ = self._bags()
@@ -69,30 +68,30 @@ class UnitActions(ops.Object):
     def rebuild_cluster(self, event: ops.ActionEvent) -> None:
         force = event.load_params(parameters.RebuildCluster).force
         with results.failing(event):
-            done = controllerd.command(paths.STATE_DIR, "/rebuild", {"force": force}, controllerd.REBUILD_SECONDS)
+            done = control_client.command(paths.STATE_DIR, "/rebuild", {"force": force}, control_client.REBUILD_SECONDS)
             event.set_results({"result": done})
 
-    def _status(self) -> controlsocket.Status | str:
+    def _status(self) -> control_socket.Status | str:
         """Return controllerd's status, or why it does not answer and what to do."""
-        if (status := controlsocket.status(paths.STATE_DIR)) is not None:
+        if (status := control_socket.status(paths.STATE_DIR)) is not None:
             return status
         if hold.is_held(paths.STATE_DIR):
-            return unitstatus.held(self._unit).message
+            return unit_status.held(self._unit).message
         if not (paths.STATE_DIR / conf.FILE_NAME).exists():
             return f"{self._unit} is not set up yet: run this again when `juju status` shows it as active"
         return "controllerd does not answer on this unit: see `journalctl -u ha-controller`"
 
-    def _bags(self) -> tuple[dict[str, dbcluster.UnitBag], dbcluster.AppBag]:
+    def _bags(self) -> tuple[dict[str, db_cluster.UnitBag], db_cluster.AppBag]:
         """Return the databags of all units, and of the application."""
-        relation = self.model.get_relation(dbcluster.ENDPOINT)
+        relation = self.model.get_relation(db_cluster.ENDPOINT)
         if relation is None:
-            return {}, dbcluster.AppBag()
-        own = dbcluster.UnitBag.parse(relation.data[self._charm.unit])
-        peers = hookfacts.peers(relation, self._charm.unit, hookfacts.goal_state())
-        return {self._unit: own, **peers}, dbcluster.AppBag.parse(relation.data[self._charm.app])
+            return {}, db_cluster.AppBag()
+        own = db_cluster.UnitBag.parse(relation.data[self._charm.unit])
+        peers = hook_facts.peers(relation, self._charm.unit, hook_facts.goal_state())
+        return {self._unit: own, **peers}, db_cluster.AppBag.parse(relation.data[self._charm.app])
 
     def rotate_certificates(self, event: ops.ActionEvent) -> None:
-        relation = self.model.get_relation(dbcluster.ENDPOINT)
+        relation = self.model.get_relation(db_cluster.ENDPOINT)
         if relation is None or not self._charm.unit.is_leader():
             event.fail(f"only the leader can do this: juju run {self._charm.app.name}/leader rotate-certificates")
             return
@@ -101,7 +100,7 @@ class UnitActions(ops.Object):
         if problem := certificates.against_rotation(pki):
             event.fail(problem)
             return
-        dbcluster.write(relation.data[self._charm.app], {"certificates": certificates.expired(pki).dump()})
+        db_cluster.write(relation.data[self._charm.app], {"certificates": certificates.expired(pki).dump()})
         self._reconcile(event)
         _, app = self._bags()
         if app.pki.authority == pki.authority:
@@ -145,7 +144,7 @@ class UnitActions(ops.Object):
 
         def work(apply: bool) -> dict[str, str]:
             file, new_cluster = archives.fetched(wanted.file), wanted.new_cluster
-            return datarepair.restore(self._unit, file, new_cluster=new_cluster, apply=apply, log=event.log)
+            return data_repair.restore(self._unit, file, new_cluster=new_cluster, apply=apply, log=event.log)
 
         self._repair(event, wanted.apply, work)
 
@@ -154,14 +153,14 @@ class UnitActions(ops.Object):
 
         def work(apply: bool) -> dict[str, str]:
             switches = {"salvage": wanted.salvage, "force": wanted.force, "apply": apply}
-            return datarepair.recover(self._unit, wanted.directories.split(), **switches, log=event.log)
+            return data_repair.recover(self._unit, wanted.directories.split(), **switches, log=event.log)
 
         self._repair(event, wanted.apply, work)
 
     def _repair(self, event: ops.ActionEvent, unit: str, work: Callable[[bool], dict[str, str]]) -> None:
         apply = False
         try:
-            apply = datarepair.is_confirmed(self._unit, unit)
+            apply = data_repair.is_confirmed(self._unit, unit)
             if apply:
                 self._charm.unit.status = ops.MaintenanceStatus("replacing the cluster's data")
             event.set_results(work(apply))
@@ -169,5 +168,5 @@ class UnitActions(ops.Object):
             event.fail(str(error))
         if apply:
             if not hold.is_held(paths.STATE_DIR):
-                controlsocket.wait_until_serving(paths.STATE_DIR, controlsocket.SERVING_TIMEOUT_SECONDS)
+                control_socket.wait_until_serving(paths.STATE_DIR, control_socket.SERVING_TIMEOUT_SECONDS)
             self._reconcile(event)

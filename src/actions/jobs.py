@@ -6,10 +6,10 @@ from collections.abc import Mapping, Sequence
 
 import ops
 
-import dbcluster
-import hactlprocess
+import db_cluster
+import hactl_process
 from actions import parameters, results
-from controller.control.failure import Failure
+from controller.unit.failure import Failure
 
 _DETAILS = ("reason", "holder", "last-success", "last-failure", "last-error", "next-run")
 
@@ -44,7 +44,7 @@ class JobActions(ops.Object):
 
     def _run(self, event: ops.ActionEvent, words: Sequence[str], names: Sequence[str]) -> None:
         try:
-            jobs = hactlprocess.run(words, names, event.log)["jobs"]
+            jobs = hactl_process.run(words, names, event.log)["jobs"]
         except (Failure, OSError, ValueError) as error:
             event.fail(str(error))
             return
@@ -53,8 +53,8 @@ class JobActions(ops.Object):
 
     def _units(self) -> dict[str, str]:
         """Return the unit of each controller id."""
-        relation = self.model.get_relation(dbcluster.ENDPOINT)
-        units = dbcluster.AppBag.parse(relation.data[self.model.app]).units if relation else {}
+        relation = self.model.get_relation(db_cluster.ENDPOINT)
+        units = db_cluster.AppBag.parse(relation.data[self.model.app]).units if relation else {}
         return {i: unit for i, unit in units.items() if unit}
 
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from controlsocket import Status
-from dbaccessor import naturalorder
+from control_socket import Status
+from db_cluster import UnitBag
 from dbaccessor.status import Cluster
-from dbcluster import UnitBag
+from dbaccessor.support import natural_order
 
 
 def against_refresh(status: Status | str, units: Mapping[str, UnitBag]) -> list[str]:
@@ -22,7 +22,7 @@ def against_refresh(status: Status | str, units: Mapping[str, UnitBag]) -> list[
         problems.append(problem)
     elif status.workers.problem:
         problems.append(status.workers.problem)
-    for unit, bag in sorted(units.items(), key=lambda item: naturalorder.key(item[0])):
+    for unit, bag in sorted(units.items(), key=lambda item: natural_order.key(item[0])):
         if bag.refused:
             problems.append(f"{unit} uses the machine of another unit: remove {unit}")
         elif not bag.code:

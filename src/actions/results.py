@@ -9,7 +9,7 @@ from typing import TypeVar
 import msgspec
 import ops
 
-from controller.control.failure import Failure
+from controller.unit.failure import Failure
 
 # Each result is one argument of `action-set`, and Linux allows it 128 KiB.
 _MAX_ENTRIES = 300

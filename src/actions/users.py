@@ -9,8 +9,8 @@ import ops
 import paths
 import storage
 from actions import parameters, results
-from controller.control import controllerd
-from dbaccessor import files
+from controller.unit import control_client
+from dbaccessor.support import files
 
 
 class UserActions(ops.Object):
@@ -20,7 +20,7 @@ class UserActions(ops.Object):
 
     def list_users(self, event: ops.ActionEvent) -> None:
         with results.failing(event):
-            found = controllerd.get(paths.STATE_DIR, "/users", dict[str, Any])["users"]
+            found = control_client.get(paths.STATE_DIR, "/users", dict[str, Any])["users"]
             event.set_results(results.listing("users", found, lambda u: f"{u['name']}  {u['access']}  {u['state']}"))
 
     def add_user(self, event: ops.ActionEvent) -> None:
@@ -60,4 +60,4 @@ def _change(event: ops.ActionEvent, verb: str) -> None:
 
 
 def _post(target: str, **wanted: str) -> dict[str, Any]:
-    return controllerd.post(paths.STATE_DIR, target, wanted, dict[str, Any])
+    return control_client.post(paths.STATE_DIR, target, wanted, dict[str, Any])

@@ -8,12 +8,12 @@ from pathlib import Path
 import msgspec
 import ops
 
-import hactlprocess
+import hactl_process
 import paths
 import workload
 from actions import parameters, results
-from controller.control import controllerd
-from controller.control.failure import Failure
+from controller.unit import control_client
+from controller.unit.failure import Failure
 from dbaccessor import errors
 
 _JOBS = "ha_controller.jobs"
@@ -49,24 +49,24 @@ def _change(event: ops.ActionEvent, verb: str, arguments: list[str], restarts: C
 
 
 def _has_jobs(file: Path) -> bool:
-    from controller.packages import fitness, wheels  # Only now, because each hook imports this module.
+    from controller.plugins import compatibility, wheels  # Only now, because each hook imports this module.
 
     try:
-        return any(_JOBS in fitness.entry_points(content) for content in wheels.read(file).values())
+        return any(_JOBS in compatibility.entry_points(content) for content in wheels.read(file).values())
     except errors.Refused as error:
         raise Failure(str(error)) from error
 
 
 def _names_manifolds(names: list[str]) -> bool:
-    from controller.packages import rollout, wheels
+    from controller.plugins import rollout, wheels
 
-    found = controllerd.get(paths.STATE_DIR, "/workers", rollout.Rollout)
+    found = control_client.get(paths.STATE_DIR, "/workers", rollout.Rollout)
     return any(wheel.name in map(wheels.normalized, names) for wheel in (*found.installed.wheels, *found.target.wheels))
 
 
 def _run(event: ops.ActionEvent, verb: str, arguments: list[str]) -> None:
     try:
-        found = hactlprocess.run([verb], arguments, event.log)
+        found = hactl_process.run([verb], arguments, event.log)
     except (Failure, OSError, ValueError) as error:
         event.fail(str(error))
         return

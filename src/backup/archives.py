@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-import controlsocket
-import hactlprocess
+import control_socket
+import hactl_process
 import paths
-from backup import duetimes, lastbackup, names
-from backup.s3settings import Access
-from controller.control.failure import Failure
-from dbaccessor import files
+from backup import due_times, last_backup, names
+from backup.s3_settings import Access
+from controller.unit.failure import Failure
+from dbaccessor.support import files
 
 if TYPE_CHECKING:
     from backup import s3
@@ -53,22 +53,22 @@ def make(unit: str, say: Callable[[str], None], *, keep: int = 0) -> NewBackup:
     """
     try:
         with _folder():
-            lastbackup.remember(lastbackup.UNFINISHED)
+            last_backup.remember(last_backup.UNFINISHED)
             made = _make(unit, say, keep)
     except (Failure, OSError) as error:
-        lastbackup.remember(str(error))
+        last_backup.remember(str(error))
         raise Failure(str(error)) from error
-    lastbackup.remember()
+    last_backup.remember()
     return made
 
 
 def _make(unit: str, say: Callable[[str], None], keep: int) -> NewBackup:
-    status = controlsocket.status(paths.STATE_DIR)
+    status = control_socket.status(paths.STATE_DIR)
     if status is None or status.cluster is None:
         raise Failure(f"controllerd on {unit} is in no cluster, or does not answer: see `journalctl -u ha-controller`")
     uuid, now = status.cluster.uuid, datetime.datetime.now(datetime.UTC)
     file = paths.BACKUPS / names.new(now, uuid, unit, scheduled=keep > 0)
-    manifest = hactlprocess.run(["backup"], [str(file)], say)
+    manifest = hactl_process.run(["backup"], [str(file)], say)
     copy = ""
     for name in names.expired(_sizes(), uuid, keep) if keep else ():
         (paths.BACKUPS / name).unlink(missing_ok=True)
@@ -83,7 +83,7 @@ def _make(unit: str, say: Callable[[str], None], keep: int) -> NewBackup:
     except Failure as error:
         what = "an old copy in S3 is not deleted" if copy else "it is not in S3"
         raise Failure(f"{file} is made, but {what}: {error}") from error
-    duetimes.made()
+    due_times.made()
     return NewBackup(file, len(manifest["databases"]), file.stat().st_size, copy)
 
 

@@ -18,9 +18,9 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 from botocore.utils import conditionally_calculate_md5
 
-from backup.s3settings import Access
-from controller.control.failure import Failure
-from dbaccessor.plaintext import MAX_REASON_CHARACTERS, plain
+from backup.s3_settings import Access
+from controller.unit.failure import Failure
+from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 
 ATTEMPTS = 5
 _TRANSFER = TransferConfig(multipart_threshold=64 << 20, multipart_chunksize=16 << 20, max_concurrency=2)

@@ -7,10 +7,10 @@ from pathlib import Path
 
 from charmlibs import systemd
 
-import controllerconf
+import controller_conf
 import paths
-from backup import duetimes, lastbackup
-from dbaccessor import files
+from backup import due_times, last_backup
+from dbaccessor.support import files
 from options import Backups
 
 SERVICE = "ha-controller-backup.service"
@@ -21,14 +21,14 @@ def apply(wanted: Backups | None, charm_dir: Path, unit: str) -> None:
     """Start, change or remove the timer. If `wanted` is None, do nothing. Raises OSError or SystemdError."""
     if wanted is None:
         return
-    duetimes.sync(wanted.calendar)
+    due_times.sync(wanted.calendar)
     if not wanted.calendar:
         remove()
         return
     values = {"unit": unit, "python": sys.executable, "charm_dir": charm_dir, "backups": wanted}
     changed = False
     for path in (_path(SERVICE), _path(TIMER)):
-        text = controllerconf.environment().get_template(f"{path.name}.j2").render(**values)
+        text = controller_conf.environment().get_template(f"{path.name}.j2").render(**values)
         changed |= files.replace(path, text.encode(), mode=0o644)
     if not _boot_link().is_symlink():
         _boot_link().parent.mkdir(exist_ok=True)
@@ -46,7 +46,7 @@ def remove() -> None:
     systemd.service_stop(TIMER)
     for path in (_boot_link(), _path(SERVICE), _path(TIMER)):
         path.unlink(missing_ok=True)
-    lastbackup.forget()
+    last_backup.forget()
     systemd.daemon_reload()
 
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 import sys
 import time
 
-import controlsocket
+import control_socket
 import paths
-from backup import archives, lastbackup
-from controller.control.failure import Failure
-from controller.unitstate import hold
+from backup import archives, last_backup
+from controller.unit import hold
+from controller.unit.failure import Failure
 
 # How long each unit keeps checking whether its node leads. With a single check, every unit could miss a leadership that
 # is just moving. This way, two units may both make a backup, but at least one does.
@@ -28,7 +28,7 @@ def leads(seconds: float) -> bool:
     """
     deadline = time.monotonic() + seconds
     while not hold.is_held(paths.STATE_DIR):
-        status = controlsocket.status(paths.STATE_DIR)
+        status = control_socket.status(paths.STATE_DIR)
         cluster = status.cluster if status is not None else None
         leader = next((member for member in cluster.members if member.leader), None) if cluster is not None else None
         if leader is not None and leader.here:
@@ -45,12 +45,12 @@ def main(unit: str, keep: int) -> int:
     """Make a backup if this unit's node leads the database. Return the exit code."""
     try:
         if not leads(POLL_SECONDS):
-            lastbackup.forget()
+            last_backup.forget()
             print("another unit makes the backup, or controllerd is stopped on purpose")
             return 0
         made = archives.make(unit, print, keep=keep)
     except Failure as error:
-        lastbackup.remember(str(error))
+        last_backup.remember(str(error))
         print(f"no complete backup: {error}", file=sys.stderr)
         return 1
     print(f"{made.file}: {made.databases} databases, {made.size} bytes{made.copy and f'; copied to {made.copy}'}")

@@ -6,9 +6,9 @@ import os
 import shutil
 import sys
 
-import controllerconf
+import controller_conf
 import paths
-from dbaccessor import files
+from dbaccessor.support import files
 
 SOCKET = "ha-controller-job.socket"
 SERVICE = "ha-controller-job@.service"
@@ -30,7 +30,7 @@ def write(unit: str) -> bool:
         paths.JOBS_TMP_LINK.symlink_to("/tmp")
     changed = False
     for name in (SLICE, SERVICE, SOCKET):
-        text = controllerconf.environment().get_template(f"{name}.j2").render(**values)
+        text = controller_conf.environment().get_template(f"{name}.j2").render(**values)
         changed |= files.replace(paths.UNIT_FILE.with_name(name), text.encode(), mode=0o644)
     return changed
 

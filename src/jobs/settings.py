@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 import yaml
 
-from dbaccessor.text import yamltext
+from dbaccessor.support.text import yaml_text
 
 OPTION = "job-settings"
 _FORM = "write it as {JOB: {KEY: VALUE}}"
@@ -19,9 +19,9 @@ class Invalid(Exception):
 def parse(text: str) -> dict[str, dict[str, str]]:
     """Return the settings by job and key. Each value is the text as typed: `no` and `010` stay. Raises Invalid."""
     try:
-        with yamltext.safe_errors():
+        with yaml_text.safe_errors():
             document = yaml.compose(text, yaml.BaseLoader)
-    except yamltext.NotYaml as error:
+    except yaml_text.NotYaml as error:
         raise Invalid(f"option {OPTION} is {error}; {_FORM}") from None
     return {
         job: {key: _text(value, f"{key} of {job}") for key, value in _entries(values, f"the job {job}")}

@@ -24,10 +24,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from controlsocket import Status
-from dbaccessor import naturalorder
+from control_socket import Status
+from db_cluster import UnitBag
 from dbaccessor.status import Cluster
-from dbcluster import UnitBag
+from dbaccessor.support import natural_order
 
 # How long a unit postpones its restart. The time counts from the refresh. It stops during a `Pause` or an unlimited
 # `Wait`, and then starts again from zero.
@@ -115,8 +115,8 @@ def _units_before_pause(view: View) -> list[str]:
     was_resumed = view.pause == "first" and any(bag.resumed == view.code for bag in view.peers.values())
     if view.pause == "none" or view.resumes or was_resumed:
         return []
-    own = naturalorder.key(view.controller_id)
-    ranks = {unit: naturalorder.key(bag.controller_id) for unit, bag in view.peers.items() if bag.controller_id}
+    own = natural_order.key(view.controller_id)
+    ranks = {unit: natural_order.key(bag.controller_id) for unit, bag in view.peers.items() if bag.controller_id}
     return sorted((unit for unit, rank in ranks.items() if rank < own), key=ranks.__getitem__)
 
 
@@ -124,11 +124,11 @@ def _before(view: View, cluster: Cluster) -> Wait | None:
     """Return a `Wait` if another unit must restart before this one, otherwise None."""
     members = {member.controller_id for member in cluster.members}
     ranked = sorted(
-        (naturalorder.key(bag.controller_id), unit) for unit, bag in view.peers.items() if bag.controller_id in members
+        (natural_order.key(bag.controller_id), unit) for unit, bag in view.peers.items() if bag.controller_id in members
     )
     for rank, unit in ranked:
         bag = view.peers[unit]
-        if rank > naturalorder.key(view.controller_id) or (bag.code == view.code == bag.serves_with):
+        if rank > natural_order.key(view.controller_id) or (bag.code == view.code == bag.serves_with):
             continue
         if bag.code == view.code:
             return Wait(f"{unit} first", unlimited=True)

@@ -1,4 +1,4 @@
-"""Takes a removed unit's node out of the cluster, and keeps the hook running until the unit may go (`lastcopy`).
+"""Takes a removed unit's node out of the cluster, and keeps the hook running until the unit may go (`last_copy`).
 
 A charm cannot refuse a removal. But Juju continues only when the hook has succeeded.
 """
@@ -13,13 +13,13 @@ from collections.abc import Callable
 
 import ops
 
-import controlsocket
-import dbcluster
-import hookfacts
+import control_socket
+import db_cluster
+import hook_facts
 import paths
-import unitstatus
-from controller.unitstate import hold
-from removal import lastcopy
+import unit_status
+from controller.unit import hold
+from removal import last_copy
 
 logger = logging.getLogger(__name__)
 
@@ -42,14 +42,14 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
     while True:
         revive()
         view = _view(charm.unit.name, app, refusal)
-        disk = hookfacts.identity()
+        disk = hook_facts.identity()
         is_free = not disk.cluster_uuid or disk.has_left
-        if is_free or lastcopy.may_go(view) or lastcopy.has_successor(view):
-            has_left, refusal = controlsocket.leave(paths.STATE_DIR)
+        if is_free or last_copy.may_go(view) or last_copy.has_successor(view):
+            has_left, refusal = control_socket.leave(paths.STATE_DIR)
             logger.info("this unit %s", refusal)
-            if has_left or is_free or lastcopy.may_go(view := _view(charm.unit.name, app, refusal)):
+            if has_left or is_free or last_copy.may_go(view := _view(charm.unit.name, app, refusal)):
                 return
-        status = unitstatus.one_line(lastcopy.holding(view))
+        status = unit_status.one_line(last_copy.holding(view))
         if status != shown:
             logger.info("this unit %s", status.message)
             charm.unit.status = shown = status  # Juju shows this at once.
@@ -58,18 +58,18 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
         time.sleep(POLL_SECONDS)
 
 
-def _view(unit: str, app: dbcluster.AppBag, refusal: str | None) -> lastcopy.View:
-    view = lastcopy.View(unit, hookfacts.goal_state(), app, controlsocket.status(paths.STATE_DIR), refusal)
+def _view(unit: str, app: db_cluster.AppBag, refusal: str | None) -> last_copy.View:
+    view = last_copy.View(unit, hook_facts.goal_state(), app, control_socket.status(paths.STATE_DIR), refusal)
     if hold.is_held(paths.STATE_DIR):
         return dataclasses.replace(view, held_on=os.environ.get("JUJU_MACHINE_ID", "N"))
     return view
 
 
-def _app_bag(charm: ops.CharmBase, relation: ops.Relation | None) -> dbcluster.AppBag:
+def _app_bag(charm: ops.CharmBase, relation: ops.Relation | None) -> db_cluster.AppBag:
     """Return the app bag. If it cannot be read, return an empty one: then only controllerd can let the unit go."""
     try:
-        relation = relation or charm.model.get_relation(dbcluster.ENDPOINT)
-        return dbcluster.AppBag.parse(relation.data[charm.app] if relation else {})
-    except (ops.ModelError, dbcluster.BadBag) as error:
+        relation = relation or charm.model.get_relation(db_cluster.ENDPOINT)
+        return db_cluster.AppBag.parse(relation.data[charm.app] if relation else {})
+    except (ops.ModelError, db_cluster.BadBag) as error:
         logger.warning("the application databag cannot be read: %s", error)
-        return dbcluster.AppBag()
+        return db_cluster.AppBag()

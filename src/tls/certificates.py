@@ -1,7 +1,7 @@
 """Decides which certificates the leader publishes for the requests in the unit bags. Pure.
 
 The cluster has its own certificate authority. The authority's key is in a secret of the application
-(`src/tls/certificatesecret.py`). This module handles only `PublishedCertificates`, one public JSON value in the app
+(`src/tls/certificate_secret.py`). This module handles only `PublishedCertificates`, one public JSON value in the app
 bag. The rules are:
 
 - The leader signs a request only for the unit whose own bag contains it. The certificate gets the controller id that
@@ -12,7 +12,7 @@ bag. The rules are:
   that this is due because the app bag still contains the certificate of the departed controller.
 - Both authorities are trusted until every unit has reported that it uses a certificate of the new one. Then the old
   authority is retired. With a certificate of a retired authority, a removed controller can still connect, but only to
-  learn that it was removed (`lib/dbaccessor/tls/handshake.py`).
+  learn that it was removed (`lib/dbaccessor/network/tls/tls_contexts.py`).
 
 Units use only certificates that a successful hook has published. If a hook creates an authority and then fails, Juju
 drops the authority's secret and the new certificates together.
@@ -28,10 +28,10 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dbaccessor import naturalorder
+from dbaccessor.support import natural_order
 
 if TYPE_CHECKING:
-    from dbaccessor.tls.signing import Authority
+    from dbaccessor.network.tls.signing import Authority
 
 # The maximum length of each list of authorities in `PublishedCertificates`. The lists grow: every departure brings a
 # new authority.
@@ -62,7 +62,7 @@ class PublishedCertificates(msgspec.Struct, frozen=True):
     - `chain`: certificates with which a controller that knows only an earlier authority can verify the current one
     - `secret`: the id of the Juju secret with the authority's key, for operators
     - `issued`: the controllers' certificates, by controller id
-    - `links`: one `Link` for each API certificate from an outside authority, by its digest (`src/tls/apilinks.py`)
+    - `links`: one `Link` for each API certificate from an outside authority, by its digest (`src/tls/api_links.py`)
     """
 
     authority: str = ""
@@ -139,7 +139,7 @@ def due(
 ) -> list[str]:
     """Return why the authority's key is needed now, one sentence for each reason; [] if it is not needed."""
     today = now.date().isoformat()
-    lost = naturalorder.sort(set(pki.issued) & set(departed))
+    lost = natural_order.sort(set(pki.issued) & set(departed))
     reasons = [f"controller {i} departed with a certificate: a new authority takes over" for i in lost]
     if pki.authority and today >= pki.renew:
         reasons.append("the authority expires soon: a new one takes over")
@@ -169,7 +169,7 @@ def issue(
     `authority` comes from the Juju secret, and is None if there is no secret. It takes precedence over a different
     authority in `pki`. Raises signing.BadClock.
     """
-    from dbaccessor.tls import signing
+    from dbaccessor.network.tls import signing
 
     today = now.date().isoformat()
     if authority is None:

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.database.database import Database, Transaction
+from dbaccessor.client.aio.database import Database, Transaction
 from loopback import Cluster
 
 

@@ -27,7 +27,7 @@ from localjuju.client import Client
 import crowding
 import pulserun
 from agentfleet import Fleet
-from controller.control.failure import DEGRADED, HEALTHY, NO_QUORUM
+from controller.unit.failure import DEGRADED, HEALTHY, NO_QUORUM
 
 ROOT = Path(__file__).parents[2]
 APP = "controller"
@@ -44,11 +44,11 @@ HOLD = "/var/lib/ha-controller/held"
 _ENROL = """
 import json, sys
 from pathlib import Path
-from controller.control import unixhttp
+from controller.unit import unix_http
 found = []
 for number in range(int(sys.argv[1])):
     body = json.dumps({"number": number}).encode()
-    status, answer = unixhttp.request(
+    status, answer = unix_http.request(
         Path("/var/lib/ha-controller/control.socket"), "POST", "/machines/enrol", body, timeout_seconds=25
     )
     assert status == 200, answer

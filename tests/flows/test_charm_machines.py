@@ -7,7 +7,7 @@ import subprocess
 from typing import Any
 
 from localjuju.client import Client
-from localjuju.provider import cloudlog
+from localjuju.provider import cloud_log
 
 import charmrun
 import pulserun
@@ -68,7 +68,7 @@ def test_added_machines_run_agentd_and_are_removed_completely(one_unit: Client):
     hactl(client, "remove-machine", "0")
     pulserun.until(lambda: [m["number"] for m in hactl(client, "machines")["machines"]] == [1], 30, "one to be left")
     assert [i["uuid"] for i in client.call("cloud")["instances"]] == [second["uuid"]]
-    log = list(cloudlog.read(client.home.cloud_log))
+    log = list(cloud_log.read(client.home.cloud_log))
     assert [e["event"] for e in log if e["uuid"] == first["uuid"] and not e["event"].startswith("asked")] == [
         *("start", "running", "stop", "stopped"),
     ]

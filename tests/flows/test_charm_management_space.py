@@ -20,7 +20,7 @@ from localjuju.client import Client
 import charmrun
 import pulserun
 from agentdprocess import Agentd
-from controller.api.agent.conffile import AgentConfFile
+from controller.api.agent.conf_file import AgentConfFile
 from controller.api.client.store import Store
 from outsider import Outsider
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from localjuju import charmfiles
+from localjuju import charm_files
 from localjuju.client import Client
 
 import charmrun
@@ -107,7 +107,7 @@ def all_serve(client: Client, status: dict[str, Any], code: str | None = None) -
 
 def version(folder: Path, last_line: str) -> Path:
     """Make a charm of another version: this one, with a line more in a module that controllerd begins with."""
-    charmfiles.stage(ROOT, folder, 0)
+    charm_files.stage(ROOT, folder, 0)
     module = folder / "lib" / "controller" / "manifolds.py"
     module.write_text(f"{module.read_text()}\n{last_line}")
     return folder

@@ -12,7 +12,7 @@ import uuid
 from pathlib import Path
 
 import pytest
-from localjuju.provider import cloudlog
+from localjuju.provider import cloud_log
 
 import networkof
 import preloaded
@@ -51,7 +51,7 @@ def on(run, instance, *argv):
 
 
 def log(run):
-    return list(cloudlog.read(run.client.home.cloud_log))
+    return list(cloud_log.read(run.client.home.cloud_log))
 
 
 def test_the_local_provider_keeps_its_contract_with_real_hosts(run):
@@ -153,5 +153,5 @@ def test_instances_end_with_the_daemon_and_the_log_can_be_kept(tmp_path):
         os.kill(daemon, signal.SIGKILL)
 
         pulserun.until(lambda: not spaces.holders(), 10, "everything of the run to end")
-    kept = list(cloudlog.read(tmp_path / "kept" / "cloud.log"))
+    kept = list(cloud_log.read(tmp_path / "kept" / "cloud.log"))
     assert [e["event"] for e in kept].count("running") == 3

@@ -9,7 +9,7 @@ import zipfile
 from pathlib import Path
 
 import pytest
-from localjuju import charmfiles
+from localjuju import charm_files
 
 import pulserun
 
@@ -22,7 +22,7 @@ def run(tmp_path):
 
 def test_a_packed_charm_runs_its_own_dispatch_and_refresh_replaces_it(run, tmp_path):
     staged = tmp_path / "staged"
-    charmfiles.stage(pulserun.CHARM, staged, 0)
+    charm_files.stage(pulserun.CHARM, staged, 0)
     (staged / "dispatch").write_text((staged / "dispatch").read_text() + "# packed\n")
     packed = tmp_path / "pulse.charm"
     with zipfile.ZipFile(packed, "w") as archive:
@@ -80,7 +80,7 @@ def test_a_socket_starts_a_service_with_a_user_of_its_own_for_each_connection(ru
 
 def test_checkout_below_tmp_works_despite_private_tmp(tmp_path):
     # As somebody has it who clones into /tmp; on this machine pytest's folder usually is there, too.
-    root = Path(charmfiles.__file__).parent.parent
+    root = Path(charm_files.__file__).parent.parent
     clone = tmp_path / "clone"
     shutil.copytree(root / "localjuju", clone / "localjuju", ignore=shutil.ignore_patterns("__pycache__"))
     shutil.copytree(pulserun.CHARM, clone / "charm")

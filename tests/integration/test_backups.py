@@ -4,14 +4,14 @@ import base64
 import json
 from pathlib import Path
 
-import charmfiles
+import charm_files
 import jubilant
 import pytest
 from deployment import APP, WAIT_SECONDS, Deployment, until
 from machines import ON_LOCALJUJU
 
 import s3server
-from backup import s3, s3settings
+from backup import s3, s3_settings
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(ON_LOCALJUJU, reason="localjuju has no juju-https-proxy")]
 
@@ -23,7 +23,7 @@ def test_a_backup_in_s3_is_listed_and_restored_by_a_new_application(deployment: 
 
     with s3server.running(tmp_path) as server, s3server.serving(s3server.Tunnel, this_machine) as proxy:
         proxy.tunnels = 0
-        with s3.opened(s3settings.parse({**server, "bucket": "backups"}, {})) as bucket:
+        with s3.opened(s3_settings.parse({**server, "bucket": "backups"}, {})) as bucket:
             bucket._client.create_bucket(Bucket="backups")
         juju.model_config({"juju-https-proxy": proxy.url})
         keys = juju.add_secret("s3-keys", {name: server[name] for name in ("access-key", "secret-key")})
@@ -34,7 +34,7 @@ def test_a_backup_in_s3_is_listed_and_restored_by_a_new_application(deployment: 
             "s3-uri-style": "path",
             "tls-ca-chain": base64.b64encode(json.loads(server["tls-ca-chain"])[0].encode()).decode(),
         }
-        juju.deploy(charmfiles.s3_provider(deployment.charm, tmp_path), "s3", config=settings, to="0")
+        juju.deploy(charm_files.s3_provider(deployment.charm, tmp_path), "s3", config=settings, to="0")
         juju.grant_secret(keys, "s3")
         juju.config("s3", {"credentials": keys})
         juju.deploy(deployment.charm, "second")

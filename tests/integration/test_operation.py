@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-import charmfiles
+import charm_files
 import jubilant
 import pytest
 from deployment import APP, WAIT_SECONDS, Deployment, until
@@ -97,7 +97,7 @@ def counts_models(juju: jubilant.Juju, unit: str) -> bool:
 
 def test_a_related_application_logs_in_and_loses_its_user_with_the_relation(three_units: Deployment, tmp_path: Path):
     juju = three_units.juju
-    juju.deploy(charmfiles.model_count(three_units.charm, tmp_path), "near")
+    juju.deploy(charm_files.model_count(three_units.charm, tmp_path), "near")
 
     juju.integrate("near", f"{APP}:controller")
     until("a login", lambda: counts_models(juju, "near/0"))
@@ -110,7 +110,7 @@ def test_a_related_application_logs_in_and_loses_its_user_with_the_relation(thre
 @pytest.mark.skipif(ON_LOCALJUJU, reason="localjuju has no cross-model relations")
 def test_an_application_of_another_model_logs_in(three_units: Deployment, other_model: jubilant.Juju, tmp_path: Path):
     model = three_units.juju.show_model().short_name
-    other_model.deploy(charmfiles.model_count(three_units.charm, tmp_path), "far")
+    other_model.deploy(charm_files.model_count(three_units.charm, tmp_path), "far")
 
     three_units.juju.cli("offer", f"{model}.{APP}:controller", "ha", include_model=False)
     other_model.integrate("far", f"{model}.ha")
@@ -124,7 +124,7 @@ def test_a_refresh_pauses_after_the_first_unit_and_resumes(three_units: Deployme
     three_units.juju.config(APP, {"pause-after-unit-refresh": "first"})
     three_units.settle(3)
 
-    three_units.juju.refresh(APP, path=charmfiles.newer(three_units.charm, tmp_path))
+    three_units.juju.refresh(APP, path=charm_files.newer(three_units.charm, tmp_path))
     until("a pause", lambda: "paused" in three_units.message(f"{APP}/1"))
     assert {unit for unit, _ in three_units.started_at() - before} == {f"{APP}/0"}
     three_units.action(f"{APP}/1", "resume-refresh")

@@ -5,7 +5,7 @@ test_workers.py begins with 0.3.0.
 
 from pathlib import Path
 
-import charmfiles
+import charm_files
 import pytest
 from deployment import APP, Deployment
 
@@ -16,7 +16,7 @@ RELEASE = "6fb2aac9"
 
 @pytest.mark.parametrize("commit", [RELEASE, "bd6b14e0"], ids=["0.2.0", "0.4.0"])
 def test_three_units_are_refreshed(deployment: Deployment, tmp_path: Path, commit: str):
-    deployment.deploy(3, charmfiles.released(deployment.charm, tmp_path, commit))
+    deployment.deploy(3, charm_files.released(deployment.charm, tmp_path, commit))
     before = deployment.started_at()
 
     deployment.juju.refresh(APP, path=deployment.charm)
@@ -30,7 +30,7 @@ def test_a_unit_beside_an_unused_storage_names_the_remedy(deployment: Deployment
     juju, old = deployment.juju, f"{APP}/0"
     if juju.version().major < 4:
         pytest.skip("on Juju 3, the release uses its storage")
-    deployment.deploy(1, charmfiles.released(deployment.charm, tmp_path, RELEASE), storage={"data": "lxd,1G"})
+    deployment.deploy(1, charm_files.released(deployment.charm, tmp_path, RELEASE), storage={"data": "lxd,1G"})
     before = deployment.started_at()
 
     juju.refresh(APP, path=deployment.charm)

@@ -4,7 +4,7 @@ import itertools
 import json
 from pathlib import Path
 
-import charmfiles
+import charm_files
 import jubilant
 import pytest
 from deployment import APP, Deployment, until
@@ -59,7 +59,7 @@ def test_workers_are_installed_upgraded_rolled_back_and_kept_by_a_refresh(deploy
     app.settle(4)
     until("the new unit", lambda: app.action(FIRST, "list-workers")["controllers"].count("up to date") == 4)
     before = app.started_at()
-    app.juju.refresh(APP, path=charmfiles.newer(app.charm, tmp_path))
+    app.juju.refresh(APP, path=charm_files.newer(app.charm, tmp_path))
     app.wait_for_restarts(before)
 
     next_row(app)
@@ -85,7 +85,7 @@ def wait_for_sandboxes(app: Deployment, units: int, *, are_on: bool) -> None:
 
 def test_a_manifold_keeps_root_after_a_refresh_a_restore_and_on_a_new_unit(deployment: Deployment, tmp_path: Path):
     app = deployment
-    app.deploy(3, charmfiles.released(app.charm, tmp_path, BEFORE_SANDBOXES))
+    app.deploy(3, charm_files.released(app.charm, tmp_path, BEFORE_SANDBOXES))
     install(app, wheelfiles.census(tmp_path, at_import=NEEDS_ROOT, at_start=NEEDS_ROOT))
     before = app.started_at()
 

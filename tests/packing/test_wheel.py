@@ -20,8 +20,8 @@ NETWORK = f"127.87.{os.getpid() % 250}."
 # Whatever depends on the version or the options of SQLite.
 ON_THE_WHEEL = (
     "tests/functional/dbapi",
-    *(f"tests/functional/dqlite/test_{name}.py" for name in ("no_statement_kills", "snapshotcheck", "sql_features")),
-    *(f"tests/functional/dqlite/test_{name}.py" for name in ("logcontent", "shmorder", "sqlitehooks")),
+    *(f"tests/functional/dqlite/test_{name}.py" for name in ("no_statement_kills", "snapshot_check", "sql_features")),
+    *(f"tests/functional/dqlite/test_{name}.py" for name in ("log_content", "shmorder", "sqlite_hooks")),
     *(f"tests/functional/dbaccessor/test_{name}.py" for name in ("any_content", "deposed_leader", "released_data")),
 )
 FEATURES = """

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.database.database import Database, Transaction
+from dbaccessor.client.aio.database import Database, Transaction
 from dqlitenodes import Processes
 
 if sys.version_info < (3, 13):

@@ -20,14 +20,15 @@ import time
 from pathlib import Path
 from typing import Any
 
-from controller import daemon, manifolds
+from controller import daemon
+from controller.controllerd import manifolds
 from controller.engine import Getter, Manifold, Manifolds, Worker
 from controller.leases import Denied, Key, Lost, Manager, Responsibility, Singular, is_responsible, singular
 from controller.leases import manager as manager_module
 from controller.leases.clock import Clock
 from controller.node import Databases
 from dbaccessor import errors
-from dbaccessor.schema import Patch, parse
+from dbaccessor.client.aio.schema import Patch, parse
 
 NAMESPACE = "trial"
 ACT = Key(NAMESPACE, "act", "act")

@@ -12,8 +12,8 @@ import django
 from django.conf import settings
 
 import dbaccessor
-from dbaccessor.dqlite.statements import Kind
-from dbaccessor.localreads.session import LocalSession
+from dbaccessor.client.local_reads.session import LocalSession
+from dbaccessor.sql.statements import Kind
 
 PAGES = (
     "",

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import msgspec
 
-from controller.api.agent import agentconf
+from controller.api.agent import agent_conf
 from controller.api.agent.runner import Agent
 
 _POLL_SECONDS = 0.1
@@ -87,8 +87,8 @@ class Watcher:
             self._break(f"{tag}: rewritten without a change")
         self._texts[tag] = text
         try:
-            conf = agentconf.parse(text)
-        except agentconf.BadAgentConf as error:
+            conf = agent_conf.parse(text)
+        except agent_conf.BadAgentConf as error:
             self._break(f"{tag}: torn: {error}")
             return
         if not conf.apiaddresses:

@@ -16,12 +16,12 @@ from pathlib import Path
 from typing import Any, cast
 from unittest import mock
 
-from localjuju import toolwire
-from localjuju.charmfiles import Charm
+from localjuju import tool_wire
+from localjuju.charm_files import Charm
 from localjuju.hooks.context import HookContext
 from localjuju.hosts.host import Host
 from localjuju.server import agent as agents
-from localjuju.server import hookrun
+from localjuju.server import hook_run
 from localjuju.server.agent import Agent
 from localjuju.server.verbs import Verbs
 from localjuju.state.entities import ModelSettings, Unit
@@ -180,9 +180,9 @@ class Run:
 
         ticking = asyncio.create_task(self._tick())
         with (
-            mock.patch.object(hookrun, "run", run),
-            mock.patch.object(hookrun, "environment", lambda context, *_: {"unit": context.unit.name}),
-            mock.patch.object(toolwire, "serve", serve),
+            mock.patch.object(hook_run, "run", run),
+            mock.patch.object(hook_run, "environment", lambda context, *_: {"unit": context.unit.name}),
+            mock.patch.object(tool_wire, "serve", serve),
             mock.patch("localjuju.server.agent.homes.listen"),
         ):
             try:

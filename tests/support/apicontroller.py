@@ -28,7 +28,7 @@ from controller.apiserver.pages import Sources
 from controller.apiserver.server import Server, listen
 from dbaccessor import errors
 from dbaccessor.epoch import Epoch
-from dbaccessor.tls.handshake import Keyring
+from dbaccessor.network.tls.tls_contexts import Keyring
 from fakedomain import Fakes, servers
 from testauthority import TestAuthority
 
@@ -176,7 +176,7 @@ class Controllers:
         return "".join(self.authority.trusted)
 
 
-def agent_conf(
+def write_agent_conf(
     path: Path, tag: str, cacert: str, addresses: list[str], password: str, key: str = "apipassword", *, more: str = ""
 ) -> Path:
     """Write an agent's first agent.conf. `key`: which password it is; `more`: further lines."""

@@ -40,7 +40,7 @@ async def work(store: Store, seen: LoadReport) -> None:
     trusting = ssl.create_default_context(cadata=entry.ca_cert)
     trusting.check_hostname = False
     for endpoint in entry.api_endpoints:
-        address = scopes.hostport(endpoint)
+        address = scopes.host_port(endpoint)
         _, writer = await asyncio.open_connection(address.host, address.port, ssl=trusting)
         certificate = writer.get_extra_info("ssl_object").getpeercert(binary_form=True)
         seen.authorities[address.host] = x509.load_der_x509_certificate(certificate).issuer.rfc4514_string()

@@ -21,7 +21,7 @@ from controller.api.messages import LoginParams, RPCError
 from controller.api.scopes import HostPort
 from controller.apiserver.pages import Sources
 from controller.apiserver.server import Server, listen
-from dbaccessor.tls.handshake import Keyring
+from dbaccessor.network.tls.tls_contexts import Keyring
 from fakedomain import Fakes, servers
 from statuses import typed
 from testauthority import TestAuthority

@@ -16,7 +16,7 @@ from typing import Any
 
 from controller.leases import Key
 from dbaccessor import errors
-from dbaccessor.database.database import Database
+from dbaccessor.client.aio.database import Database
 
 POLL_SECONDS = 0.05
 

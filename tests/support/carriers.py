@@ -13,14 +13,14 @@ from typing import Any
 
 import dbaccessor
 from dbaccessor import dbapi, errors
-from dbaccessor.backup import archive, restoring, sqlitefiles, streaming
-from dbaccessor.database.confirm import Confirmer
-from dbaccessor.database.database import Database
-from dbaccessor.dqlite.raft import disklog
-from dbaccessor.dqlite.raft.fileformat import Listing
+from dbaccessor.backup import archive, restoring, sqlite_files, streaming
+from dbaccessor.backup.recover import force_new_cluster
+from dbaccessor.cli import entry_point
+from dbaccessor.client.aio.confirm import Confirmer
+from dbaccessor.client.aio.database import Database
+from dbaccessor.dqlite.raft import disk_log
+from dbaccessor.dqlite.raft.file_format import Listing
 from dbaccessor.epoch import Epoch
-from dbaccessor.recover import newcluster
-from dbaccessor.shell import commands
 from dqlitenodes import InProcess, until
 from embeddedmembers import Members
 
@@ -35,7 +35,7 @@ _MANIFEST = archive.Manifest(
 
 def _until_snapshot(directory: Path) -> Iterator[int]:
     """Yield numbers for small writes, until the node has a snapshot of all that it has now."""
-    last = disklog.last_entry_on_disk(directory)
+    last = disk_log.last_entry_on_disk(directory)
     assert last is not None
     for number in range(1, _MAX_FILLING):
         if number % 50 == 0 and Listing.of(directory).snapshot[1] > last.index:
@@ -80,7 +80,7 @@ class Nodes:
         return None
 
     def import_file(self, file: Path) -> None:
-        self.restore(sqlitefiles.to_backup(file, "main", _MANIFEST, self._folder))
+        self.restore(sqlite_files.to_backup(file, "main", _MANIFEST, self._folder))
 
     def snapshot(self) -> None:
         async def fill() -> None:
@@ -119,7 +119,7 @@ class Nodes:
         self._stop()
         self._restores += 1
         (state := self._folder / f"state-{self._restores}").mkdir()
-        with newcluster.owning([state]):
+        with force_new_cluster.owning([state]):
             done = restoring.restore(file, state, put_aside=False, new_cluster=False, force=False, progress=print)
         self._nodes = InProcess(state)
         self._nodes.ids[0] = done.identity.dqlite_id
@@ -129,7 +129,7 @@ class Nodes:
     def export(self, file: Path) -> None:
         self.back_up(self._folder / "export.tar")
         archive.unpack(self._folder / "export.tar", self._folder, only="main")[1]["main"].rename(file)
-        sqlitefiles.make_plain(file)
+        sqlite_files.make_plain(file)
 
 
 class Services:
@@ -143,7 +143,7 @@ class Services:
         self._members.__exit__()
 
     def _command(self, verb: str, member: int, *words: object) -> None:
-        assert commands.main([verb, str(self._folder / str(member)), *map(str, words)]) == 0
+        assert entry_point.main([verb, str(self._folder / str(member)), *map(str, words)]) == 0
 
     def _start(self) -> None:
         self._members.form(imports=["dbaccessor.frameworks.dialect"], network_latency_ms=200)
@@ -196,7 +196,7 @@ class Services:
 
     def _wait_until_healthy(self) -> None:
         deadline = time.monotonic() + 2 * _SECONDS
-        while any(commands.main(["status", str(self._folder / str(member))]) for member in range(3)):
+        while any(entry_point.main(["status", str(self._folder / str(member))]) for member in range(3)):
             assert time.monotonic() < deadline, "the cluster is not healthy"
             time.sleep(0.5)
 

@@ -19,23 +19,22 @@ from charmlibs import systemd
 from ops import testing
 
 import charm
-import controlsocket
-import hookfacts
+import control_socket
+import hook_facts
 import paths
 import workload
-from addresses import ownaddresses
-from addresses.ownaddresses import OwnAddresses
+from addresses import local_addresses
+from addresses.local_addresses import OwnAddresses
 from backup import schedule
-from controller.control import unixhttp
-from controller.packages import confinement
+from controller.unit import confinement, unix_http
+from db_cluster import AppBag, UnitBag
 from dbaccessor import conf
-from dbaccessor.policy import headline
-from dbaccessor.tls import signing
-from dbcluster import AppBag, UnitBag
+from dbaccessor.member.policy import headline
+from dbaccessor.network.tls import signing
 from refresh import restarts
 from removal import handover
 from statuses import typed
-from tls import certificates, certificatesecret
+from tls import certificate_secret, certificates
 from topology import Goal
 
 APP = "control"
@@ -161,23 +160,23 @@ class FakeControllerd:
         }
         control |= {("POST", f"/users/{verb}"): self._user_changer(verb) for verb in _USER_VERBS}
         nudge = {("POST", "/reload"): self._handler("POST /reload", lambda: (204, {}))}
-        for name, routes in ((unixhttp.CONTROL, control), (unixhttp.CONFIG_CHANGE, nudge)):
-            self._servers.enter_context(unixhttp.serving(self._state_dir / name, routes))
+        for name, routes in ((unix_http.CONTROL, control), (unix_http.CONFIG_CHANGE, nudge)):
+            self._servers.enter_context(unix_http.serving(self._state_dir / name, routes))
         return self
 
     def __exit__(self, *_: object) -> None:
         self._servers.close()
 
-    def _keep_shown(self, body: bytes) -> unixhttp.Response:
+    def _keep_shown(self, body: bytes) -> unix_http.Response:
         self.shown.append(json.loads(body))
         return 204, "text/plain", b""
 
-    def _rebuild(self, body: bytes) -> unixhttp.Response:
+    def _rebuild(self, body: bytes) -> unix_http.Response:
         self.asked_to_rebuild.append(json.loads(body))
         return 200, "application/json", json.dumps(self.rebuilt).encode()
 
-    def _user_changer(self, verb: str) -> unixhttp.Handler:
-        def handle(body: bytes) -> unixhttp.Response:
+    def _user_changer(self, verb: str) -> unix_http.Handler:
+        def handle(body: bytes) -> unix_http.Response:
             wanted = json.loads(body)
             self.changed_users.append((verb, wanted))
             self.users = [user for user in self.users if verb != "remove" or user["name"] != wanted["user"]]
@@ -188,8 +187,8 @@ class FakeControllerd:
 
         return handle
 
-    def _handler(self, name: str, answer: Callable[[], tuple[int, object]]) -> unixhttp.Handler:
-        def handle(_: bytes) -> unixhttp.Response:
+    def _handler(self, name: str, answer: Callable[[], tuple[int, object]]) -> unix_http.Handler:
+        def handle(_: bytes) -> unix_http.Response:
             self.requests.append(name)
             if self.requests.count("GET /status") == self.serves_after > 0:
                 self.serve()
@@ -235,10 +234,10 @@ class Machine:
         monkeypatch.setattr(paths, "S3_ACCESS", root / "etc" / "s3.json")
         monkeypatch.setattr(workload, "systemd", self.systemd)
         monkeypatch.setattr(schedule, "systemd", self.timer)
-        monkeypatch.setattr(hookfacts, "goal_state", lambda: self.goal)
-        monkeypatch.setattr(ownaddresses, "read", lambda: self.own_addresses)
+        monkeypatch.setattr(hook_facts, "goal_state", lambda: self.goal)
+        monkeypatch.setattr(local_addresses, "read", lambda: self.own_addresses)
         monkeypatch.setattr(workload, "ask_for_hook", self._ask_for_hook)
-        monkeypatch.setattr(controlsocket, "SERVING_TIMEOUT_SECONDS", 0.0)
+        monkeypatch.setattr(control_socket, "SERVING_TIMEOUT_SECONDS", 0.0)
         monkeypatch.setattr(handover, "DEADLINE_SECONDS", 0.0)
         monkeypatch.setattr(restarts, "UNWELL_SECONDS", 0.0)
         monkeypatch.setattr(restarts, "PATIENCE_SECONDS", 0.0)
@@ -364,7 +363,7 @@ FOUNDED = AppBag(
 )
 OWN = UnitBag("0", "10.0.0.4")
 # What is in the application's secret when FOUNDED is what was published.
-SECRET = testing.Secret(AUTHORITY.dump(), label=certificatesecret.LABEL, owner="app")
+SECRET = testing.Secret(AUTHORITY.dump(), label=certificate_secret.LABEL, owner="app")
 
 
 def relation(app: AppBag | None = None, own: UnitBag | None = None, **peers: UnitBag) -> testing.PeerRelation:

@@ -1,4 +1,4 @@
-"""`raftmodel` with proxies and local copies. It runs the real `Indexes`, and the real rules of `localreads.proof`.
+"""`raftmodel` with proxies and local copies. It runs the real `Indexes`, and the real rules of `local_reads.proof`.
 
 It adds what those depend on. Messages wait between a node and its proxy, in both directions. A leader stores its
 entries late, and loses them at a restart. As in libdqlite, it counts replicas only for the index that was just stored.
@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Container, Iterator
 from dataclasses import dataclass, field
 
-from dbaccessor.dqlite.raft import fileformat, protocol
-from dbaccessor.dqlite.raft.readindex import Indexes, ReadIndex
-from dbaccessor.localreads import proof
+from dbaccessor.client.local_reads import proof
+from dbaccessor.dqlite.raft import file_format, protocol
+from dbaccessor.dqlite.raft.read_index import Indexes, ReadIndex
 from raftmodel import Entry, Message, Server, World
 
 
@@ -52,7 +52,7 @@ def _on_the_wire(message: Message, most: int) -> protocol.Message:
         return protocol.Message(protocol.APPEND_ENTRIES_RESULT, (message.term, 0, message.number), 0)
     before = max(1, len(message.log) - most)
     entries = message.log[before:]
-    kinds = [word for e in entries for word in (e.term, 1 if e.voters is None else fileformat.CHANGE)]
+    kinds = [word for e in entries for word in (e.term, 1 if e.voters is None else file_format.CHANGE)]
     head = message.term, before, message.log[before - 1].term, message.number, len(entries)
     return protocol.Message(protocol.APPEND_ENTRIES, (*head, *kinds), 0)
 
@@ -86,7 +86,7 @@ class CopyWorld(World):
                 self._keepers[member.number] = self.advance(member, *member.indexes.committed)
 
     def advance(self, member: Member, term: int, last: int) -> Iterator[None]:
-        """Do what `localreads.logtail` does. The log may change between two steps."""
+        """Do what `member.replica.log_tail` does. The log may change between two steps."""
         copy, first, entries = member.copy, len(member.copy), []
 
         def agrees() -> bool:

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import hurried
 from controller import daemon
-from dbaccessor import files
+from dbaccessor.support import files
 
 
 def main(trigger: str, limit: int, arguments: list[str]) -> int:

@@ -22,11 +22,12 @@ from typing import Any, TypeVar
 import freezing
 import preloaded
 from dbaccessor import errors
-from dbaccessor.dqlite import node, quorum, wire
-from dbaccessor.dqlite.connection import Connection, Member, Role
-from dbaccessor.dqlite.raft import disklog, newlog
-from dbaccessor.dqlite.workarounds import walguard
-from dbaccessor.network.raftterms import OwnTerms
+from dbaccessor.dqlite import node, quorum
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol.connection import Connection, Member, Role
+from dbaccessor.dqlite.raft import disk_log, new_log
+from dbaccessor.dqlite.workarounds import wal_guard
+from dbaccessor.network.raft_terms import OwnTerms
 
 LATENCY_MS = 10
 # Ten times what anything here needs on an idle machine; only a failing test waits that long.
@@ -131,7 +132,7 @@ class Cluster:
         """Wait until each running node has every entry. A new voter cannot vote before it has its promotion."""
 
         async def ask() -> bool:
-            return len({disklog.last_entry_on_disk(self.directory(index)) for index in self.running}) == 1
+            return len({disk_log.last_entry_on_disk(self.directory(index)) for index in self.running}) == 1
 
         await until(ask, "equal logs")
 
@@ -243,7 +244,7 @@ class InProcess(Cluster):
         """Bootstrap a cluster of one and start it."""
         self.ids.setdefault(index, node.new_id())
         self.directory(index).mkdir(exist_ok=True)
-        newlog.write(self.directory(index), self.ids[index], self.name(index))
+        new_log.write(self.directory(index), self.ids[index], self.name(index))
         return self.start(index, **options)
 
     async def grow(self, count: int, **options: Any) -> None:
@@ -308,7 +309,7 @@ class Processes(Cluster):
     async def grow(self) -> None:
         """Found a cluster and let all nodes join it."""
         self.directory(0).mkdir(exist_ok=True)
-        newlog.write(self.directory(0), self.ids[0], self.name(0))
+        new_log.write(self.directory(0), self.ids[0], self.name(0))
         self.start(0)
         for index in range(1, len(self.ids)):
             self.start(index)
@@ -369,7 +370,7 @@ def _free_ports(count: int) -> list[int]:
 def _run_child(described: dict[str, Any]) -> None:
     ports = described["ports"]
     if not described["guarded"]:
-        walguard.install = lambda *_, **__: None
+        wal_guard.install = lambda *_, **__: None
 
     def dial(name: str) -> int:
         stream = socket.create_connection(("127.0.0.1", ports[name]), timeout=1)

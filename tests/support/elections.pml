@@ -1,6 +1,6 @@
 /*
  * The elections of three voters: libdqlite's rules, and every message that the proxies make, change or hold back.
- * tests/unit/dbaccessor/dqlite/test_election_model.py lets spin check that no term has two leaders.
+ * tests/unit/dbaccessor/dqlite/raft/test_election_model.py lets spin check that no term has two leaders.
  *
  * The model allows more than reality does, so what is safe here is safe there:
  * - It has no clock. Every timeout can end at any moment.
@@ -12,7 +12,7 @@
  * It leaves out changes of members, which memberchanges.pml has, and disks that lose data.
  *
  * Set with -D:
- *   ID_1, ID_2, ID_3  the candidate's id in each node's vote requests, after the proxies (raftaliases.py)
+ *   ID_1, ID_2, ID_3  the candidate's id in each node's vote requests, after the proxies (raft_aliases.py)
  *   LAST_TERM         the search ends with this term
  */
 

@@ -8,10 +8,10 @@ from collections.abc import Awaitable, Callable
 from typing import Any, cast
 
 from dbaccessor.accessor import DbAccessor
-from dbaccessor.database.database import Database, Transaction
-from dbaccessor.database.instruments import Namespace
+from dbaccessor.client.aio.database import Database, Transaction
+from dbaccessor.client.aio.namespaces import Databases
+from dbaccessor.client.instruments import Namespace
 from dbaccessor.schema import Patch
-from dbaccessor.schema.namespaces import Databases
 from loopback import Cluster
 
 FIRST = Patch(1, "0001-first.sql", ("CREATE TABLE parent (a INTEGER NOT NULL PRIMARY KEY, b TEXT NOT NULL)",))

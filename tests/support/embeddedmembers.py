@@ -14,7 +14,7 @@ import freezing
 import memberprocesses
 import preloaded
 from dbaccessor import authority, dbapi
-from dbaccessor.member.reporting import statussocket
+from dbaccessor.state import status_socket
 
 
 class Members:
@@ -53,7 +53,7 @@ class Members:
     def status(self, n):
         """Return the member's status document, {} if it does not answer."""
         try:
-            return json.loads(statussocket.ask(self.root / str(n)))
+            return json.loads(status_socket.ask(self.root / str(n)))
         except (OSError, ValueError):
             return {}
 

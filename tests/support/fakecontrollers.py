@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from controller.api import messages
-from controller.api.agent.agentconf import AgentConf
+from controller.api.agent.agent_conf import AgentConf
 from controller.api.connection import ConnectionEnded
 from controller.api.dial import Kind, PeerError
 from controller.api.messages import (

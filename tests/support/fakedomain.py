@@ -8,13 +8,13 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace
 
-from controller.addresses.published import Watcher
 from controller.api import passwords, scopes
 from controller.api.messages import Servers
 from controller.apiserver.domain import Domain
 from controller.apiserver.users import User
-from controller.models.listing import Entry, Watched
-from controller.models.model import Model
+from controller.domain.addresses.published import Watcher
+from controller.domain.models.listing import Entry, Watched
+from controller.domain.models.model import Model
 from dbaccessor import errors
 from dbaccessor.epoch import Epoch
 
@@ -192,4 +192,4 @@ def _hashed(password: str) -> str:
 
 def servers(*groups: list[str]) -> Servers:
     """host:port texts, a list for each controller -> what a login returns."""
-    return tuple(tuple(scopes.hostport(text) for text in group) for group in groups)
+    return tuple(tuple(scopes.host_port(text) for text in group) for group in groups)

@@ -11,13 +11,13 @@ import pytest
 import jumpingloop
 from dbaccessor import errors, timing
 from dbaccessor.conf import ControllerConf
-from dbaccessor.dqlite.connection import Member, Role
+from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.dqlite.roles.health import Report, Survey
 from dbaccessor.dqlite.roles.manager import RoleManager
-from dbaccessor.member.leader.localleader import Leading
+from dbaccessor.member import node_rows
+from dbaccessor.member.leader.local_leader import Leading
 from dbaccessor.member.leader.membership import Membership
-from dbaccessor.network.preamble import MembershipRequest
-from dbaccessor.schema import noderows
+from dbaccessor.network.handshake import MembershipRequest
 
 TIMING = timing.for_latency()
 CONF = ControllerConf(
@@ -132,7 +132,7 @@ def play(leader: Leader, work: Callable[[Membership], Awaitable[Any]]) -> Any:
 
 def failing(monkeypatch: pytest.MonkeyPatch, name: str, times: int) -> list[errors.NotReady]:
     """Let a function of the registry fail so often before it works."""
-    works = getattr(noderows, name)
+    works = getattr(node_rows, name)
     refusals = [errors.NotReady("no leader") for _ in range(times)]
 
     async def fails(*arguments: Any) -> Any:
@@ -140,5 +140,5 @@ def failing(monkeypatch: pytest.MonkeyPatch, name: str, times: int) -> list[erro
             raise refusals.pop()
         return await works(*arguments)
 
-    monkeypatch.setattr(noderows, name, fails)
+    monkeypatch.setattr(node_rows, name, fails)
     return refusals

@@ -14,11 +14,11 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
 from dbaccessor import errors
-from dbaccessor.database.database import Database
-from dbaccessor.dqlite import counters, one_schema
-from dbaccessor.dqlite.connection import Connection
-from dbaccessor.dqlite.content import marks
-from dbaccessor.network.raftterms import TermReport
+from dbaccessor.client.aio.database import Database
+from dbaccessor.dqlite.protocol import one_schema
+from dbaccessor.dqlite.protocol.connection import Connection
+from dbaccessor.network.raft_terms import TermReport
+from dbaccessor.sql import counters, marks
 
 
 @dataclass(frozen=True)

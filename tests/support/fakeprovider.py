@@ -1,11 +1,11 @@
-"""An in-memory provider that keeps the contract of controller.providers.interface, with injected faults."""
+"""An in-memory provider that keeps the contract of controller.domain.providers.interface, with injected faults."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from controller.providers.interface import Gone, Instance, ProviderError, Refused, Spec
+from controller.domain.providers.interface import Gone, Instance, ProviderError, Refused, Spec
 
 Step = Callable[[str], Awaitable[None]]
 

@@ -10,7 +10,7 @@ import pytest
 
 import fakenode
 from dbaccessor import errors
-from dbaccessor.database.database import Database
+from dbaccessor.client.aio.database import Database
 from fakenode import FakeNode, Request, leader, members
 
 VOTER, STANDBY, SPARE = 0, 1, 2

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from dbaccessor import errors
-from dbaccessor.dqlite.results import Result, Rows
-from dbaccessor.schema import parse
+from dbaccessor.client.aio.schema import parse
+from dbaccessor.dqlite.protocol.results import Result, Rows
 
 _T = TypeVar("_T")
 SCHEMA = Path(__file__).parents[2] / "lib" / "controller" / "schema" / "model"

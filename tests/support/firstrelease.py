@@ -17,7 +17,8 @@ from controller.leases import Denied, Key, Responsibility, Token, store
 from controller.leases.clock import Clock
 from controller.leases.store import Changes, Heartbeat, Row
 from controller.leases.timing import Timing
-from dbaccessor import decoding, errors, schema
+from dbaccessor import errors, schema
+from dbaccessor.support import decoding
 
 _COLUMNS = "holder, incarnation, token_epoch, token_count, renewals, duration_ms, since, late"
 WRITE = (

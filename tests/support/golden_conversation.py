@@ -11,8 +11,8 @@ import struct
 from pathlib import Path
 from typing import Any
 
-from dbaccessor.dqlite import wire
-from dbaccessor.dqlite.wire import Request, RequestType
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol.wire import Request, RequestType
 
 FOLDER = Path(__file__).parents[1] / "golden"
 

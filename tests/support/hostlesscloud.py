@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from localjuju.provider import cloudlog, cloudserver
+from localjuju.provider import cloud_log, cloud_server
 from localjuju.provider.cloud import Cloud
 
 
@@ -47,7 +47,7 @@ class NoHosts:
 @contextlib.asynccontextmanager
 async def served(log: Path, hosts: NoHosts | None = None) -> AsyncIterator[str]:
     """The service in this loop; yields its address."""
-    server = await cloudserver.serve(Cloud(hosts or NoHosts(), cloudlog.CloudLog(log)), "127.0.0.1", 0)
+    server = await cloud_server.serve(Cloud(hosts or NoHosts(), cloud_log.CloudLog(log)), "127.0.0.1", 0)
     with contextlib.closing(server):  # From Python 3.12 on, `async with` would wait for every caller to hang up.
         yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
         # Whoever was accepted in this very moment has its socket in a task that has not begun. Cancelled now, it would
@@ -88,7 +88,7 @@ def serving_in_thread(log: Path, hosts: NoHosts | None = None) -> Iterator[str]:
 def instance_events(log: Path) -> dict[str, list[str]]:
     """Return by uuid what became of its instances: the events, without who asked."""
     found: dict[str, list[str]] = {}
-    for event in cloudlog.read(log):
+    for event in cloud_log.read(log):
         if not event["event"].startswith("asked"):
             found.setdefault(event["uuid"], []).append(event["event"])
     return found

@@ -1,8 +1,8 @@
 """controllerd or hactl with other constants than its own: `-m hurried controllerd|hactl JSON ARGUMENTS…`.
 
-`constants` names them as "controller.pruner._EVERY_SECONDS", and the default of a parameter as
-"dbaccessor.member.ownnode.OwnNode.stop.limit_seconds": for tests that would only wait for them. `packages` are folders
-with plugins, which are found as in site-packages.
+`constants` names them as "controller.domain.pruner._EVERY_SECONDS", and the default of a parameter as
+"dbaccessor.member.node_manager.OwnNode.stop.limit_seconds": for tests that would only wait for them. `packages` are
+folders with plugins, which are found as in site-packages.
 """
 
 from __future__ import annotations

@@ -39,8 +39,8 @@ from bystander import Bystander  # noqa: E402
 from controller.leases import Token  # noqa: E402
 from controller.leases import timing as timings  # noqa: E402
 from cutcluster import CutCluster  # noqa: E402
-from dbaccessor.database.connectors import OutsideConnector  # noqa: E402
-from dbaccessor.database.database import Database  # noqa: E402
+from dbaccessor.client.aio.database import Database  # noqa: E402
+from dbaccessor.client.connectors import OutsideConnector  # noqa: E402
 from leaseholder import Act, judge  # noqa: E402
 
 TIMING = timings.for_latency()

@@ -29,7 +29,7 @@ from controller.leases import timing as timings
 from controller.leases.clock import Clock
 from controller.leases.store import LeaseStore
 from dbaccessor import errors
-from dbaccessor.database.database import Database, Transaction
+from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.state.identity import Epoch
 from dqlitenodes import DEADLINE_SECONDS, LATENCY_MS, Processes
 from lossyproxy import LossyProxy

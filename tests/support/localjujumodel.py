@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from localjuju.charmfiles import Charm
+from localjuju.charm_files import Charm
 from localjuju.state.entities import Unit
 from localjuju.state.model import Model
 

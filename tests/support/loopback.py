@@ -20,10 +20,10 @@ import yaml
 
 import freezing
 import preloaded
-from controller.control import unixhttp
-from dbaccessor.database.connectors import OutsideConnector
-from dbaccessor.tls import certfiles
-from dbaccessor.tls.handshake import Keyring
+from controller.unit import unix_http
+from dbaccessor.client.connectors import OutsideConnector
+from dbaccessor.network.tls import cert_files
+from dbaccessor.network.tls.tls_contexts import Keyring
 from testauthority import TestAuthority
 
 LIB = Path(__file__).parents[2] / "lib"
@@ -105,18 +105,18 @@ class Cluster:
                 **changes,
             }
             self.state_dir(n).mkdir(mode=0o700, parents=True, exist_ok=True)
-            if self.authority is not None and not (self.state_dir(n) / certfiles.DIRECTORY).exists():
+            if self.authority is not None and not (self.state_dir(n) / cert_files.DIRECTORY).exists():
                 self.certify(n)
             self.write_conf(n, yaml.safe_dump(document))
 
     def certify(self, n: int) -> None:
         """Give a controller a new key and a certificate of the authority as it is now."""
         assert self.authority is not None
-        self.authority.write(self.state_dir(n) / certfiles.DIRECTORY, str(n))
+        self.authority.write(self.state_dir(n) / cert_files.DIRECTORY, str(n))
 
     def connector(self, *numbers: int) -> OutsideConnector:
         """What a program beside these controllers connects with; under TLS it shows the certificate of the first."""
-        shown = self.state_dir(numbers[0]) / certfiles.DIRECTORY
+        shown = self.state_dir(numbers[0]) / cert_files.DIRECTORY
         keyring = None if self.authority is None else Keyring(shown)
         return OutsideConnector(lambda: {str(n): self.address(n) for n in numbers}, keyring=keyring)
 
@@ -125,7 +125,7 @@ class Cluster:
         temporary.touch(mode=0o600)
         temporary.write_text(text)
         temporary.rename(self.state_dir(n) / "controller.conf")
-        unixhttp.reload(self.state_dir(n))
+        unix_http.reload(self.state_dir(n))
 
     def start(self, *numbers: int, crash: tuple[str, int] | None = None) -> None:
         """Start controllers. `crash`: SIGKILL itself at that durable step after that file (crashing_controllerd)."""
@@ -222,8 +222,8 @@ class Cluster:
     def status(self, n: int) -> dict[str, Any]:
         """The status document; {} when there is no daemon."""
         try:
-            _, body = unixhttp.request(self.state_dir(n) / unixhttp.CONTROL, "GET", "/status")
-        except (unixhttp.NoSocket, unixhttp.SocketTimeout):
+            _, body = unix_http.request(self.state_dir(n) / unix_http.CONTROL, "GET", "/status")
+        except (unix_http.NoSocket, unix_http.SocketTimeout):
             return {}
         document: dict[str, Any] = json.loads(body)
         return document
@@ -260,8 +260,8 @@ class Cluster:
         self, n: int, method: str, target: str, timeout_seconds: float = 5, document: Any = None
     ) -> tuple[int, Any]:
         content = b"" if document is None else json.dumps(document).encode()
-        status, body = unixhttp.request(
-            self.state_dir(n) / unixhttp.CONTROL, method, target, content, timeout_seconds=timeout_seconds
+        status, body = unix_http.request(
+            self.state_dir(n) / unix_http.CONTROL, method, target, content, timeout_seconds=timeout_seconds
         )
         return status, json.loads(body)
 

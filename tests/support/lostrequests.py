@@ -2,9 +2,9 @@
 
 import pytest
 
-from dbaccessor.blocking.link import Link
-from dbaccessor.blocking.stream import Disconnected
-from dbaccessor.dqlite.connection import Connection
+from dbaccessor.client.sync.link import Link
+from dbaccessor.client.sync.stream import Disconnected
+from dbaccessor.dqlite.protocol.connection import Connection
 
 MARK = b"INSERT INTO schema_commit_mark"
 

@@ -15,18 +15,17 @@ import pytest
 from ops import testing
 
 import charm
-import controllerconf
-import controlsocket
-import hookfacts
+import control_socket
+import controller_conf
+import hook_facts
 import paths
 import workload
-from addresses import ownaddresses
-from addresses.ownaddresses import OwnAddresses
+from addresses import local_addresses
+from addresses.local_addresses import OwnAddresses
 from charmmachine import network
-from controller.control import unixhttp
-from controller.packages import confinement
+from controller.unit import confinement, unix_http
+from db_cluster import AppBag, UnitBag
 from dbaccessor import conf
-from dbcluster import AppBag, UnitBag
 from topology import Goal
 
 APP = "control"
@@ -66,7 +65,7 @@ class Host:
 
     @property
     def conf(self) -> conf.ControllerConf | None:
-        return controllerconf.read(self.state_dir)
+        return controller_conf.read(self.state_dir)
 
 
 class Model:
@@ -229,12 +228,12 @@ class Model:
                 raise HookFailed
             return restart
 
-        self.patch.setattr(hookfacts, "goal_state", self.goal)
-        self.patch.setattr(ownaddresses, "read", OwnAddresses)
-        self.patch.setattr(unixhttp, "reload", reload)
-        self.patch.setattr(controlsocket, "db_state", lambda _: self._db_state(running()))
-        self.patch.setattr(controlsocket, "status", lambda _: None)
-        self.patch.setattr(controlsocket, "wait_until_serving", lambda *_: None)
+        self.patch.setattr(hook_facts, "goal_state", self.goal)
+        self.patch.setattr(local_addresses, "read", OwnAddresses)
+        self.patch.setattr(unix_http, "reload", reload)
+        self.patch.setattr(control_socket, "db_state", lambda _: self._db_state(running()))
+        self.patch.setattr(control_socket, "status", lambda _: None)
+        self.patch.setattr(control_socket, "wait_until_serving", lambda *_: None)
         self.patch.setattr(workload, "install", lambda *_: False)
         self.patch.setattr(workload, "permit_start", lambda: False)
         self.patch.setattr(workload, "ensure_running", ensure_running)

@@ -1,6 +1,6 @@
 /*
- * Changes of voters among four nodes: libdqlite's rules, and those of lib/dbaccessor/member/leader/changegate.py.
- * tests/unit/dbaccessor/dqlite/test_election_model.py lets spin check that no committed entry can be lost.
+ * Changes of voters among four nodes: libdqlite's rules, and those of lib/dbaccessor/member/leader/change_gate.py.
+ * tests/unit/dbaccessor/dqlite/raft/test_election_model.py lets spin check that no committed entry can be lost.
  *
  * - An election is one step, and each has a term of its own. elections.pml shows that a term has only one leader.
  * - A leader goes on until it hears of a later term, and its entries reach each node at any moment, or never.

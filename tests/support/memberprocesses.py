@@ -74,7 +74,7 @@ def abort_at_a_crash() -> None:
             os.abort()
         return True
 
-    logging.getLogger("dbaccessor.embedded.keeper").addFilter(look)
+    logging.getLogger("dbaccessor.standalone.program.supervisor").addFilter(look)
 
 
 def _is_member(pid: int) -> bool:

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import preloaded
-from dbaccessor.database.database import Database
+from dbaccessor.client.aio.database import Database
 from loopback import Cluster
 from rows import retry_transaction
 

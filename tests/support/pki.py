@@ -4,7 +4,7 @@ import datetime
 
 from cryptography import x509
 
-from dbaccessor.tls import certfiles, signing
+from dbaccessor.network.tls import cert_files, signing
 from tls import certificates
 from tls.certificates import CertificateRequest, PublishedCertificates
 
@@ -26,4 +26,4 @@ def controller_in(pki: PublishedCertificates, controller_id: str) -> str:
 
 def controller_of(certificate: x509.Certificate) -> str:
     names = signing.extension(certificate, x509.SubjectAlternativeName)
-    return certfiles.controller_named(names.get_values_for_type(x509.UniformResourceIdentifier) if names else ())
+    return cert_files.controller_named(names.get_values_for_type(x509.UniformResourceIdentifier) if names else ())

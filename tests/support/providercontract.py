@@ -10,8 +10,8 @@ import sys
 import uuid
 from collections.abc import Awaitable, Callable
 
-from controller.providers.interface import Gone, Instance, Provider, Refused, Spec, TryAgain
-from controller.providers.local import LocalProvider
+from controller.domain.providers.interface import Gone, Instance, Provider, Refused, Spec, TryAgain
+from controller.domain.providers.local import LocalProvider
 
 SPEC = Spec("machine-1")
 _TRIES = 3

@@ -7,11 +7,11 @@ import contextlib
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
 
-from controller.machines import tables
-from controller.machines.computeprovisioner import ComputeProvisioner
-from controller.machines.lifecycle import Machine
-from controller.machines.schedule import Pace
-from controller.providers.interface import Spec
+from controller.domain.machines import tables
+from controller.domain.machines.compute_provisioner import ComputeProvisioner
+from controller.domain.machines.lifecycle import Machine
+from controller.domain.machines.schedule import Pace
+from controller.domain.providers.interface import Spec
 from fakeprovider import FakeCloud, FakeProvider
 from fencedsqlite import FencedStore, Store
 

@@ -12,16 +12,17 @@ from typing import Any
 import pytest
 
 from dbaccessor import timing
-from dbaccessor.dqlite import localnode, wire
-from dbaccessor.dqlite.localnode import MemberFact
-from dbaccessor.network import preamble
+from dbaccessor.dqlite import local_node
+from dbaccessor.dqlite.local_node import MemberFact
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.member.proxy.proxy import Proxy
+from dbaccessor.member.proxy.raft_dial import RaftDialer
+from dbaccessor.network import handshake
 from dbaccessor.network.dial import AddressBook, Caller, Dialer
-from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcome
-from dbaccessor.network.proxy import Proxy
-from dbaccessor.network.raftdial import RaftDialer
-from dbaccessor.network.raftterms import Terms
+from dbaccessor.network.handshake import Answer, Hello, MembershipRequest, Outcome
+from dbaccessor.network.raft_terms import Terms
+from dbaccessor.network.tls.tls_contexts import Keyring
 from dbaccessor.state.identity import Epoch, node_name
-from dbaccessor.tls.handshake import Keyring
 
 EPOCH = Epoch(1, "aa")
 MEGABYTES = 8 << 20
@@ -62,7 +63,7 @@ class Controller:
         self.raft_dialer = RaftDialer(self.dialer, self.proxy.thread, lambda: lambda _: None)
         self.use(keyring)
         self.node = socket.socket(socket.AF_UNIX)
-        self.node.bind("\0" + localnode.bind_address(self.dqlite_id)[1:])
+        self.node.bind("\0" + local_node.bind_address(self.dqlite_id)[1:])
         self.node.listen()
         self.node.settimeout(5)
 
@@ -139,7 +140,7 @@ def frame(stream: ssl.SSLSocket) -> bytes:
             data += part
         return data
 
-    return take(preamble.body_length(take(preamble.HEADER.size)))
+    return take(handshake.body_length(take(handshake.HEADER.size)))
 
 
 def ask(controller: Controller) -> Answer:

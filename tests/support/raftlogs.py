@@ -6,7 +6,7 @@ import os
 import struct
 from pathlib import Path
 
-from dbaccessor.dqlite.raft import fileformat
+from dbaccessor.dqlite.raft import file_format
 
 FORMAT = struct.pack("<Q", 1)
 
@@ -15,7 +15,7 @@ def batch(*terms: int, size: int = 24, kind: int = 1) -> bytes:
     """A batch with one entry of `size` bytes for each of these terms."""
     head = struct.pack("<Q", len(terms)) + b"".join(struct.pack("<QB3xI", term, kind, size) for term in terms)
     data = b"\x07" * (size * len(terms))
-    return struct.pack("<II", fileformat.checksum([head]), fileformat.checksum([data])) + head + data
+    return struct.pack("<II", file_format.checksum([head]), file_format.checksum([data])) + head + data
 
 
 def closed(directory: Path, first: int, *terms: int, last: int | None = None) -> Path:
@@ -26,7 +26,7 @@ def closed(directory: Path, first: int, *terms: int, last: int | None = None) ->
 
 def opened(directory: Path, counter: int, *terms: int, tail: bytes = bytes(512)) -> Path:
     path = directory / f"open-{counter}"
-    first = 1 if any(directory.iterdir()) else fileformat.CHANGE  # A log begins with the members.
+    first = 1 if any(directory.iterdir()) else file_format.CHANGE  # A log begins with the members.
     batches = [batch(t, kind=1 if i else first) for i, t in enumerate(terms)]
     path.write_bytes((FORMAT + b"".join(batches) if terms or tail.strip(b"\0") else b"") + tail)
     return path
@@ -45,14 +45,17 @@ def change(*names: str) -> bytes:
     data = members(*names)
     head = struct.pack("<QQB3xIQB3xI", 2, 1, 2, 5, 1, 3, len(data))
     return (
-        struct.pack("<II", fileformat.checksum([head]), fileformat.checksum([bytes(8), data])) + head + bytes(8) + data
+        struct.pack("<II", file_format.checksum([head]), file_format.checksum([bytes(8), data]))
+        + head
+        + bytes(8)
+        + data
     )
 
 
 def snapshot(directory: Path, term: int, index: int, content: bytes = b"members!") -> None:
     (directory / f"snapshot-{term}-{index}-77").write_bytes(b"state")
     rest = struct.pack("<QQ", 1, len(content)) + content
-    meta = struct.pack("<QQ", 1, fileformat.checksum([rest])) + rest
+    meta = struct.pack("<QQ", 1, file_format.checksum([rest])) + rest
     (directory / f"snapshot-{term}-{index}-77.meta").write_bytes(meta)
 
 

@@ -2,7 +2,7 @@
 
 A seed decides the order of events. Messages are delivered late, twice, or never. Leaders are cut off, voted out and
 re-elected, hand over, and change the voters one at a time. Servers stop and start again. The model includes the
-knowledge of dbaccessor.network.raftterms: the newest term that each server has received, by sender.
+knowledge of dbaccessor.network.raft_terms: the newest term that each server has received, by sender.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ import itertools
 import struct
 
 from dbaccessor.dqlite.raft import protocol
-from dbaccessor.dqlite.workarounds import raftaliases
+from dbaccessor.dqlite.workarounds import raft_aliases
 
 
 def words(*values: int) -> bytes:
@@ -64,4 +64,4 @@ def with_aliases(data: bytes, *cuts: int) -> bytes:
     """Return what a proxy's aliases make of a connection's bytes, which arrive cut at these offsets."""
     messages = protocol.Messages()
     chunks = [memoryview(data)[start:end] for start, end in itertools.pairwise([0, *sorted(cuts), len(data)])]
-    return b"".join(protocol.join(raftaliases.rewrite(messages.feed(chunk))) for chunk in chunks)
+    return b"".join(protocol.join(raft_aliases.rewrite(messages.feed(chunk))) for chunk in chunks)

@@ -9,8 +9,8 @@ import random
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
-from dbaccessor.dqlite.content import owntables
-from dbaccessor.dqlite.tokens import quoted
+from dbaccessor.sql import internal_tables
+from dbaccessor.sql.tokens import quoted
 
 Statement = tuple[str, tuple[object, ...]]
 # Returns the rows of a query, or None if SQLite refuses it.
@@ -218,8 +218,8 @@ def describe(query: Query) -> dict[str, object]:
     schema = query("SELECT type, name, tbl_name, sql FROM sqlite_schema")
     assert schema is not None
     virtual = tuple(f"{name}_" for _, name, _, sql in schema if str(sql).startswith("CREATE VIRTUAL"))
-    for kind, name, table, sql in (row for row in schema if row[2] not in owntables.RESERVED):
-        found[f"{kind} {name}"] = table, str(sql).replace("(0)", "")  # See dbaccessor.dqlite.workarounds.columntypes.
+    for kind, name, table, sql in (row for row in schema if row[2] not in internal_tables.RESERVED):
+        found[f"{kind} {name}"] = table, str(sql).replace("(0)", "")  # See dbaccessor.sql.column_types.
         source = quoted(str(name))
         if str(name).startswith(virtual):
             continue  # How a virtual table stores its rows depends on the page size.

@@ -6,9 +6,9 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
 
-from dbaccessor.database import retry
-from dbaccessor.database.database import Database
-from dbaccessor.database.transaction import Transaction
+from dbaccessor.client import retry
+from dbaccessor.client.aio.database import Database
+from dbaccessor.client.aio.transaction import Transaction
 from loopback import Cluster
 
 

@@ -19,7 +19,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 from charms.signer.src.companyca import CompanyCA, pem
-from controller.api import outside
+from controller.api import external_ca
 
 BEHIND_PROXY = "s3.example.test"  # The server's second name. Only `Tunnel` knows where it leads.
 _PYTHON = str(Path(__file__).parents[2] / ".venv" / "bin" / "python")  # The integration suite's own lacks moto.
@@ -38,7 +38,7 @@ _EVERYTHING = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Actio
 @contextlib.contextmanager
 def running(folder: Path) -> Iterator[dict[str, str]]:
     """Yield the settings for a user who may do everything, named as in the relation s3-credentials."""
-    authority, (key, request) = CompanyCA(), outside.request(["127.0.0.1", BEHIND_PROXY])
+    authority, (key, request) = CompanyCA(), external_ca.request(["127.0.0.1", BEHIND_PROXY])
     (folder / "s3.pem").write_text(f"{authority.sign(request)['certificate']}\n{key}")
     command = [_PYTHON, "-m", "moto.server", "-H", "127.0.0.1", "-p", "0"]
     command += ["-c", str(folder / "s3.pem"), "-k", str(folder / "s3.pem")]

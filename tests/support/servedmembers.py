@@ -8,8 +8,8 @@ import time
 from pathlib import Path
 
 from dbaccessor import authority
-from dbaccessor.embedded import keeper
-from dbaccessor.member.reporting import statussocket
+from dbaccessor.standalone.program import supervisor
+from dbaccessor.state import status_socket
 
 LIBRARY = str(Path(__file__).parents[2] / "lib")
 
@@ -68,10 +68,10 @@ class Served:
     def _leader_of(self, n):
         assert self._processes[n].poll() is None, f"member {n} has ended"
         try:
-            cluster = json.loads(statussocket.ask(self.root / str(n)))["cluster"]
+            cluster = json.loads(status_socket.ask(self.root / str(n)))["cluster"]
         except (OSError, ValueError, KeyError):
             return None
-        state = keeper.ask(self.root / str(n))
+        state = supervisor.ask(self.root / str(n))
         if not (state and state.is_ready and cluster and cluster["health"] == "healthy"):
             return None
         return next((member["address"].rpartition(":")[0] for member in cluster["members"] if member["leader"]), None)

@@ -7,8 +7,8 @@ import dataclasses
 import msgspec
 
 from dbaccessor.conf import ControllerConf
-from dbaccessor.dqlite.raft.disklog import LastEntry
-from dbaccessor.policy.situation import Disk, Peer, Running, View
+from dbaccessor.dqlite.raft.disk_log import LastEntry
+from dbaccessor.member.policy.situation import Disk, Peer, Running, View
 from dbaccessor.state.identity import Epoch, Identity
 
 UUID = "u"

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from dbaccessor import errors, schema
-from dbaccessor.dqlite.results import Result, Rows
+from dbaccessor.dqlite.protocol.results import Result, Rows
 
 _T = TypeVar("_T")
 

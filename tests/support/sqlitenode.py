@@ -11,10 +11,10 @@ import sqlite3
 from collections.abc import Callable, Iterator
 
 from dbaccessor import errors
-from dbaccessor.dqlite import wire
-from dbaccessor.dqlite.connection import Member, Question, Role
-from dbaccessor.dqlite.results import Result, Rows
-from dbaccessor.network.raftterms import OwnTerms
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol.connection import Member, Question, Role
+from dbaccessor.dqlite.protocol.results import Result, Rows
+from dbaccessor.network.raft_terms import OwnTerms
 
 # What to do with the next batch: carry it out (None), or raise this before or after having carried it out.
 Trouble = tuple[str, errors.DbAccessorError] | None

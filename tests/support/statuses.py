@@ -1,7 +1,7 @@
 """Makes a `Status` from those keys of the status document that matter to a test."""
 
-from dbaccessor import decoding
 from dbaccessor.status import Status
+from dbaccessor.support import decoding
 
 
 def typed(document):

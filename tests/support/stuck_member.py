@@ -4,10 +4,10 @@ import itertools
 import sys
 import time
 
-from dbaccessor.dqlite.functions import FUNCTIONS
+from dbaccessor.cli import entry_point
+from dbaccessor.dqlite.udf_bindings import FUNCTIONS
 from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
 from dbaccessor.member import watchdog
-from dbaccessor.shell import commands
 
 
 def burn(cpu_seconds, step=lambda: None):
@@ -33,4 +33,4 @@ if __name__ == "__main__":
     FUNCTIONS.create_function("hold_gil", 0, lambda: any(itertools.repeat(False)))
     FUNCTIONS.create_function("burn", 1, burn)
     FUNCTIONS.create_function("burn_in_node_loop", 2, burn_in_node_loop)
-    sys.exit(commands.main(["serve", *sys.argv[1:]]))
+    sys.exit(entry_point.main(["serve", *sys.argv[1:]]))

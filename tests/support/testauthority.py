@@ -6,8 +6,8 @@ import datetime
 import ssl
 from pathlib import Path
 
-from dbaccessor.tls import certfiles, signing
-from dbaccessor.tls.handshake import Contexts, Peer
+from dbaccessor.network.tls import cert_files, signing
+from dbaccessor.network.tls.tls_contexts import Contexts, Peer
 
 NOW = datetime.datetime.now(datetime.UTC)
 
@@ -36,10 +36,10 @@ class TestAuthority:
         key = signing.new_key()
         leaf = signing.sign(self.current, signing.request(key), controller_id, now or self.now)
         texts = {
-            certfiles.CA: "".join(self.trusted),
-            certfiles.CERTIFICATE: leaf + "".join(self.current.chain),
-            certfiles.KEY: key,
-            certfiles.RETIRED: "".join(self.retired),
+            cert_files.CA: "".join(self.trusted),
+            cert_files.CERTIFICATE: leaf + "".join(self.current.chain),
+            cert_files.KEY: key,
+            cert_files.RETIRED: "".join(self.retired),
         }
         return {name: text.encode() for name, text in texts.items()}
 

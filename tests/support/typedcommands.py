@@ -29,7 +29,7 @@ class Terminal:
         self._folder.mkdir()
         program = folder / "bin" / "juju"
         program.parent.mkdir()
-        program.write_text(f'#!/bin/sh\nexec {sys.executable} -m localjuju.jujucommand "$@"\n')
+        program.write_text(f'#!/bin/sh\nexec {sys.executable} -m localjuju.juju_command "$@"\n')
         program.chmod(0o755)
         self._environment = {
             **{key: value for key, value in os.environ.items() if not key.startswith("JUJU_")},

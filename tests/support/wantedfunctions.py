@@ -1,6 +1,6 @@
 """A program that imports this asks its member for the frameworks' SQL functions, without loading the frameworks."""
 
-from dbaccessor.dqlite import sqlfunctions
+from dbaccessor.dqlite import udf_loader
 
-sqlfunctions.want("django")
-sqlfunctions.want("sqlalchemy")
+udf_loader.want("django")
+udf_loader.want("sqlalchemy")

@@ -14,7 +14,7 @@ import sys
 from pathlib import Path
 
 from dbaccessor.accessor import DbAccessor
-from dbaccessor.database.database import Database, Transaction
+from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.errors import DbAccessorError
 from dbaccessor.schema import Patch
 

@@ -8,12 +8,11 @@ from pathlib import Path
 import pytest
 
 import workload
-from controller.control import unixhttp
-from controller.unitstate import backuptimes, hold
+from controller.unit import backup_times, hold, unix_http
 from dbaccessor import conf
 from dbaccessor.member import waits
-from dbaccessor.state import directorylock, store
-from dbaccessor.tls import certfiles
+from dbaccessor.network.tls import cert_files
+from dbaccessor.state import directory_lock, store
 
 ROOT = Path(__file__).parents[2]
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
@@ -81,12 +80,12 @@ def test_the_reference_of_files_names_every_file_under_the_state_directory():
     text = (ROOT / "docs" / "reference" / "files.md").read_text()
     files = {
         *(store.IDENTITY, store.MEMBERS, store.JOURNAL, store.DB_STATE, waits.LAST_HANDOVER),
-        *(conf.FILE_NAME, unixhttp.CONTROL, unixhttp.CONFIG_CHANGE, directorylock.LOCK, hold.FILE_NAME),
-        backuptimes.FILE_NAME,
-        *(certfiles.CA, certfiles.CERTIFICATE, certfiles.KEY, certfiles.RETIRED, store.SUMS, workload.RESTART_DUE),
+        *(conf.FILE_NAME, unix_http.CONTROL, unix_http.CONFIG_CHANGE, directory_lock.LOCK, hold.FILE_NAME),
+        backup_times.FILE_NAME,
+        *(cert_files.CA, cert_files.CERTIFICATE, cert_files.KEY, cert_files.RETIRED, store.SUMS, workload.RESTART_DUE),
     }
     folders = {f"{store.DATA}/{store.MARKER}"}
-    folders |= {f"{name}/" for name in (store.DATA, store.STAGING, store.UNPACKED, certfiles.DIRECTORY)}
+    folders |= {f"{name}/" for name in (store.DATA, store.STAGING, store.UNPACKED, cert_files.DIRECTORY)}
 
     assert [name for name in sorted(files | folders) if f"`{name}`" not in text] == []
     assert f"`{store.ASIDE}/" in text

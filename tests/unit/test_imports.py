@@ -102,30 +102,30 @@ def test_the_charm_takes_from_lib_only_the_formats_of_files_and_the_socket():
     allowed = {
         "controller.api.interfaces",
         "controller.api.scopes",
-        "controller.control.controllerd",
-        "controller.control.failure",
-        "controller.jobworkers.charmsettings",
-        "controller.packages.confinement",
-        "controller.packages.fitness",
-        "controller.packages.rollout",
-        "controller.packages.wheels",
+        "controller.unit.control_client",
+        "controller.unit.failure",
+        "controller.unit.charm_settings",
+        "controller.unit.confinement",
+        "controller.plugins.compatibility",
+        "controller.plugins.rollout",
+        "controller.plugins.wheels",
         "dbaccessor.conf",
         "dbaccessor.epoch",
         "dbaccessor.errors",
-        "dbaccessor.files",
-        "dbaccessor.naturalorder",
-        "dbaccessor.plaintext",
+        "dbaccessor.support.files",
+        "dbaccessor.support.natural_order",
+        "dbaccessor.support.sanitize",
         "dbaccessor.status",
-        "controller.control.unixhttp",
-        "controller.unitstate.backuptimes",
-        "dbaccessor.state.freespace",
-        "controller.unitstate.hold",
+        "controller.unit.unix_http",
+        "controller.unit.backup_times",
+        "dbaccessor.state.free_space",
+        "controller.unit.hold",
         "dbaccessor.state.identity",
-        "dbaccessor.text.reader",
-        "dbaccessor.text.yamltext",
-        "controller.api.outside",
-        "dbaccessor.tls.signing",
-        "dbaccessor.tls.certfiles",
+        "dbaccessor.support.text.reader",
+        "dbaccessor.support.text.yaml_text",
+        "controller.api.external_ca",
+        "dbaccessor.network.tls.signing",
+        "dbaccessor.network.tls.cert_files",
     }
     taken = {n for m in below("src") for n in imports(m) if n.split(".")[0] in TREES}
 
@@ -156,7 +156,7 @@ FOLDERS += ["blocking", "accessor", "localreads", "authority", "ownconf", "proce
 FOLDERS += ["embedded", "dbapi", "frameworks", "shell"]
 # On top: what every folder may import. The other modules on top are what programs import, and import the folders.
 FOUNDATION = ["errors", "epoch", "status", "decoding", "timing", "ticks"]
-FOUNDATION += ["conf", "files", "interruptions", "naturalorder", "plaintext", "text", "transports"]
+FOUNDATION += ["conf", "files", "interruptions", "natural_order", "sanitize", "text", "transports"]
 
 
 def test_imports_between_the_folders_of_dbaccessor_go_one_way():
@@ -198,8 +198,10 @@ def test_no_circle_of_imports_goes_through_two_modules_not_even_for_type_checker
 
 
 def test_models_addresses_and_machines_build_on_each_other_in_this_order():
-    assert offenders(below("controller.models"), "controller.addresses", "controller.machines") == []
-    assert offenders(below("controller.addresses"), "controller.machines") == []
+    assert (
+        offenders(below("controller.domain.models"), "controller.domain.addresses", "controller.domain.machines") == []
+    )
+    assert offenders(below("controller.domain.addresses"), "controller.domain.machines") == []
 
 
 def test_the_demo_does_not_import_the_benchmark():
@@ -211,8 +213,8 @@ def test_c_is_declared_where_the_library_is_loaded_and_guarded_only():
     elsewhere = {
         "controller.jobs.processes",
         "dbaccessor.member.cpu_timer",
-        "dbaccessor.localreads.engine_sqlite",
-        "dbaccessor.localreads.wal_checksum",
+        "dbaccessor.client.local_reads.engine_sqlite",
+        "dbaccessor.member.replica.wal_checksum",
     }
 
     assert declaring - elsewhere == {
@@ -222,10 +224,10 @@ def test_c_is_declared_where_the_library_is_loaded_and_guarded_only():
             "functions",
             "growth.runaway",
             "workarounds.client_connections",
-            "workarounds.walguard",
-            "workarounds.sqlitehooks",
+            "workarounds.wal_guard",
+            "workarounds.sqlite_hooks",
             "workarounds.autocommit_flag",
-            "workarounds.snapshotcheck",
+            "workarounds.snapshot_check",
         )
     }
 
@@ -253,7 +255,7 @@ AFAR = [
 def test_agents_and_clients_load_neither_dqlite_nor_the_engine(package: str):
     barred = (
         "dbaccessor.dqlite",
-        "dbaccessor.database.database",
+        "dbaccessor.client.aio.database",
         "dbaccessor.member.worker",
         "controller.engine",
         "cffi",
@@ -272,16 +274,16 @@ def test_agents_and_clients_load_neither_dqlite_nor_the_engine(package: str):
     "entry",
     [
         "dbaccessor.conf",
-        "dbaccessor.files",
-        "dbaccessor.naturalorder",
-        "dbaccessor.plaintext",
+        "dbaccessor.support.files",
+        "dbaccessor.support.natural_order",
+        "dbaccessor.support.sanitize",
         "dbaccessor.status",
-        "controller.control.unixhttp",
-        "controller.unitstate.backuptimes",
-        "dbaccessor.state.freespace",
-        "controller.unitstate.hold",
-        "dbaccessor.tls.signing",
-        "dbaccessor.tls.certfiles",
+        "controller.unit.unix_http",
+        "controller.unit.backup_times",
+        "dbaccessor.state.free_space",
+        "controller.unit.hold",
+        "dbaccessor.network.tls.signing",
+        "dbaccessor.network.tls.cert_files",
     ],
 )
 def test_hooks_and_commands_load_neither_dqlite_nor_an_event_loop(entry: str):

@@ -22,17 +22,17 @@ from apiserver import serving
 from controller.api import passwords, registration
 from controller.api.client import store
 from controller.api.limits import Limits
-from controller.control import unixhttp
+from controller.domain.machines.schedule import Pace
 from controller.hactl.verbs import sql as hactl_sql
 from controller.leases import timing as lease_timing
-from controller.machines.schedule import Pace
-from controller.packages import wheels
+from controller.plugins import wheels
+from controller.unit import unix_http
 from dbaccessor import errors, schema, timing
 from dbaccessor.backup import archive
-from dbaccessor.database import budget, pool
-from dbaccessor.shell import sql as dbaccessor_sql
-from dbaccessor.shell import sqlscript
-from dbaccessor.text import reader
+from dbaccessor.cli import sql as dbaccessor_sql
+from dbaccessor.client.aio import budget, pool
+from dbaccessor.sql import sql_script
+from dbaccessor.support.text import reader
 
 MIB = 1 << 20
 
@@ -78,7 +78,7 @@ def test_a_statement_on_stdin_is_read_up_to_its_limit(command, limit):
     def lengths(size):
         most = command._MAX_STATEMENT_CHARACTERS
         lines = reader.lines(io.BytesIO(b"SELECT '".ljust(size - 2) + b"';"), "stdin", most)
-        return [len(text) for text in sqlscript.statements(lines, most)]
+        return [len(text) for text in sql_script.statements(lines, most)]
 
     assert lengths(limit) == [limit]
     with pytest.raises(reader.Unreadable, match=f"more than {limit} characters"):
@@ -87,9 +87,9 @@ def test_a_statement_on_stdin_is_read_up_to_its_limit(command, limit):
 
 def test_a_request_to_the_control_socket_has_up_to_4_mib():
     routes = {("POST", "/size"): lambda body: (200, "text/plain", b"%d" % len(body))}
-    with tempfile.TemporaryDirectory(prefix="socket-") as folder, unixhttp.serving(Path(folder) / "s", routes):
-        assert unixhttp.request(Path(folder) / "s", "POST", "/size", bytes(4 * MIB)) == (200, b"4194304")
-        assert unixhttp.request(Path(folder) / "s", "POST", "/size", bytes(4 * MIB + 1))[0] == 413
+    with tempfile.TemporaryDirectory(prefix="socket-") as folder, unix_http.serving(Path(folder) / "s", routes):
+        assert unix_http.request(Path(folder) / "s", "POST", "/size", bytes(4 * MIB)) == (200, b"4194304")
+        assert unix_http.request(Path(folder) / "s", "POST", "/size", bytes(4 * MIB + 1))[0] == 413
 
 
 def test_a_password_has_up_to_1024_characters():

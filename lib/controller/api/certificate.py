@@ -13,11 +13,11 @@ import logging
 import ssl
 from pathlib import Path
 
-from dbaccessor import files
-from dbaccessor.text import pem, reader
-from dbaccessor.tls import certfiles, signing
-from dbaccessor.tls.handshake import Contexts, Keyring
-from dbaccessor.tls.openssl import load_chain
+from dbaccessor.network.tls import cert_files, signing
+from dbaccessor.network.tls.openssl import load_chain
+from dbaccessor.network.tls.tls_contexts import Contexts, Keyring
+from dbaccessor.support import files
+from dbaccessor.support.text import pem, reader
 
 log = logging.getLogger(__name__)
 
@@ -83,7 +83,7 @@ class ServerCertificate:
 
         `server_name` is None if the client sends no name. Browsers do this when they dial a numeric address.
         """
-        if self._outside is None or server_name == certfiles.API_SERVER:
+        if self._outside is None or server_name == cert_files.API_SERVER:
             return
         if (context := self._outside.context()) is not None:
             connection.context = context

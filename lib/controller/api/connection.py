@@ -19,8 +19,8 @@ from websockets.asyncio.client import connect as connect_websocket
 from controller.api import messages
 from controller.api.dial import Kind, PeerError
 from controller.api.scopes import HostPort
-from dbaccessor import transports
-from dbaccessor.tls import certfiles, openssl
+from dbaccessor.network.tls import cert_files, openssl
+from dbaccessor.support import transports
 
 _MAX_BYTES = 16 << 20
 _CLOSE_SECONDS = 2.0
@@ -72,7 +72,7 @@ async def connect(
         websocket = await _Dialled(
             f"wss://{address}{path}",
             ssl=context,
-            server_hostname=certfiles.API_SERVER,
+            server_hostname=cert_files.API_SERVER,
             proxy=None,
             compression=None,
             max_size=_MAX_BYTES,
@@ -209,7 +209,7 @@ def _controller(websocket: ClientConnection) -> str | None:
     """Return the id of the controller that the other side's certificate names, or None if it names no controller."""
     certificate = websocket.transport.get_extra_info("peercert") or {}
     names = [value for kind, value in certificate.get("subjectAltName", ()) if kind == "URI"]
-    return certfiles.controller_named(names) or None
+    return cert_files.controller_named(names) or None
 
 
 def _farewell(error: websockets.ConnectionClosed) -> str:

@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from controller.api.scopes import HostPort
-from dbaccessor.tls import handshake
+from dbaccessor.network.tls import tls_contexts
 
 _T = TypeVar("_T")
 
@@ -175,11 +175,11 @@ def failure_of(address: HostPort, error: Exception, attempt_seconds: float) -> F
         case TimeoutError():
             return Failure(address, Kind.SILENCE, f"no answer within {attempt_seconds:g} s")
         case ssl.SSLCertVerificationError():
-            return Failure(address, Kind.CERTIFICATE, handshake.explain(error))
+            return Failure(address, Kind.CERTIFICATE, tls_contexts.explain(error))
         case ssl.SSLError() | EOFError():
-            return Failure(address, Kind.ANSWER, handshake.explain(error))
+            return Failure(address, Kind.ANSWER, tls_contexts.explain(error))
         case ConnectionResetError() | BrokenPipeError():
-            return Failure(address, Kind.CLOSED, handshake.explain(error))
+            return Failure(address, Kind.CLOSED, tls_contexts.explain(error))
         case OSError() if error.errno is not None and error.errno > 0:
             # Use the system's text. asyncio's own ("Connect call failed …") does not give the reason.
             return Failure(address, Kind.NETWORK, os.strerror(error.errno).lower())

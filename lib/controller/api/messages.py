@@ -11,8 +11,8 @@ from typing import Annotated, Any, TypeVar
 import msgspec
 
 from controller.api.scopes import HostPort
-from dbaccessor import decoding
 from dbaccessor.epoch import Epoch
+from dbaccessor.support import decoding
 
 # The largest message that a controller accepts from a client, before and after the login.
 MAX_BYTES_BEFORE_LOGIN = 64 * 1024

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from dbaccessor import decoding
+from dbaccessor.support import decoding
 
 _FORM = "hac1_"
 _MAX_CHARACTERS = 64 * 1024

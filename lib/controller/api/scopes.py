@@ -120,7 +120,7 @@ def prioritised(servers: Iterable[HostPort], purpose: Purpose) -> tuple[HostPort
     return tuple(sorted(usable, key=lambda server: (tiers[server.scope], server.type != "ipv4")))
 
 
-def hostport(text: str) -> HostPort:
+def host_port(text: str) -> HostPort:
     """Parse host:port, the form in agent.conf and in the client's store. Raises ValueError, which names the text."""
     host, colon, port = text.rpartition(":")
     if host.startswith("[") and host.endswith("]"):

@@ -15,8 +15,6 @@ from typing import Any, Final
 
 import msgspec
 
-from controller.addresses.controllerconfig import ControllerConfig
-from controller.addresses.published import PublishedAddresses
 from controller.api import passwords, registration
 from controller.api.certificate import OutsideCertificate, ServerCertificate
 from controller.api.registration import Registration
@@ -25,17 +23,20 @@ from controller.apiserver.domain import Domain, ThisController
 from controller.apiserver.pages import Sources
 from controller.apiserver.server import Server, listen
 from controller.apiserver.users import UserStore
+from controller.domain.addresses.controller_config import ControllerConfig
+from controller.domain.addresses.published import PublishedAddresses
+from controller.domain.history import events
+from controller.domain.machines.agent_secrets import AgentSecrets
+from controller.domain.models.service import Models
 from controller.engine import Bounce
-from controller.history import events
-from controller.machines.agentsecrets import AgentSecrets
-from controller.models.service import Models
 from controller.node import Databases
-from dbaccessor import errors, ticks
+from dbaccessor import errors
+from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.conf import ControllerConf, is_loopback
-from dbaccessor.member.reporting.charmhooks import CharmHooks
-from dbaccessor.schema.namespaces import CONTROLLER
-from dbaccessor.tls import certfiles
-from dbaccessor.tls.handshake import Keyring
+from dbaccessor.member.reporting.charm_hooks import CharmHooks
+from dbaccessor.network.tls import cert_files
+from dbaccessor.network.tls.tls_contexts import Keyring
+from dbaccessor.support import ticks
 
 log = logging.getLogger(__name__)
 
@@ -106,8 +107,8 @@ class ApiServer:
         self._listening = ""
         if current is None or self._served_endpoint is None:
             return
-        tls = state_dir / certfiles.DIRECTORY
-        outside = OutsideCertificate(tls / certfiles.API)
+        tls = state_dir / cert_files.DIRECTORY
+        outside = OutsideCertificate(tls / cert_files.API)
         certificate = ServerCertificate(Keyring(tls, current.controller_id), outside)
         database = databases.database(CONTROLLER)
         self._controller = ThisController(databases, certificate)

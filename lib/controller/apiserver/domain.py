@@ -6,16 +6,16 @@ import logging
 from dataclasses import dataclass
 from typing import Final
 
-from controller.addresses.controllerconfig import ControllerConfig
-from controller.addresses.published import PublishedAddresses
 from controller.api.certificate import ServerCertificate
 from controller.apiserver.users import UserStore
-from controller.machines.agentsecrets import AgentSecrets
-from controller.models.service import Models
+from controller.domain.addresses.controller_config import ControllerConfig
+from controller.domain.addresses.published import PublishedAddresses
+from controller.domain.machines.agent_secrets import AgentSecrets
+from controller.domain.models.service import Models
 from controller.node import Databases
 from dbaccessor import errors
 from dbaccessor.epoch import Epoch
-from dbaccessor.tls.certfiles import BadCredentials
+from dbaccessor.network.tls.cert_files import BadCredentials
 
 log = logging.getLogger(__name__)
 

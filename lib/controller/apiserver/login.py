@@ -22,11 +22,11 @@ from controller.apiserver import users
 from controller.apiserver.attempts import Attempts
 from controller.apiserver.domain import Domain
 from controller.apiserver.facade import Facades, Identity
-from controller.apiserver.turns import Turns
+from controller.apiserver.limiter import Turns
 from controller.apiserver.users import User
-from controller.models.model import DEAD
+from controller.domain.models.model import DEAD
 from dbaccessor import errors
-from dbaccessor.plaintext import plain
+from dbaccessor.support.sanitize import plain
 
 log = logging.getLogger(__name__)
 

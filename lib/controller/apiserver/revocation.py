@@ -21,9 +21,10 @@ from controller.apiserver import login
 from controller.apiserver.domain import Domain
 from controller.apiserver.facade import Identity
 from controller.apiserver.session import Session
-from controller.models.listing import Watched
-from controller.models.model import CONTROLLER, DEAD
-from dbaccessor import errors, ticks
+from controller.domain.models.listing import Watched
+from controller.domain.models.model import CONTROLLER, DEAD
+from dbaccessor import errors
+from dbaccessor.support import ticks
 
 log = logging.getLogger(__name__)
 

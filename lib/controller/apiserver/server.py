@@ -25,9 +25,9 @@ from controller.apiserver.login import Logins
 from controller.apiserver.pages import Pages, Sources
 from controller.apiserver.session import Session
 from controller.apiserver.stream import Closed, Stream
-from dbaccessor import transports
-from dbaccessor.network.tlsstream import accept, until_ready
-from dbaccessor.tls.certfiles import BadCredentials
+from dbaccessor.network.tls.cert_files import BadCredentials
+from dbaccessor.network.tls_stream import accept, until_ready
+from dbaccessor.support import transports
 
 log = logging.getLogger(__name__)
 

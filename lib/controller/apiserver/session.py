@@ -13,7 +13,6 @@ from dataclasses import replace
 
 from websockets.frames import CloseCode
 
-from controller.addresses.published import Watcher
 from controller.api import messages
 from controller.api.limits import Limits
 from controller.api.messages import Request, RPCError
@@ -21,6 +20,7 @@ from controller.apiserver import login
 from controller.apiserver.facade import Facades, Identity
 from controller.apiserver.login import Logins
 from controller.apiserver.stream import Closed, Stream
+from controller.domain.addresses.published import Watcher
 from dbaccessor import errors
 
 log = logging.getLogger(__name__)

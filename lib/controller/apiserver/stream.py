@@ -22,7 +22,7 @@ from websockets.protocol import State
 from websockets.server import ServerProtocol
 
 from controller.api.messages import MAX_BYTES
-from dbaccessor import transports
+from dbaccessor.support import transports
 
 _READ_BYTES = 64 * 1024
 _WRITE_BUFFER_BYTES = 64 * 1024

@@ -16,8 +16,8 @@ from controller.api import passwords
 from controller.apiserver.facade import SUPERUSER
 from controller.transactor import Transactor, run_idempotent
 from dbaccessor import errors
-from dbaccessor.database.database import Transaction
-from dbaccessor.dqlite.results import Rows
+from dbaccessor.client.aio.database import Transaction
+from dbaccessor.dqlite.protocol.results import Rows
 
 NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9.+-]{0,250}")
 # The names of related applications' users. Operators cannot choose them: only the charm adds and removes these users.

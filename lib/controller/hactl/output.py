@@ -13,12 +13,12 @@ import typer
 from rich.console import Console
 from rich.text import Text
 
-from controller.control.failure import REFUSED, Failure
-from dbaccessor.plaintext import plain
-from dbaccessor.shell import interrupts
-from dbaccessor.shell.table import Line
-from dbaccessor.shell.table import columns as columns
-from dbaccessor.text.reader import Unreadable
+from controller.unit.failure import REFUSED, Failure
+from dbaccessor.cli import interrupts
+from dbaccessor.cli.table import Line
+from dbaccessor.cli.table import columns as columns
+from dbaccessor.support.sanitize import plain
+from dbaccessor.support.text.reader import Unreadable
 
 _F = TypeVar("_F", bound=Callable[..., object])
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 import contextlib
 from typing import Any, Literal, Protocol
 
-from dbaccessor import errors, interruptions
+from dbaccessor import errors
 from dbaccessor.dbapi.block import Block
 from dbaccessor.dbapi.connection import LEGACY_TRANSACTION_CONTROL, Connection, exclusive
-from dbaccessor.dqlite import tokens
-from dbaccessor.dqlite.results import Result
-from dbaccessor.dqlite.statements import Kind, Statement
-from dbaccessor.dqlite.values import Value
+from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.sql import tokens
+from dbaccessor.sql.statements import Kind, Statement
+from dbaccessor.sql.values import Value
+from dbaccessor.support import interruptions
 
 # "begin" runs the first statement of a transaction, and "continue" a later one. "alone" runs one outside of any.
 Step = Literal["alone", "begin", "continue", "commit", "rollback"]

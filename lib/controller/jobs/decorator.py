@@ -114,7 +114,7 @@ def _seconds(name: str, duration: object) -> float | None:
 
 def _patches(schema: str | Sequence[str] | Path) -> tuple[tuple[str, str], ...]:
     if isinstance(schema, Path):
-        from dbaccessor.text import reader
+        from dbaccessor.support.text import reader
 
         files = sorted(file for file in schema.glob("*") if _PATCH_FILE.fullmatch(file.name))
         if not files:

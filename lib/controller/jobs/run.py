@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 if TYPE_CHECKING:
-    from controller.jobs.asyncdatabase import AsyncDatabase
+    from controller.jobs.async_database import AsyncDatabase
     from controller.jobs.connection import JobConnection, JobSession
 
 Outcome = Literal["succeeded", "failed", "interrupted"]
@@ -58,7 +58,7 @@ class Run:
     @functools.cached_property
     def async_db(self) -> AsyncDatabase:
         """The same database, for coroutines."""
-        from controller.jobs.asyncdatabase import AsyncDatabase
+        from controller.jobs.async_database import AsyncDatabase
 
         return AsyncDatabase(lambda: self.connect(autocommit=True))
 

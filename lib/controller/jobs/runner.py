@@ -27,7 +27,7 @@ from controller.jobs.connection import JobSession
 from controller.jobs.decorator import Job
 from controller.jobs.messages import Ending, Order
 from controller.jobs.run import Run
-from controller.jobs.socketchannel import SocketChannel
+from controller.jobs.socket_channel import SocketChannel
 
 _NICE: Final = 5
 # The supervisor cuts the error much shorter, but only after it has taken the secrets out.
@@ -104,11 +104,11 @@ async def _until_stopped(result: Awaitable[object]) -> None:
 
 def _describe(order: Order) -> dict[str, Any]:
     """Return the definition of each job, after its patches have built an empty database."""
-    from controller.jobs import sqlitechannel
+    from controller.jobs import sqlite_channel
 
     definitions = {name: _load(entry_point).definition for name, entry_point in order.entry_points.items()}
     for name, definition in definitions.items():
-        sqlitechannel.apply_patches(Path(os.environ["HOME"], f"{name}.db"), definition.patches)
+        sqlite_channel.apply_patches(Path(os.environ["HOME"], f"{name}.db"), definition.patches)
     return {name: dataclasses.asdict(definition) for name, definition in definitions.items()}
 
 

@@ -29,10 +29,10 @@ import tempfile
 from typing import Final
 
 from controller.jobs import messages, processes
-from controller.jobs.joblog import JobLog
+from controller.jobs.job_log import JobLog
 from controller.jobs.messages import Ending, Order
 from controller.jobs.redaction import Redactor
-from dbaccessor.plaintext import MAX_REASON_CHARACTERS, plain
+from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 
 _TICK_SECONDS: Final = 0.25
 _ORDER_SECONDS: Final = 30.0

@@ -10,12 +10,12 @@ import time
 from collections.abc import Awaitable, Mapping
 from pathlib import Path
 
-from controller.jobs import schedule, sqlitechannel
+from controller.jobs import schedule, sqlite_channel
 from controller.jobs.connection import JobConnection, JobSession
 from controller.jobs.decorator import Job
 from controller.jobs.definition import hyphenated
 from controller.jobs.run import Outcome, Run
-from controller.jobs.sqlitechannel import SqliteChannel
+from controller.jobs.sqlite_channel import SqliteChannel
 
 
 class Harness:
@@ -37,7 +37,7 @@ class Harness:
         self._folder = tempfile.TemporaryDirectory(prefix="job-")
         self._file = database or Path(self._folder.name) / "job.db"
         try:
-            sqlitechannel.apply_patches(self._file, definition.patches)
+            sqlite_channel.apply_patches(self._file, definition.patches)
         except BaseException:
             self._folder.cleanup()
             raise

@@ -16,10 +16,10 @@ from typing import Protocol, TypeVar
 from controller.engine.manifold import Missing
 from controller.leases.lease import Fenced, Key, Token
 from dbaccessor import errors
-from dbaccessor.database import retry
-from dbaccessor.database.database import Consistency, Database, Transaction
-from dbaccessor.dqlite.parameters import Parameters
-from dbaccessor.dqlite.results import Rows
+from dbaccessor.client import retry
+from dbaccessor.client.aio.database import Consistency, Database, Transaction
+from dbaccessor.dqlite.protocol.results import Rows
+from dbaccessor.sql.parameters import Parameters
 
 _T = TypeVar("_T")
 

@@ -1,6 +1,6 @@
 """Key names a lease, Token numbers each claim of a lease, and LeaseError is the base of the errors.
 
-`controller.leases.sightings` says when a lease is free.
+`controller.leases.observed_state` says when a lease is free.
 """
 
 from __future__ import annotations

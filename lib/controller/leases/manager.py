@@ -3,8 +3,8 @@
 Every controller runs a lease manager, and each manager decides by itself whether a lease has expired. So a failed
 controller cannot block the others. Two rules make this safe:
 
-- Only elapsed time decides when a lease can be taken from its holder. `controller.leases.sightings` measures this time
-  for the controllers that wait, and `controller.leases.keeper` measures it for the holder.
+- Only elapsed time decides when a lease can be taken from its holder. `controller.leases.observed_state` measures this
+  time for the controllers that wait, and `controller.leases.renewer` measures it for the holder.
 - The database rejects a change of a lease's row if the row has changed since the sender last read it
   (`controller.leases.store`).
 """
@@ -23,16 +23,16 @@ from weakref import WeakValueDictionary
 from controller.leases import takeovers
 from controller.leases import timing as timings
 from controller.leases.clock import Clock
-from controller.leases.holding import Attempt
-from controller.leases.keeper import Keeper
+from controller.leases.holder_state import Attempt
 from controller.leases.lease import SINGULAR_CONTROLLER, Denied, InvalidLease, Key, Token, check_names
 from controller.leases.observer import Observer
+from controller.leases.renewer import Keeper
 from controller.leases.responsible import Responsibility
 from controller.leases.store import LeaseStore, Row
 from controller.leases.timing import Timing
 from controller.transactor import until_done
 from dbaccessor import errors
-from dbaccessor.database import retry
+from dbaccessor.client import retry
 from dbaccessor.epoch import Epoch
 
 log = logging.getLogger(__name__)
@@ -40,7 +40,7 @@ log = logging.getLogger(__name__)
 _ENDS = "the lease manager ends"
 _RETRY_SECONDS = 0.05
 _TOGETHER_SECONDS = 0.05
-# At most this many leases are freed at the same time. The queue in `dbaccessor.database.groupcommit` holds only 4096
+# At most this many leases are freed at the same time. The queue in `dbaccessor.client.aio.batch_writer` holds only 4096
 # requests, and must have room left for claims.
 _MAX_TOGETHER = 1024
 

@@ -4,7 +4,7 @@ One query returns all heartbeats, and the leases that changed since the last ans
 several times a second while a worker waits, immediately if a claim needs the answer, and every two seconds otherwise.
 The answer does not show which rows were deleted. So the observer also reads all rows every ten minutes.
 
-`controller.leases.sightings` decides from these answers which leases are free.
+`controller.leases.observed_state` decides from these answers which leases are free.
 """
 
 from __future__ import annotations
@@ -19,12 +19,13 @@ from collections.abc import Callable
 from typing import Final
 
 from controller.leases.clock import Clock
-from controller.leases.keeper import Keeper
 from controller.leases.lease import Key
-from controller.leases.sightings import Holder, Sightings
+from controller.leases.observed_state import Holder, Sightings
+from controller.leases.renewer import Keeper
 from controller.leases.store import Changes, LeaseStore
 from controller.leases.timing import Timing
-from dbaccessor import errors, ticks
+from dbaccessor import errors
+from dbaccessor.support import ticks
 
 log = logging.getLogger(__name__)
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from controller.leases.fence import FencedDatabase
 from controller.leases.lease import Key, Lost, Token
-from dbaccessor.database.database import Database
+from dbaccessor.client.aio.database import Database
 
 LATE: Final = "it was not renewed in time"
 
@@ -80,7 +80,7 @@ class Responsibility:
             if not self._users:
                 self._unused.set()
 
-    # The methods below are only for `controller.leases.keeper` and `controller.leases.fence`.
+    # The methods below are only for `controller.leases.renewer` and `controller.leases.fence`.
 
     def hold_until(self, ends_at: Callable[[], float], on_end: Callable[[], object] = lambda: None) -> None:
         """Let the responsibility end at the time that `ends_at` returns. Each renewal makes this time later.

@@ -15,7 +15,7 @@ from controller.leases.lease import Denied, Fenced, Key, Lost
 from controller.leases.manager import Manager
 from controller.leases.responsible import Responsibility
 from dbaccessor import errors
-from dbaccessor.database.database import Database
+from dbaccessor.client.aio.database import Database
 
 log = logging.getLogger(__name__)
 

@@ -29,9 +29,10 @@ import msgspec
 
 from controller.leases.lease import Key, Token
 from controller.transactor import run_idempotent
-from dbaccessor import decoding, errors, schema
-from dbaccessor.database.database import Database, Transaction
-from dbaccessor.database.groupcommit import Batch
+from dbaccessor import errors, schema
+from dbaccessor.client.aio.batch_writer import Batch
+from dbaccessor.client.aio.database import Database, Transaction
+from dbaccessor.support import decoding
 
 # Leases have a database of their own, because a heartbeat must never wait for a writer to another table.
 DATABASE: Final = "leases"

@@ -1,6 +1,6 @@
 """Counts how long this controller took to take over expired leases. This is only for reports.
 
-`controller.leases.sightings` decides when a lease may be taken over.
+`controller.leases.observed_state` decides when a lease may be taken over.
 
 All times are from this controller's monotonic clock. They count from the receipt of the first answer that showed the
 holder's last renewal. The holder may have died up to one renewal interval after that renewal.

@@ -23,14 +23,13 @@ from typing import IO, Any
 
 import msgspec
 
-from dbaccessor import decoding
-from dbaccessor.dqlite import statements
-from dbaccessor.dqlite.content import pagecheck
 from dbaccessor.epoch import Epoch
+from dbaccessor.sql import page_check, statements
+from dbaccessor.support import decoding
 
 SCHEMA = 1
 PAGE_BYTES = 4096  # libdqlite knows no other size.
-_HAS_ENGINE = Path(statements.__file__).with_name("libdqlite.so.0").exists()
+_HAS_ENGINE = (Path(__file__).parents[1] / "dqlite" / "libdqlite.so.0").exists()
 _MANIFEST = "manifest.json"
 _CHECKSUM = "manifest.json.sha256"
 _FOLDER = "databases/"
@@ -176,7 +175,7 @@ def check_database(name: str, path: Path) -> None:
         return
     try:
         with closing(connect(path)) as database:
-            found = pagecheck.damage(lambda sql: (database.execute(sql).fetchone() or (None,))[0])
+            found = page_check.damage(lambda sql: (database.execute(sql).fetchone() or (None,))[0])
             (page_bytes,) = database.execute("PRAGMA page_size").fetchone()
     except (sqlite3.Error, UnicodeError) as error:
         raise BadArchive(f"the database {name} cannot be opened: {explained(error)}") from error

@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from dbaccessor import errors
-from dbaccessor.backup import archive, databaselist
+from dbaccessor.backup import archive, database_list
 from dbaccessor.backup.archive import BadArchive, Manifest
-from dbaccessor.dqlite.content import owntables
-from dbaccessor.dqlite.tokens import quoted
-from dbaccessor.schema.namespaces import CONTROLLER
+from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.sql import internal_tables
+from dbaccessor.sql.tokens import quoted
 from dbaccessor.state.identity import Known
 
 
@@ -48,7 +48,7 @@ def unpack(path: Path, folder: Path) -> Content:
         archive.check_database(name, file)
     try:
         rows = {name: _count_rows(file) for name, file in files.items()}
-        databases, entered = databaselist.complete(files, folder / f"{CONTROLLER}.sqlite")
+        databases, entered = database_list.complete(files, folder / f"{CONTROLLER}.sqlite")
         former = _take_members(files, rows)
     except (sqlite3.Error, errors.Refused) as error:
         raise BadArchive(f"{path} cannot be restored: {error}") from error
@@ -67,7 +67,7 @@ def _count_rows(path: Path) -> dict[str, int]:
         for name, sql in database.execute(
             "SELECT name, sql FROM sqlite_schema WHERE type = 'table' AND rootpage AND name NOT GLOB 'sqlite_*'"
         ).fetchall():
-            if name in (owntables.WATCH_LOG, owntables.MARKS) and owntables.is_own(sql):
+            if name in (internal_tables.WATCH_LOG, internal_tables.MARKS) and internal_tables.is_own(sql):
                 continue
             with suppress(sqlite3.OperationalError):  # Its primary key needs a collation that this process lacks.
                 (counts[name],) = database.execute(f"SELECT count(*) FROM {quoted(name)} NOT INDEXED").fetchone()

@@ -11,15 +11,15 @@ from pathlib import Path
 
 import msgspec
 
-from dbaccessor.backup import archive, checking, original, sqlitefiles
+from dbaccessor.backup import archive, checking, source_check, sqlite_files
 from dbaccessor.backup.archive import Manifest
-from dbaccessor.dqlite import localnode, node
-from dbaccessor.dqlite.growth import sizelimit
-from dbaccessor.dqlite.raft import newlog
+from dbaccessor.backup.recover import comparison, force_new_cluster
+from dbaccessor.backup.recover.force_new_cluster import CannotRecover, Target
+from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.dqlite import local_node, node
+from dbaccessor.dqlite.raft import new_log
+from dbaccessor.dqlite.workarounds import size_limit
 from dbaccessor.network.inquiry import Inquiry
-from dbaccessor.recover import comparison, newcluster
-from dbaccessor.recover.newcluster import CannotRecover, Target
-from dbaccessor.schema.namespaces import CONTROLLER
 from dbaccessor.state.identity import Identity, Known
 
 
@@ -73,19 +73,21 @@ def restore(
         rows.update(content.rows)
         for name in content.entered:
             progress(f"{name}: added to the list of databases, because the backup's list has no correct row for it")
-        compacted = {name: sqlitefiles.compact(name, path) for name, path in content.databases.items()}
+        compacted = {name: sqlite_files.compact(name, path) for name, path in content.databases.items()}
         for name, path in compacted.items():
-            too_large = sizelimit.warning(name, path.stat().st_size)
-            for warning in filter(None, (too_large, *sqlitefiles.collation_warnings(name, path))):
+            too_large = size_limit.warning(name, path.stat().st_size)
+            for warning in filter(None, (too_large, *sqlite_files.collation_warnings(name, path))):
                 warnings.append(warning)
                 progress(warning)
-        newlog.write(staging, identity.dqlite_id, identity.name, compacted)
+        new_log.write(staging, identity.dqlite_id, identity.name, compacted)
         _try(staging, identity)
         return () if new_cluster else _left_behind(content.members, manifest, where, force)
 
     number = manifest.epoch.number + 1
     digest = hashlib.sha256(msgspec.json.encode(manifest)).hexdigest()
-    restored = newcluster.begin_anew(where, "restore", number, build, f"{file} cannot be restored", backup=digest)
+    restored = force_new_cluster.begin_anew(
+        where, "restore", number, build, f"{file} cannot be restored", backup=digest
+    )
     return Restored(restored, rows, tuple(warnings))
 
 
@@ -95,7 +97,7 @@ def _left_behind(members: Iterable[Known], manifest: Manifest, where: Target, fo
     A spare machine must not do that to members that were merely out of reach when `prepare` asked them. So without
     `force`, these are only the members that the directory has known. An earlier restore gave it their id, too.
     """
-    all_of_them = newcluster.is_charm(where.store.state_dir) or (
+    all_of_them = force_new_cluster.is_charm(where.store.state_dir) or (
         force and where.cluster_id == manifest.epoch.cluster_id
     )
     names = {member.name for member in where.store.members().known}
@@ -104,7 +106,7 @@ def _left_behind(members: Iterable[Known], manifest: Manifest, where: Target, fo
 
 def _try(directory: Path, identity: Identity) -> None:
     """Start a node on this data and stop it. Raises DbAccessorError if the library does not accept the data."""
-    address = localnode.bind_address(identity.dqlite_id)
+    address = local_node.bind_address(identity.dqlite_id)
     trial = node.Node(identity.dqlite_id, identity.name, directory, bind_address=address, connect=_refuse)
     trial.start()
     trial.stop()
@@ -137,8 +139,8 @@ def prepare(
     if where.store.has_files() and not put_aside:
         raise CannotRecover(f"{into} holds data: to move this data to {into / 'aside'}, add --put-aside")
     inquiry = inquiry or Inquiry()
-    where = newcluster.ask_other_controllers(where, inquiry, force=force)
-    if objection := original.objection(manifest, members, where, inquiry):
+    where = force_new_cluster.ask_other_controllers(where, inquiry, force=force)
+    if objection := source_check.objection(manifest, members, where, inquiry):
         raise CannotRecover(
             f"{objection}: to make a separate copy, add --new-cluster; to replace their data, stop them all first, or"
             " add --force"
@@ -162,14 +164,14 @@ def _identity_of(manifest: Manifest, member: str | None = None) -> Identity:
 def _same_cluster(into: Path, saved: Identity, force: bool) -> Target:
     """Return a target that continues the directory's cluster, or the backup's if the directory has none."""
     try:
-        where = newcluster.target(into, saved)
+        where = force_new_cluster.target(into, saved)
     except CannotRecover as error:
         raise CannotRecover(f"{error}; or add --new-cluster to create another cluster with this content") from error
     here = where.store.identity()
     if here is None or here.cluster_uuid != where.cluster_uuid:
         return where
     is_import = not saved.epoch.number
-    if not (force or is_import or newcluster.is_charm(into) or comparison.may_be_one_cluster(here, saved)):
+    if not (force or is_import or force_new_cluster.is_charm(into) or comparison.may_be_one_cluster(here, saved)):
         raise CannotRecover(
             f"the backup has the cluster id {saved.epoch.cluster_id}, but {into} has {here.epoch.cluster_id}: check"
             " that it is the right backup, and then add --new-cluster or --force"
@@ -179,14 +181,14 @@ def _same_cluster(into: Path, saved: Identity, force: bool) -> Target:
 
 def _new_cluster(into: Path, saved: Identity, keep_name: bool) -> Target:
     """Return a target that continues the directory's cluster, which must not be the backup's, or that begins one."""
-    configuration = newcluster.configuration_of(into)
+    configuration = force_new_cluster.configuration_of(into)
     named = configuration.cluster_uuid if configuration is not None else ""
     # Only by its name do the charm and a cloud's instances know their cluster.
-    keep_name = keep_name and not newcluster.is_charm(into)
+    keep_name = keep_name and not force_new_cluster.is_charm(into)
     if named == saved.cluster_uuid and not keep_name:
         raise CannotRecover(f"the configuration in {into} names the backup's own cluster: omit --new-cluster")
     wanted = named or (saved.cluster_uuid if keep_name else str(uuid.uuid4()))
-    where = newcluster.target(into, saved, cluster_uuid=wanted)
+    where = force_new_cluster.target(into, saved, cluster_uuid=wanted)
     here = where.store.identity()
     if here is None or here.cluster_uuid != wanted:
         return dataclasses.replace(where, cluster_id="")

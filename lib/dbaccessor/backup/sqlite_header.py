@@ -1,7 +1,7 @@
 """Makes the header of a SQLite file safe for a node, even if the file cannot be vacuumed.
 
 libdqlite assumes that a database never has more pages than its last commit says. Otherwise it writes beyond a buffer
-when it takes a snapshot. The fields are those of https://www.sqlite.org/fileformat.html#the_database_header.
+when it takes a snapshot. The fields are those of https://www.sqlite.org/file_format.html#the_database_header.
 """
 
 from __future__ import annotations

@@ -17,16 +17,17 @@ from typing import IO
 
 import msgspec
 
-from dbaccessor import errors, files
-from dbaccessor.backup import archive, checking, logcontent
+from dbaccessor import errors
+from dbaccessor.backup import archive, checking, log_content
 from dbaccessor.backup.archive import Entry, Manifest
-from dbaccessor.backup.logcontent import Content
-from dbaccessor.database import retry
-from dbaccessor.database.database import Connector
-from dbaccessor.dqlite.raft import disklog
-from dbaccessor.dqlite.workarounds import datacopy
+from dbaccessor.backup.log_content import Content
+from dbaccessor.client import retry
+from dbaccessor.client.aio.database import Connector
+from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.dqlite.raft import disk_log
+from dbaccessor.dqlite.workarounds import data_copy
 from dbaccessor.network.dial import Dialer
-from dbaccessor.schema.namespaces import CONTROLLER
+from dbaccessor.support import files
 
 _MARK_SECONDS = 10.0
 _MAX_RETRIES = 2
@@ -93,7 +94,7 @@ def _append(file: IO[bytes], part: bytes) -> None:
 
 async def _take_with_retries(connector: Connector, dialer: Dialer, own_data: Path, folder: Path) -> Content:
     for _ in range(_MAX_RETRIES):
-        with contextlib.suppress(logcontent.MarkMissing):
+        with contextlib.suppress(log_content.MarkMissing):
             return await _take(connector, dialer, own_data, folder)
         for file in folder.iterdir():
             await asyncio.to_thread(file.unlink)
@@ -123,12 +124,12 @@ async def _take(connector: Connector, dialer: Dialer, own_data: Path, folder: Pa
     copied = folder / "log"
     copied.mkdir()
     if leader == dialer.caller.name:
-        await asyncio.to_thread(datacopy.copy, own_data, copied)
+        await asyncio.to_thread(data_copy.copy, own_data, copied)
     else:
         try:
             reader, writer = await dialer.open_stream(leader, "copy")
             try:
-                await datacopy.fetch(reader, copied, lambda _done, _total: None, is_temporary=True)
+                await data_copy.fetch(reader, copied, lambda _done, _total: None, is_temporary=True)
             finally:
                 writer.transport.abort()
         except ConnectionError as error:
@@ -137,9 +138,9 @@ async def _take(connector: Connector, dialer: Dialer, own_data: Path, folder: Pa
 
 
 def _read(copied: Path, folder: Path, mark: int) -> Content:
-    disklog.cut(copied)
+    disk_log.cut(copied)
     try:
-        return logcontent.write_marked(copied, folder, mark)
+        return log_content.write_marked(copied, folder, mark)
     except ValueError as error:
         raise errors.NotReady(f"the copy of the leader's data is damaged: {error}") from error
     finally:

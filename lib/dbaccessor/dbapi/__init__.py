@@ -23,7 +23,7 @@ from dbaccessor.dbapi.exceptions import (
     Unavailable,
     Warning,  # noqa: A004
 )
-from dbaccessor.dqlite.rows import Row
+from dbaccessor.sql.rows import Row
 
 if TYPE_CHECKING:
     from dbaccessor.dbapi.connecting import connect

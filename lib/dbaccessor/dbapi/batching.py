@@ -7,10 +7,10 @@ from collections.abc import Callable
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.dqlite import statements, tokens
-from dbaccessor.dqlite.results import Result
-from dbaccessor.dqlite.statements import Statement
-from dbaccessor.dqlite.values import Value
+from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.sql import statements, tokens
+from dbaccessor.sql.statements import Statement
+from dbaccessor.sql.values import Value
 
 _MIN_ROWS: Final = 4  # A batch takes three round trips.
 _MAX_ROWS: Final = 250

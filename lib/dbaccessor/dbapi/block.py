@@ -7,7 +7,7 @@ import functools
 from collections.abc import Callable, Generator
 from typing import Any, Generic, ParamSpec, TypeVar
 
-from dbaccessor import interruptions
+from dbaccessor.support import interruptions
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")

@@ -10,17 +10,18 @@ from types import EllipsisType
 from typing import Any, Unpack
 
 from dbaccessor import errors
-from dbaccessor.blocking import shield
-from dbaccessor.blocking.session import Limits, Session
-from dbaccessor.database.database import Database
+from dbaccessor.client.aio.database import Database
+from dbaccessor.client.local_reads import levels
+from dbaccessor.client.local_reads.database import LocalDatabase
+from dbaccessor.client.local_reads.session import LocalSession
+from dbaccessor.client.sync import shield
+from dbaccessor.client.sync.session import Limits, Session
 from dbaccessor.dbapi import exceptions
 from dbaccessor.dbapi.connection import LEGACY_TRANSACTION_CONTROL, WAIT_SECONDS, Connection
-from dbaccessor.embedded import DEFAULT_DATABASE as DEFAULT_DATABASE
-from dbaccessor.embedded import clusters, settings
-from dbaccessor.embedded.settings import Location, Members, Options
-from dbaccessor.localreads import levels
-from dbaccessor.localreads.database import LocalDatabase
-from dbaccessor.localreads.session import LocalSession
+from dbaccessor.standalone import DEFAULT_DATABASE as DEFAULT_DATABASE
+from dbaccessor.standalone import settings
+from dbaccessor.standalone.program import clusters
+from dbaccessor.standalone.settings import Location, Members, Options
 
 START_SECONDS = 60
 

@@ -14,16 +14,17 @@ from collections.abc import Callable, Generator, Iterable
 from types import EllipsisType
 from typing import Any, Final, TypeVar, cast
 
-from dbaccessor import errors, interruptions
+from dbaccessor import errors
 from dbaccessor.dbapi import batching, conversion, dumps, exceptions, pragmas, rewriting
 from dbaccessor.dbapi.block import Block
 from dbaccessor.dbapi.cursor import Cursor
 from dbaccessor.dbapi.extensions import Extensions
 from dbaccessor.dbapi.transactions import LocalQueries, Session, Transactions
-from dbaccessor.dqlite import statements, tokens
-from dbaccessor.dqlite.parameters import Parameters
-from dbaccessor.dqlite.results import Result, Rows, TypedResult
-from dbaccessor.dqlite.statements import Kind, Statement
+from dbaccessor.dqlite.protocol.results import Result, Rows, TypedResult
+from dbaccessor.sql import statements, tokens
+from dbaccessor.sql.parameters import Parameters
+from dbaccessor.sql.statements import Kind, Statement
+from dbaccessor.support import interruptions
 
 log = logging.getLogger(__name__)
 

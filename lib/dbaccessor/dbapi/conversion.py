@@ -9,12 +9,12 @@ import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
-from dbaccessor import interruptions
 from dbaccessor.dbapi.exceptions import OperationalError, ProgrammingError
-from dbaccessor.dqlite.parameters import Parameters
-from dbaccessor.dqlite.statements import Statement
-from dbaccessor.dqlite.tokens import quoted
-from dbaccessor.dqlite.values import InvalidText, Value
+from dbaccessor.sql.parameters import Parameters
+from dbaccessor.sql.statements import Statement
+from dbaccessor.sql.tokens import quoted
+from dbaccessor.sql.values import InvalidText, Value
+from dbaccessor.support import interruptions
 
 Converter = Callable[[bytes], object]
 

@@ -9,15 +9,15 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Protocol
 
 from dbaccessor import errors
+from dbaccessor.client.local_reads.queries import PartWithInvalidText, RowsWithValidText, Streamed
 from dbaccessor.dbapi import conversion
 from dbaccessor.dbapi.exceptions import OperationalError, ProgrammingError, translate
 from dbaccessor.dbapi.transactions import Transactions
-from dbaccessor.dqlite.large_result import LargeRows
-from dbaccessor.dqlite.parameters import Parameters
-from dbaccessor.dqlite.results import Result, TypedResult
-from dbaccessor.dqlite.rows import Row, named
-from dbaccessor.dqlite.values import InvalidText
-from dbaccessor.localreads.queries import PartWithInvalidText, RowsWithValidText, Streamed
+from dbaccessor.dqlite.protocol.large_result import LargeRows
+from dbaccessor.dqlite.protocol.results import Result, TypedResult
+from dbaccessor.sql.parameters import Parameters
+from dbaccessor.sql.rows import Row, named
+from dbaccessor.sql.values import InvalidText
 
 Description = tuple[tuple[str, None, None, None, None, None, None], ...]
 

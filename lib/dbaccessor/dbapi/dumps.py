@@ -12,9 +12,9 @@ from typing import Final
 
 from dbaccessor.dbapi import rewriting
 from dbaccessor.dbapi.rewriting import Edit
-from dbaccessor.dqlite import tokens
-from dbaccessor.dqlite.rows import Rows
-from dbaccessor.dqlite.tokens import quoted
+from dbaccessor.sql import tokens
+from dbaccessor.sql.rows import Rows
+from dbaccessor.sql.tokens import quoted
 
 _TEXT: Final = r"'((?:[^']++|'')*+)'"
 _VIRTUAL_TABLE: Final = re.compile(

@@ -10,21 +10,20 @@ import sqlite3
 from collections.abc import Callable
 from typing import Any, Final, NoReturn
 
-from dbaccessor import interruptions
 from dbaccessor.dbapi import exceptions, rewriting
 from dbaccessor.dbapi.transactions import LocalQueries
-from dbaccessor.dqlite import parameters, statements
-from dbaccessor.dqlite.results import Result
-from dbaccessor.dqlite.statements import Kind, Statement
-from dbaccessor.dqlite.values import Value
-from dbaccessor.dqlite.workarounds import widerows
+from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.sql import parameters, statements, wide_rows
+from dbaccessor.sql.statements import Kind, Statement
+from dbaccessor.sql.values import Value
+from dbaccessor.support import interruptions
 
 log = logging.getLogger(__name__)
 
 _LIMITS: Final = {
     sqlite3.SQLITE_LIMIT_LENGTH: 64 << 20,
     sqlite3.SQLITE_LIMIT_SQL_LENGTH: statements.MAX_SQL_BYTES,
-    sqlite3.SQLITE_LIMIT_COLUMN: widerows.MAX_COLUMNS,
+    sqlite3.SQLITE_LIMIT_COLUMN: wide_rows.MAX_COLUMNS,
     sqlite3.SQLITE_LIMIT_EXPR_DEPTH: 1000,
     sqlite3.SQLITE_LIMIT_COMPOUND_SELECT: 500,
     sqlite3.SQLITE_LIMIT_VDBE_OP: 250_000_000,

@@ -1,6 +1,6 @@
 """The pragmas that belong to one connection. Its statements go over changing links, so the connection answers them.
 
-`dbaccessor.dqlite.statements` judges every other pragma, and every one that is sent from here.
+`dbaccessor.sql.statements` judges every other pragma, and every one that is sent from here.
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from dbaccessor.dbapi.exceptions import NotSupportedError, ProgrammingError
-from dbaccessor.dqlite import tokens
-from dbaccessor.dqlite.rows import Rows
+from dbaccessor.sql import tokens
+from dbaccessor.sql.rows import Rows
 
 NO_ROWS: Final = Rows((), ())
 # The connection itself gives these their effect.

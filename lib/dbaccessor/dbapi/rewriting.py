@@ -1,6 +1,6 @@
 """Writes into a statement's text what SQLite would keep in the connection, because the leader's links are shared.
 
-The new text is checked like any other, so nothing here can get past `dbaccessor.dqlite.statements`.
+The new text is checked like any other, so nothing here can get past `dbaccessor.sql.statements`.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from dbaccessor.dbapi.exceptions import NotSupportedError
-from dbaccessor.dqlite import tokens
-from dbaccessor.dqlite.statements import Statement
-from dbaccessor.dqlite.tokens import Token
-from dbaccessor.dqlite.values import Value
+from dbaccessor.sql import tokens
+from dbaccessor.sql.statements import Statement
+from dbaccessor.sql.tokens import Token
+from dbaccessor.sql.values import Value
 
 _COUNTER: Final = re.compile(r"\b(last_insert_rowid|changes|total_changes)\s*\(", re.IGNORECASE)
 _LIKE: Final = re.compile(r"\blike\b", re.IGNORECASE)

@@ -10,9 +10,9 @@ from collections.abc import Callable
 from typing import Final
 
 from dbaccessor.dbapi.exceptions import NotSupportedError
-from dbaccessor.dqlite import tokens
-from dbaccessor.dqlite.rows import Rows
-from dbaccessor.dqlite.statements import Kind, Statement
+from dbaccessor.sql import tokens
+from dbaccessor.sql.rows import Rows
+from dbaccessor.sql.statements import Kind, Statement
 
 LIFETIME: Final = "a temporary table, view or trigger lasts only until its transaction ends"
 _IN_BOTH: Final = (

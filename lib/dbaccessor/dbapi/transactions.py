@@ -7,14 +7,14 @@ from collections.abc import Callable
 from typing import Final, Protocol, TypeVar, runtime_checkable
 
 from dbaccessor import errors
+from dbaccessor.client.local_reads.queries import Definitions
 from dbaccessor.dbapi import pragmas, temporary_names
 from dbaccessor.dbapi.exceptions import NotSupportedError
-from dbaccessor.dqlite import statements, tokens
-from dbaccessor.dqlite.results import Result
-from dbaccessor.dqlite.rows import Rows
-from dbaccessor.dqlite.statements import Kind, Statement
-from dbaccessor.dqlite.values import Value
-from dbaccessor.localreads.queries import Definitions
+from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.sql import statements, tokens
+from dbaccessor.sql.rows import Rows
+from dbaccessor.sql.statements import Kind, Statement
+from dbaccessor.sql.values import Value
 
 _READONLY: Final = 8
 _INTERRUPTED_COMMIT: Final = errors.Indefinite("an exception has interrupted it, so its outcome is unknown")
@@ -29,7 +29,7 @@ _T = TypeVar("_T")
 
 
 class Session(Protocol):
-    """What a connection runs on. `dbaccessor.blocking.session.Session` describes the methods."""
+    """What a connection runs on. `dbaccessor.client.sync.session.Session` describes the methods."""
 
     in_transaction: bool
     foreign_keys: bool
@@ -45,7 +45,7 @@ class Session(Protocol):
 
 @runtime_checkable
 class LocalQueries(Protocol):
-    """A session with local reads. `dbaccessor.localreads.session.LocalSession` describes the methods."""
+    """A session with local reads. `dbaccessor.client.local_reads.session.LocalSession` describes the methods."""
 
     def run_here(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result | str: ...
     def close_results(self) -> None: ...

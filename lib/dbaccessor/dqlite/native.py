@@ -14,12 +14,12 @@ import cffi
 
 from dbaccessor import errors
 from dbaccessor.dqlite import library_file
-from dbaccessor.dqlite.workarounds import walguard
+from dbaccessor.dqlite.workarounds import wal_guard
 
 OLDEST = (1, 18, 0)
 # Versions on which the functional tests have passed. Debian 13's package 1.18.1 reports 1.18.0; `scripts/debian13` runs
 # the tests on it. On any other version, the unit's status says that the library is unproven, and
-# `dbaccessor.network.succession` is off. To prove a version, add it here first, and then run the tests.
+# `dbaccessor.member.proxy.fast_election` is off. To prove a version, add it here first, and then run the tests.
 PROVEN = frozenset({"1.18.0", "1.18.4", "1.18.7"})
 
 LIBRARY_VARIABLE = library_file.LIBRARY_VARIABLE
@@ -131,6 +131,6 @@ def load() -> Library:
         raise errors.LibraryTooOld(f"{needed}, and {path} cannot be loaded: {error}. {remedy()}") from error
     if library.version_info < OLDEST:
         raise errors.LibraryTooOld(f"{needed}, and {path} is {library.version}. {remedy()}")
-    if problem := walguard.install(path, is_pinned=library.pinned):
+    if problem := wal_guard.install(path, is_pinned=library.pinned):
         raise errors.LibraryTooOld(f"the guards against lost data cannot attach to SQLite, because {problem}")
     return library

@@ -19,9 +19,9 @@ from typing import Any, Final
 
 from dbaccessor import errors, timing
 from dbaccessor.dqlite import native
-from dbaccessor.dqlite.raft import disklog, fileformat, snapshotpace
-from dbaccessor.dqlite.raft.disklog import LastEntry
-from dbaccessor.dqlite.workarounds import nodehandle
+from dbaccessor.dqlite.raft import disk_log, file_format, snapshot_pace
+from dbaccessor.dqlite.raft.disk_log import LastEntry
+from dbaccessor.dqlite.workarounds import node_handle
 
 log = logging.getLogger(__name__)
 
@@ -33,7 +33,7 @@ _BUSY_TIMEOUT_MS: Final = 1000
 
 def new_id() -> int:
     """Return a random Dqlite id, never one that founds a cluster."""
-    while (candidate := secrets.randbelow(nodehandle.MAX_ID) + 1) in FOUNDING_IDS:
+    while (candidate := secrets.randbelow(node_handle.MAX_ID) + 1) in FOUNDING_IDS:
         pass
     return candidate
 
@@ -94,16 +94,16 @@ class Node:
         # Check the files first, because a start that fails inside the library leaks its listening socket.
         _check_files(self.directory, f"start of {self.name}", self.dqlite_id)
         library, c = self._library, self._library.c
-        handle = nodehandle.create(library, self.dqlite_id, self.name, self.directory)
+        handle = node_handle.create(library, self.dqlite_id, self.name, self.directory)
         try:
             # Read the term while the files do not change: no other node holds the lock, and this one has not started.
-            self.stored_term = disklog.stored_term(self.directory)
+            self.stored_term = disk_log.stored_term(self.directory)
             code = c.dqlite_node_set_bind_address(handle, self.bind_address.encode())
-            nodehandle.check(library, handle, f"binding {self.name} to {self.bind_address}", code, passes=True)
-            settings = nodehandle.snapshot_settings(library, handle)
+            node_handle.check(library, handle, f"binding {self.name} to {self.bind_address}", code, passes=True)
+            settings = node_handle.snapshot_settings(library, handle)
             for operation, code in self._configure(handle, is_paced=settings is not None):
-                nodehandle.check(library, handle, f"{operation} of {self.name}", code)
-            nodehandle.check(library, handle, f"start of {self.name}", c.dqlite_node_start(handle))
+                node_handle.check(library, handle, f"{operation} of {self.name}", code)
+            node_handle.check(library, handle, f"start of {self.name}", c.dqlite_node_start(handle))
         except BaseException:
             c.dqlite_node_destroy(handle)
             self._callback = None
@@ -114,7 +114,9 @@ class Node:
     def pace_snapshots(self) -> None:
         """Adapt the time of the next snapshot to the node's files. Call this whenever their names have changed."""
         with contextlib.suppress(OSError):  # The node has just deleted a file, so another call follows.
-            pace = snapshotpace.choose(snapshotpace.measure(self.directory), self._spread, pinned=self._library.pinned)
+            pace = snapshot_pace.choose(
+                snapshot_pace.measure(self.directory), self._spread, pinned=self._library.pinned
+            )
             with self._settings_lock:
                 if (settings := self._snapshot_settings) is not None:
                     settings[1], settings[0] = pace.trailing, pace.threshold
@@ -134,10 +136,10 @@ class Node:
         if self._library.has("dqlite_node_set_busy_timeout"):
             yield "setting the busy timeout", c.dqlite_node_set_busy_timeout(handle, _BUSY_TIMEOUT_MS)
         # Take no snapshot within the start. After `recover`, it would get term 1, and so count as the oldest one.
-        after = kept = snapshotpace.MAX_KEPT_ENTRIES
+        after = kept = snapshot_pace.MAX_KEPT_ENTRIES
         if not is_paced:
             log.warning("libdqlite %s takes snapshots only by the number of transactions", self._library.version)
-            after = snapshotpace.choose(snapshotpace.Sizes(), self._spread).threshold
+            after = snapshot_pace.choose(snapshot_pace.Sizes(), self._spread).threshold
         yield f"a snapshot after {after} transactions", c.dqlite_node_set_snapshot_params(handle, after, kept)
 
     def stop(self) -> None:
@@ -148,7 +150,7 @@ class Node:
             handle, self._handle, self._snapshot_settings = self._handle, None, None
         code = self._library.c.dqlite_node_stop(handle)
         if code != 0:
-            log.warning("stop of %s returned %d: %s", self.name, code, nodehandle.message(self._library, handle))
+            log.warning("stop of %s returned %d: %s", self.name, code, node_handle.message(self._library, handle))
         self._library.c.dqlite_node_destroy(handle)
         self._callback = None
 
@@ -176,17 +178,17 @@ def _check_files(directory: Path, operation: str, dqlite_id: int) -> None:
     Raises Refused if these files would make the library abort, hang or skip entries. Raises NotReady if the files
     with the node's vote cannot be read or written.
     """
-    with nodehandle.locked(directory):
+    with node_handle.locked(directory):
         try:
-            hazard = disklog.hazard(directory)
-        except fileformat.UnknownFormat as error:
+            hazard = disk_log.hazard(directory)
+        except file_format.UnknownFormat as error:
             hazard = str(error)
         except OSError:
             hazard = ""  # Go on: the library will meet the same error, and can tell whether the data caused it.
         if hazard:
             raise errors.Refused(f"{operation}: {hazard}")
         try:
-            disklog.keep_one_vote(directory, dqlite_id)
+            disk_log.keep_one_vote(directory, dqlite_id)
         except OSError as error:
             raise errors.NotReady(f"{operation}: no access to the node's vote: {error.strerror or error}") from error
 
@@ -200,7 +202,7 @@ def recover(directory: Path, dqlite_id: int, name: str) -> None:
     """
     library = native.load()
     _check_files(directory, f"recovery of {name}", dqlite_id)
-    handle = nodehandle.create(library, dqlite_id, name, directory)
+    handle = node_handle.create(library, dqlite_id, name, directory)
     try:
         address = library.ffi.new("char[]", name.encode())
         infos = library.ffi.new("dqlite_node_info_ext[1]")
@@ -208,7 +210,7 @@ def recover(directory: Path, dqlite_id: int, name: str) -> None:
         infos[0].id = dqlite_id
         infos[0].address = int(library.ffi.cast("uintptr_t", address))
         infos[0].dqlite_role = 0  # A voter.
-        nodehandle.check(library, handle, f"recovery of {name}", library.c.dqlite_node_recover_ext(handle, infos, 1))
+        node_handle.check(library, handle, f"recovery of {name}", library.c.dqlite_node_recover_ext(handle, infos, 1))
     finally:
         library.c.dqlite_node_destroy(handle)
 
@@ -217,12 +219,12 @@ def last_entry(directory: Path, dqlite_id: int, name: str) -> LastEntry:
     """Return the newest entry of the log in `directory`, index 0 if there is none. No node may run there."""
     library = native.load()
     _check_files(directory, f"reading of the log of {name}", dqlite_id)
-    with nodehandle.locked(directory):
-        handle = nodehandle.create(library, dqlite_id, name, directory)
+    with node_handle.locked(directory):
+        handle = node_handle.create(library, dqlite_id, name, directory)
         try:
             index, term = library.ffi.new("uint64_t *"), library.ffi.new("uint64_t *")
             code = library.c.dqlite_node_describe_last_entry(handle, index, term)
-            nodehandle.check(library, handle, f"reading the last entry of {name}", code)
+            node_handle.check(library, handle, f"reading the last entry of {name}", code)
             return LastEntry(term=int(term[0]), index=int(index[0]))
         finally:
             library.c.dqlite_node_destroy(handle)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from dbaccessor.dqlite.wire import Member, Role
+from dbaccessor.dqlite.protocol.wire import Member, Role
 
 VOTERS = 3
 STANDBYS = 3

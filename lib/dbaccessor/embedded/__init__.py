@@ -1,7 +1,1 @@
-"""A member that a program starts with one call, and that runs in a process of its own.
-
-In the program, which is the member's user: `clusters`, `keeper`, `launching` and `exiting`. In the member's process:
-`launcher`, `member`, `users` and `founding`. The two sides exchange `messages`.
-"""
-
-DEFAULT_DATABASE = "main"
+"""Holds `launcher.py` at its released path, from which running programs of any version start their member."""

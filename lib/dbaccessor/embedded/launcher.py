@@ -28,8 +28,9 @@ CRASH_FILE: Final = "member.stderr"
 def _main(state_dir: Path) -> None:
     search_path, needed = json.loads(os.environ.pop(VARIABLE))
     _import_package(search_path)
-    from dbaccessor.embedded import owner, sockets
-    from dbaccessor.state import directorylock
+    from dbaccessor.standalone import sockets
+    from dbaccessor.standalone.process import owner
+    from dbaccessor.state import directory_lock
 
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
@@ -37,19 +38,19 @@ def _main(state_dir: Path) -> None:
         try:
             owner.become(state_dir, needed)
             state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-            lock.enter_context(directorylock.sole_owner(state_dir, sockets.LOCK))
+            lock.enter_context(directory_lock.sole_owner(state_dir, sockets.LOCK))
             listener = sockets.listen(state_dir, lock)
             if pid := os.fork():
                 os.write(1, b"%d" % pid)
                 os._exit(0)
-        except directorylock.Owned:
+        except directory_lock.Owned:
             os.write(1, b"0")
             return
         except OSError as error:
             sys.exit(str(error))
         first_user = socket.socket(fileno=os.dup(0))
         _redirect_streams(state_dir)
-        from dbaccessor.embedded import member
+        from dbaccessor.standalone.process import member
 
         member.run_for_users(state_dir, lock, listener, first_user)
 

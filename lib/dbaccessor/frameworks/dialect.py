@@ -14,10 +14,9 @@ from sqlalchemy.dialects.sqlite.base import SQLiteCompiler, SQLiteDialect, SQLit
 from sqlalchemy.engine import URL, Connection
 
 from dbaccessor import dbapi
-from dbaccessor.dqlite import sqlfunctions
-from dbaccessor.dqlite.content import owntables
-from dbaccessor.dqlite.workarounds import columntypes
-from dbaccessor.frameworks.asyncconnection import ThreadedConnection
+from dbaccessor.dqlite import udf_loader
+from dbaccessor.frameworks.async_connection import ThreadedConnection
+from dbaccessor.sql import column_types, internal_tables
 
 # Queries before a transaction's first write run by themselves, as with sqlite3. SERIALIZABLE locks at the first query.
 _LEVELS: Final = ("READ COMMITTED", "SERIALIZABLE", "AUTOCOMMIT")
@@ -135,14 +134,14 @@ class Dialect(SQLiteDialect):
         return bool(self.get_driver_connection(dbapi_conn).commits_each_write)
 
     def get_table_names(self, connection: Connection, *args: Any, **kw: Any) -> list[str]:
-        own = {name for name, sql in connection.exec_driver_sql(owntables.QUERY) if owntables.is_own(sql)}
+        own = {name for name, sql in connection.exec_driver_sql(internal_tables.QUERY) if internal_tables.is_own(sql)}
         return [name for name in super().get_table_names(connection, *args, **kw) if name not in own]
 
     def _get_server_version_info(self, connection: Connection) -> tuple[int, ...]:
         return tuple(map(int, connection.exec_driver_sql("SELECT sqlite_version()").scalar_one().split(".")))
 
     def _resolve_type_affinity(self, type_: str) -> Any:
-        return super()._resolve_type_affinity(columntypes.as_declared(type_))
+        return super()._resolve_type_affinity(column_types.as_declared(type_))
 
 
 class AsyncDialect(Dialect):
@@ -168,4 +167,4 @@ class AsyncDialect(Dialect):
         dbapi_connection.close()
 
 
-sqlfunctions.want("sqlalchemy")
+udf_loader.want("sqlalchemy")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dbaccessor.dqlite.functions import FUNCTIONS
+from dbaccessor.dqlite.udf_bindings import FUNCTIONS
 from dbaccessor.frameworks.matching import search
 
 

@@ -17,29 +17,30 @@ from dataclasses import dataclass
 
 import msgspec
 
-from dbaccessor import errors, naturalorder
-from dbaccessor.database.connectors import Connector
+from dbaccessor import errors
+from dbaccessor.client.aio.namespaces import Databases
+from dbaccessor.client.connectors import Connector
 from dbaccessor.dqlite import quorum
-from dbaccessor.dqlite.connection import Role
-from dbaccessor.dqlite.localnode import LocalNode
-from dbaccessor.dqlite.raft import disklog
-from dbaccessor.member.clusterview import ClusterView
+from dbaccessor.dqlite.local_node import LocalNode
+from dbaccessor.dqlite.protocol.connection import Role
+from dbaccessor.dqlite.raft import disk_log
+from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.executor import Executor
 from dbaccessor.member.monitor import Monitor
-from dbaccessor.member.ownnode import OwnNode
-from dbaccessor.member.peerwatch import PeerWatch
+from dbaccessor.member.node_manager import OwnNode
+from dbaccessor.member.peer_watch import PeerWatch
+from dbaccessor.member.policy import forced_rebuild, remedies
+from dbaccessor.member.policy.actions import Reconfigure
+from dbaccessor.member.policy.decide import restart_problem
+from dbaccessor.member.proxy.advertisement import Presence
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure, StatusRecord
 from dbaccessor.network.dial import Dialer, DialError
-from dbaccessor.network.preamble import MembershipRequest, Outcome
-from dbaccessor.network.presence import Presence
-from dbaccessor.policy import forcedrebuild, remedies
-from dbaccessor.policy.actions import Reconfigure
-from dbaccessor.policy.decide import restart_problem
-from dbaccessor.schema.namespaces import Databases
+from dbaccessor.network.handshake import MembershipRequest, Outcome
 from dbaccessor.state.identity import Identity, controller_of
 from dbaccessor.state.store import Store
 from dbaccessor.status import Absence, Handover
+from dbaccessor.support import natural_order
 
 log = logging.getLogger(__name__)
 
@@ -92,7 +93,7 @@ class Commands:
             await self.own.stop()
             if ran:
                 # Record where the closed segments of the log end, so that the next start notices a missing segment.
-                self.roster.known.save(closed=disklog.closed_until(self.store.data_dir))
+                self.roster.known.save(closed=disk_log.closed_until(self.store.data_dir))
             self.monitor.publish()
 
     async def finish(self) -> None:
@@ -159,7 +160,7 @@ class Commands:
                 )
             else:
                 voters = frozenset(m.name for m in cluster_view.members if m.role == Role.VOTER)
-                plan = forcedrebuild.plan(self.monitor.view(cluster_view, self.executor.damage), voters, force=force)
+                plan = forced_rebuild.plan(self.monitor.view(cluster_view, self.executor.damage), voters, force=force)
                 outcome = Outcome(False, plan) if isinstance(plan, str) else await self._go_on_alone(plan, problem)
         level = logging.WARNING if force or outcome.done else logging.INFO
         log.log(level, "rebuild-cluster%s: %s", " with force" if force else "", outcome.reason)
@@ -168,7 +169,7 @@ class Commands:
 
     async def _go_on_alone(self, planned: Reconfigure, connection_problem: str) -> Outcome:
         before = self.monitor.identity
-        left_behind = ", ".join(naturalorder.sort(planned.dropping)) or "none"
+        left_behind = ", ".join(natural_order.sort(planned.dropping)) or "none"
         done = f"this node is the only member now, left behind: {left_behind}"
         if planned.gives_up:
             done += f"; {planned.gives_up}"
@@ -214,7 +215,7 @@ class Commands:
         sound = view.alive - view.ailing.keys()
         fit = {i: m for i, m in members.items() if m.role is Role.VOTER and m.dqlite_id in sound}
         if successor is None or successor not in fit.values():
-            choices = ", ".join(units.get(i, i) for i in naturalorder.sort(fit))
+            choices = ", ".join(units.get(i, i) for i in natural_order.sort(fit))
             return Outcome(False, f"{target} is no sound voter of this cluster; choose one of {choices}")
         deadline = asyncio.get_running_loop().time() + _PATIENCE_SECONDS
         with closing(await self.connector.to_member(view.leader, deadline=deadline)) as connection:

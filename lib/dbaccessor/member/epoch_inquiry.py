@@ -6,12 +6,12 @@ import asyncio
 
 from dbaccessor import errors
 from dbaccessor.conf import ControllerConf
+from dbaccessor.member.policy import tentative_epoch
+from dbaccessor.member.policy.tentative_epoch import Other, Verdict
+from dbaccessor.member.proxy.advertisement import Presence
 from dbaccessor.member.waits import Departure
 from dbaccessor.network import inquiry
-from dbaccessor.network.preamble import Answer
-from dbaccessor.network.presence import Presence
-from dbaccessor.policy import tentative_epoch
-from dbaccessor.policy.tentative_epoch import Other, Verdict
+from dbaccessor.network.handshake import Answer
 from dbaccessor.state.identity import Identity
 
 _STOP_CHECK_SECONDS = 0.1

@@ -3,7 +3,7 @@
 An Action changes the node, its data or its identity.
 
 If a kill, a full disk or a silent leader interrupts an Action, the worker continues later from the files on disk. For a
-change that needs several steps, these files include a journal (`dbaccessor.state.diskchanges`).
+change that needs several steps, these files include a journal (`dbaccessor.state.disk_changes`).
 """
 
 from __future__ import annotations
@@ -19,22 +19,22 @@ import msgspec
 from dbaccessor import errors
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite import node as dqlite_node
-from dbaccessor.dqlite import nodedir
-from dbaccessor.dqlite.raft import disklog
-from dbaccessor.dqlite.workarounds import datacopy, newterm
+from dbaccessor.dqlite import node_dir
+from dbaccessor.dqlite.raft import disk_log
+from dbaccessor.dqlite.workarounds import data_copy, new_term
 from dbaccessor.member import epoch_inquiry
-from dbaccessor.member.leaderproof import LeaderProof
+from dbaccessor.member.commit_barrier import LeaderProof
 from dbaccessor.member.monitor import Monitor
-from dbaccessor.member.ownnode import OwnNode
+from dbaccessor.member.node_manager import OwnNode
+from dbaccessor.member.policy import actions, tentative_epoch
+from dbaccessor.member.proxy.advertisement import Presence
 from dbaccessor.member.records import MemberRecords
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure, StatusRecord
 from dbaccessor.network.dial import RefusedByPeer
-from dbaccessor.network.preamble import MembershipRequest
-from dbaccessor.network.presence import Presence
-from dbaccessor.policy import actions, tentative_epoch
-from dbaccessor.state import diskchanges
-from dbaccessor.state.diskhealth import Disk
+from dbaccessor.network.handshake import MembershipRequest
+from dbaccessor.state import disk_changes
+from dbaccessor.state.disk_health import Disk
 from dbaccessor.state.identity import Epoch, Identity, Tentative
 from dbaccessor.state.store import Store
 
@@ -80,7 +80,7 @@ class Executor:
         clock = asyncio.get_running_loop()
         if not self._needs_new_process:
             try:
-                log.warning("%s", diskchanges.finish(self.store))
+                log.warning("%s", disk_changes.finish(self.store))
                 return
             except errors.Refused as error:
                 # libdqlite now keeps the directory locked, so this process has to end. Pause first, so that an operator
@@ -158,7 +158,7 @@ class Executor:
         self.status_record.set_state("bootstrapping", action.reason)
         try:
             identity = await _finish_in_thread(
-                diskchanges.bootstrap,
+                disk_changes.bootstrap,
                 self.store,
                 cluster_uuid=conf.cluster_uuid,
                 controller_id=conf.controller_id,
@@ -178,7 +178,7 @@ class Executor:
             await self.stop_node()
             await self.proof.require(action.leader)
         if not self.own.running:
-            if action.anew or not nodedir.has_data(self.store.data_dir):
+            if action.anew or not node_dir.has_data(self.store.data_dir):
                 identity = await self._copy_data(action.leader, identity)
             await self._start_node()
         request = MembershipRequest(
@@ -215,11 +215,11 @@ class Executor:
         try:
             reader, writer = await self.presence.dialer.open_stream(leader, "copy")
             try:
-                if not await datacopy.fetch(reader, staging, show, min_bytes=datacopy.MIN_BYTES):
+                if not await data_copy.fetch(reader, staging, show, min_bytes=data_copy.MIN_BYTES):
                     return identity
             finally:
                 writer.transport.abort()
-            copied = await _finish_in_thread(disklog.cut, staging)
+            copied = await _finish_in_thread(disk_log.cut, staging)
             renewed = msgspec.structs.replace(identity, dqlite_id=dqlite_node.new_id(), state="joining")
             identity = await _finish_in_thread(store.replace_with_staging, renewed)
             self.monitor.become(identity)
@@ -269,10 +269,10 @@ class Executor:
         log.warning("this node becomes the only member: %s", action.reason)
         await self.stop_node()
         await self.presence.proxy.drop_connections()
-        # Save the members in case an earlier save failed, because `diskchanges.go_on_alone` reads them from disk.
+        # Save the members in case an earlier save failed, because `disk_changes.go_on_alone` reads them from disk.
         self.roster.known.save()
         try:
-            await _finish_in_thread(diskchanges.go_on_alone, self.store, identity, action.dropping, action.new_id)
+            await _finish_in_thread(disk_changes.go_on_alone, self.store, identity, action.dropping, action.new_id)
         except (errors.DbAccessorError, OSError) as error:
             if self.store.identity() != identity:
                 raise RuntimeError(
@@ -316,12 +316,12 @@ class Executor:
     async def _skip_terms(self) -> None:
         """Bring the node into a new term, if this is its first start in this process and no other node runs.
 
-        `newterm.skip_terms` says why. Later starts must not do this: a node in a newer term deposes the leader.
+        `new_term.skip_terms` says why. Later starts must not do this: a node in a newer term deposes the leader.
         """
         first, self._has_started = not self._has_started, True
         alone = not any(answer.running for answer in self.monitor.cluster_view().answers.values())
         if self.own.local is not None and first and alone:
-            await newterm.skip_terms(self.own.local, self.presence.dialer.timing)
+            await new_term.skip_terms(self.own.local, self.presence.dialer.timing)
 
     def _wait_for_room(self) -> None:
         """Raise NotReady while the disk is too full to retry a start: libdqlite leaks descriptors at each failure."""

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from dbaccessor.dqlite import localnode
+from dbaccessor.dqlite import local_node
 
 _DESCRIPTORS: Final = Path("/proc/self/fd")
 # Unlike getpeername, this option also works while a socket is still connecting.
@@ -66,7 +66,7 @@ def _belongs(entry: Path, paths: list[Path], port: int) -> bool:
     found = socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK, fileno=fd)
     try:
         if found.family == socket.AF_UNIX:
-            return localnode.is_own_name(found.getsockname()) or localnode.is_own_name(found.getpeername())
+            return local_node.is_own_name(found.getsockname()) or local_node.is_own_name(found.getpeername())
         if found.family in (socket.AF_INET, socket.AF_INET6):
             return found.getsockname()[1] == port or _peer_port(found) == port
         return False

@@ -7,23 +7,24 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from dbaccessor import __version__, naturalorder, timing
-from dbaccessor.dqlite.localnode import MemberFact
+from dbaccessor import __version__, timing
+from dbaccessor.dqlite.local_node import MemberFact
 from dbaccessor.dqlite.roles.manager import RoleManager
-from dbaccessor.member.clusterview import ClusterView
-from dbaccessor.member.ownnode import OwnNode
-from dbaccessor.member.peerwatch import PeerWatch
-from dbaccessor.member.raftlogend import LogEnd
+from dbaccessor.member.cluster_view import ClusterView
+from dbaccessor.member.node_manager import OwnNode
+from dbaccessor.member.peer_watch import PeerWatch
+from dbaccessor.member.policy import remedies, situation
+from dbaccessor.member.proxy.advertisement import Presence
+from dbaccessor.member.raft_log_end import LogEnd
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure, Problems
-from dbaccessor.network.preamble import Answer, RolesReport
-from dbaccessor.network.presence import Presence
-from dbaccessor.policy import remedies, situation
-from dbaccessor.state.diskhealth import Disk
+from dbaccessor.network.handshake import Answer, RolesReport
+from dbaccessor.state.disk_health import Disk
 from dbaccessor.state.identity import Identity
-from dbaccessor.state.startpermit import StartPermit
+from dbaccessor.state.start_permit import StartPermit
 from dbaccessor.state.store import Store
 from dbaccessor.status import Workers
+from dbaccessor.support import natural_order
 
 
 @dataclass(kw_only=True)
@@ -150,7 +151,7 @@ class Monitor:
             ),
             running=running if self.own.running else None,
             peers=self.peers.peers(self.presence.cluster),
-            members=tuple(naturalorder.sort(known)),
+            members=tuple(natural_order.sort(known)),
             strangers=self.presence.strangers,
             foreign=frozenset(members.foreign),
             unheard=frozenset(members.unheard),

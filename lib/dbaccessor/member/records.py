@@ -11,15 +11,16 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
-from dbaccessor import errors, ticks
+from dbaccessor import errors
+from dbaccessor.client.aio.database import Database
 from dbaccessor.conf import ControllerConf
-from dbaccessor.database.database import Database
-from dbaccessor.dqlite.raft import disklog
-from dbaccessor.member.clusterview import ClusterView
+from dbaccessor.dqlite.raft import disk_log
+from dbaccessor.member import node_rows
+from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure
-from dbaccessor.schema import noderows
 from dbaccessor.state.identity import Identity, Known, controller_of, merge_known
+from dbaccessor.support import ticks
 
 log = logging.getLogger(__name__)
 
@@ -95,7 +96,7 @@ class MemberRecords:
         loop = asyncio.get_running_loop()
         began = loop.time()
         try:
-            await noderows.announce(
+            await node_rows.announce(
                 self.database,
                 identity,
                 conf.own_address or "",
@@ -117,8 +118,8 @@ class MemberRecords:
         known = self.roster.known
         loads = known.loads
         if refused := _refused(known.dropped, cluster_view, identity):
-            await noderows.forget_dropped(self.database, refused)
-        rows, left_behind = await noderows.rows(self.database)
+            await node_rows.forget_dropped(self.database, refused)
+        rows, left_behind = await node_rows.rows(self.database)
         if known.loads != loads:
             return  # Meanwhile this node was reconfigured, or lost its identity. So the rows are outdated.
         if conf.generation < known.members.generation:
@@ -152,14 +153,14 @@ class MemberRecords:
             recorded_by=tuple(r.controller_id for r in others if r.generation == recorded),
             known=merge_known(unclear, [*left_behind, *current.values()]),
             role=current[identity.name].role if identity.name in current else known.members.role,
-            closed=disklog.closed_until(self.data_dir),
+            closed=disk_log.closed_until(self.data_dir),
             addresses={i: a for i, a in addresses.items() if i in listed or i not in conf.departed},
         )
         # A leader may have removed a member, and died before it deleted the member's row. So delete such rows here.
         # They would block each schema patch that needs a newer version, and clients would still get the old address.
         for row in rows if cluster_view.leading else ():
             if row.controller_id in conf.departed and row.name not in current:
-                await noderows.delete(self.database, row.name)
+                await node_rows.delete(self.database, row.name)
                 log.info("deleted the row that departed member %s left behind", row.name)
 
 

@@ -9,10 +9,10 @@ from pathlib import Path
 import msgspec
 
 from dbaccessor.conf import ConfReader, ControllerConf
-from dbaccessor.member.knownmembers import KnownMembers
-from dbaccessor.network.preamble import Answer
-from dbaccessor.network.presence import Presence
-from dbaccessor.state import knownaddresses
+from dbaccessor.member.known_members import KnownMembers
+from dbaccessor.member.proxy.advertisement import Presence
+from dbaccessor.network.handshake import Answer
+from dbaccessor.state import known_addresses
 from dbaccessor.state.identity import Move
 
 log = logging.getLogger(__name__)
@@ -36,7 +36,7 @@ class Roster:
     def listed(self) -> Mapping[str, str]:
         """Return the addresses in the file, by the members' real ids."""
         written, unmoved = self._reader.conf, msgspec.structs.replace(self.known.members, moved={})
-        return {} if written is None else knownaddresses.apply(written, unmoved).db_bind_addresses
+        return {} if written is None else known_addresses.apply(written, unmoved).db_bind_addresses
 
     @property
     def conf_problem(self) -> str | None:
@@ -61,7 +61,7 @@ class Roster:
             log.error("%s", self._reader.problem)
         if self._reader.conf is None:
             return False
-        conf, listed = knownaddresses.apply(self._reader.conf, self.known.members), self.listed
+        conf, listed = known_addresses.apply(self._reader.conf, self.known.members), self.listed
         log.info("configuration generation %d: %s", conf.generation, conf.db_bind_addresses)
         before = self.known.members
         has_run = self._presence.identity is not None and before.generation > 0 and not conf.application
@@ -76,7 +76,7 @@ class Roster:
 
     def update_addresses(self) -> None:
         members, written = self.known.members, self._reader.conf
-        corrected = None if written is None else knownaddresses.apply(written, members)
+        corrected = None if written is None else known_addresses.apply(written, members)
         if corrected != self._conf:
             self._conf = corrected
         earlier = {k.controller_id: k.address for k in members.known if k.address}

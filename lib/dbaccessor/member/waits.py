@@ -10,12 +10,12 @@ from pathlib import Path
 
 import msgspec
 
-from dbaccessor import decoding, files
-from dbaccessor.network.listener import CannotListen
-from dbaccessor.policy import actions, remedies
-from dbaccessor.state.diskhealth import Fault
+from dbaccessor.member.policy import actions, remedies
+from dbaccessor.member.proxy.listener import CannotListen
+from dbaccessor.network.tls.cert_files import BadCredentials
+from dbaccessor.state.disk_health import Fault
 from dbaccessor.status import Handover, Status, Wait
-from dbaccessor.tls.certfiles import BadCredentials
+from dbaccessor.support import decoding, files
 
 log = logging.getLogger(__name__)
 

@@ -18,11 +18,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final, NoReturn
 
-from dbaccessor import errors, ticks
+from dbaccessor import errors
 from dbaccessor.dqlite import native
-from dbaccessor.dqlite.localnode import LocalNode
+from dbaccessor.dqlite.local_node import LocalNode
 from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
 from dbaccessor.member.cpu_timer import CpuTimer
+from dbaccessor.support import ticks
 
 log = logging.getLogger(__name__)
 

@@ -1,8 +1,8 @@
 """The worker that owns this controller's Dqlite node. It looks, decides, acts, and looks again.
 
 One loop makes all changes to the node. It reads controller.conf, looks (`dbaccessor.member.monitor`), asks `decide`
-(`dbaccessor.policy.decide`), and carries out the one Action that `decide` returns (`dbaccessor.member.executor`).
-Commands from outside run between two steps of the loop (`dbaccessor.member.commands`).
+(`dbaccessor.member.policy.decide`), and carries out the one Action that `decide` returns
+(`dbaccessor.member.executor`). Commands from outside run between two steps of the loop (`dbaccessor.member.commands`).
 
 Other tasks run at the same time, and stop the node only through a command. They poll the other controllers, keep
 records about members, do the leader's duties, report news to the charm, and watch the write-ahead log. Dqlite's role
@@ -21,51 +21,52 @@ from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from pathlib import Path
 from typing import Any
 
-from dbaccessor import errors, ticks
+from dbaccessor import errors
 from dbaccessor.backup import streaming
 from dbaccessor.backup.archive import Manifest
+from dbaccessor.client.aio.confirm import Confirmer
+from dbaccessor.client.aio.namespaces import CONTROLLER, Databases
+from dbaccessor.client.connectors import MemberConnector
 from dbaccessor.conf import FILE_NAME, ControllerConf
-from dbaccessor.database.confirm import Confirmer
-from dbaccessor.database.connectors import MemberConnector
-from dbaccessor.dqlite.growth import value_limit
+from dbaccessor.dqlite.protocol.wire import Member
 from dbaccessor.dqlite.roles.manager import RoleManager
-from dbaccessor.dqlite.wire import Member
+from dbaccessor.dqlite.workarounds import value_limit
 from dbaccessor.dqlite.workarounds.blocked_loop import BlockedLoopWatch
-from dbaccessor.dqlite.workarounds.snapshotwriting import SnapshotWriting
-from dbaccessor.dqlite.workarounds.walwatch import WalWatch
+from dbaccessor.dqlite.workarounds.snapshot_writing import SnapshotWriting
+from dbaccessor.dqlite.workarounds.wal_watch import WalWatch
 from dbaccessor.member import forks, watchdog
-from dbaccessor.member.addresswatch import AddressWatch
-from dbaccessor.member.clusterview import ClusterView
+from dbaccessor.member.address_watch import AddressWatch
+from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.commands import Commands
+from dbaccessor.member.commit_barrier import LeaderProof
 from dbaccessor.member.executor import Executor
-from dbaccessor.member.knownmembers import KnownMembers
-from dbaccessor.member.leader import localleader
-from dbaccessor.member.leader.changegate import ChangeGate
+from dbaccessor.member.known_members import KnownMembers
+from dbaccessor.member.leader import local_leader
+from dbaccessor.member.leader.change_gate import ChangeGate
 from dbaccessor.member.leader.duties import LeaderDuties
-from dbaccessor.member.leader.localleader import LocalLeader
+from dbaccessor.member.leader.local_leader import LocalLeader
 from dbaccessor.member.leader.membership import Membership
-from dbaccessor.member.leaderproof import LeaderProof
 from dbaccessor.member.monitor import Monitor
-from dbaccessor.member.ownnode import OwnNode
-from dbaccessor.member.peerwatch import PeerWatch
+from dbaccessor.member.node_manager import OwnNode
+from dbaccessor.member.peer_watch import PeerWatch
+from dbaccessor.member.policy import actions, decide
+from dbaccessor.member.proxy.advertisement import Presence
 from dbaccessor.member.records import MemberRecords
-from dbaccessor.member.reporting import statusdocument
-from dbaccessor.member.reporting.charmhooks import CharmHooks
+from dbaccessor.member.reporting import status_document
+from dbaccessor.member.reporting.charm_hooks import CharmHooks
 from dbaccessor.member.reporting.metrics import Metrics
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure, Problems, StatusRecord
-from dbaccessor.network.preamble import Hello, MembershipRequest, Outcome
-from dbaccessor.network.presence import Presence
-from dbaccessor.network.raftterms import Terms
-from dbaccessor.policy import actions, decide
-from dbaccessor.schema.namespaces import CONTROLLER, Databases
-from dbaccessor.state import directorylock
-from dbaccessor.state.diskhealth import Disk
+from dbaccessor.network.handshake import Hello, MembershipRequest, Outcome
+from dbaccessor.network.raft_terms import Terms
+from dbaccessor.network.tls import cert_files
+from dbaccessor.state import directory_lock
+from dbaccessor.state.disk_health import Disk
 from dbaccessor.state.identity import Identity
-from dbaccessor.state.startpermit import StartPermit
+from dbaccessor.state.start_permit import StartPermit
 from dbaccessor.state.store import Store
 from dbaccessor.status import Status, Workers
-from dbaccessor.tls import certfiles
+from dbaccessor.support import ticks
 
 log = logging.getLogger(__name__)
 
@@ -79,7 +80,7 @@ class Worker:
 
     `application` is the version of the program that embeds this package. Each controller writes its version into the
     database, where the others read it. The attribute `databases` holds the cluster's databases, and `commands` carries
-    out what operators and the service manager want. For `start_permit` see `dbaccessor.state.startpermit`.
+    out what operators and the service manager want. For `start_permit` see `dbaccessor.state.start_permit`.
     `request_hook` asks the charm to run a hook. `workers` returns the state of the program's own workers.
     """
 
@@ -100,14 +101,14 @@ class Worker:
         self._own = own = OwnNode(store.data_dir)
         self.metrics = metrics = Metrics()
         disk, view = Disk(state_dir), self._cluster_view
-        gate = ChangeGate(lambda: localleader.connect(own))
+        gate = ChangeGate(lambda: local_leader.connect(own))
 
         # The other controllers.
         self._presence = presence = Presence(
             self._on_request,
             self._on_call,
             wake.set,
-            state_dir / certfiles.DIRECTORY,
+            state_dir / cert_files.DIRECTORY,
             terms=lambda: own.terms,
             data_dir=store.data_dir,
             on_refused=metrics.refused,
@@ -190,7 +191,7 @@ class Worker:
         )
 
         # What others are told.
-        self._document = statusdocument.StatusDocument(
+        self._document = status_document.StatusDocument(
             roster=roster,
             dialer=dialer,
             own=own,
@@ -216,7 +217,7 @@ class Worker:
 
     async def run(self) -> None:
         """Run the node until cancelled. Raises only errors that need an operator or a new process."""
-        presence, own_paths = self._presence, (self._store.state_dir / directorylock.LOCK, self._store.data_dir)
+        presence, own_paths = self._presence, (self._store.state_dir / directory_lock.LOCK, self._store.data_dir)
         with forks.withholding(lambda: forks.NodeResources(own_paths, presence.dialer.book.port)):
             self._monitor.load()
             presence.proxy.start()
@@ -422,4 +423,4 @@ class Worker:
     def report(self) -> dict[str, Any]:
         """Return the worker's part of an engine report. Call this on the worker's loop."""
         databases = {name: counts.report() for name, counts in sorted(self.metrics.databases.items())}
-        return statusdocument.engine_report(self.status(), databases)
+        return status_document.engine_report(self.status(), databases)

@@ -1,1 +1,1 @@
-"""Connections between controllers: opens, accepts and checks them, and copies Dqlite's bytes."""
+"""What both ends of a connection to a member need: name resolution, TLS, and the handshake."""

@@ -1,4 +1,4 @@
-"""Connects to other controllers, and exchanges the preamble. `dbaccessor.network.raftdial` opens raft's connections."""
+"""Connects to other controllers, and exchanges the preamble. `member.proxy.raft_dial` opens raft's connections."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from dbaccessor import transports
 from dbaccessor.conf import Changes
-from dbaccessor.dqlite import localnode
-from dbaccessor.network import lookup, peeruser, preamble
+from dbaccessor.dqlite import local_node
+from dbaccessor.network import handshake, lookup, peer_user
+from dbaccessor.network.handshake import Answer, Hello, MembershipRequest, Outcome, Purpose, newer_epoch
 from dbaccessor.network.lookup import Endpoint, family
-from dbaccessor.network.preamble import Answer, Hello, MembershipRequest, Outcome, Purpose, newer_epoch
+from dbaccessor.network.tls import tls_contexts
+from dbaccessor.network.tls.cert_files import BadCredentials
 from dbaccessor.state.identity import Epoch, controller_of, node_name
-from dbaccessor.text import hostport
+from dbaccessor.support import transports
+from dbaccessor.support.text import host_port
 from dbaccessor.timing import Timing
-from dbaccessor.tls import handshake
-from dbaccessor.tls.certfiles import BadCredentials
 
 # Established connections notice a silent peer within this time. The kernel's defaults are minutes.
 _SILENCE_SECONDS = 5
@@ -96,12 +96,12 @@ class AddressBook:
     addresses: Mapping[str, str] = field(default_factory=dict)
 
     def is_same(self, one: str, other: str) -> bool:
-        return hostport.with_port(one, self.port) == hostport.with_port(other, self.port)
+        return host_port.with_port(one, self.port) == host_port.with_port(other, self.port)
 
     def describe(self, address: str) -> str:
         try:
-            host, port = hostport.split(address, self.port)
-        except hostport.BadAddress:
+            host, port = host_port.split(address, self.port)
+        except host_port.BadAddress:
             return repr(address[:60])
         return f"{host} port {port}"
 
@@ -109,7 +109,7 @@ class AddressBook:
 @dataclass(frozen=True)
 class _Opened:
     streams: Streams
-    peer: handshake.Peer | None
+    peer: tls_contexts.Peer | None
     endpoint: Endpoint
 
     def abort(self) -> None:
@@ -130,7 +130,7 @@ class Dialer:
     book: AddressBook
     timing: Timing
     on_answer: Callable[[Answer], None] = lambda _: None
-    keyring: handshake.Keyring | None = None
+    keyring: tls_contexts.Keyring | None = None
     dropped: tuple[str, ...] = ()
     changes: Changes | None = None
     may_leave_in_clear: bool = False
@@ -156,7 +156,7 @@ class Dialer:
         """Return the frame for this Hello, which then also says where and in which process the caller runs."""
         if self.hides_epoch:
             hello = msgspec.structs.replace(hello, cluster_uuid="", epoch=None, dropped=())
-        return preamble.encode(msgspec.structs.replace(hello, address=self.address, process=self.process))
+        return handshake.encode(msgspec.structs.replace(hello, address=self.address, process=self.process))
 
     def saw(self, controller_id: str) -> None:
         """Record that this controller was reached just now."""
@@ -183,7 +183,7 @@ class Dialer:
     async def open_client(self, name: str, token: int = 0) -> Streams:
         """Return a stream to the Dqlite node `name`. A failure raises DialError, or OSError for the local node."""
         if name == self.caller.name:
-            return await asyncio.open_unix_connection("\0" + localnode.bind_address(self.caller.dqlite_id)[1:])
+            return await asyncio.open_unix_connection("\0" + local_node.bind_address(self.caller.dqlite_id)[1:])
         return await self.open_stream(name, "client", token=token)
 
     async def membership(self, name: str, request: MembershipRequest, deadline_seconds: float) -> Outcome:
@@ -191,7 +191,7 @@ class Dialer:
         reader, writer = await self.open_stream(name, "membership", request)
         try:
             async with asyncio.timeout(deadline_seconds):
-                return preamble.decode(Outcome, await _read_frame(reader))
+                return handshake.decode(Outcome, await _read_frame(reader))
         except TimeoutError as error:
             raise DialError(f"{name} did not finish within {deadline_seconds:g} s; the outcome is not known") from error
         except (OSError, EOFError) as error:
@@ -247,7 +247,7 @@ class Dialer:
                 reader, writer = await _open_tls(stream, contexts.client)
             peer = contexts.identify(writer.get_extra_info("ssl_object")) if contexts is not None else None
             if peer is not None and controller_id is not None:
-                preamble.check_peer(peer, controller_id)
+                handshake.check_peer(peer, controller_id)
         except BaseException:
             endpoint.avoid()
             if writer is not None:
@@ -259,10 +259,10 @@ class Dialer:
         (reader, writer), peer = opened.streams, opened.peer
         writer.write(self.encode(hello))
         await writer.drain()
-        answer = preamble.decode(Answer, await _read_frame(reader))
+        answer = handshake.decode(Answer, await _read_frame(reader))
         if peer is not None and answer.controller_id not in ("", peer.controller_id):
             claim = f"it says that it is controller {answer.controller_id}"
-            raise preamble.WrongPeer(f"{claim}, but shows the certificate of {peer}")
+            raise handshake.WrongPeer(f"{claim}, but shows the certificate of {peer}")
         self.check_user(writer.get_extra_info("socket"), answer)
         self.note(answer, peer)
         return answer
@@ -273,10 +273,10 @@ class Dialer:
         It would get the rows, or could announce a newer epoch. A client of root may call any user's member.
         """
         is_exempt = self.keyring is not None or (os.geteuid() == 0 and not self.caller.dqlite_id)
-        if answer.accepted and not is_exempt and not peeruser.is_trusted(stream):
+        if answer.accepted and not is_exempt and not peer_user.is_trusted(stream):
             raise ConnectionError("it has closed the connection, or is another user's program")
 
-    def note(self, answer: Answer, peer: handshake.Peer | None = None) -> None:
+    def note(self, answer: Answer, peer: tls_contexts.Peer | None = None) -> None:
         """Pass the answer to `on_answer`. Raises DialError if the answer must not be believed."""
         # A newer epoch would make this node give up its data. A removed controller must not be able to cause that.
         if peer is not None and peer.retired and newer_epoch(self.caller.epoch, answer.superseded or answer.epoch):
@@ -344,7 +344,7 @@ class Conversation:
                     answer = await asyncio.shield(self._exchange)
                 else:
                     answer = await self._ask(entry)
-        except (ssl.SSLError, preamble.WrongPeer) as error:
+        except (ssl.SSLError, handshake.WrongPeer) as error:
             raise Distrusted(f"{dialer.book.describe(self.address)}: {describe(error)}") from error
         except (OSError, EOFError, BadCredentials) as error:
             raise DialError(f"{dialer.book.describe(self.address)} does not answer: {describe(error)}") from error
@@ -411,10 +411,10 @@ def describe(error: BaseException) -> str:
     if isinstance(error, asyncio.IncompleteReadError):
         return "it closed the connection during the preamble"
     if isinstance(error, OSError | EOFError):
-        return handshake.explain(error)
+        return tls_contexts.explain(error)
     return str(error)
 
 
 async def _read_frame(reader: asyncio.StreamReader) -> bytes:
-    header = await reader.readexactly(preamble.HEADER.size)
-    return await reader.readexactly(preamble.body_length(header))
+    header = await reader.readexactly(handshake.HEADER.size)
+    return await reader.readexactly(handshake.body_length(header))

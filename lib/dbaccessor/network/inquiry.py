@@ -15,9 +15,9 @@ from dataclasses import dataclass, field
 from dbaccessor import timing
 from dbaccessor.dqlite import quorum
 from dbaccessor.network import dial, lookup
-from dbaccessor.network.preamble import Answer
-from dbaccessor.text import hostport
-from dbaccessor.tls.certfiles import BadCredentials
+from dbaccessor.network.handshake import Answer
+from dbaccessor.network.tls.cert_files import BadCredentials
+from dbaccessor.support.text import host_port
 
 _PAUSE_SECONDS = 0.2
 
@@ -103,7 +103,7 @@ class Inquiry:
             return
         except lookup.Unresolved:
             return
-        places = [hostport.with_port(endpoint.ip, endpoint.port) for endpoint in endpoints]
+        places = [host_port.with_port(endpoint.ip, endpoint.port) for endpoint in endpoints]
         for reply in await asyncio.gather(*(self._ask_at(dialer, place) for place in places)):
             if isinstance(reply, Answer):
                 findings.answers.append((member, reply))

@@ -17,8 +17,8 @@ from concurrent import futures
 from dataclasses import dataclass, field
 from typing import Final
 
-from dbaccessor.text import hostport
-from dbaccessor.text.hostport import HostPort
+from dbaccessor.support.text import host_port
+from dbaccessor.support.text.host_port import HostPort
 
 # Dials within this time share one lookup. A search for the leader dials a stopped member fifty times a second.
 _SHARED_SECONDS: Final = 0.1
@@ -121,8 +121,8 @@ def recent(address: str, common_port: int, max_age_seconds: float, *, local_only
 
 def _parse(address: str, common_port: int) -> HostPort:
     try:
-        return HostPort(*hostport.split(address, common_port))
-    except hostport.BadAddress as error:
+        return HostPort(*host_port.split(address, common_port))
+    except host_port.BadAddress as error:
         raise Unresolved(str(error)) from None
 
 

@@ -8,8 +8,8 @@ from collections.abc import Iterable
 
 import msgspec
 
-from dbaccessor import decoding, naturalorder
 from dbaccessor.epoch import Epoch as Epoch
+from dbaccessor.support import decoding, natural_order
 
 SCHEMA = 1
 KEEP_OTHERS = "to keep the others' data, stop this member, move its state directory away, and start it again"
@@ -24,7 +24,7 @@ def new_epoch(number: int, cluster_id: str = "") -> Epoch:
 
 
 class Tentative(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
-    """Marks an epoch that its member has not announced (`dbaccessor.policy.tentative_epoch`).
+    """Marks an epoch that its member has not announced (`dbaccessor.member.policy.tentative_epoch`).
 
     `is_forced` says that the command had `--force`. `objection` is why the epoch is withdrawn for good, or "".
     `first_number` is the epoch number of the first restore, if the same backup was restored again before it was used.
@@ -180,4 +180,4 @@ def merge_known(old: Iterable[Known], new: Iterable[Known]) -> tuple[Known, ...]
         if before is not None and not entry.address:
             entry = msgspec.structs.replace(entry, address=before.address)
         merged[entry.name] = entry
-    return tuple(merged[name] for name in naturalorder.sort(merged))
+    return tuple(merged[name] for name in natural_order.sort(merged))

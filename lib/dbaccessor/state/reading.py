@@ -8,8 +8,8 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from dbaccessor import decoding
 from dbaccessor.state.identity import SCHEMA, DbState, Identity, Journal, Members
+from dbaccessor.support import decoding
 
 log = logging.getLogger(__name__)
 

@@ -9,8 +9,9 @@ import contextlib
 import os
 from pathlib import Path
 
-from dbaccessor import errors, files
+from dbaccessor import errors
 from dbaccessor.dqlite import native
+from dbaccessor.support import files
 
 FILE = "sqlite-version"
 

@@ -13,12 +13,12 @@ from pathlib import Path
 
 import msgspec
 
-from dbaccessor import files
-from dbaccessor.dqlite import nodedir
-from dbaccessor.dqlite.raft import disklog, salvage
+from dbaccessor.dqlite import node_dir
+from dbaccessor.dqlite.raft import disk_log, salvage
 from dbaccessor.state.identity import DbState, Identity, Journal, Members
 from dbaccessor.state.reading import DATA as DATA
 from dbaccessor.state.reading import DB_STATE, IDENTITY, JOURNAL, MARKER, MEMBERS, StateReader
+from dbaccessor.support import files
 
 STAGING = "dqlite.new"
 UNPACKED = "dqlite.unpacked"
@@ -93,20 +93,20 @@ class Store(StateReader):
     def fingerprint(self) -> str:
         """Return a string that tells the data directory apart from any copy of it, or "" if it does not exist."""
         try:
-            return nodedir.fingerprint(self.data_dir)
+            return node_dir.fingerprint(self.data_dir)
         except FileNotFoundError:
             return ""
 
     def is_copied(self, identity: Identity) -> bool:
         """Return whether the data directory is a copy or has no marker. Its data may then lack acknowledged writes."""
-        return self.marked_id() is None or not nodedir.same_directory(identity.fingerprint, self.fingerprint())
+        return self.marked_id() is None or not node_dir.same_directory(identity.fingerprint, self.fingerprint())
 
     def missing_entries(self) -> str | None:
         """Describe the log entries lost with a missing segment file, None if none.
 
         libdqlite does not notice the loss.
         """
-        return salvage.missing(disklog.closed_until(self.data_dir), self.members().closed)
+        return salvage.missing(disk_log.closed_until(self.data_dir), self.members().closed)
 
     def put_aside(self, reason: str) -> Path | None:
         """Move the data directory under aside/, with a copy of the identity inside. Return None if it has no files.
@@ -119,7 +119,7 @@ class Store(StateReader):
             Store(self.data_dir).save_identity(identity)
         # Remove the stale SHA256SUMS that earlier versions left here when they undid a change.
         (self.data_dir / SUMS).unlink(missing_ok=True)
-        return nodedir.put_aside(self.data_dir, self.state_dir / ASIDE, reason)
+        return node_dir.put_aside(self.data_dir, self.state_dir / ASIDE, reason)
 
     def delete_unfinished_data(self) -> None:
         """Delete a data directory from which no node has ever served."""
@@ -147,8 +147,8 @@ class Store(StateReader):
         if self.has_files():
             if replaced is not None:
                 Store(self.data_dir).save_identity(replaced)
-            files.replace(self.data_dir / SUMS, nodedir.render_sums(nodedir.sums(self.data_dir)))
-            nodedir.put_aside(self.data_dir, self.state_dir / ASIDE, reason)
+            files.replace(self.data_dir / SUMS, node_dir.render_sums(node_dir.sums(self.data_dir)))
+            node_dir.put_aside(self.data_dir, self.state_dir / ASIDE, reason)
         self.staging_dir.rename(self.data_dir)
         files.sync(self.state_dir)
 
@@ -158,8 +158,8 @@ class Store(StateReader):
         If the process is killed meanwhile, the next start finds an identity without its data, and joins anew.
         """
         self.mark(identity.dqlite_id, self.staging_dir)
-        nodedir.sync_tree(self.staging_dir)
-        identity = msgspec.structs.replace(identity, fingerprint=nodedir.fingerprint(self.staging_dir))
+        node_dir.sync_tree(self.staging_dir)
+        identity = msgspec.structs.replace(identity, fingerprint=node_dir.fingerprint(self.staging_dir))
         self.save_identity(identity)
         self.data_dir.rename(self.unpacked_dir)
         self.staging_dir.rename(self.data_dir)

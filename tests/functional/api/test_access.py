@@ -19,15 +19,15 @@ from demo import pace
 
 from apicluster import PORT, form, opened, register
 from controller.api import connection, messages
-from controller.api.agent import agentconf
+from controller.api.agent import agent_conf
 from controller.api.connection import Connection
 from controller.api.messages import LoginParams, RPCError
 from controller.api.scopes import HostPort
 from controller.apiserver import facades
-from controller.control import unixhttp
+from controller.unit import unix_http
 from dbaccessor import errors
-from dbaccessor.database.connectors import OutsideConnector
-from dbaccessor.tls.handshake import Keyring
+from dbaccessor.client.connectors import OutsideConnector
+from dbaccessor.network.tls.tls_contexts import Keyring
 from fakedomain import Fakes
 from loopback import Cluster
 
@@ -107,7 +107,7 @@ class World:
 
     def agent(self, model: str = "controller") -> Caller:
         machine = self.ask("/machines/add", uuids=[str(uuid.uuid4())], model=model, manual=True)["machines"][0]
-        conf = agentconf.parse(self.ask("/machines/enrol", number=machine["number"], model=model)["agent-conf"])
+        conf = agent_conf.parse(self.ask("/machines/enrol", number=machine["number"], model=model)["agent-conf"])
         return Caller("agent", conf.tag, conf.oldpassword, conf.model.removeprefix("model-"))
 
     async def connect(self, caller: Caller) -> Connection:
@@ -255,6 +255,6 @@ def test_callers_have_the_documented_access_until_login_is_revoked(cluster: Clus
                 await world.connect(caller)
             assert await rights(world, caller) == table["anyone"], caller
         assert not await world.may(Caller("controller"), "port 17666")
-        assert unixhttp.request(cluster.state_dir(0) / unixhttp.CONTROL, "GET", "/healthz")[0] == 200
+        assert unix_http.request(cluster.state_dir(0) / unix_http.CONTROL, "GET", "/healthz")[0] == 200
 
     asyncio.run(play())

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from controller.addresses import tables
-from controller.addresses.reporter import AddressReporter
-from controller.addresses.setter import AddressSetter
+from controller.domain.addresses import tables
+from controller.domain.addresses.reporter import AddressReporter
+from controller.domain.addresses.setter import AddressSetter
 from controller.leases import Key, Responsibility, Token
 from dbaccessor import errors, schema
-from dbaccessor.database.database import Database, Transaction
+from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.dqlite import native
 from dqlitenodes import InProcess
 

@@ -15,12 +15,12 @@ from typing import Any
 import pytest
 
 from agentdprocess import Agentd, until
-from apicontroller import Controllers, agent_conf
+from apicontroller import Controllers, write_agent_conf
 from controller.api.agent.caller import Timeouts
-from controller.api.agent.conffile import AgentConfFile
+from controller.api.agent.conf_file import AgentConfFile
 from controller.api.agent.runner import Agent
 from controller.api.dial import Pace
-from dbaccessor.tls import certfiles
+from dbaccessor.network.tls import cert_files
 from testauthority import TestAuthority
 
 TAG, PASSWORD = "machine-0", "0123456789abcdefghij"
@@ -46,7 +46,7 @@ def test_an_agent_finds_another_controller_within_seconds_and_follows_the_list(
     controllers: Controllers, tmp_path: Path
 ):
     addresses = started(controllers, 0, 1, 2)
-    conf = agent_conf(tmp_path / "agent.conf", TAG, controllers.cacert, addresses[:1], PASSWORD, "oldpassword")
+    conf = write_agent_conf(tmp_path / "agent.conf", TAG, controllers.cacert, addresses[:1], PASSWORD, "oldpassword")
     file = AgentConfFile(conf)
     with Agentd(conf) as agentd:
         assert until(agentd.controller, "connected") == "0", "the agent knew only controller 0 at first"
@@ -82,7 +82,7 @@ def test_agent_reports_lost_quorum_and_reconnects_within_five_seconds(controller
     addresses = started(controllers, 0, 1)
     controllers.world.quorum = False
     controllers.write()
-    conf = agent_conf(tmp_path / "agent.conf", TAG, controllers.cacert, addresses, PASSWORD)
+    conf = write_agent_conf(tmp_path / "agent.conf", TAG, controllers.cacert, addresses, PASSWORD)
     with Agentd(conf) as agentd:
         until(lambda: "there is no leader" in agentd.state()["caller"].get("problem", ""), "it says why")
         assert agentd.status().returncode == 5
@@ -93,7 +93,7 @@ def test_agent_reports_lost_quorum_and_reconnects_within_five_seconds(controller
 
 def test_second_agentd_on_the_same_conf_exits(controllers: Controllers, tmp_path: Path):
     addresses = started(controllers, 0)
-    conf = agent_conf(tmp_path / "agent.conf", TAG, controllers.cacert, addresses, PASSWORD)
+    conf = write_agent_conf(tmp_path / "agent.conf", TAG, controllers.cacert, addresses, PASSWORD)
     with Agentd(conf) as agentd:
         until(agentd.controller, "connected")
         with Agentd(conf) as second:
@@ -152,7 +152,7 @@ def answers(status: str) -> Callable[..., Awaitable[None]]:
 def context_of(authority: TestAuthority, folder: Path, controller_id: str) -> ssl.SSLContext:
     files = authority.write(folder, controller_id)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(files / certfiles.CERTIFICATE, files / certfiles.KEY)
+    context.load_cert_chain(files / cert_files.CERTIFICATE, files / cert_files.KEY)
     return context
 
 
@@ -174,7 +174,7 @@ def test_agent_finds_the_controller_among_six_bad_servers(controllers: Controlle
             web = await stack.enter_async_context(listening(answers("404 Not Found"), ours))
             refusing = "127.0.0.1:1"
             wrong = [silent, closing, of_another, of_nobody, redirects, web, refusing]
-            conf = agent_conf(tmp_path / "agent.conf", TAG, controllers.cacert, wrong, PASSWORD)
+            conf = write_agent_conf(tmp_path / "agent.conf", TAG, controllers.cacert, wrong, PASSWORD)
             agent = Agent(conf, pace=Pace(interval=0.1, attempt=1.5, total=20), patience=quick)
             task = asyncio.create_task(agent.run())
             try:
@@ -211,7 +211,7 @@ def test_agent_finds_the_controller_among_six_bad_servers(controllers: Controlle
 
 def test_agent_reports_an_unreadable_ca_certificate(controllers: Controllers, tmp_path: Path):
     addresses = started(controllers, 0)
-    conf = agent_conf(tmp_path / "agent.conf", TAG, "no certificate", addresses, PASSWORD)
+    conf = write_agent_conf(tmp_path / "agent.conf", TAG, "no certificate", addresses, PASSWORD)
     with Agentd(conf) as agentd:
         until(
             lambda: "cacert: the CA certificate cannot be read" in agentd.state()["caller"].get("problem", ""), "said"

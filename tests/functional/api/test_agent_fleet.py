@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 import crowding
-from apicontroller import Controllers, agent_conf
-from controller.api.agent import agentconf
+from apicontroller import Controllers, write_agent_conf
+from controller.api.agent import agent_conf
 from controller.api.agent.runner import Agent
 
 # What is promised, from the moment in which there is a controller that can let agents in, on a machine of the usual
@@ -62,7 +62,7 @@ class Fleet:
         addresses = [self.controllers.addresses[n] for n in sorted(self.controllers.living)]
         for tag in tags:
             self.conf(tag).parent.mkdir()
-            agent_conf(self.conf(tag), tag, self.controllers.cacert, addresses, PASSWORD)
+            write_agent_conf(self.conf(tag), tag, self.controllers.cacert, addresses, PASSWORD)
             self.agents[tag] = Agent(self.conf(tag), rng=random.Random(f"{tag}"))
 
     # Faults. Each leaves at least one controller that is published and lives.
@@ -222,9 +222,9 @@ class Fleet:
                 f"{tag}: no address of {set(now.addresses)} lives; it knew {now.known & there}"
             )
 
-    def whole(self, tag: str, text: str) -> agentconf.AgentConf:
+    def whole(self, tag: str, text: str) -> agent_conf.AgentConf:
         """Return what the file says, which is all that was ever in it: nothing is torn off."""
-        conf = agentconf.parse(text)
+        conf = agent_conf.parse(text)
         assert text.endswith("later: [kept]\n") or "\nlater: [kept]\n" in text
         assert (conf.tag, conf.apipassword, conf.cacert) == (tag, PASSWORD, self.controllers.cacert)
         return conf

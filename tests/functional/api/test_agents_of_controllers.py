@@ -13,7 +13,7 @@ import pytest
 
 import hactl
 from agentdprocess import Agentd, until
-from controller.api.agent.conffile import AgentConfFile
+from controller.api.agent.conf_file import AgentConfFile
 from loopback import Cluster
 
 

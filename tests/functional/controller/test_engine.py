@@ -11,7 +11,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 import hactl
 from controller import schema
-from controller.control import unixhttp
+from controller.unit import unix_http
 from loopback import Cluster
 
 LAST_WORDS = '''
@@ -148,7 +148,7 @@ def test_metrics_count_starts_per_worker(cluster: Cluster):
     cluster.form(1)
     cluster.wait(lambda: state(cluster, 0, "models") == "started", "all run")
 
-    _, body = unixhttp.request(cluster.state_dir(0) / unixhttp.CONTROL, "GET", "/metrics")
+    _, body = unix_http.request(cluster.state_dir(0) / unix_http.CONTROL, "GET", "/metrics")
     found = {
         (sample.name, *sample.labels.values()): sample.value
         for family in text_string_to_metric_families(body.decode())

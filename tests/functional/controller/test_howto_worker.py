@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import hactl
-from controller.packages import wheels
+from controller.plugins import wheels
 from loopback import Cluster
 
 PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "write-a-manifold.md"

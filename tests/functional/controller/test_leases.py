@@ -50,7 +50,7 @@ def test_hactl_leases_without_a_database_reports_no_lease_manager(cluster: Clust
 
 @pytest.mark.long
 def test_only_leases_and_fences_of_destroyed_models_are_pruned(cluster: Cluster):
-    cluster.constants["controller.pruner._EVERY_SECONDS"] = 3.0
+    cluster.constants["controller.domain.pruner._EVERY_SECONDS"] = 3.0
     cluster.constants["controller.leases.timing.DURATION_SECONDS"] = 1.2
     cluster.constants["controller.leases.timing.FAILOVER_SECONDS"] = 0.1
     cluster.settings["network-latency-ms"] = 2

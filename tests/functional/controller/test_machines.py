@@ -17,7 +17,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 import hactl
 import hostlesscloud
-from controller.control import unixhttp
+from controller.unit import unix_http
 from loopback import Cluster
 
 
@@ -127,7 +127,7 @@ def test_hactl_adds_and_removes_machines(cluster: Cluster, cloud: Provided):
 
 def counted(cluster: Cluster, n: int) -> dict[tuple[str, ...], float]:
     """What the controller's metrics page says of machines and leases."""
-    status, body = unixhttp.request(cluster.state_dir(n) / unixhttp.CONTROL, "GET", "/metrics")
+    status, body = unix_http.request(cluster.state_dir(n) / unix_http.CONTROL, "GET", "/metrics")
     assert status == 200
     return {
         (sample.name, *sample.labels.values()): sample.value

@@ -60,7 +60,7 @@ def wait_for_a_holder(cluster: Cluster) -> None:
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with Cluster(tmp_path_factory.mktemp("three"), 63) as made:
-        made.constants["controller.models.service.Models.all.deadline_seconds"] = 3.0
+        made.constants["controller.domain.models.service.Models.all.deadline_seconds"] = 3.0
         made.form(3)
         yield made
 

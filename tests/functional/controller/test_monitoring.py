@@ -10,7 +10,7 @@ from pathlib import Path
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
-from controller.unitstate import backuptimes
+from controller.unit import backup_times
 from loopback import Cluster
 from monitoring import relations
 
@@ -29,7 +29,7 @@ def test_a_running_controller_has_every_metric_that_a_rule_or_a_panel_uses(tmp_p
         cluster.metrics_port = 17667
         cluster.form(1)
         now = datetime.datetime.now(datetime.UTC)
-        backuptimes.write(cluster.state_dir(0), backuptimes.BackupTimes(now, now))
+        backup_times.write(cluster.state_dir(0), backup_times.BackupTimes(now, now))
 
         def missing() -> set[str]:
             families = list(text_string_to_metric_families(cluster.metrics(0)))

@@ -7,8 +7,8 @@ import pytest
 
 import hactl
 import wheelfiles
-from controller.manifolds import PRIMARY
-from controller.unitstate import hold
+from controller.controllerd.manifolds import PRIMARY
+from controller.unit import hold
 from loopback import Cluster
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from controller.packages.patches import Patcher
+from controller.plugins.patches import Patcher
 from dbaccessor import errors, schema
 from embedded import on_one
 

@@ -4,7 +4,7 @@ import pytest
 
 import dbaccessor
 import hactl
-from controller.unitstate import hold
+from controller.unit import hold
 from loopback import Cluster
 
 FAILING = """
@@ -99,7 +99,7 @@ def test_code_that_is_too_old_for_a_database_never_becomes_ready(cluster: Cluste
 
 @pytest.mark.long
 def test_a_model_whose_lease_cannot_be_claimed_is_reported(cluster: Cluster):
-    cluster.constants["controller.health._VACANT_SECONDS"] = 2.0
+    cluster.constants["controller.controllerd.health._VACANT_SECONDS"] = 2.0
     cluster.form(1)
     cluster.wait(lambda: cluster.status(0)["workers"]["ready"], "ready")
     refuse = "CREATE TRIGGER refuse BEFORE INSERT ON lease BEGIN SELECT RAISE(ABORT, 'no'); END"

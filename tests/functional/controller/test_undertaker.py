@@ -8,17 +8,17 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 import pytest
 
-from controller import domainschema
+from controller.controllerd.model_workers.manager import ModelWatch
+from controller.controllerd.model_workers.undertaker import Undertaker
+from controller.domain import domain_schema
+from controller.domain.machines import tables
+from controller.domain.models import store
+from controller.domain.models.model import DEAD, DYING, Model, new_uuid
+from controller.domain.models.service import Models
 from controller.leases import Fenced, Key, Responsibility, Token
-from controller.machines import tables
-from controller.models import store
-from controller.models.model import DEAD, DYING, Model, new_uuid
-from controller.models.service import Models
-from controller.modelworkers.manager import ModelWatch
-from controller.modelworkers.undertaker import Undertaker
 from controller.node import Node
 from dbaccessor import errors
-from dbaccessor.database.database import Transaction
+from dbaccessor.client.aio.database import Transaction
 from loopback import Cluster
 
 
@@ -29,7 +29,7 @@ async def models_of(cluster: Cluster) -> AsyncIterator[Models]:
     task = asyncio.create_task(node.run())
     try:
         await node.databases.until_serving()
-        await domainschema.bring_up_to_date(node.databases)
+        await domain_schema.bring_up_to_date(node.databases)
         yield Models(node.databases)
     finally:
         task.cancel()

@@ -15,11 +15,11 @@ from dbaccessor import errors, schema
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.node import Node
-from dbaccessor.dqlite.workarounds import commitlimit
-from dbaccessor.dqlite.workarounds.walwatch import WalWatch
+from dbaccessor.dqlite.workarounds import commit_limit
+from dbaccessor.dqlite.workarounds.wal_watch import WalWatch
 from dbaccessor.member.commands import Commands
 from dbaccessor.member.worker import Worker
-from dbaccessor.state import directorylock
+from dbaccessor.state import directory_lock
 from embedded import FIRST, insert
 from loopback import Cluster
 
@@ -61,8 +61,8 @@ def test_embedded_follower_creates_and_uses_databases(cluster: Cluster):
 
 @pytest.mark.long
 def test_a_transaction_may_have_any_size_until_a_second_member_joins(cluster: Cluster, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(commitlimit, "MAX_BYTES", 4 << 20)
-    monkeypatch.setattr(commitlimit, "limit_bytes", commitlimit.MAX_BYTES)
+    monkeypatch.setattr(commit_limit, "MAX_BYTES", 4 << 20)
+    monkeypatch.setattr(commit_limit, "limit_bytes", commit_limit.MAX_BYTES)
 
     async def write_much(accessor: DbAccessor) -> None:
         await accessor.database("m").run(lambda tx: tx.execute("INSERT INTO t VALUES (zeroblob(5000000))"))
@@ -121,7 +121,7 @@ def assert_gone(cluster: Cluster, accessor: DbAccessor) -> None:
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         probe.bind((cluster.address(0), 17666))
-    with directorylock.sole_owner(cluster.state_dir(0)):
+    with directory_lock.sole_owner(cluster.state_dir(0)):
         pass
 
 
@@ -266,7 +266,7 @@ def test_missing_library_raises_library_too_old_at_once(cluster: Cluster, monkey
         with pytest.raises(errors.LibraryTooOld, match="is needed"):
             async with DbAccessor(cluster.state_dir(0)):
                 raise AssertionError
-        with directorylock.sole_owner(cluster.state_dir(0)):
+        with directory_lock.sole_owner(cluster.state_dir(0)):
             pass
 
     asyncio.run(run())

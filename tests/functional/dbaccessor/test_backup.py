@@ -399,7 +399,7 @@ def test_a_restore_killed_at_any_step_leaves_the_old_data_or_the_new(tmp_path: P
 
 
 def test_a_backup_without_a_leader_is_refused_and_leaves_no_file(cluster, tmp_path: Path):
-    cluster.constants["dbaccessor.schema.namespaces.Databases.names.deadline_seconds"] = 1.0
+    cluster.constants["dbaccessor.client.aio.namespaces.Databases.names.deadline_seconds"] = 1.0
     cluster.form(2)
     cluster.kill(1)
     file = tmp_path / "b.tar"

@@ -11,13 +11,13 @@ import time
 
 import pytest
 
-from dbaccessor.dqlite.raft.fileformat import Listing
-from dbaccessor.member import raftwatch
+from dbaccessor.dqlite.raft.file_format import Listing
+from dbaccessor.member import raft_watch
 from loopback import Cluster
 from offline import database, insert, rows
 from rows import retry_transaction
 
-PACE = "dbaccessor.dqlite.raft.snapshotpace"
+PACE = "dbaccessor.dqlite.raft.snapshot_pace"
 SNAPSHOT_AFTER = f"{PACE}.MIN_ENTRIES"
 PERSIST = "dbaccessor.timing.Timing.__init__.persist_seconds"
 # libdqlite gives up its queued messages when its second attempt to connect fails, a second after the first.
@@ -118,7 +118,7 @@ def test_member_whose_raft_has_stopped_says_so_and_restarts(cluster: Cluster, ro
 
     lead(cluster, heir)
 
-    cluster.wait(lambda: raftwatch.STOPPED in shown(cluster, n)["problem"], "the cause is named")
+    cluster.wait(lambda: raft_watch.STOPPED in shown(cluster, n)["problem"], "the cause is named")
     cluster.freeze(n)
     for file in files:
         file.rmdir()
@@ -148,7 +148,7 @@ def test_member_that_cannot_install_a_snapshot_says_so_and_gets_the_data_later(c
 
     cluster.configure([0, 1])
 
-    cluster.wait(lambda: raftwatch.NOT_INSTALLED in (cluster.root / "1.log").read_text(), "the cause is named")
+    cluster.wait(lambda: raft_watch.NOT_INSTALLED in (cluster.root / "1.log").read_text(), "the cause is named")
     resource.prlimit(cluster.pid(1), resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY,) * 2)
     cluster.wait(lambda: cluster.role_counts(0)[0] == 2 and is_current(cluster, 1), "it has caught up", 90)
     lead(cluster, 1)

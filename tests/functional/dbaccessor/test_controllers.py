@@ -12,7 +12,7 @@ import time
 
 import pytest
 
-from dbaccessor.database.database import Database
+from dbaccessor.client.aio.database import Database
 from loopback import Cluster
 from rows import read, retry_transaction, write
 

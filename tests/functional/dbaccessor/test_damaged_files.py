@@ -17,8 +17,8 @@ import msgspec
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.dqlite.raft import disklog
-from dbaccessor.dqlite.raft.fileformat import META_SUFFIX, Listing
+from dbaccessor.dqlite.raft import disk_log
+from dbaccessor.dqlite.raft.file_format import META_SUFFIX, Listing
 from dbaccessor.state.store import Store
 from loopback import Cluster
 from offline import hactl, insert, lead, rows
@@ -69,7 +69,7 @@ def prepare(cluster: Cluster, n: int, numbers: Iterable[int], fresh: Iterable[in
     cluster.wait(lambda: cluster.serving(n) and len(cluster.roles(n)) == len(list(numbers)), "it serves again")
     insert(cluster, numbers, fresh)
     store = Store(cluster.state_dir(n))
-    cluster.wait(lambda: store.members().closed == disklog.closed_until(store.data_dir), "it knows its segments")
+    cluster.wait(lambda: store.members().closed == disk_log.closed_until(store.data_dir), "it knows its segments")
     cluster.wait(store.db_state, "it has told its charm of itself")
     cluster.kill(n)
 
@@ -85,7 +85,7 @@ def test_damaged_lone_controller_serves_remaining_rows_or_names_the_remedy(tmp_p
         for file, damage in cells:
             what = f"{file} {damage.__name__}"
             damage(find(state, file))
-            left = disklog.read(state / "dqlite", Store(state).members().closed)
+            left = disk_log.read(state / "dqlite", Store(state).members().closed)
 
             cluster.start(0)
             _serve(cluster, what)
@@ -95,7 +95,7 @@ def test_damaged_lone_controller_serves_remaining_rows_or_names_the_remedy(tmp_p
             except errors.Refused:  # The lost part created the table.
                 found = []
             assert found == every[: len(found)], f"a hole with {what}"
-            assert (found == every) is (left.index == disklog.read(kept / "dqlite").index), what
+            assert (found == every) is (left.index == disk_log.read(kept / "dqlite").index), what
             cluster.kill(0)
             shutil.rmtree(state)
             shutil.copytree(kept, state)

@@ -10,9 +10,9 @@ import pytest
 
 from dbaccessor import errors
 from dbaccessor.accessor import DbAccessor
-from dbaccessor.database.database import Database, Transaction
-from dbaccessor.embedded import creation
+from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.schema import Patch
+from dbaccessor.standalone.program import creation
 from embedded import FIRST, SECOND, OnHandles, PrecededDatabase, insert, on_one
 from loopback import Cluster
 from rows import retry_transaction

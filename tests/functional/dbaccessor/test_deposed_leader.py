@@ -11,9 +11,9 @@ import pytest
 
 import libraryversion
 from dbaccessor import errors
-from dbaccessor.database import retry
-from dbaccessor.dqlite.connection import Connection
-from dbaccessor.dqlite.raft import disklog
+from dbaccessor.client import retry
+from dbaccessor.dqlite.protocol.connection import Connection
+from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.state.reading import DATA
 from loopback import Cluster
 
@@ -47,7 +47,7 @@ async def count(cluster: Cluster) -> tuple[str, object]:
 
 
 def last_index(cluster: Cluster, n: int) -> int:
-    return disklog.last_entry_on_disk(cluster.state_dir(n) / DATA).index
+    return disk_log.last_entry_on_disk(cluster.state_dir(n) / DATA).index
 
 
 async def lead(cluster: Cluster, n: int) -> None:

@@ -11,7 +11,7 @@ import pytest
 from loopback import Cluster
 from rows import database, read, retry_transaction, write
 
-LEAST = "dbaccessor.dqlite.workarounds.datacopy.MIN_BYTES"
+LEAST = "dbaccessor.dqlite.workarounds.data_copy.MIN_BYTES"
 LARGEST = "dbaccessor.dqlite.raft.protocol.MAX_PAYLOAD"
 
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from controller.control import unixhttp
-from dbaccessor.dqlite.workarounds import datacopy
+from controller.unit import unix_http
+from dbaccessor.dqlite.workarounds import data_copy
 from dbaccessor.state.identity import Epoch, Journal
 from dbaccessor.state.store import Store
 from loopback import Cluster
@@ -44,10 +44,10 @@ def test_bootstrap_killed_at_any_step_founds_one_cluster_on_restart(tmp_path: Pa
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("min_bytes", [datacopy.MIN_BYTES, 1], ids=["empty", "with a copy of the data"])
+@pytest.mark.parametrize("min_bytes", [data_copy.MIN_BYTES, 1], ids=["empty", "with a copy of the data"])
 def test_a_join_killed_at_any_step_ends_as_one_member_at_the_next_start(tmp_path: Path, min_bytes: int):
     def run(cluster: Cluster, step: int) -> bool:
-        cluster.constants["dbaccessor.dqlite.workarounds.datacopy.MIN_BYTES"] = min_bytes
+        cluster.constants["dbaccessor.dqlite.workarounds.data_copy.MIN_BYTES"] = min_bytes
         cluster.form(1)
         cluster.configure([0, 1])
         cluster.start(1, crash=("identity", step))
@@ -141,6 +141,6 @@ def leaves(cluster: Cluster, n: int) -> bool:
     """Ask controller n to leave; False if it could not, or is not there to be asked."""
     try:
         _, answer = cluster.request(n, "POST", "/leave", timeout_seconds=40)
-    except (unixhttp.NoSocket, unixhttp.SocketTimeout, OSError, ValueError):
+    except (unix_http.NoSocket, unix_http.SocketTimeout, OSError, ValueError):
         return False
     return bool(answer.get("left"))

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dbaccessor.dqlite.raft import fileformat
+from dbaccessor.dqlite.raft import file_format
 from loopback import Cluster
 from offline import insert, rows
 
 
 def put_into_term(directory: Path, term: int) -> None:
     """Give a stopped node the term that it would have after so many elections without a majority."""
-    version, _ = max(filter(None, fileformat.metadata(directory).values()))
+    version, _ = max(filter(None, file_format.metadata(directory).values()))
     for later in (version + 1, version + 2):
-        content = fileformat.METADATA.pack(fileformat.FORMAT, later, term, 0)
+        content = file_format.METADATA.pack(file_format.FORMAT, later, term, 0)
         (directory / f"metadata{2 - later % 2}").write_bytes(content)
 
 

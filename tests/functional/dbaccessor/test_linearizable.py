@@ -11,12 +11,12 @@ from typing import Any
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.database.confirm import Confirmer
-from dbaccessor.database.connectors import OutsideConnector
-from dbaccessor.database.database import Consistency, Database, Transaction
-from dbaccessor.database.voterpoll import Round
-from dbaccessor.dqlite import wire
-from dbaccessor.dqlite.connection import Connection, Question
+from dbaccessor.client.aio.confirm import Confirmer
+from dbaccessor.client.aio.database import Consistency, Database, Transaction
+from dbaccessor.client.aio.voter_poll import Round
+from dbaccessor.client.connectors import OutsideConnector
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol.connection import Connection, Question
 from dbaccessor.state.identity import controller_of
 from loopback import Cluster
 from rows import retry_transaction

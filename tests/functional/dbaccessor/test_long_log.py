@@ -10,10 +10,10 @@ import time
 
 import pytest
 
-from controller.control import unixhttp
+from controller.unit import unix_http
 from dbaccessor import errors
-from dbaccessor.database.database import Database
-from dbaccessor.dqlite.workarounds import walwatch
+from dbaccessor.client.aio.database import Database
+from dbaccessor.dqlite.workarounds import wal_watch
 from loopback import Cluster
 from rows import retry_transaction
 
@@ -23,7 +23,7 @@ _SECONDS = 90
 
 
 def metric(cluster: Cluster, n: int, series: str) -> float:
-    _, page = unixhttp.request(cluster.state_dir(n) / unixhttp.CONTROL, "GET", "/metrics")
+    _, page = unix_http.request(cluster.state_dir(n) / unix_http.CONTROL, "GET", "/metrics")
     found = re.search(rf"^{re.escape(series)} (\S+)$", page.decode(), re.MULTILINE)
     return float(found[1]) if found else 0.0
 
@@ -73,16 +73,16 @@ async def come_anew(cluster: Cluster, *numbers: int) -> None:
     ("count", "how", "length"),
     [
         # What is done about a log is the same at any length.
-        (3, "handover", walwatch.LONG_FRAMES // 5),
-        pytest.param(3, "handover", walwatch.LONG_FRAMES, marks=pytest.mark.long),
-        pytest.param(1, "restart", walwatch.HUGE_FRAMES, marks=pytest.mark.long),
+        (3, "handover", wal_watch.LONG_FRAMES // 5),
+        pytest.param(3, "handover", wal_watch.LONG_FRAMES, marks=pytest.mark.long),
+        pytest.param(1, "restart", wal_watch.HUGE_FRAMES, marks=pytest.mark.long),
     ],
 )
 def test_constant_readers_cause_a_leader_change_but_no_abort(cluster: Cluster, count: int, how: str, length: int):
     everybody = range(count)
-    cluster.constants["dbaccessor.dqlite.workarounds.walwatch.LONG_FRAMES"] = min(length, walwatch.LONG_FRAMES)
+    cluster.constants["dbaccessor.dqlite.workarounds.wal_watch.LONG_FRAMES"] = min(length, wal_watch.LONG_FRAMES)
     # A new log is looked for so often; until then it grows.
-    cluster.constants["dbaccessor.dqlite.workarounds.wallength._LIST_SECONDS"] = 0.5
+    cluster.constants["dbaccessor.dqlite.workarounds.wal_length._LIST_SECONDS"] = 0.5
     cluster.form(count)
     seen = {0.0}
 

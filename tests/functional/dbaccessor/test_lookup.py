@@ -11,8 +11,9 @@ import pytest
 import ownnames
 import ownnetwork
 from dbaccessor import errors, timing
-from dbaccessor.blocking import dialing
-from dbaccessor.network import listener, lookup
+from dbaccessor.client.sync import dialing
+from dbaccessor.member.proxy import listener
+from dbaccessor.network import lookup
 from dbaccessor.network.dial import AddressBook, Caller, Dialer, DialError
 
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from controller.control import unixhttp
-from dbaccessor.network import preamble
+from controller.unit import unix_http
+from dbaccessor.network import handshake
 from loopback import Cluster
 
 
@@ -21,7 +21,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 
 def metrics(cluster: Cluster, n: int) -> dict[tuple[str, ...], float]:
-    status, body = unixhttp.request(cluster.state_dir(n) / unixhttp.CONTROL, "GET", "/metrics")
+    status, body = unix_http.request(cluster.state_dir(n) / unix_http.CONTROL, "GET", "/metrics")
     assert status == 200
     return {
         (sample.name, *sample.labels.values()): sample.value
@@ -95,13 +95,13 @@ def test_a_refused_configuration_shows_in_the_metrics(cluster: Cluster):
 
 def test_rejected_connections_are_counted_by_reason(cluster: Cluster):
     cluster.form(1)
-    hello = preamble.encode(preamble.Hello(purpose="client", cluster_uuid="another", controller_id="9"))
+    hello = handshake.encode(handshake.Hello(purpose="client", cluster_uuid="another", controller_id="9"))
     for _ in range(3):
         with socket.create_connection((cluster.address(0), 17666), timeout=10) as stream:
             stream.sendall(hello)
-            header = stream.recv(preamble.HEADER.size, socket.MSG_WAITALL)
-            body = stream.recv(preamble.body_length(header), socket.MSG_WAITALL)
-        assert not preamble.decode(preamble.Answer, body).accepted
+            header = stream.recv(handshake.HEADER.size, socket.MSG_WAITALL)
+            body = stream.recv(handshake.body_length(header), socket.MSG_WAITALL)
+        assert not handshake.decode(handshake.Answer, body).accepted
 
     def refused() -> float:
         return metrics(cluster, 0).get(("ha_controller_db_connections_refused_total", "cluster"), 0)

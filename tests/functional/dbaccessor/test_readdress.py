@@ -7,7 +7,7 @@ import contextlib
 
 import pytest
 
-from dbaccessor.database.database import Database
+from dbaccessor.client.aio.database import Database
 from loopback import Cluster
 from rows import database, read, write
 

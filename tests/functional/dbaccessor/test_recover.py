@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from dbaccessor.dqlite import node
-from dbaccessor.dqlite.raft import disklog
+from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.state.identity import node_name
 from dbaccessor.state.store import Store
 from loopback import Cluster
@@ -84,7 +84,7 @@ def test_recover_reads_last_index_of_log_with_large_entry(cluster):
     cluster.form(1)
     insert(cluster, [0], [1])
     data = cluster.state_dir(0) / "dqlite"
-    before = disklog.last_entry_on_disk(data)
+    before = disk_log.last_entry_on_disk(data)
 
     async def write() -> None:
         where = database(cluster, [0])
@@ -96,14 +96,14 @@ def test_recover_reads_last_index_of_log_with_large_entry(cluster):
         where.close()
 
     asyncio.run(write())
-    running = disklog.last_entry_on_disk(data)
+    running = disk_log.last_entry_on_disk(data)
     insert(cluster, [0], [2])
     cluster.kill(0)
 
     known = identity(cluster.state_dir(0))
     last = node.last_entry(data, known["dqlite-id"], node_name(known["controller-id"], known["dqlite-id"]))
     assert before < running < last
-    assert disklog.last_entry_on_disk(data) == last
+    assert disk_log.last_entry_on_disk(data) == last
     (found,) = json_output(hactl("recover", cluster.state_dir(0), "--format", "json"))["directories"]
     assert (found["term"], found["index"], found["damage"]) == (last.term, last.index, "")
 

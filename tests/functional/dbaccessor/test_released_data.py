@@ -76,7 +76,7 @@ def unpack_members_of_connect(folder: Path, root: Path) -> None:
 CONNECT = """
 import pathlib, sys
 import dbaccessor
-from dbaccessor.shell import commands
+from dbaccessor.cli import entry_point
 from embeddedmembers import Members
 
 root, backup = map(pathlib.Path, sys.argv[1:])
@@ -84,7 +84,7 @@ with Members(root) as members:
     members.addresses = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
     for is_restored in (False, True):
         if is_restored:
-            assert commands.main(["restore", str(root / "1"), str(backup), "--put-aside"]) == 0
+            assert entry_point.main(["restore", str(root / "1"), str(backup), "--put-aside"]) == 0
         members.form(secret=None)
         ids = {members.wait_for_status(n, lambda s: s["state"] == "serving")["cluster"]["id"] for n in range(3)}
         print("found", *ids, dbaccessor.connect(root / "0").execute("SELECT count(*) FROM released").scalar())
@@ -107,7 +107,7 @@ def test_released_members_of_connect_keep_one_id_through_a_move_and_a_restore(tm
 REPLACED = """
 import asyncio, pathlib, sys
 import dbaccessor
-from dbaccessor.shell import commands
+from dbaccessor.cli import entry_point
 from embeddedmembers import Members
 
 def show(db):
@@ -132,7 +132,7 @@ with Members(root) as members:
     members.kill(0, 1, 2)
     dbaccessor.close_all()
 
-    assert commands.main(["restore", str(root / "1"), str(backup), "--put-aside"]) == 0
+    assert entry_point.main(["restore", str(root / "1"), str(backup), "--put-aside"]) == 0
     members.start(1, secret=None)
     assert members.said(1) == "ready"
     show(dbaccessor.connect(root / "1"))

@@ -14,8 +14,8 @@ import pytest
 import dqlitenodes
 import ownnetwork
 from dbaccessor import errors
-from dbaccessor.database.connectors import OutsideConnector
-from dbaccessor.dqlite.connection import Member, Role
+from dbaccessor.client.connectors import OutsideConnector
+from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.state.identity import controller_of
 from loopback import Cluster
 from offline import insert, rows
@@ -69,7 +69,7 @@ def test_two_of_three_serve_after_long_outage_and_second_failure(cluster: Cluste
 def test_voters_spread_over_zones_and_failed_voters_are_replaced(cluster: Cluster):
     zones = "aaabc"
     # A stop whose announcement times out must still hand over the vote.
-    cluster.constants["dbaccessor.member.peerwatch._ANNOUNCE_SECONDS"] = 0
+    cluster.constants["dbaccessor.member.peer_watch._ANNOUNCE_SECONDS"] = 0
     cluster.form(3)
     for n, zone in enumerate(zones):
         cluster.generation = 9

@@ -10,9 +10,9 @@ import pytest
 
 from dbaccessor import errors, schema
 from dbaccessor.accessor import DbAccessor
-from dbaccessor.database.database import Database, Transaction
-from dbaccessor.dqlite.content import owntables
+from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.schema import Patch
+from dbaccessor.sql import internal_tables
 from embedded import CONTRACT, FIRST, SECOND, OnHandles, PrecededDatabase, insert, on_one
 from loopback import Cluster
 
@@ -320,7 +320,7 @@ def test_users_table_is_not_taken_for_the_mark_of_a_deleted_database(cluster: Cl
         database = accessor.database("m")
         await database.execute("DROP TABLE schema_incarnation")
         with monkeypatch.context() as earlier_version:
-            earlier_version.setattr(owntables, "check_statement", lambda *_: None)
+            earlier_version.setattr(internal_tables, "check_statement", lambda *_: None)
             await database.execute("CREATE TABLE schema_incarnation AS SELECT 'mine' AS incarnation")
 
         with pytest.raises(errors.Refused, match="needs the name schema_incarnation"):

@@ -14,7 +14,7 @@ import asyncio, contextlib, socket, sys, time
 from pathlib import Path
 import rafttalk
 from dbaccessor.network.dial import prepare
-from dbaccessor.tls.handshake import Keyring
+from dbaccessor.network.tls.tls_contexts import Keyring
 from ownnetwork import address
 from proxypair import Controller, connect
 from testauthority import TestAuthority

@@ -14,7 +14,7 @@ import time
 
 import pytest
 
-from controller.control import unixhttp
+from controller.unit import unix_http
 from dbaccessor import errors
 from libraryversion import queries_on_threads
 from loopback import LIB, Cluster
@@ -25,7 +25,7 @@ ENDLESS = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELEC
 
 def under_way(cluster: Cluster) -> int:
     """How many requests to the database t the controller has under way."""
-    code, text = unixhttp.request(cluster.state_dir(0) / unixhttp.CONTROL, "GET", "/metrics", b"", 10)
+    code, text = unix_http.request(cluster.state_dir(0) / unix_http.CONTROL, "GET", "/metrics", b"", 10)
     assert code == 200
     lines = [x for x in text.decode().splitlines() if x.startswith('juju_db_requests_total{namespace="t"}')]
     return int(float(lines[0].split()[1])) if lines else 0
@@ -178,7 +178,7 @@ def test_node_interrupts_queries_abandoned_by_a_remote_client(cluster):
 @pytest.mark.long
 @queries_on_threads
 def test_endless_write_does_not_block_the_stop(cluster):
-    cluster.constants["dbaccessor.member.ownnode.OwnNode.stop.limit_seconds"] = 1.0
+    cluster.constants["dbaccessor.member.node_manager.OwnNode.stop.limit_seconds"] = 1.0
     cluster.constants["dbaccessor.dqlite.workarounds.interrupts.WRITER_GRACE_REPEATS"] = 10**6
     cluster.form(1)
     insert(cluster, [0], [1])

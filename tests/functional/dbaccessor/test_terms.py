@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.database.database import Database
-from dbaccessor.dqlite.connection import Member
-from dbaccessor.network.raftterms import TermReport
+from dbaccessor.client.aio.database import Database
+from dbaccessor.dqlite.protocol.connection import Member
+from dbaccessor.network.raft_terms import TermReport
 from dbaccessor.state.identity import controller_of
 from loopback import Cluster
 from rows import retry_transaction

@@ -13,13 +13,13 @@ from pathlib import Path
 import pytest
 
 from dbaccessor import errors, timing
-from dbaccessor.database.database import Database
-from dbaccessor.dqlite.connection import Connection
+from dbaccessor.client.aio.database import Database
+from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.network.dial import AddressBook, Caller, Dialer
-from dbaccessor.network.tlsstream import Stream
+from dbaccessor.network.tls import cert_files
+from dbaccessor.network.tls.tls_contexts import Keyring
+from dbaccessor.network.tls_stream import Stream
 from dbaccessor.state.identity import Epoch
-from dbaccessor.tls import certfiles
-from dbaccessor.tls.handshake import Keyring
 from loopback import Cluster
 from rows import retry_transaction
 from testauthority import TestAuthority
@@ -104,7 +104,7 @@ def test_the_leader_is_killed_and_the_writes_go_on(cluster: Cluster):
 
 def test_controller_waits_until_its_certificate_arrives(cluster: Cluster):
     cluster.configure([0])
-    folder = cluster.state_dir(0) / certfiles.DIRECTORY
+    folder = cluster.state_dir(0) / cert_files.DIRECTORY
     for file in folder.iterdir():
         file.unlink()
     cluster.start(0)
@@ -124,7 +124,7 @@ def test_certificate_of_another_controller_is_reported_and_not_used(cluster: Clu
     cluster.form(1)
     cluster.configure([0, 1])
     assert cluster.authority is not None
-    cluster.authority.write(cluster.state_dir(1) / certfiles.DIRECTORY, "0")
+    cluster.authority.write(cluster.state_dir(1) / cert_files.DIRECTORY, "0")
     cluster.start(1)
     cluster.wait(lambda: cluster.state(1) == "waiting", "it waits")
 
@@ -136,7 +136,7 @@ def test_certificate_of_another_controller_is_reported_and_not_used(cluster: Clu
 def test_a_controller_of_another_authority_stays_out_and_both_sides_say_why(cluster: Cluster):
     cluster.form(1)
     cluster.configure([0, 1])
-    TestAuthority().write(cluster.state_dir(1) / certfiles.DIRECTORY, "1")
+    TestAuthority().write(cluster.state_dir(1) / cert_files.DIRECTORY, "1")
     cluster.start(1)
     cluster.wait(lambda: "127.0.0.1: refused: " in log(cluster, 0), "the one that is there says so")
 
@@ -257,7 +257,7 @@ async def as_member(cluster: Cluster, n: int, leader: str) -> Connection:
     caller = Caller(own["cluster-uuid"], Epoch(**own["epoch"]), str(n), own["dqlite-id"])
     book = AddressBook(PORT, {str(i): cluster.address(i) for i in range(3)})
     dialer = Dialer(caller, book, timing.for_latency())
-    dialer.keyring = Keyring(cluster.state_dir(n) / certfiles.DIRECTORY, str(n))
+    dialer.keyring = Keyring(cluster.state_dir(n) / cert_files.DIRECTORY, str(n))
     connection = Connection(*await dialer.open_client(leader), deadline_seconds=5, name=leader)
     await connection.open_database("controller", deadline_seconds=5)
     return connection

@@ -5,7 +5,7 @@ import contextlib
 import pytest
 
 import releases
-from dbaccessor.schema import quoted
+from dbaccessor.client.aio.schema import quoted
 from embeddedmembers import Members
 from memberprocesses import no_member_outlives_its_module as no_member_outlives_its_module
 from memberprocesses import no_member_outlives_its_test as no_member_outlives_its_test

@@ -6,7 +6,7 @@ import pytest
 
 import dbaccessor
 from dbaccessor import conf, dbapi
-from dbaccessor.dqlite import sqlfunctions
+from dbaccessor.dqlite import udf_loader
 
 ADDRESS = f"127.78.{os.getpid() % 250}.1"
 
@@ -16,7 +16,7 @@ def connect(tmp_path, monkeypatch):
     """Return a function that starts a member with the SQL functions of one framework."""
 
     def start(framework, **options):
-        monkeypatch.setattr(sqlfunctions, "_wanted", {framework})
+        monkeypatch.setattr(udf_loader, "_wanted", {framework})
         return dbaccessor.connect(tmp_path / "member", ADDRESS, autocommit=True, **options)
 
     yield start

@@ -49,6 +49,6 @@ def test_a_program_reads_a_row_without_the_packages_and_folders_of_a_member(call
 def test_ready_loads_neither_a_client_nor_an_event_loop(callers):
     words = ["ready", callers["local"]["directory"]]
 
-    loaded = loaded_by(f"from dbaccessor.shell import commands\nassert commands.main({words}) == 0")
+    loaded = loaded_by(f"from dbaccessor.cli import entry_point\nassert entry_point.main({words}) == 0")
 
     assert loaded & {*PACKAGES, "asyncio", "dbaccessor.dqlite", "dbaccessor.network"} == set()

@@ -16,9 +16,9 @@ from hypothesis import strategies as st
 import dbaccessor
 import libraryversion
 from dbaccessor import dbapi
-from dbaccessor.blocking import session
-from dbaccessor.database import pool
-from dbaccessor.dqlite import large_result
+from dbaccessor.client.aio import pool
+from dbaccessor.client.sync import session
+from dbaccessor.dqlite.protocol import large_result
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT UNIQUE)"
 INSERT = "INSERT INTO t (name) VALUES (?)"

@@ -1,7 +1,7 @@
 """The parts of the bench that use `dbaccessor.connect` work, in one short round."""
 
 import pytest
-from bench import busyprogram
+from bench import busy_program
 from bench.drivers import application, comparison, workloads
 
 
@@ -32,6 +32,6 @@ def test_each_workload_is_timed_on_both_sides(tmp_path):
 def test_commits_are_timed_beside_busy_threads(tmp_path):
     found = {}
 
-    busyprogram.measure(lambda name, ms: found.setdefault(name, [ms]), tmp_path, 1, 0.5)
+    busy_program.measure(lambda name, ms: found.setdefault(name, [ms]), tmp_path, 1, 0.5)
 
-    assert busyprogram.ratios(found)[busyprogram.RATIO]["median"] > 0
+    assert busy_program.ratios(found)[busy_program.RATIO]["median"] > 0

@@ -44,7 +44,7 @@ WAYS = (count, count, count, count, log, transfer, transfer)
 @libraryversion.begin_with_parameters
 @pytest.mark.parametrize("old", [(), (0, 1)], ids=["new", "beside the last release"])
 def test_no_transaction_is_applied_twice_or_lost(tmp_path, request, caplog, old):
-    caplog.set_level(logging.DEBUG, "dbaccessor.database.failover")
+    caplog.set_level(logging.DEBUG, "dbaccessor.client.core")
     libraries = dict.fromkeys(old, request.getfixturevalue("released")) if old else {}
     outcomes, enough = [collections.Counter() for _ in WAYS], threading.Event()
 

@@ -8,11 +8,11 @@ import pytest
 import dbaccessor
 import libraryversion
 from dbaccessor import dbapi, errors
-from dbaccessor.blocking import session
-from dbaccessor.blocking.link import finish
-from dbaccessor.database.failover import journal, marking, replay
-from dbaccessor.dqlite import channel
-from dbaccessor.dqlite.content import marks
+from dbaccessor.client.core import journal, marking, replay
+from dbaccessor.client.sync import session
+from dbaccessor.client.sync.link import finish
+from dbaccessor.dqlite.protocol import channel
+from dbaccessor.sql import marks
 from lostrequests import MARK
 from lostrequests import lose as lose
 

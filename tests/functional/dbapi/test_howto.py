@@ -14,7 +14,7 @@ import pytest
 
 import libraryversion
 import memberprocesses
-from dbaccessor.embedded import users
+from dbaccessor.standalone.process import clients
 
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs" / "how-to" / "use-from-python.md").read_text()
@@ -116,7 +116,7 @@ def test_django_runs_under_gunicorn_with_manage_py_beside_it_and_one_member_outl
         wait_for_workers(other_than=old)
         assert join() == count
         before, member = member, memberprocesses.only(tmp_path / "data")
-        assert member == before or time.monotonic() - began > users.LINGER_SECONDS
+        assert member == before or time.monotonic() - began > clients.LINGER_SECONDS
 
     os.kill(member, signal.SIGKILL)
     assert join() == 5

@@ -13,8 +13,8 @@ import pytest
 
 import dbaccessor
 from dbaccessor import dbapi
-from dbaccessor.blocking import session
-from dbaccessor.database import sharedcommit
+from dbaccessor.client.core import group_commit
+from dbaccessor.client.sync import session
 from embeddedmembers import Members
 from interrupter import Anything, Exit, Interrupter
 
@@ -318,9 +318,9 @@ def interrupt(three, monkeypatch):
     """Play a story once for each point that `choose` takes from the list of all. Returns the points that it reached."""
     monkeypatch.setattr(session, "_RECENT_SECONDS", 60)
     monkeypatch.setattr(session, "_TURN_SECONDS", 60)
-    monkeypatch.setattr(sharedcommit, "REST_SECONDS", 0)
-    monkeypatch.setattr("dbaccessor.localreads.reader._PAUSE_SECONDS", 0)
-    monkeypatch.setattr("dbaccessor.blocking.voters._DIAL_PAUSE_SECONDS", 0)
+    monkeypatch.setattr(group_commit, "REST_SECONDS", 0)
+    monkeypatch.setattr("dbaccessor.client.local_reads.reader._PAUSE_SECONDS", 0)
+    monkeypatch.setattr("dbaccessor.client.sync.voters._DIAL_PAUSE_SECONDS", 0)
 
     def play(story_class, choose, kinds=(Anything, Exit)):
         with ThreadPoolExecutor(4) as threads:
@@ -356,7 +356,11 @@ def test_an_exception_at_a_sample_of_points(interrupt, story):
 
 @pytest.mark.parametrize(
     ("story", "file"),
-    [(WriteInTransaction, "blocking/stream.py"), (Block, "dbapi/block.py"), (SharedCommit, "dqlite/channel.py")],
+    [
+        (WriteInTransaction, "client/sync/stream.py"),
+        (Block, "dbapi/block.py"),
+        (SharedCommit, "dqlite/protocol/channel.py"),
+    ],
 )
 def test_an_exception_at_the_last_points_of_a_file(interrupt, story, file):
     interrupt(story, lambda points: [point for point in points if point.file.endswith(file)][-SAMPLE:], [Anything])

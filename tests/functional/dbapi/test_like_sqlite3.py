@@ -13,8 +13,8 @@ import pytest
 
 import dbaccessor
 from dbaccessor import dbapi
-from dbaccessor.blocking import session
-from dbaccessor.blocking.link import Link
+from dbaccessor.client.sync import session
+from dbaccessor.client.sync.link import Link
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT UNIQUE)"
 INSERT = "INSERT INTO t (name) VALUES (?)"

@@ -15,8 +15,8 @@ import pytest
 import dbaccessor
 import libraryversion
 from dbaccessor import dbapi, errors
-from dbaccessor.database.database import Database
-from dbaccessor.database.groupcommit import Batch
+from dbaccessor.client.aio.batch_writer import Batch
+from dbaccessor.client.aio.database import Database
 from dqlitenodes import Processes
 from embeddedmembers import Members
 
@@ -243,8 +243,8 @@ def test_a_search_has_up_to_50000_negations(member):
 @contextlib.contextmanager
 def member_with_small_transactions(directory, address):
     program = (
-        "import runpy; from dbaccessor.dqlite.workarounds import commitlimit;"
-        f"commitlimit.MAX_ALONE_BYTES = commitlimit.limit_bytes = {4 * MIB};"
+        "import runpy; from dbaccessor.dqlite.workarounds import commit_limit;"
+        f"commit_limit.MAX_ALONE_BYTES = commit_limit.limit_bytes = {4 * MIB};"
         "runpy.run_module('dbaccessor', run_name='__main__')"
     )
     line = [sys.executable, "-c", program, "serve", directory, "--address", address, "--members", address]

@@ -23,13 +23,14 @@ import libraryversion
 import random_queries
 import randomsql
 from dbaccessor import dbapi
-from dbaccessor.database import lastwrite
-from dbaccessor.database.groupcommit import Batch
-from dbaccessor.dqlite import native, statements
-from dbaccessor.localreads import board, levels, library
-from dbaccessor.localreads.attachment import Attachment
-from dbaccessor.localreads.callbacks import Guard
-from dbaccessor.localreads.queries import CopyConnection
+from dbaccessor.client import last_write
+from dbaccessor.client.aio.batch_writer import Batch
+from dbaccessor.client.local_reads import levels, library, shared_state
+from dbaccessor.client.local_reads.callbacks import Guard
+from dbaccessor.client.local_reads.queries import CopyConnection
+from dbaccessor.client.local_reads.replica_client import Attachment
+from dbaccessor.dqlite import native
+from dbaccessor.sql import statements
 from embeddedmembers import Members
 from interrupter import Interrupter
 
@@ -113,7 +114,7 @@ def sqlite_class():
 
 
 def test_a_local_read_sees_each_write_of_another_machine(three, pair, answers, monkeypatch):
-    monkeypatch.setattr(lastwrite, "note", lambda: None)  # The writes are then like those of another process.
+    monkeypatch.setattr(last_write, "note", lambda: None)  # The writes are then like those of another process.
     answers.clear()
     for n in itertools.takewhile(lambda n: n < 10 or (len(answers) < 10 and n < 500), itertools.count(1)):
         pair.remote.execute("UPDATE t SET a = ?", (n,))
@@ -126,7 +127,7 @@ def test_a_local_read_sees_each_write_of_another_machine(three, pair, answers, m
 def test_a_process_that_reads_no_more_gives_its_place_on_the_leader_back(three, pair):
     attachment = pair.local._session.reader._attachment
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("dbaccessor.localreads.reader._UNUSED_SECONDS", 0)
+        patch.setattr("dbaccessor.client.local_reads.reader._UNUSED_SECONDS", 0)
         three.wait_for_status(three.follower, lambda _: attachment.is_closed)
 
     assert pair.until_local(pair.value) == 0
@@ -172,7 +173,7 @@ def test_the_cheaper_levels_read_the_writes_of_connections_without_local_reads(t
 
 
 def test_a_new_block_and_the_end_of_the_bound_ask_again(pair, monkeypatch):
-    monkeypatch.setattr(lastwrite, "note", lambda: None)  # The writes are then like those of another process.
+    monkeypatch.setattr(last_write, "note", lambda: None)  # The writes are then like those of another process.
     bounded = pair.connect(stale_seconds=0.001)
     for n in range(1, 4):
         with dbaccessor.one_proof():
@@ -306,7 +307,7 @@ def test_opening_a_copy_beside_a_node_runs_no_callback_that_would_discard_an_exc
     tracer.run(lambda: library.chosen()(":memory:", 0, Guard())).close()
 
     files = {Path(point.file).name for point in tracer.passed}
-    assert files & {"engine_sqlite.py", "walguard.py"} == {"engine_sqlite.py"}
+    assert files & {"engine_sqlite.py", "wal_guard.py"} == {"engine_sqlite.py"}
 
 
 def test_an_interrupted_stream_does_not_look_complete(pair, sqlite_class, monkeypatch):
@@ -503,7 +504,7 @@ def test_django_shares_one_proof_for_a_request_also_after_a_fork(pair):
 def test_a_deleted_copy_gives_no_old_answer_and_is_built_again(three, pair, pattern):
     pair.remote.execute("UPDATE t SET a = 1")
     pair.until_local(pair.value)
-    home, reader = three.directory / board.FOLDER, pair.local._session.reader
+    home, reader = three.directory / shared_state.FOLDER, pair.local._session.reader
     old = reader._attachment.folder
     reader.close_idle()
 
@@ -518,7 +519,7 @@ def test_a_deleted_copy_gives_no_old_answer_and_is_built_again(three, pair, patt
 def test_an_overwritten_copy_answers_no_query_and_is_built_again(three, pair, answers):
     pair.remote.execute("UPDATE t SET a = 1")
     pair.until_local(pair.value)
-    path = board.file_of(pair.local._session.reader._attachment.folder, pair.name)
+    path = shared_state.file_of(pair.local._session.reader._attachment.folder, pair.name)
     answers.clear()
 
     subprocess.run(["dd", "if=/dev/zero", f"of={path}", "seek=8", "count=1", "conv=notrunc", "status=none"], check=True)

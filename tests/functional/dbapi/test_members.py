@@ -14,7 +14,7 @@ import pytest
 import dbaccessor
 import libraryversion
 from dbaccessor import dbapi
-from dbaccessor.blocking import session
+from dbaccessor.client.sync import session
 from embeddedmembers import Members
 from rows import retry_transaction
 

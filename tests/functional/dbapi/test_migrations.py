@@ -9,8 +9,8 @@ import pytest
 
 import dbaccessor
 from dbaccessor import dbapi
-from dbaccessor.blocking.link import Link
-from dbaccessor.dqlite.connection import Connection
+from dbaccessor.client.sync.link import Link
+from dbaccessor.dqlite.protocol.connection import Connection
 
 WIDE = [f"{'w' * 200}{n}" for n in range(30)]
 

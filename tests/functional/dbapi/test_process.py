@@ -19,9 +19,10 @@ import pytest
 import dbaccessor
 import memberprocesses
 from dbaccessor import dbapi
-from dbaccessor.embedded import keeper, launching, settings
-from dbaccessor.member.reporting import statussocket
-from dbaccessor.shell import commands
+from dbaccessor.cli import entry_point
+from dbaccessor.standalone import settings
+from dbaccessor.standalone.program import launching, supervisor
+from dbaccessor.state import status_socket
 from embeddedmembers import Members
 
 LIB = Path(__file__).parents[3] / "lib"
@@ -62,7 +63,7 @@ def start(directory):
 
     with contextlib.ExitStack() as started:
         yield run
-    keeper.stop_if_unused(directory)
+    supervisor.stop_if_unused(directory)
 
 
 def says(program):
@@ -85,7 +86,7 @@ def until(fact):
 
 
 def cluster(directory):
-    return json.loads(statussocket.ask(directory))["cluster"]
+    return json.loads(status_socket.ask(directory))["cluster"]
 
 
 def test_the_program_and_its_member_share_nothing(start, directory, tmp_path):
@@ -192,7 +193,7 @@ def test_a_crash_during_another_programs_connect_is_no_failure_to_start(director
     dbaccessor.connect(directory, ADDRESS)
     os.kill(member := memberprocesses.only(directory), signal.SIGSTOP)
     until(lambda: "State:\tT" in Path(f"/proc/{member}/status").read_text())
-    other, failures = keeper.Keeper(settings.parse(directory, ADDRESS, None), directory), set()
+    other, failures = supervisor.Keeper(settings.parse(directory, ADDRESS, None), directory), set()
 
     os.kill(member, signal.SIGABRT)
     os.kill(member, signal.SIGCONT)
@@ -236,7 +237,7 @@ def test_a_member_that_waits_for_a_worker_is_in_no_way(start, directory, tmp_pat
     leave_one(directory)
     memberprocesses.require_none(tmp_path / "same-port", 1)
     (tmp_path / "junk").write_text("junk")
-    commands.main(["restore", str(directory), str(tmp_path / "junk"), "--put-aside"])
+    entry_point.main(["restore", str(directory), str(tmp_path / "junk"), "--put-aside"])
     assert "stop it first" not in capsys.readouterr().err
 
     leave_one(directory)
@@ -300,10 +301,10 @@ def test_under_gevent_a_program_that_has_nothing_else_to_do_waits_for_a_slow_thr
     """gevent raises LoopExit when no greenlet can go on, although a thread would wake one."""
     code = """
 import asyncio, gevent.monkey
-from dbaccessor.blocking import loopthread
+from dbaccessor.client.sync import loop_thread
 pause, new = gevent.monkey.get_original("time", "sleep"), asyncio.new_event_loop
 asyncio.new_event_loop = lambda: pause(0.2) or new()
-thread = loopthread.LoopThread("slow")
+thread = loop_thread.LoopThread("slow")
 thread.loop.call_soon_threadsafe(pause, 0.2)
 thread.stop()
 print(thread.loop.is_closed())
@@ -318,13 +319,13 @@ def test_a_user_without_root_runs_a_member_before_and_after_root_has_used_its_di
 
     def as_root_too():
         assert dbaccessor.connect(data, ADDRESS).execute("SELECT * FROM t").scalar() == 7
-        until(lambda: commands.main(["ready", str(data)]) == 0)
+        until(lambda: entry_point.main(["ready", str(data)]) == 0)
         for command, *words in (["status"], ["sql", "SELECT 1"], ["backup", backup]):
-            assert commands.main([command, str(data), *words]) == 0
+            assert entry_point.main([command, str(data), *words]) == 0
         dbaccessor.close_all()
         for command, *words in (["restore", backup, "--put-aside"], ["import", backup], ["recover"], ["rebuild"]):
             with contextlib.suppress(SystemExit):
-                commands.main([command, str(data), *words])
+                entry_point.main([command, str(data), *words])
         assert {path: path.lstat().st_uid for path in (data, *data.rglob("*")) if path.lstat().st_uid != NOBODY} == {}
 
     with tempfile.TemporaryDirectory() as name, contextlib.ExitStack() as stack:
@@ -386,7 +387,7 @@ os._exit(0)
 
     assert says(program) == "returned" and commits > 5
     assert votes == [(path, path.read_bytes()) for path, _ in votes]
-    keeper.stop_if_unused(members.root / "0")
+    supervisor.stop_if_unused(members.root / "0")
 
 
 @as_root

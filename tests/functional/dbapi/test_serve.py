@@ -9,7 +9,7 @@ import pytest
 import dbaccessor
 import memberprocesses
 import preloaded
-from dbaccessor.shell import commands
+from dbaccessor.cli import entry_point
 
 NETWORK = f"127.87.{os.getpid() % 250}."
 
@@ -42,7 +42,7 @@ def until(fact):
 
 
 def is_ready(directory):
-    return commands.main(["ready", str(directory)]) == 0
+    return entry_point.main(["ready", str(directory)]) == 0
 
 
 def test_a_member_from_variables_tells_systemd_serves_clients_and_stops_quietly(serve, tmp_path):
@@ -78,7 +78,7 @@ def test_ready_needs_a_quorum_and_sigterm_hands_leadership_over(serve, tmp_path,
 
     members = [start(0)]
     until(lambda: says(0, "founds the cluster only when all others answer"))
-    assert commands.main(["status", str(tmp_path / "0")]) == 5 and "all others answer" in capsys.readouterr().err
+    assert entry_point.main(["status", str(tmp_path / "0")]) == 5 and "all others answer" in capsys.readouterr().err
     members += [start(1), start(2)]
     until(lambda: all(is_ready(tmp_path / str(n)) for n in range(3)))
     dbaccessor.connect(tmp_path / "1").executescript("CREATE TABLE t AS SELECT 7")

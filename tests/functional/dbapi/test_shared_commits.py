@@ -10,10 +10,10 @@ import pytest
 import dbaccessor
 import libraryversion
 from dbaccessor import dbapi, errors
-from dbaccessor.blocking import session
-from dbaccessor.blocking.wait_queue import WaitQueue
-from dbaccessor.database import sharedcommit
-from dbaccessor.dqlite import batch, wire
+from dbaccessor.client.core import group_commit
+from dbaccessor.client.sync import session
+from dbaccessor.client.sync.wait_queue import WaitQueue
+from dbaccessor.dqlite.protocol import batch, wire
 from lostrequests import MARK
 from lostrequests import lose as lose
 
@@ -25,8 +25,8 @@ BROKEN = (errors.ConstraintFailed, dbapi.IntegrityError)
 @pytest.fixture
 def db(empty, monkeypatch):
     monkeypatch.setattr(session, "_TURN_SECONDS", 60)
-    monkeypatch.setattr(sharedcommit, "MAX_SECONDS", 60)
-    monkeypatch.setattr(sharedcommit, "REST_SECONDS", 0)
+    monkeypatch.setattr(group_commit, "MAX_SECONDS", 60)
+    monkeypatch.setattr(group_commit, "REST_SECONDS", 0)
     with contextlib.closing(dbaccessor.connect(**empty, autocommit=True)) as made:
         made.executescript("CREATE TABLE counter (n); INSERT INTO counter VALUES (0); CREATE TABLE t (x UNIQUE)")
         yield made

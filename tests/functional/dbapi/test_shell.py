@@ -12,18 +12,18 @@ import pytest
 import awkwardcontent
 import dbaccessor
 from dbaccessor import dbapi
-from dbaccessor.dqlite.growth import sizelimit
+from dbaccessor.cli import entry_point
+from dbaccessor.dqlite.workarounds import size_limit
 from dbaccessor.embedded import launcher
-from dbaccessor.shell import commands
 from embeddedmembers import Members
 
 # Starts a member whose databases have at most 1 MiB.
 SMALL_LAUNCHER = f"""
 import pathlib, sys
 sys.path.insert(0, {str(Path(dbaccessor.__file__).parents[1])!r})
-from dbaccessor.dqlite.growth import sizelimit
+from dbaccessor.dqlite.workarounds import size_limit
 from dbaccessor.embedded import launcher
-sizelimit.MAX_BYTES = 1 << 20
+size_limit.MAX_BYTES = 1 << 20
 launcher._import_package = len
 launcher._main(pathlib.Path(sys.argv[1]))
 """
@@ -32,7 +32,7 @@ launcher._main(pathlib.Path(sys.argv[1]))
 @pytest.fixture
 def run(capsys):
     def run(*words, status=0):
-        found = commands.main(list(map(str, words)))
+        found = entry_point.main(list(map(str, words)))
         said = capsys.readouterr()
         assert found == status, said
         return said.err if status in (1, 5) else said.out
@@ -133,7 +133,7 @@ def test_a_file_with_a_custom_collation_is_imported_with_a_warning(run, tmp_path
 
 
 def test_a_file_above_the_size_limit_is_imported_with_a_warning(run, tmp_path, monkeypatch):
-    monkeypatch.setattr(sizelimit, "MAX_BYTES", 1 << 20)
+    monkeypatch.setattr(size_limit, "MAX_BYTES", 1 << 20)
     with contextlib.closing(sqlite3.connect(tmp_path / "large")) as local:
         local.execute("CREATE TABLE t AS SELECT zeroblob(2200000) AS b")
 

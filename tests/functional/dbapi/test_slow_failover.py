@@ -7,9 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import dbaccessor
-from dbaccessor.blocking.link import Link
-from dbaccessor.dqlite import channel
-from dbaccessor.dqlite.connection import Connection
+from dbaccessor.client.sync.link import Link
+from dbaccessor.dqlite.protocol import channel
+from dbaccessor.dqlite.protocol.connection import Connection
 from embeddedmembers import Members
 
 pytestmark = pytest.mark.long

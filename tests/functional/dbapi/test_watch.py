@@ -9,8 +9,8 @@ import struct
 import pytest
 
 import dbaccessor
-from dbaccessor.database import changelog
-from dbaccessor.schema import quoted
+from dbaccessor.client.aio import changelog
+from dbaccessor.client.aio.schema import quoted
 
 
 @pytest.fixture

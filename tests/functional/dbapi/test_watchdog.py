@@ -14,7 +14,7 @@ import freezing
 import stuck_member
 from dbaccessor import dbapi
 from dbaccessor.dqlite import native
-from dbaccessor.embedded import keeper
+from dbaccessor.standalone.program import supervisor
 from servedmembers import LIBRARY, Served
 
 AS_FIRST_PROCESS = ("unshare", "--map-root-user", "--pid", "--kill-child", "--mount-proc")
@@ -28,7 +28,7 @@ def member(directory, prefix=()):
     ) as process:
         try:
             deadline = time.monotonic() + 60
-            while not ((state := keeper.ask(directory)) and state.is_ready):
+            while not ((state := supervisor.ask(directory)) and state.is_ready):
                 assert process.poll() is None, process.stderr.read()
                 assert time.monotonic() < deadline
                 time.sleep(0.05)

@@ -9,7 +9,7 @@ import sqlalchemy as sa
 
 import dbaccessor
 from dbaccessor import dbapi
-from dbaccessor.shell import backups
+from dbaccessor.cli import backups
 
 
 @pytest.fixture

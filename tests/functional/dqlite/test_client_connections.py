@@ -10,11 +10,10 @@ import pytest
 
 import dqlitenodes
 from dbaccessor import errors
-from dbaccessor.database.database import Database
+from dbaccessor.client.aio.database import Database
 from dbaccessor.dqlite import native
-from dbaccessor.dqlite.connection import Connection
-from dbaccessor.dqlite.growth import value_limit
-from dbaccessor.dqlite.workarounds import commitlimit, interrupts, wallength, walwatch
+from dbaccessor.dqlite.protocol.connection import Connection
+from dbaccessor.dqlite.workarounds import commit_limit, interrupts, value_limit, wal_length, wal_watch
 from dbaccessor.dqlite.workarounds.blocked_loop import BlockedLoopWatch
 from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
 from dqlitenodes import InProcess, until
@@ -67,17 +66,17 @@ async def running(statement) -> AsyncIterator[asyncio.Task]:
 
 def test_the_default_length_covers_every_stored_value_and_no_more(nodes: InProcess, monkeypatch):
     monkeypatch.setattr(value_limit, "MIN_DEFAULT_BYTES", MIB)
-    monkeypatch.setattr(commitlimit, "limit_bytes", MIB)
+    monkeypatch.setattr(commit_limit, "limit_bytes", MIB)
     nodes.found()
 
     async def story() -> None:
         async with client(nodes) as early:
-            commitlimit.limit_bytes = 8 * MIB
+            commit_limit.limit_bytes = 8 * MIB
             CONNECTIONS.raise_limits()
             async with client(nodes, writes=True) as writer:
                 await writer.execute("INSERT INTO t VALUES (zeroblob(?))", (3 * MIB,))
             assert (await early.query("SELECT b FROM t")).scalar() == bytes(3 * MIB)
-        commitlimit.limit_bytes = MIB
+        commit_limit.limit_bytes = MIB
         async with client(nodes) as late:
             assert (await late.query("SELECT b FROM t")).scalar() == bytes(3 * MIB)
             with pytest.raises(errors.Refused, match=r"too big.*max-value-mib"):
@@ -91,8 +90,8 @@ class Log:
 
     def __init__(self) -> None:
         self.reliefs: list[str] = []
-        indexes = wallength.WalIndexes()
-        self.watch = walwatch.WalWatch(indexes, lambda: True, self._hand_over, self._hand_over, self.reliefs.append)
+        indexes = wal_length.WalIndexes()
+        self.watch = wal_watch.WalWatch(indexes, lambda: True, self._hand_over, self._hand_over, self.reliefs.append)
 
     async def grow(self, writer: Connection) -> list[str]:
         await writer.execute("INSERT INTO t VALUES (zeroblob(400000))")
@@ -105,9 +104,9 @@ class Log:
 
 @pytest.fixture
 def log(threaded: InProcess, monkeypatch) -> Log:
-    monkeypatch.setattr(walwatch, "LONG_FRAMES", 200)
-    monkeypatch.setattr(walwatch, "HUGE_FRAMES", 1200)
-    monkeypatch.setattr(wallength, "_LIST_SECONDS", 0)
+    monkeypatch.setattr(wal_watch, "LONG_FRAMES", 200)
+    monkeypatch.setattr(wal_watch, "HUGE_FRAMES", 1200)
+    monkeypatch.setattr(wal_length, "_LIST_SECONDS", 0)
     threaded.found()
     return Log()
 
@@ -117,7 +116,7 @@ def test_a_slow_query_ends_at_a_huge_log_and_the_leader_stays(nodes: InProcess, 
         async with client(nodes, writes=True) as writer, client(nodes) as reader, client(nodes) as idle:
             async with running(reader.query(ENDLESS)) as query:
                 assert await until(lambda: log.grow(writer), "a relief") == ["reader"]
-                assert log.watch.frames >= walwatch.HUGE_FRAMES
+                assert log.watch.frames >= wal_watch.HUGE_FRAMES
                 with pytest.raises(errors.Refused, match="the leader has ended this read"):
                     await query
 

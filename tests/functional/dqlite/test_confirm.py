@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.database.confirm import Confirmer
+from dbaccessor.client.aio.confirm import Confirmer
 from dqlitenodes import Processes
 
 

@@ -10,9 +10,9 @@ import pytest
 
 import dqlitenodes
 from dbaccessor import errors
-from dbaccessor.dqlite import wire
-from dbaccessor.dqlite.connection import Connection
-from dbaccessor.dqlite.results import Rows
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol.connection import Connection
+from dbaccessor.dqlite.protocol.results import Rows
 from dqlitenodes import InProcess, Processes, until
 
 

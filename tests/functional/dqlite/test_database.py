@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.database.confirm import Confirmer
-from dbaccessor.database.database import Database, Transaction
-from dbaccessor.dqlite.connection import Connection
-from dbaccessor.dqlite.results import Rows
+from dbaccessor.client.aio.confirm import Confirmer
+from dbaccessor.client.aio.database import Database, Transaction
+from dbaccessor.dqlite.protocol.connection import Connection
+from dbaccessor.dqlite.protocol.results import Rows
 from dqlitenodes import InProcess, Processes
 
 

@@ -8,7 +8,7 @@ import threading
 
 import libraryversion
 from dbaccessor.dqlite import native
-from dbaccessor.dqlite.raft import disklog
+from dbaccessor.dqlite.raft import disk_log
 
 
 async def write_random_rows(nodes, count):
@@ -24,7 +24,7 @@ def test_the_checksums_of_the_log_agree_with_zlib(nodes):
     asyncio.run(write_random_rows(nodes, 20))
     nodes.stop(0)
 
-    log = disklog.read(nodes.directory(0))
+    log = disk_log.read(nodes.directory(0))
 
     assert log.damage == ""
     assert log.index > 20

@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 
 import golden_conversation
-from dbaccessor.dqlite import native, wire
+from dbaccessor.dqlite import native
+from dbaccessor.dqlite.protocol import wire
 from dqlitenodes import InProcess
 
 

@@ -9,8 +9,8 @@ import pytest
 
 import libraryversion
 from dbaccessor import errors
-from dbaccessor.database.database import Database, Transaction
-from dbaccessor.database.groupcommit import Batch, GroupCommit
+from dbaccessor.client.aio.batch_writer import Batch, GroupCommit
+from dbaccessor.client.aio.database import Database, Transaction
 from dqlitenodes import InProcess, Processes
 
 ROWS = Batch(

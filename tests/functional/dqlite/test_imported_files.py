@@ -6,7 +6,7 @@ import sqlite3
 import pytest
 
 import carriers
-from dbaccessor.backup import sqlite_header, sqlitefiles
+from dbaccessor.backup import sqlite_files, sqlite_header
 
 
 @pytest.mark.parametrize("mode", ["FULL", "INCREMENTAL"])
@@ -14,7 +14,7 @@ def test_a_stored_database_with_auto_vacuum_never_shrinks_and_reuses_its_pages(t
     fill = "INSERT INTO t VALUES (zeroblob(4000000))"  # This needs more than one page of SQLite's pointer map.
     with contextlib.closing(sqlite3.connect(tmp_path / "plain")) as plain:
         plain.executescript(f"PRAGMA auto_vacuum = {mode}; PRAGMA journal_mode = WAL; CREATE TABLE t (x); {fill}")
-    monkeypatch.setattr(sqlitefiles, "_vacuum", lambda *_: None)
+    monkeypatch.setattr(sqlite_files, "_vacuum", lambda *_: None)
     monkeypatch.setattr(sqlite_header, "adapt", _use_wal)
     with contextlib.closing(carriers.Nodes(tmp_path)) as nodes:
         nodes.import_file(tmp_path / "plain")

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.member import leaderproof
+from dbaccessor.member import commit_barrier
 from dqlitenodes import DEADLINE_SECONDS, Processes
 
 # A leader without a quorum says for at least 15 latencies that it leads.
@@ -22,13 +22,13 @@ def test_leader_proof_needs_a_leader_with_a_quorum(three: Processes):
         leader = await three.wait_for_leader()
         asking, other = (index for index in range(3) if index != leader)
         three.kill(asking)
-        await leaderproof.require(three, three.name(leader), DEADLINE_SECONDS)
+        await commit_barrier.require(three, three.name(leader), DEADLINE_SECONDS)
 
         with pytest.raises(errors.NotReady, match="keeps its data"):
-            await leaderproof.require(three, three.name(other), 0.1)
+            await commit_barrier.require(three, three.name(other), 0.1)
         three.kill(other)
         assert await three.leader() == leader
         with pytest.raises(errors.NotReady, match="keeps its data"):
-            await leaderproof.require(three, three.name(leader), 0.3)
+            await commit_barrier.require(three, three.name(leader), 0.3)
 
     asyncio.run(play())

@@ -1,4 +1,4 @@
-"""A write-ahead log that needs more than two parts of the wal-index: libdqlite survives it only with walguard."""
+"""A write-ahead log that needs more than two parts of the wal-index: libdqlite survives it only with wal_guard."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ import pytest
 
 from dbaccessor import errors
 from dbaccessor.dqlite import native
-from dbaccessor.dqlite.connection import Connection
+from dbaccessor.dqlite.protocol.connection import Connection
 from dqlitenodes import InProcess, Processes
 from libraryversion import wal_index_in_files
 
@@ -183,7 +183,7 @@ def test_walguard_leaves_other_sqlite_connections_alone(tmp_path: Path):
 @pytest.mark.long
 @wal_index_in_files
 def test_libdqlite_without_walguard_aborts_on_a_long_wal(tmp_path: Path):
-    """walguard.py exists because of this abort. The test fails once libdqlite is fixed."""
+    """wal_guard.py exists because of this abort. The test fails once libdqlite is fixed."""
     three = Processes(tmp_path, 3, guarded=False)
 
     async def story() -> tuple[int, int | None]:
@@ -208,4 +208,4 @@ def test_libdqlite_without_walguard_aborts_on_a_long_wal(tmp_path: Path):
     finally:
         three.close()
 
-    assert status == -signal.SIGABRT, f"it survives a log of {length} frames: walguard.py may not be needed any more"
+    assert status == -signal.SIGABRT, f"it survives a log of {length} frames: wal_guard.py may not be needed any more"

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.database.database import Database, Transaction
+from dbaccessor.client.aio.database import Database, Transaction
 from dqlitenodes import Processes
 from libraryversion import queries_on_threads
 

@@ -18,9 +18,9 @@ import pytest
 
 import dqlitenodes
 from dbaccessor import errors
-from dbaccessor.dqlite import native, node, nodedir
-from dbaccessor.dqlite.connection import Member, Role
-from dbaccessor.dqlite.raft import disklog, newlog
+from dbaccessor.dqlite import native, node, node_dir
+from dbaccessor.dqlite.protocol.connection import Member, Role
+from dbaccessor.dqlite.raft import disk_log, new_log
 from dqlitenodes import InProcess, until
 
 
@@ -45,10 +45,10 @@ def test_a_founded_cluster_has_one_voter_under_the_random_id(nodes: InProcess):
 
 
 def test_the_library_reads_a_new_log_as_one_entry_of_term_one(tmp_path: Path):
-    newlog.write(tmp_path, 4711, "controller-0-4711")
+    new_log.write(tmp_path, 4711, "controller-0-4711")
 
-    assert node.last_entry(tmp_path, 4711, "controller-0-4711") == disklog.LastEntry(index=1, term=1)
-    assert disklog.last_entry_on_disk(tmp_path) == disklog.LastEntry(index=1, term=1)
+    assert node.last_entry(tmp_path, 4711, "controller-0-4711") == disk_log.LastEntry(index=1, term=1)
+    assert disk_log.last_entry_on_disk(tmp_path) == disk_log.LastEntry(index=1, term=1)
 
 
 def test_empty_directory_founds_a_cluster_only_under_a_founding_id(nodes: InProcess):
@@ -78,7 +78,7 @@ def test_the_founder_whose_directory_was_wiped_founds_no_second_cluster(nodes: I
     nodes.stop(0)
     for file in nodes.directory(0).iterdir():
         file.unlink()
-    assert not nodedir.has_data(nodes.directory(0))
+    assert not node_dir.has_data(nodes.directory(0))
 
     nodes.start(0)
 
@@ -92,7 +92,7 @@ def test_the_founder_whose_directory_was_wiped_founds_no_second_cluster(nodes: I
 
     asyncio.run(poll())
     nodes.stop(0)
-    assert not nodedir.has_data(nodes.directory(0))
+    assert not node_dir.has_data(nodes.directory(0))
 
 
 def test_a_node_starts_again_after_a_stop_with_the_same_object_and_address(nodes: InProcess):
@@ -220,10 +220,10 @@ def test_a_survivor_of_two_is_writable_again_after_recovery(nodes: InProcess):
             await connection.execute("CREATE TABLE t(a INTEGER)")
             await connection.execute("INSERT INTO t VALUES(7)")
         survivor = 1 - leader
-        last = disklog.last_entry_on_disk(nodes.directory(leader)).index
+        last = disk_log.last_entry_on_disk(nodes.directory(leader)).index
 
         async def caught_up() -> bool:
-            return disklog.last_entry_on_disk(nodes.directory(survivor)).index >= last
+            return disk_log.last_entry_on_disk(nodes.directory(survivor)).index >= last
 
         await until(caught_up, "the survivor having all entries")
         await asyncio.to_thread(nodes.stop, leader)
@@ -233,7 +233,7 @@ def test_a_survivor_of_two_is_writable_again_after_recovery(nodes: InProcess):
         node.recover(nodes.directory(survivor), nodes.ids[survivor], nodes.name(survivor))
 
         after = node.last_entry(nodes.directory(survivor), nodes.ids[survivor], nodes.name(survivor))
-        assert after == disklog.LastEntry(index=before.index + 1, term=1)
+        assert after == disk_log.LastEntry(index=before.index + 1, term=1)
         await asyncio.to_thread(nodes.start, survivor)
         assert await nodes.wait_for_leader() == survivor
         assert [m.dqlite_id for m in await nodes.members()] == [nodes.ids[survivor]]

@@ -12,7 +12,7 @@ import struct
 import rafttalk
 from dbaccessor import errors
 from dbaccessor.dqlite.raft import requests
-from dbaccessor.dqlite.workarounds.nodehandle import MAX_ID
+from dbaccessor.dqlite.workarounds.node_handle import MAX_ID
 from dqlitenodes import DEADLINE_SECONDS, Processes, until
 
 # A handover stays open for 15 latencies.

@@ -8,9 +8,9 @@ import pytest
 
 import libraryversion
 from dbaccessor import errors
-from dbaccessor.dqlite import wire
-from dbaccessor.dqlite.functions import FUNCTIONS
-from dbaccessor.dqlite.raft import disklog
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.raft import disk_log
+from dbaccessor.dqlite.udf_bindings import FUNCTIONS
 from dqlitenodes import DEADLINE_SECONDS, until
 
 pytestmark = libraryversion.begin_with_parameters
@@ -78,9 +78,9 @@ def test_each_commit_of_a_request_gets_its_own_log_entry(nodes):
 
     async def play():
         async with opened(nodes) as connection:
-            before = disklog.read(nodes.directory(0)).index
+            before = disk_log.read(nodes.directory(0)).index
             await send(connection, sql, 1, 2, 3, 4, 5)
-            assert disklog.read(nodes.directory(0)).index == before + 4
+            assert disk_log.read(nodes.directory(0)).index == before + 4
         nodes.stop(0)
         nodes.start(0)
         async with opened(nodes) as connection:

@@ -8,8 +8,8 @@ import pytest
 
 import libraryversion
 from dbaccessor import errors
-from dbaccessor.database.database import Database
-from dbaccessor.dqlite import results
+from dbaccessor.client.aio.database import Database
+from dbaccessor.dqlite.protocol import results
 from dqlitenodes import Processes
 
 LONG_NAMES = [f"a_rather_long_name_number_{n}" for n in range(300)]

@@ -9,8 +9,8 @@ import time
 
 import rafttalk
 from dbaccessor import timing
-from dbaccessor.dqlite.connection import Role
-from dbaccessor.dqlite.raft import disklog, requests
+from dbaccessor.dqlite.protocol.connection import Role
+from dbaccessor.dqlite.raft import disk_log, requests
 from dqlitenodes import Processes, until
 
 LATENCY_MS = 20
@@ -23,7 +23,7 @@ def say(nodes: Processes, to: int, speaker: int, message: bytes) -> None:
 
 
 def term(nodes: Processes, index: int) -> int:
-    found = disklog.stored_term(nodes.directory(index))
+    found = disk_log.stored_term(nodes.directory(index))
     assert found is not None
     return found
 
@@ -51,7 +51,7 @@ async def lose_all_but_one(nodes: Processes) -> tuple[int, int, int]:
 def test_lead_now_starts_elections_until_a_losing_vote_request(three: Processes):
     async def play() -> None:
         late, other, left = await lose_all_but_one(three)
-        first, last = term(three, left), disklog.last_entry_on_disk(three.directory(left))
+        first, last = term(three, left), disk_log.last_entry_on_disk(three.directory(left))
 
         say(three, left, late, requests.lead_now(first, last))
 
@@ -76,10 +76,10 @@ def test_lead_now_starts_elections_until_a_losing_vote_request(three: Processes)
 def test_lead_now_with_wrong_leader_or_log_is_ignored(three: Processes):
     async def play() -> None:
         late, other, left = await lose_all_but_one(three)
-        first, last = term(three, left), disklog.last_entry_on_disk(three.directory(left))
+        first, last = term(three, left), disk_log.last_entry_on_disk(three.directory(left))
 
         say(three, left, other, requests.lead_now(first, last))
-        say(three, left, late, requests.lead_now(first, disklog.LastEntry(last.term, last.index + 1)))
+        say(three, left, late, requests.lead_now(first, disk_log.LastEntry(last.term, last.index + 1)))
         say(three, left, late, requests.connection_probe(three.ids[late]))
 
         end = time.monotonic() + 2 * MAX_ELECTION_SECONDS

@@ -12,8 +12,7 @@ import pytest
 import jobdatabase
 import jobfiles
 import wheelfiles
-from controller.control import unixhttp
-from controller.jobworkers import charmsettings
+from controller.unit import charm_settings, unix_http
 
 PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "write-a-worker.md"
 RELEASED = Path(__file__).parents[2] / "golden" / "released-docs" / "bd6b14e0" / "write-a-worker.md"
@@ -55,7 +54,7 @@ def test_settings_restart_the_job_and_its_secret_shows_nowhere(single):
     single.wait(lambda: single.rows("job-feed", "SELECT * FROM seen"), "it starts")
     proxy = "http://me:proxy-password@127.0.0.1:9"
     charm = {"settings": {"feed": {"mode": "fail"}}, "proxy": {"https_proxy": proxy}}
-    (single.state_dir(0) / charmsettings.FILE_NAME).write_text(json.dumps(charm))
+    (single.state_dir(0) / charm_settings.FILE_NAME).write_text(json.dumps(charm))
     try:
         error = single.until("feed", "last-error")["last-error"]
         refused = single.hactl("job-config", "feed", "mode=idle").stderr
@@ -63,14 +62,14 @@ def test_settings_restart_the_job_and_its_secret_shows_nowhere(single):
         single.wait(lambda: "is refused" in single.status(0)["cluster"]["problem"], "the status has the failure")
         status = single.hactl("status")
     finally:
-        (single.state_dir(0) / charmsettings.FILE_NAME).unlink()
+        (single.state_dir(0) / charm_settings.FILE_NAME).unlink()
 
     rows = single.rows("job-feed", "SELECT DISTINCT * FROM seen")
     assert rows[:2] == [["idle", secret[::-1], rows[0][2]], ["fail", secret[::-1], proxy]]
     assert error == "SystemExit: *** is refused by http://me:***@127.0.0.1:9"
     assert "comes from the charm's option job-settings" in refused
     assert (status.returncode, single.pid(0), single.alive(0)) == (3, pid, True)
-    metrics = unixhttp.request(single.state_dir(0) / unixhttp.CONTROL, "GET", "/metrics")[1].decode()
+    metrics = unix_http.request(single.state_dir(0) / unix_http.CONTROL, "GET", "/metrics")[1].decode()
     assert 'ha_controller_job_failing{model="",name="feed"} 1.0' in metrics
     ours = [shown, status.stdout, single.history(), metrics, (single.root / "0.log").read_text()]
     ours.append(single.hactl("engine", "--format", "json").stdout)
@@ -205,7 +204,7 @@ def test_longest_statement_costs_no_lease(single):
 
 @pytest.mark.long
 def test_job_of_each_model_has_a_database_that_goes_with_the_model(cluster):
-    cluster.constants["controller.jobworkers.pruning._EVERY_SECONDS"] = 0.5
+    cluster.constants["controller.scheduler.pruning._EVERY_SECONDS"] = 0.5
     program = """
         @job(every=1, per_model=True, schema="CREATE TABLE seen (model)")
         def visit(run):

@@ -19,7 +19,7 @@ from controller.leases import store as lease_store
 from controller.leases import timing as timings
 from controller.leases.store import LeaseStore
 from dbaccessor import errors
-from dbaccessor.database.database import Database
+from dbaccessor.client.aio.database import Database
 from dbaccessor.state.identity import Epoch
 from dqlitenodes import LATENCY_MS, Processes
 

@@ -9,8 +9,8 @@ import pytest
 import leasecontract
 from controller.leases import Fenced, Key, Responsibility, Token, store
 from controller.leases.store import LeaseStore
-from dbaccessor import schema
-from dbaccessor.database.database import Database, Transaction
+from dbaccessor.client.aio import schema
+from dbaccessor.client.aio.database import Database, Transaction
 from dqlitenodes import InProcess
 from embedded import OnHandles
 

@@ -22,7 +22,7 @@ from typing import Any
 
 import dbaccessor
 from dbaccessor import dbapi
-from dbaccessor.localreads.reader import LocalReader
+from dbaccessor.client.local_reads.reader import LocalReader
 from faultrun import migrations, orders
 
 ACCOUNTS = 2500  # A cursor takes them in three parts.

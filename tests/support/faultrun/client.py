@@ -27,10 +27,10 @@ from typing import Any
 from demo import history
 
 from dbaccessor import errors
-from dbaccessor.blocking import client as blocking
-from dbaccessor.database.connectors import OutsideConnector
-from dbaccessor.database.database import Database, Transaction
-from dbaccessor.tls import handshake
+from dbaccessor.client.aio.database import Database, Transaction
+from dbaccessor.client.connectors import OutsideConnector
+from dbaccessor.client.sync import client as blocking
+from dbaccessor.network.tls import tls_contexts
 from faultrun import dbapiwrites
 
 _OP_SECONDS = 5.0  # Longer than most pauses: a question that waited in a stopped leader must count.
@@ -414,7 +414,7 @@ class _Failovers(logging.Handler):
 
 
 async def _main(name: str, seed: int, wanted: dict[str, int]) -> None:
-    failovers = logging.getLogger("dbaccessor.database.failover")
+    failovers = logging.getLogger("dbaccessor.client.core")
     failovers.setLevel(logging.DEBUG)
     failovers.addHandler(_Failovers())
     commands = asyncio.StreamReader()
@@ -423,7 +423,7 @@ async def _main(name: str, seed: int, wanted: dict[str, int]) -> None:
     told: dict[str, Any] = json.loads(await commands.readline())
     stop = asyncio.Event()
     # Without certificates nothing is under TLS, and that does not change in a run.
-    keyring = handshake.Keyring(Path(told["certificates"])) if told["certificates"] else None
+    keyring = tls_contexts.Keyring(Path(told["certificates"])) if told["certificates"] else None
 
     async def listen() -> None:
         nonlocal told

@@ -6,8 +6,8 @@ import contextlib
 import time
 
 from dbaccessor import dbapi, errors
-from dbaccessor.blocking.client import Client
-from dbaccessor.blocking.session import Limits, Session
+from dbaccessor.client.sync.client import Client
+from dbaccessor.client.sync.session import Limits, Session
 
 SCHEMA = "CREATE TABLE IF NOT EXISTS ballast (writer TEXT NOT NULL PRIMARY KEY, data BLOB NOT NULL)"
 _APPEND = "INSERT INTO entry (writer, number, ticket) SELECT :writer, :number, coalesce(max(ticket), 0) + 1 FROM entry"

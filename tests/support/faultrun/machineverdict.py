@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from demo.machinelog import Life, askers, doubled, lives
+from demo.machine_log import Life, askers, doubled, lives
 
 
 @dataclass(frozen=True)

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 
 from dbaccessor import dbapi
-from dbaccessor.dqlite.rows import Row
+from dbaccessor.sql.rows import Row
 from faultrun.bankverdict import Line
 
 # The last two read no table, so SQLite by itself never notices their migration.

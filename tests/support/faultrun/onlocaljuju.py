@@ -13,7 +13,7 @@ from typing import Any
 from demo import history
 from localjuju.client import Client, ClientError
 
-from controller.control import unixhttp
+from controller.unit import unix_http
 from faultrun.clients import ROOT, Clients
 
 APP = "controller"
@@ -82,8 +82,8 @@ class JujuStage:
         try:
             pid = self._juju.call("enter", unit=unit)["pid"]
             folder = Path(f"/proc/{run.init}/root/proc/{pid}/root/var/lib/ha-controller")
-            _, body = unixhttp.request(folder / unixhttp.CONTROL, "GET", "/status", timeout_seconds=1)
-        except (ClientError, OSError, unixhttp.NoSocket, unixhttp.SocketTimeout):
+            _, body = unix_http.request(folder / unix_http.CONTROL, "GET", "/status", timeout_seconds=1)
+        except (ClientError, OSError, unix_http.NoSocket, unix_http.SocketTimeout):
             return {}
         document: dict[str, Any] = json.loads(body)
         return document

@@ -22,9 +22,9 @@ from typing import Any
 
 from cutcluster import CutCluster
 from dbaccessor import authority
-from dbaccessor.embedded import keeper
-from dbaccessor.localreads import board
-from dbaccessor.member.reporting import statussocket
+from dbaccessor.client.local_reads import shared_state
+from dbaccessor.standalone.program import supervisor
+from dbaccessor.state import status_socket
 from faultrun import bankclient, bankverdict, migrations, orders
 
 _WAIT_SECONDS = 180
@@ -128,7 +128,7 @@ class Stage:
 
     @contextlib.contextmanager
     def _deleted(self, n: int) -> Iterator[None]:
-        home = self._directory(n) / board.FOLDER
+        home = self._directory(n) / shared_state.FOLDER
         if self.random.random() < 0.5:
             shutil.rmtree(home, ignore_errors=True)
         with contextlib.suppress(OSError):
@@ -140,11 +140,11 @@ class Stage:
         return self.root / f"member-{n}"
 
     def _is_ready(self, n: int) -> bool:
-        return (state := keeper.ask(self._directory(n))) is not None and state.is_ready
+        return (state := supervisor.ask(self._directory(n))) is not None and state.is_ready
 
     def _status(self, n: int) -> dict[str, Any]:
         with contextlib.suppress(OSError, ValueError):
-            return dict(json.loads(statussocket.ask(self._directory(n))))
+            return dict(json.loads(status_socket.ask(self._directory(n))))
         return {}
 
     def _run(self, n: int, name: str, *words: object, packages: str | None = None) -> subprocess.Popen[bytes]:

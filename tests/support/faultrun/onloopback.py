@@ -13,9 +13,9 @@ from pathlib import Path
 
 from demo import history
 
-from dbaccessor.dqlite.raft import disklog
-from dbaccessor.dqlite.raft.disklog import LastEntry
-from dbaccessor.tls import certfiles
+from dbaccessor.dqlite.raft import disk_log
+from dbaccessor.dqlite.raft.disk_log import LastEntry
+from dbaccessor.network.tls import cert_files
 from faultrun.clients import FROZEN, Clients
 from loopback import Cluster
 
@@ -44,7 +44,7 @@ class LoopbackStage:
 
     def certificates(self) -> str:
         """Return the folder of the first controller's certificates, "" when nothing is under TLS."""
-        return "" if self._cluster.authority is None else str(self._cluster.state_dir(0) / certfiles.DIRECTORY)
+        return "" if self._cluster.authority is None else str(self._cluster.state_dir(0) / cert_files.DIRECTORY)
 
     def start_clients(self) -> None:
         """Start the clients outside, and return when each kind has an answer."""
@@ -174,7 +174,7 @@ class LoopbackStage:
         """Wait a moment until the log of each other controller is as new as that of `n`, which was killed."""
 
         def end(m: int) -> LastEntry:
-            return disklog.last_entry_on_disk(self._cluster.state_dir(m) / "dqlite") or disklog.NO_ENTRY
+            return disk_log.last_entry_on_disk(self._cluster.state_dir(m) / "dqlite") or disk_log.NO_ENTRY
 
         others, until = [m for m in self._named if m != n], time.monotonic() + 1
         while len(others) > 1 and time.monotonic() < until:

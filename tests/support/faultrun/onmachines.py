@@ -13,11 +13,11 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from demo import machinelog
+from demo import machine_log
 from localjuju.client import Client, ClientError
-from localjuju.provider import cloudlog
+from localjuju.provider import cloud_log
 
-from controller.control import unixhttp
+from controller.unit import unix_http
 from faultrun.onlocaljuju import Fault, JujuStage
 
 MakeFault = Callable[[random.Random, str], Fault]
@@ -35,14 +35,14 @@ class MachineStage(JujuStage):
         assert run is not None, "the run of localjuju has ended"
         try:
             pid = self._juju.call("enter", unit=unit)["pid"]
-            path = Path(f"/proc/{run.init}/root/proc/{pid}/root/var/lib/ha-controller") / unixhttp.CONTROL
-            status, body = unixhttp.request(path, "POST", target, json.dumps(document).encode(), _ASK_SECONDS)
-        except (ClientError, OSError, unixhttp.NoSocket, unixhttp.SocketTimeout):
+            path = Path(f"/proc/{run.init}/root/proc/{pid}/root/var/lib/ha-controller") / unix_http.CONTROL
+            status, body = unix_http.request(path, "POST", target, json.dumps(document).encode(), _ASK_SECONDS)
+        except (ClientError, OSError, unix_http.NoSocket, unix_http.SocketTimeout):
             return None
         return json.loads(body) if status == 200 else None
 
     def log(self) -> list[dict[str, Any]]:
-        return list(cloudlog.read(self._juju.home.cloud_log))
+        return list(cloud_log.read(self._juju.home.cloud_log))
 
     def machines(self) -> list[dict[str, Any]]:
         """Return the rows, as whoever answers shows them; [] when nobody does."""
@@ -65,12 +65,12 @@ class MachineStage(JujuStage):
                 assert time.monotonic() < deadline, f"not within {timeout_seconds} s: {what}"
                 time.sleep(0.1)
 
-        until(lambda: bool(machinelog.askers(self.log())), "a controller asks the cloud for a machine")
-        known = set(machinelog.askers(self.log()))
+        until(lambda: bool(machine_log.askers(self.log())), "a controller asks the cloud for a machine")
+        known = set(machine_log.askers(self.log()))
         victim = self.leader()
         assert victim is not None
         with self._pause(random.Random(0), victim):
-            until(lambda: bool(set(machinelog.askers(self.log())) - known), f"another one than {victim} asks it")
+            until(lambda: bool(set(machine_log.askers(self.log())) - known), f"another one than {victim} asks it")
 
     @contextlib.contextmanager
     def _lasting(self, fault: MakeFault, rng: random.Random, victim: str) -> Iterator[None]:

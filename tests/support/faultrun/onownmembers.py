@@ -15,7 +15,7 @@ from demo import history
 
 import preloaded
 from dbaccessor import authority
-from dbaccessor.dqlite.raft import disklog
+from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.state.store import Store
 from faultrun.clients import WITH_DBAPI, Clients
 from faultrun.owncluster import OwnCluster
@@ -234,7 +234,9 @@ class OwnMembersStage:
         others = [member for member in cluster.listed if member != victim]
 
         def end(member: str) -> int:
-            return (disklog.last_entry_on_disk(cluster.machines[member].directory / "dqlite") or disklog.NO_ENTRY).index
+            return (
+                disk_log.last_entry_on_disk(cluster.machines[member].directory / "dqlite") or disk_log.NO_ENTRY
+            ).index
 
         cluster.kill(victim)
         cluster.wait(lambda: max(map(end, others)) > end(victim) + 20, f"the others write without member {victim}")

@@ -14,9 +14,9 @@ from typing import Any
 
 import memberprocesses
 import preloaded
-from dbaccessor import files
 from dbaccessor.dqlite import quorum
-from dbaccessor.member.reporting import statussocket
+from dbaccessor.state import status_socket
+from dbaccessor.support import files
 
 _STOP_SECONDS = 15
 _WAIT_SECONDS = 90
@@ -129,7 +129,7 @@ class OwnCluster:
     def status(self, member: str) -> dict[str, Any]:
         """Return the member's status document, {} if it gives none."""
         try:
-            return dict(json.loads(statussocket.ask(self.machines[member].directory)))
+            return dict(json.loads(status_socket.ask(self.machines[member].directory)))
         except (OSError, ValueError):
             return {}
 

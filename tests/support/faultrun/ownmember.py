@@ -22,7 +22,7 @@ import dbaccessor
 import memberprocesses
 from dbaccessor import authority, errors, ownconf, process
 from dbaccessor.accessor import DbAccessor
-from dbaccessor.embedded.settings import DEFAULT_CLUSTER
+from dbaccessor.standalone.settings import DEFAULT_CLUSTER
 
 _PAUSE_SECONDS = 0.1
 _START_SECONDS = 600

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import offline
-from controller.control import unixhttp
+from controller.unit import unix_http
 from cutcluster import CutCluster
 from dbaccessor import errors
 from faultrun import client, verdict
@@ -89,7 +89,7 @@ class Stage:
         """Ask member `n` to hand leadership over, and do not wait: the next fault may strike meanwhile."""
 
         def ask():
-            with contextlib.suppress(unixhttp.NoSocket, unixhttp.SocketTimeout, ValueError):
+            with contextlib.suppress(unix_http.NoSocket, unix_http.SocketTimeout, ValueError):
                 self._cluster.request(n, "POST", "/switchover")
 
         threading.Thread(target=ask, daemon=True).start()

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from demo import history
 
 from dbaccessor import errors
-from dbaccessor.database.database import Database, Transaction
+from dbaccessor.client.aio.database import Database, Transaction
 from loopback import Cluster
 
 

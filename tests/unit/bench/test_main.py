@@ -14,7 +14,7 @@ from typing import Any, cast
 
 import pytest
 from bench import __main__ as command
-from bench import busyprogram, etcd, promises, table
+from bench import busy_program, etcd, promises, table
 from bench.drivers import application, comparison
 from rich.console import Console
 from typer.testing import CliRunner
@@ -87,8 +87,8 @@ def compare_drivers(said: Said, note: Callable[[str, float], None]) -> dict[str,
 
 
 def keep_busy(said: Said, note: Callable[[str, float], None]) -> None:
-    note(busyprogram.INSIDE, said.busy_ms)
-    note(busyprogram.BESIDE, 10.0)
+    note(busy_program.INSIDE, said.busy_ms)
+    note(busy_program.BESIDE, 10.0)
 
 
 @pytest.fixture
@@ -109,7 +109,7 @@ def said(monkeypatch: pytest.MonkeyPatch) -> Said:
     monkeypatch.setattr(command.cutoff, "measure", lambda: (2.0, numbers.cut_off))
     monkeypatch.setattr(command.growth, "measure", lambda note, folder: grow(numbers, note))
     monkeypatch.setattr(comparison, "measure", lambda note, *_: compare_drivers(numbers, note))
-    monkeypatch.setattr(busyprogram, "measure", lambda note, *_: keep_busy(numbers, note))
+    monkeypatch.setattr(busy_program, "measure", lambda note, *_: keep_busy(numbers, note))
     monkeypatch.setattr(etcd, "available", lambda: None)
     monkeypatch.setattr(etcd, "Etcd", lambda folder: contextlib.nullcontext(Theirs()))
     return numbers
@@ -222,7 +222,7 @@ def test_growth_can_be_measured_and_checked_alone(said: Said, tmp_path: Path):
 def test_a_busy_program_can_be_measured_and_checked_alone(said: Said, tmp_path: Path):
     code, document, _ = run(tmp_path, "--busy", "--check")
 
-    assert (code, outcomes(document)) == (0, {busyprogram.RATIO: "met"})
+    assert (code, outcomes(document)) == (0, {busy_program.RATIO: "met"})
     said.busy_ms = 16.0
     assert run(tmp_path, "--busy", "--check")[0] == 1
 

@@ -9,7 +9,7 @@ import pytest
 import scenario
 import yaml
 
-import controlsocket
+import control_socket
 from charmmachine import Machine
 from dbaccessor import conf
 
@@ -59,5 +59,5 @@ def _nothing_stays(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.Tem
 
 @pytest.fixture
 def machine(monkeypatch: pytest.MonkeyPatch) -> Machine:
-    monkeypatch.setattr(controlsocket, "_POLL_SECONDS", 0.02)
+    monkeypatch.setattr(control_socket, "_POLL_SECONDS", 0.02)
     return Machine(Path(tempfile.mkdtemp()), monkeypatch)

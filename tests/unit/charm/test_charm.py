@@ -22,8 +22,8 @@ from charmmachine import (
     state,
     with_relation,
 )
+from db_cluster import UnitBag
 from dbaccessor import conf, timing
-from dbcluster import UnitBag
 
 # From an address to a file.
 

@@ -8,7 +8,7 @@ import socket
 import ops
 import pytest
 
-import controlsocket
+import control_socket
 import paths
 import workload
 from charmmachine import (
@@ -21,7 +21,7 @@ from charmmachine import (
     relation_of,
     state,
 )
-from dbcluster import UnitBag
+from db_cluster import UnitBag
 from jobs import services
 
 # The service.
@@ -51,7 +51,7 @@ def test_after_a_reboot_the_start_hook_lets_the_node_start_and_waits_for_it(
     machine.run(machine.context.on.start(), given)
     paths.START_PERMIT.unlink()
     machine.systemd.calls.clear()
-    monkeypatch.setattr("controlsocket.SERVING_TIMEOUT_SECONDS", 5.0)
+    monkeypatch.setattr("control_socket.SERVING_TIMEOUT_SECONDS", 5.0)
     machine.controllerd.serves_after = 3
 
     with machine.controllerd:
@@ -84,7 +84,7 @@ def test_reload_is_posted_only_when_the_conf_changed(machine: Machine):
 
 
 def test_hook_waits_after_reload_and_publishes_the_db_state(machine: Machine, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("controlsocket.SERVING_TIMEOUT_SECONDS", 5.0)
+    monkeypatch.setattr("control_socket.SERVING_TIMEOUT_SECONDS", 5.0)
     machine.controllerd.serves_after = 3
 
     with machine.controllerd:
@@ -97,7 +97,7 @@ def test_hook_waits_after_reload_and_publishes_the_db_state(machine: Machine, mo
 
 
 def test_hook_does_not_wait_if_conf_omits_the_unit(machine: Machine, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("controlsocket.SERVING_TIMEOUT_SECONDS", 60.0)
+    monkeypatch.setattr("control_socket.SERVING_TIMEOUT_SECONDS", 60.0)
     others = dataclasses.replace(FOUNDED, addresses={"1": "10.0.0.5"})
 
     out = machine.run(machine.context.on.config_changed(), state(relation(others, OWN), "10.0.0.4/24", leader=False))
@@ -194,8 +194,8 @@ def test_hook_posts_the_shown_status_to_controllerd(machine: Machine, leader: bo
 
 
 def test_hook_posts_shown_even_to_a_frozen_controllerd(machine: Machine, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(controlsocket, "_ANSWER_SECONDS", 0.05)
-    monkeypatch.setattr(controlsocket, "_MESSAGE_SECONDS", 0.05)
+    monkeypatch.setattr(control_socket, "_ANSWER_SECONDS", 0.05)
+    monkeypatch.setattr(control_socket, "_MESSAGE_SECONDS", 0.05)
     with socket.socket(socket.AF_UNIX) as frozen:
         frozen.bind(str(machine.state_dir / "control.socket"))
         frozen.listen()

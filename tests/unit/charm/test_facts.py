@@ -8,8 +8,8 @@ import ops
 import pytest
 from ops import testing
 
-import hookfacts
-from addresses.bindaddress import Unique
+import hook_facts
+from addresses.bind_address import Unique
 from charmmachine import APP, Machine, relation_of, state
 from topology import Goal
 
@@ -35,7 +35,7 @@ def test_goal_state_separates_staying_from_leaving_units(tools: Path):
     }
     hook_command(tools, "goal-state", f"echo '{json.dumps({'units': units, 'relations': {}})}'")
 
-    goal = hookfacts.goal_state()
+    goal = hook_facts.goal_state()
 
     assert goal == Goal(frozenset({"control/0", "control/2"}), frozenset({"control/1"}))
     assert goal.named == {"control/0", "control/1", "control/2"}
@@ -44,7 +44,7 @@ def test_goal_state_separates_staying_from_leaving_units(tools: Path):
 def test_a_goal_state_that_fails_is_unknown_not_empty(tools: Path, caplog: pytest.LogCaptureFixture):
     hook_command(tools, "goal-state", "echo 'ERROR no goal' >&2; exit 1")
 
-    assert hookfacts.goal_state() is None
+    assert hook_facts.goal_state() is None
     assert "ERROR no goal" in caplog.text
 
 
@@ -75,7 +75,7 @@ def test_interfaces_without_an_address_or_subnet_are_tolerated(machine: Machine)
     given = testing.State(networks={bare}, relations={testing.PeerRelation("db-cluster")})
 
     with machine.context(machine.context.on.update_status(), given) as manager:
-        choice = hookfacts.network(manager.charm.model).choice
+        choice = hook_facts.network(manager.charm.model).choice
 
     assert choice == Unique("10.0.0.4", frozenset({"10.0.0.4"}))
 
@@ -91,7 +91,7 @@ def test_ingress_addresses_are_never_candidates(machine: Machine):
         machine.context.on.update_status(),
         testing.State(networks={given}, relations={testing.PeerRelation("db-cluster")}),
     ) as manager:
-        assert hookfacts.network(manager.charm.model).choice == Unique("10.0.0.4", frozenset({"10.0.0.4"}))
+        assert hook_facts.network(manager.charm.model).choice == Unique("10.0.0.4", frozenset({"10.0.0.4"}))
 
 
 def test_the_peer_databags_are_left_alone_during_install(machine: Machine):

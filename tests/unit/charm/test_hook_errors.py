@@ -25,8 +25,8 @@ from charmmachine import (
     relation,
     state,
 )
-from dbaccessor import files
-from tls import certificates, certificatesecret
+from dbaccessor.support import files
+from tls import certificate_secret, certificates
 
 FULL = "the disk of {} is full: it needs 24 MiB and free inodes; free some space there, and this controller goes on"
 
@@ -91,7 +91,7 @@ def test_full_disk_during_an_action_fails_only_the_action(
     def full(*_, **__):
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr("dbaccessor.files.replacing", full)
+    monkeypatch.setattr("dbaccessor.support.files.replacing", full)
 
     with machine.controllerd, pytest.raises(testing.ActionFailed, match="No space left"):
         machine.run(machine.context.on.action("get-client-config"), given)
@@ -149,7 +149,7 @@ def test_a_storage_hook_reaches_ops_only_if_juju_has_mounted_the_storage(monkeyp
 
 def test_unwritable_secret_blocks_without_failing_the_hook(machine: Machine):
     """It can be read and belongs to another unit or application."""
-    unreadable = testing.Secret({"other": "content"}, label=certificatesecret.LABEL)
+    unreadable = testing.Secret({"other": "content"}, label=certificate_secret.LABEL)
     unsigned = dataclasses.replace(FOUNDED, pki=certificates.PublishedCertificates())
     asking = dataclasses.replace(OWN, request=REQUEST)
     given = dataclasses.replace(state(relation(unsigned, asking), "10.0.0.4/24"), secrets={unreadable})
@@ -163,7 +163,7 @@ def test_unwritable_secret_blocks_without_failing_the_hook(machine: Machine):
 
 
 def test_former_leader_does_not_remove_the_old_secret_revision(machine: Machine):
-    secret = testing.Secret(AUTHORITY.dump(), label=certificatesecret.LABEL, owner="app")
+    secret = testing.Secret(AUTHORITY.dump(), label=certificate_secret.LABEL, owner="app")
     given = dataclasses.replace(state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False), secrets={secret})
 
     machine.run(machine.context.on.secret_remove(secret, revision=1), given)

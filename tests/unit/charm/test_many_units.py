@@ -7,9 +7,9 @@ from hypothesis import HealthCheck, Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
+from db_cluster import AppBag
 from dbaccessor import conf
-from dbaccessor.tls import certfiles, signing
-from dbcluster import AppBag
+from dbaccessor.network.tls import cert_files, signing
 from manyunits import APP, Model
 from tls import certificates
 
@@ -248,9 +248,9 @@ class Units(RuleBasedStateMachine):
         """Everybody has a certificate of the one authority in force, whose key the secret holds."""
         hosts = self.model.hosts.values()
         for host in hosts:
-            folder = host.state_dir / certfiles.DIRECTORY
+            folder = host.state_dir / cert_files.DIRECTORY
             files = {file.name: file.read_bytes() for file in folder.iterdir()}
-            assert certfiles.check(files, str(host.number)).authorities[0] == signing.pem(
+            assert cert_files.check(files, str(host.number)).authorities[0] == signing.pem(
                 signing.certificates(files["ca.pem"])[0]
             )
             assert files["ca.pem"].decode() == "".join(bag.pki.trusted)

@@ -11,7 +11,7 @@ import options
 import paths
 import workload
 from charmmachine import FOUNDED, OWN, Machine, app_bag, on_disk, relation, state
-from dbcluster import AppBag
+from db_cluster import AppBag
 from options import Options, Ports
 
 

@@ -23,9 +23,9 @@ from xml.etree import ElementTree
 import pytest
 import yaml
 
-import dbcluster
+import db_cluster
 import options
-from addresses import managementspace
+from addresses import management_space
 from dbaccessor import timing
 
 if TYPE_CHECKING:
@@ -140,10 +140,10 @@ def test_latency_option_default_and_range_match_the_code():
 
 
 def test_management_binding_and_option_match_the_code():
-    option = yaml.safe_load((ROOT / "config.yaml").read_text())["options"][managementspace.OPTION]
+    option = yaml.safe_load((ROOT / "config.yaml").read_text())["options"][management_space.OPTION]
 
     assert (option["type"], option["default"]) == ("string", "")
-    assert list(yaml.safe_load((ROOT / "metadata.yaml").read_text())["extra-bindings"]) == [managementspace.BINDING]
+    assert list(yaml.safe_load((ROOT / "metadata.yaml").read_text())["extra-bindings"]) == [management_space.BINDING]
 
 
 def test_metadata_adds_no_endpoint_or_resource_since_the_last_release():
@@ -166,7 +166,7 @@ def test_metadata_adds_no_endpoint_or_resource_since_the_last_release():
 def test_peer_endpoint_in_metadata_matches_the_code():
     peers = yaml.safe_load((ROOT / "metadata.yaml").read_text())["peers"]
 
-    assert list(peers) == [dbcluster.ENDPOINT]
+    assert list(peers) == [db_cluster.ENDPOINT]
 
 
 # The file that scripts/pack assembles where there is no charmcraft.

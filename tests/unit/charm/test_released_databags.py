@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 import topology
-from dbcluster import AppBag, UnitBag
+from db_cluster import AppBag, UnitBag
 
 RELEASED = Path(__file__).parents[2] / "golden" / "released-data"
 

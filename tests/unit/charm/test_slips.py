@@ -9,7 +9,7 @@ import random
 import pytest
 from ops import testing
 
-from backup import s3, s3relation
+from backup import s3, s3_relation
 from charmmachine import FOUNDED, OWN, SECRET, Machine, relation, state
 from charms.signer.src.companyca import CompanyCA, pem
 
@@ -43,7 +43,7 @@ def with_slips(rng: random.Random, values: dict) -> dict:
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.long) for n in range(2, 20))])
 def test_typos_fail_no_hook_and_show_no_key(machine: Machine, seed: int, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(s3.Bucket, "try_out", lambda *_: None)  # boto3 checks the settings, but sends nothing.
-    rng, endpoints = random.Random(seed), (s3relation.ENDPOINT, "certificates", "metrics-endpoint", "cos-agent")
+    rng, endpoints = random.Random(seed), (s3_relation.ENDPOINT, "certificates", "metrics-endpoint", "cos-agent")
     given = state(relation(FOUNDED, OWN), "10.0.0.4/24")
     others = {testing.Relation(name, remote_app_name=name.split("-")[0]) for name in (*endpoints, "controller")}
     given = dataclasses.replace(given, relations={*given.relations, *others}, secrets={SECRET})
@@ -62,7 +62,7 @@ def test_typos_fail_no_hook_and_show_no_key(machine: Machine, seed: int, monkeyp
                 "request_errors": "[]",
             }
             bags = {
-                s3relation.ENDPOINT: with_slips(rng, BUCKET),
+                s3_relation.ENDPOINT: with_slips(rng, BUCKET),
                 "certificates": rng.choice([answer, with_slips(rng, answer)]),
             }
             relations = {
@@ -72,7 +72,7 @@ def test_typos_fail_no_hook_and_show_no_key(machine: Machine, seed: int, monkeyp
                 for r in given.relations
             }
             given = dataclasses.replace(given, relations=relations, config=with_slips(rng, OPTIONS))
-            changed = given.get_relations(s3relation.ENDPOINT)[0]
+            changed = given.get_relations(s3_relation.ENDPOINT)[0]
             given = machine.run(machine.context.on.relation_changed(changed, remote_unit=0), given)
 
             shown = f"{given.unit_status.message} {machine.context.juju_log}"

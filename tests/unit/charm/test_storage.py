@@ -10,11 +10,11 @@ import ops
 import pytest
 from ops import testing
 
-import controllerconf
+import controller_conf
 import paths
 from charmmachine import APP, FOUNDED, OWN, Machine, app_bag, on_disk, own_bag, relation, state
-from dbaccessor import files
-from dbcluster import AppBag, UnitBag, assigned_id
+from db_cluster import AppBag, UnitBag, assigned_id
+from dbaccessor.support import files
 
 DATA = testing.Storage("data")
 
@@ -43,7 +43,7 @@ def leave_data(machine: Machine, controller_id: str, *, state_of_node: str = "me
     """Put into the storage what the controller of another unit leaves there."""
     old = FOUNDED.conf(controller_id, network_latency_ms=60, extra={})
     folder(machine).mkdir(parents=True)
-    files.replace(folder(machine) / "controller.conf", controllerconf.render(old).encode())
+    files.replace(folder(machine) / "controller.conf", controller_conf.render(old).encode())
     identity = {"cluster-uuid": "u-1", "controller-id": controller_id, "state": state_of_node}
     (folder(machine) / "identity.json").write_text(json.dumps({**identity, "epoch": {"number": 1, "tag": tag}}))
     known = [{"controller-id": i, "name": f"controller-{i}-7"} for i in "01"]
@@ -242,7 +242,7 @@ def test_a_unit_does_not_follow_a_storage_without_its_data(new: Machine, found):
     given, other = detached(new), testing.Storage("data")
     if found is not None:
         (other.get_filesystem(new.context) / "ha-controller").mkdir()
-        controllerconf.write(found, other.get_filesystem(new.context) / "ha-controller")
+        controller_conf.write(found, other.get_filesystem(new.context) / "ha-controller")
 
     out = new.run(new.context.on.storage_attached(other), dataclasses.replace(given, storages={other}))
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 import pytest
 
 import topology
-from dbcluster import AppBag, UnitBag
+from db_cluster import AppBag, UnitBag
 from topology import Goal, Rendered, View
 
 U0, U1, U2, U3 = (UnitBag(str(n), f"10.0.0.{n + 4}") for n in range(4))

@@ -13,7 +13,7 @@ import pytest
 import paths
 import workload
 from charmmachine import Machine
-from dbaccessor import files
+from dbaccessor.support import files
 from options import Options
 
 UNIT = "control/0"

@@ -10,8 +10,8 @@ from types import ModuleType
 
 import pytest
 
-from controller import manifolds
-from controller.modelworkers import manifolds as modelmanifolds
+from controller.controllerd import manifolds
+from controller.controllerd.model_workers import manifolds as modelmanifolds
 
 TABLES = (manifolds, modelmanifolds)
 

@@ -12,8 +12,8 @@ import pytest
 import preloaded
 from dbaccessor import authority
 from dbaccessor.authority import NotDone
-from dbaccessor.tls import certfiles, signing
-from dbaccessor.tls.handshake import Keyring, Peer
+from dbaccessor.network.tls import cert_files, signing
+from dbaccessor.network.tls.tls_contexts import Keyring, Peer
 from testauthority import run_handshake
 
 YEAR = datetime.timedelta(days=365)
@@ -27,7 +27,7 @@ def own(tmp_path: Path) -> Path:
 
 def keyring(own: Path, controller_id: str) -> Keyring:
     authority.sign(own, controller_id, own.parent / controller_id)
-    return Keyring(own.parent / controller_id / certfiles.DIRECTORY, controller_id)
+    return Keyring(own.parent / controller_id / cert_files.DIRECTORY, controller_id)
 
 
 def contents(folder: Path) -> dict[str, bytes]:
@@ -46,14 +46,14 @@ def test_members_and_clients_recognise_each_other(own: Path, tmp_path: Path):
 def test_files_and_folders_are_for_their_owner_only(own: Path):
     authority.sign(own, "0", own.parent / "0")
 
-    folder = own.parent / "0" / certfiles.DIRECTORY
+    folder = own.parent / "0" / cert_files.DIRECTORY
     assert {path.stat().st_mode & 0o777 for path in (own / authority.FILE_NAME, *folder.iterdir())} == {0o600}
     assert {path.stat().st_mode & 0o777 for path in (own, folder, folder.parent)} == {0o700}
-    assert contents(folder).keys() == set(certfiles.FILES)
+    assert contents(folder).keys() == set(cert_files.FILES)
 
 
 def test_renewing_keeps_the_key_and_lasts_a_year_from_then(own: Path, monkeypatch: pytest.MonkeyPatch):
-    folder = own.parent / "0" / certfiles.DIRECTORY
+    folder = own.parent / "0" / cert_files.DIRECTORY
     now = datetime.datetime.now(datetime.UTC)
     first, before = authority.sign(own, "0", own.parent / "0"), contents(folder)
     monkeypatch.setattr(authority, "_now", lambda: now + YEAR / 2)
@@ -61,7 +61,7 @@ def test_renewing_keeps_the_key_and_lasts_a_year_from_then(own: Path, monkeypatc
     second, after = authority.sign(own, "0", own.parent / "0"), contents(folder)
 
     assert second - first > YEAR / 2 - datetime.timedelta(days=1)
-    assert {name for name in after if after[name] != before[name]} == {certfiles.CERTIFICATE}
+    assert {name for name in after if after[name] != before[name]} == {cert_files.CERTIFICATE}
 
 
 def test_old_and_new_certificates_work_together_until_retire(own: Path):
@@ -97,20 +97,20 @@ def test_sign_is_refused_if_the_clock_is_behind(own: Path, monkeypatch: pytest.M
 
     with pytest.raises(NotDone, match="before the authority was made"):
         authority.sign(own, "0", own.parent / "0")
-    assert contents(own.parent / "0" / certfiles.DIRECTORY) == {}
+    assert contents(own.parent / "0" / cert_files.DIRECTORY) == {}
 
 
 @pytest.mark.parametrize(
     "key", [b"not a key", b"\xff\xfe", signing.new_key().encode()[:80]], ids=["words", "bytes", "torn"]
 )
 def test_invalid_key_is_kept_and_not_quoted(own: Path, key: bytes):
-    (folder := own.parent / "0" / certfiles.DIRECTORY).mkdir(parents=True)
-    (folder / certfiles.KEY).write_bytes(key)
+    (folder := own.parent / "0" / cert_files.DIRECTORY).mkdir(parents=True)
+    (folder / cert_files.KEY).write_bytes(key)
 
     with pytest.raises(NotDone, match="holds no key that can be signed: move it away") as refused:
         authority.sign(own, "0", own.parent / "0")
 
-    assert contents(folder) == {certfiles.KEY: key}
+    assert contents(folder) == {cert_files.KEY: key}
     assert "not a key" not in str(refused.value)
 
 

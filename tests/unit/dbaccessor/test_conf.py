@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from dbaccessor.conf import BadConf, ConfReader, parse, successor_problem
-from dbaccessor.dqlite import values
+from dbaccessor.sql import values
 
 GOOD = """\
 schema: 1

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 import yaml
-from localjuju import asjuju, cli, home
+from localjuju import as_juju, cli, home
 from localjuju.client import Client, ClientError
-from localjuju.jujucommand import options
+from localjuju.juju_command import options
 
 HERE = str(Path.cwd())
 TASK = {"id": "7", "status": "completed", "results": {"said": "hi"}, "log": ["working"], "log-times": [0]}
@@ -121,7 +121,7 @@ def test_command_sends_its_options_without_asking(run, line, verb, params):
 
 
 def test_as_juju_passes_its_options_and_returns_the_exit_status(run, monkeypatch):
-    monkeypatch.setattr(asjuju, "run", lambda command, _, *rest: run.asked.append((command, *rest)) or 5)
+    monkeypatch.setattr(as_juju, "run", lambda command, _, *rest: run.asked.append((command, *rest)) or 5)
 
     assert run.type("as-juju --juju-version 4.0 --preload a,b --cloud lxd -- pytest --cloud x")[0] == 5
     assert run.asked == [(["pytest", "--cloud", "x"], ["a", "b"], "lxd", "4.0")]

@@ -3,15 +3,15 @@
 import zipfile
 
 import pytest
-from localjuju import charmfiles, home
+from localjuju import charm_files, home
 from localjuju.state import actions
-from localjuju.systemd import unitfile
+from localjuju.systemd import unit_file
 
 import pulserun
 
 
 def test_a_source_tree_is_staged_as_charmcraft_would_pack_it(tmp_path):
-    charm = charmfiles.stage(pulserun.CHARM, tmp_path / "staged", 3)
+    charm = charm_files.stage(pulserun.CHARM, tmp_path / "staged", 3)
 
     assert (charm.name, charm.peers, charm.revision) == ("pulse", {"db-cluster": "db-cluster"}, 3)
     assert charm.options["greeting"]["default"] == "hello"
@@ -32,7 +32,7 @@ def test_a_packed_charm_keeps_its_modes_and_links(tmp_path):
         link.external_attr = 0o120777 << 16
         archive.writestr(link, "dispatch")
 
-    charm = charmfiles.stage(packed, tmp_path / "staged", 0)
+    charm = charm_files.stage(packed, tmp_path / "staged", 0)
 
     assert charm.name == "x"
     assert (tmp_path / "staged/dispatch").stat().st_mode & 0o777 == 0o755
@@ -40,13 +40,13 @@ def test_a_packed_charm_keeps_its_modes_and_links(tmp_path):
 
 
 def test_a_new_charm_keeps_the_state_that_ops_stores_in_its_folder(tmp_path):
-    charm = charmfiles.stage(pulserun.CHARM, tmp_path / "staged", 0)
+    charm = charm_files.stage(pulserun.CHARM, tmp_path / "staged", 0)
     target = tmp_path / "unit"
-    charmfiles.install(charm, target)
+    charm_files.install(charm, target)
     (target / ".unit-state.db").write_text("state")
     (target / "left-over").touch()
 
-    charmfiles.install(charm, target)
+    charm_files.install(charm, target)
 
     assert (target / ".unit-state.db").read_text() == "state"
     assert not (target / "left-over").exists()
@@ -62,8 +62,8 @@ def test_path_without_a_valid_charm_is_refused(tmp_path, content):
             for name, text in content.items():
                 archive.writestr(name, text)
 
-    with pytest.raises(charmfiles.BadCharm):
-        charmfiles.stage(path, tmp_path / "staged", 0)
+    with pytest.raises(charm_files.BadCharm):
+        charm_files.stage(path, tmp_path / "staged", 0)
 
 
 SERVICE = """
@@ -89,19 +89,19 @@ WantedBy=multi-user.target
 
 
 def test_a_service_file_is_read_as_systemd_reads_it():
-    service = unitfile.parse("thing.service", SERVICE)
+    service = unit_file.parse("thing.service", SERVICE)
 
     assert (service.description, service.kind, service.limit_interval) == ("Some thing", "notify", 0)
     assert service.environment == {"A": "1", "B": "two words"}
     assert service.environment_files == (("/etc/default/thing", True),)
-    assert service.start_pre == (unitfile.Command(("/bin/false",), True),)
+    assert service.start_pre == (unit_file.Command(("/bin/false",), True),)
     (start,) = service.start
-    assert unitfile.expand(start.argv, service.environment) == [
+    assert unit_file.expand(start.argv, service.environment) == [
         *("/usr/bin/thing", "--opt", "1", "two", "words", "quoted word")
     ]
     assert (service.restart, service.restart_seconds, service.stop_seconds) == ("on-failure", 60.5, float("inf"))
     assert service.limits == {"RLIMIT_NOFILE": 65536, "RLIMIT_CORE": -1}
-    assert (service.nice, unitfile.parse("x.service", "[Service]\nExecStart=/x\n").nice) == (-5, None)
+    assert (service.nice, unit_file.parse("x.service", "[Service]\nExecStart=/x\n").nice) == (-5, None)
     assert service.wanted_by == ("multi-user.target",)
 
 
@@ -117,19 +117,19 @@ def test_a_service_file_is_read_as_systemd_reads_it():
     ],
 )
 def test_a_service_that_cannot_be_run_is_refused(text):
-    with pytest.raises(unitfile.BadUnitFile):
-        unitfile.parse("x.service", text)
+    with pytest.raises(unit_file.BadUnitFile):
+        unit_file.parse("x.service", text)
 
 
 def test_failed_path_assertion_prevents_service_start(tmp_path):
     text = f"[Unit]\nAssertPathExists=!{tmp_path}/held\n[Service]\nExecStart=/x\n"
-    service = unitfile.parse("x.service", text)
+    service = unit_file.parse("x.service", text)
     assert service.unmet_assertion() == ""
 
     (tmp_path / "held").touch()
 
     assert service.unmet_assertion() == f"AssertPathExists=!{tmp_path}/held"
-    assert unitfile.parse("x.service", text.replace("!", "")).unmet_assertion() == ""
+    assert unit_file.parse("x.service", text.replace("!", "")).unmet_assertion() == ""
 
 
 @pytest.mark.parametrize(
@@ -144,7 +144,7 @@ def test_failed_path_assertion_prevents_service_start(tmp_path):
     ],
 )
 def test_restart_follows_systemds_table(restart, clean, unclean_exit, signal):
-    service = unitfile.parse("x.service", f"[Service]\nExecStart=/x\nRestart={restart}\n")
+    service = unit_file.parse("x.service", f"[Service]\nExecStart=/x\nRestart={restart}\n")
 
     def restarts(*, clean, by_signal):
         return service.restarts_after(clean=clean, by_signal=by_signal, timed_out=False)

@@ -5,9 +5,9 @@ import json
 from pathlib import Path
 
 import pytest
-from localjuju import toolwire
-from localjuju.debuglog import DebugLog
-from localjuju.hooks import toolargs
+from localjuju import tool_wire
+from localjuju.debug_log import DebugLog
+from localjuju.hooks import tool_args
 from localjuju.hooks.context import ActionRun, HookContext
 from localjuju.hooks.tools import Tools
 from localjuju.state.entities import ModelSettings
@@ -38,9 +38,9 @@ class Asker:
         self.context = HookContext("c", self.model, unit, self.model.facts(unit), action=action)
         return self.context
 
-    def __call__(self, line: str, stdin: str = "") -> toolwire.Answer:
+    def __call__(self, line: str, stdin: str = "") -> tool_wire.Answer:
         name, *words = line.split(" ")
-        return self.tools.run(self.context, toolwire.Call("c", "/", stdin.encode(), name, tuple(words)))
+        return self.tools.run(self.context, tool_wire.Call("c", "/", stdin.encode(), name, tuple(words)))
 
     def ok(self, line: str, stdin: str = ""):
         answer = self(line, stdin)
@@ -252,7 +252,7 @@ def test_a_unit_of_another_application_needs_a_grant(ask):
 
     def read():
         context = HookContext("c", ask.model, stranger, ask.model.facts(stranger))
-        return ask.tools.run(context, toolwire.Call("c", "/", b"", "secret-get", ("--format=json", secret)))
+        return ask.tools.run(context, tool_wire.Call("c", "/", b"", "secret-get", ("--format=json", secret)))
 
     assert "permission denied" in read().err
     ask.enter(0)
@@ -310,7 +310,7 @@ def test_unsupported_hook_command_gives_an_error(ask):
 
 
 def test_options_are_parsed_as_in_juju():
-    taken = toolargs.take_apart(["-r", "peer:0", "--app", "--format=json", "--", "-", "--app"])
+    taken = tool_args.take_apart(["-r", "peer:0", "--app", "--format=json", "--", "-", "--app"])
 
     assert taken.values == {"-r": "peer:0", "--format": "json"}
     assert taken.switches == {"--app"}
@@ -321,6 +321,6 @@ def test_truncated_message_is_an_error():
     fields = [b"id", b"/", b"", b"relation-ids", b"peer"]
     message = b"".join(len(f).to_bytes(4, "big") + f for f in fields)
 
-    assert toolwire.decode(message).arguments == ("peer",)
+    assert tool_wire.decode(message).arguments == ("peer",)
     with pytest.raises(ValueError, match="cut short"):
-        toolwire.decode(message[:-1])
+        tool_wire.decode(message[:-1])

@@ -2,18 +2,18 @@
 
 import asyncio
 
-from localjuju import toolwire
-from localjuju.systemd import supervisor, systemctl, unitfile
+from localjuju import tool_wire
+from localjuju.systemd import supervisor, systemctl, unit_file
 
 
 def test_timers_that_run_are_listed_with_their_services():
     services = supervisor.Supervisor()
     for name, state in (("backup.timer", "active"), ("stopped.timer", "inactive"), ("web.service", "active")):
-        spec = unitfile.parse(name, "[Service]\nExecStart=/bin/true\n")
+        spec = unit_file.parse(name, "[Service]\nExecStart=/bin/true\n")
         services.services[name] = supervisor.Running(name, spec, state)
 
     def rows(*words: str) -> list[list[str]]:
-        call = toolwire.Call("", "/", b"", "systemctl", ("list-timers", *words))
+        call = tool_wire.Call("", "/", b"", "systemctl", ("list-timers", *words))
         return [line.split() for line in asyncio.run(systemctl.Systemctl(services).answer(call)).out.splitlines()[1:-2]]
 
     assert rows() == rows("backup") == [["-", "-", "-", "-", "backup.timer", "backup.service"]]

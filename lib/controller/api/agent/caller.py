@@ -24,14 +24,14 @@ from dataclasses import dataclass
 from typing import Any
 
 from controller.api import dial, epoch, messages
-from controller.api.agent import agentconf, order
-from controller.api.agent.agentconf import AgentConf, BadAgentConf
-from controller.api.agent.conffile import AgentConfFile
+from controller.api.agent import agent_conf, order
+from controller.api.agent.agent_conf import AgentConf, BadAgentConf
+from controller.api.agent.conf_file import AgentConfFile
 from controller.api.connection import Connection
 from controller.api.dial import DialError, Kind, Pace
 from controller.api.messages import LoginParams, LoginResult, RequestFailed, RPCError
 from controller.api.scopes import HostPort
-from dbaccessor import files, ticks
+from dbaccessor.support import files, ticks
 
 log = logging.getLogger(__name__)
 
@@ -149,9 +149,9 @@ class Caller:
     async def _connect_and_log_in(self) -> Connected:
         """Dial and log in. On failure, close the connection and raise DialError, Refusal or BadAgentConf."""
         conf = self._file.read()
-        self._tag, self._if_replaced = conf.tag, f"; if all controllers were replaced, {agentconf.new_file_for(conf)}"
+        self._tag, self._if_replaced = conf.tag, f"; if all controllers were replaced, {agent_conf.new_file_for(conf)}"
         if not conf.apiaddresses:
-            raise agentconf.BadAgentConf(f"{self._file.path}: apiaddresses is empty: {agentconf.new_file_for(conf)}")
+            raise agent_conf.BadAgentConf(f"{self._file.path}: apiaddresses is empty: {agent_conf.new_file_for(conf)}")
         try:
             connected = await self._connect_with(conf)
         except (DialError, Refusal) as error:
@@ -202,7 +202,7 @@ class Caller:
     async def _log_in(self, connection: Connection, conf: AgentConf, instead_of: AgentConf | None) -> LoginResult:
         passwords = [p for p in dict.fromkeys((conf.apipassword, conf.oldpassword)) if p]
         if not passwords:
-            raise agentconf.BadAgentConf(f"{self._file.path}: there is no password: {agentconf.new_file_for(conf)}")
+            raise agent_conf.BadAgentConf(f"{self._file.path}: there is no password: {agent_conf.new_file_for(conf)}")
         for password in passwords:
             try:
                 asked = LoginParams(auth_tag=conf.tag, credentials=password, nonce=conf.nonce or None, epoch=conf.epoch)
@@ -226,7 +226,7 @@ class Caller:
             raise Refusal(f"{connection.address}: {reason}")
         if login.epoch is not None and epoch.is_newer(conf.epoch, login.epoch):
             newest = login.epoch
-            await self._update(lambda c: agentconf.with_epoch(c, newest) if epoch.is_newer(c.epoch, newest) else c)
+            await self._update(lambda c: agent_conf.with_epoch(c, newest) if epoch.is_newer(c.epoch, newest) else c)
             log.info("%s has seen epoch %s", conf.tag, newest.number)
 
     async def _replace_password(self, connection: Connection, conf: AgentConf, works: str) -> None:
@@ -239,7 +239,7 @@ class Caller:
         """
         in_doubt = _OWN_PASSWORD.fullmatch(conf.apipassword) is not None
         new = conf.apipassword if in_doubt else secrets.token_urlsafe(_OWN_BYTES)
-        await self._update(lambda c: agentconf.with_passwords(c, new, works))
+        await self._update(lambda c: agent_conf.with_passwords(c, new, works))
         change = messages.EntityPasswords((messages.EntityPassword(conf.tag, new),))
         answer = await connection.call("Agent", 3, "SetPasswords", change, messages.ErrorResults)
         refused = [result.error.message for result in answer.results if result.error is not None]
@@ -320,7 +320,7 @@ def _refusal(address: HostPort, conf: AgentConf, error: RPCError) -> Refusal:
     """Return the Refusal for an error answer to a login. Its message says what the operator or the agent does next."""
     match error.code:
         case messages.UNAUTHORIZED:
-            remedy = agentconf.new_file_for(conf)
+            remedy = agent_conf.new_file_for(conf)
             return Refusal(f"{address} rejects the password of {conf.tag}: {remedy}", lasting=True)
         case messages.REDIRECT:
             return Refusal(f"{address} redirects {conf.tag}; agents ignore redirects; trying another controller")

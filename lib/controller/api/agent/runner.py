@@ -12,10 +12,10 @@ from typing import Any, Final
 import msgspec
 
 from controller.api import connection, dial
-from controller.api.agent import agentconf
-from controller.api.agent.agentconf import AgentConf, BadAgentConf
+from controller.api.agent import agent_conf
+from controller.api.agent.agent_conf import AgentConf, BadAgentConf
 from controller.api.agent.caller import Caller, Timeouts
-from controller.api.agent.conffile import AgentConfFile
+from controller.api.agent.conf_file import AgentConfFile
 from controller.api.agent.updater import Updater
 from controller.api.connection import Connection
 from controller.api.dial import Pace
@@ -37,7 +37,7 @@ async def connect(address: HostPort, conf: AgentConf) -> Connection:
     try:
         context = connection.client_context(conf.cacert)
     except ValueError as error:
-        raise BadAgentConf(f"cacert: {error}; {agentconf.new_file_for(conf)}") from error
+        raise BadAgentConf(f"cacert: {error}; {agent_conf.new_file_for(conf)}") from error
     model_uuid = conf.model.removeprefix("model-")
     return await connection.connect(address, context, model_uuid=model_uuid, ping_seconds=_PING_SECONDS)
 

@@ -16,10 +16,10 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from controller.api import dial, interfaces, messages, scopes
-from controller.api.agent import agentconf, order
-from controller.api.agent.agentconf import AgentConf, BadAgentConf
+from controller.api.agent import agent_conf, order
+from controller.api.agent.agent_conf import AgentConf, BadAgentConf
 from controller.api.agent.caller import Caller, Connect
-from controller.api.agent.conffile import AgentConfFile
+from controller.api.agent.conf_file import AgentConfFile
 from controller.api.connection import Connection
 from controller.api.dial import DialError, Pace
 from controller.api.interfaces import Interface, Network
@@ -109,14 +109,16 @@ class Updater:
         answer = await connection.call("Machiner", 5, "CACert", None, BytesResult)
         published = answer.result.decode(errors="replace")
         conf = self._file.read()
-        wanted = agentconf.with_authorities(conf, published) if published.strip() else conf
+        wanted = agent_conf.with_authorities(conf, published) if published.strip() else conf
         if wanted is conf:
             return
         try:
             await self._prove(((connection.address,),), wanted)
         except DialError as error:
             raise BadAgentConf(f"new authorities are not trusted yet: {error}") from error
-        await asyncio.to_thread(self._file.update, lambda c: agentconf.with_authorities(c, published), with_backup=True)
+        await asyncio.to_thread(
+            self._file.update, lambda c: agent_conf.with_authorities(c, published), with_backup=True
+        )
         log.info("%s trusts new authorities", conf.tag)
 
     async def _take_addresses(self, connection: Connection) -> str | None:
@@ -133,7 +135,7 @@ class Updater:
         """Write the new addresses to agent.conf. If none of them answers, keep the old ones too and raise DialError."""
         conf = self._file.read()
         new = {address for group in wanted for address in group}
-        if agentconf.has_servers(conf, wanted):
+        if agent_conf.has_servers(conf, wanted):
             return
         if answered not in new:
             # The backup keeps its own old addresses, because those of a reverted file may be obsolete.
@@ -143,7 +145,7 @@ class Updater:
 
     async def _put(self, groups: Callable[[AgentConf], Groups]) -> None:
         conf, written = await asyncio.to_thread(
-            self._file.update, lambda c: agentconf.with_servers(c, groups(c)), with_backup=True
+            self._file.update, lambda c: agent_conf.with_servers(c, groups(c)), with_backup=True
         )
         if written:
             self._writes += 1

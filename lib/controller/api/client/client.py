@@ -276,7 +276,7 @@ def _addresses(endpoints: Sequence[str]) -> list[HostPort]:
     found = []
     for text in endpoints:
         try:
-            found.append(scopes.hostport(text))
+            found.append(scopes.host_port(text))
         except ValueError as error:  # A typing error in one endpoint must not make the others unusable.
             log.warning("an endpoint is ignored: %s", error)
     return found

@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from controller.api import scopes
 from controller.api.messages import Servers
 from controller.api.scopes import Scope
-from dbaccessor import decoding
 from dbaccessor.epoch import Epoch
-from dbaccessor.text import yamltext
+from dbaccessor.support import decoding
+from dbaccessor.support.text import yaml_text
 
 _T = TypeVar("_T", bound=msgspec.Struct)
 
@@ -62,8 +62,8 @@ class Content(msgspec.Struct, Generic[_T], frozen=True):
 def parse(text: str, kind: type[_T]) -> Content[_T]:
     """Parse the text of a file, which may be empty. Raises BadStore."""
     try:
-        found = yamltext.load(text)
-    except yamltext.NotYaml as error:
+        found = yaml_text.load(text)
+    except yaml_text.NotYaml as error:
         raise BadStore(f"it is {error}") from None
     rest = {} if found is None else found
     if not isinstance(rest, dict) or not all(isinstance(key, str) for key in rest):
@@ -111,7 +111,7 @@ def after_login(
       cluster has dropped, for example after the loss of a controller.
     - `details` are further values from the login to store in the entry. Each _ in their names is stored as -.
     """
-    local = connected.startswith("localhost:") or scopes.hostport(connected).scope == Scope.LOCAL_MACHINE
+    local = connected.startswith("localhost:") or scopes.host_port(connected).scope == Scope.LOCAL_MACHINE
     left_out = {Scope.LINK_LOCAL} if local else {Scope.LINK_LOCAL, Scope.LOCAL_MACHINE}
     published = [str(address) for addresses in servers for address in addresses if address.scope not in left_out]
     wanted = dict.fromkeys([connected, *(published or entry.api_endpoints)])

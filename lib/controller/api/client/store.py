@@ -23,9 +23,9 @@ from msgspec.structs import replace
 from controller.api.client import entries
 from controller.api.client.entries import Account, Content, Entry
 from controller.api.messages import Servers
-from dbaccessor import files
 from dbaccessor.epoch import Epoch
-from dbaccessor.text import reader
+from dbaccessor.support import files
+from dbaccessor.support.text import reader
 
 ENVIRONMENT = "HA_CONTROLLER_DATA"
 CONTROLLERS = "controllers.yaml"

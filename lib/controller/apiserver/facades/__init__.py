@@ -5,7 +5,7 @@ from __future__ import annotations
 from controller.api import quorum
 from controller.apiserver.domain import Domain
 from controller.apiserver.facade import Facades
-from controller.apiserver.facades import agent, connection, controller, modelmanager, usermanager
+from controller.apiserver.facades import agent, connection, controller, model_manager, user_manager
 
 __all__ = ["build"]
 
@@ -15,6 +15,6 @@ def build(domain: Domain, status: quorum.AskStatus) -> Facades:
         *connection.facades(),
         *agent.facades(domain),
         *controller.facades(domain, status),
-        *modelmanager.facades(domain),
-        usermanager.facade(domain),
+        *model_manager.facades(domain),
+        user_manager.facade(domain),
     )

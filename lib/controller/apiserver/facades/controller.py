@@ -10,7 +10,7 @@ from controller.api import messages, quorum
 from controller.api.messages import Entities, Nothing, RPCError
 from controller.apiserver.domain import Domain
 from controller.apiserver.facade import ONLY_SUPERUSERS, Facade, Method, constant
-from controller.apiserver.facades.modelmanager import user_models
+from controller.apiserver.facades.model_manager import user_models
 from controller.apiserver.session import Session
 from dbaccessor.status import Status
 

@@ -9,18 +9,18 @@ from typing import TYPE_CHECKING, Annotated, Any
 import msgspec
 import typer
 
-from controller.control import controllerd, unixhttp
-from controller.control.failure import Failure
-from controller.hactl import output, unitservice
+from controller.domain.history import events
+from controller.hactl import output, unit_service
 from controller.hactl.output import Format, FormatOption
-from controller.history import events
-from dbaccessor import files
+from controller.unit import control_client, unix_http
+from controller.unit.failure import Failure
 from dbaccessor.backup import archive, checking
 from dbaccessor.backup.archive import BadArchive, Manifest
-from dbaccessor.shell import interrupts
+from dbaccessor.cli import interrupts
+from dbaccessor.support import files
 
 if TYPE_CHECKING:  # At run time, `hactl backup` must not load the C library.
-    from dbaccessor.recover.newcluster import Target
+    from dbaccessor.backup.recover.force_new_cluster import Target
 
 # The timeout for one part of the archive. The first part takes longest, because controllerd first copies all databases.
 _PART_SECONDS = 630.0
@@ -90,17 +90,17 @@ def _write(state_dir: Path, file: Path, namespaces: list[str] | None, unlisted: 
 
 
 def _download(state_dir: Path, wanted: dict[str, Any], write: Callable[[bytes], object]) -> None:
-    path = state_dir / unixhttp.CONTROL
+    path = state_dir / unix_http.CONTROL
     try:
-        status, answer = unixhttp.request(path, "POST", "/backup", msgspec.json.encode(wanted), _PART_SECONDS, write)
-    except unixhttp.EndedEarly as error:
+        status, answer = unix_http.request(path, "POST", "/backup", msgspec.json.encode(wanted), _PART_SECONDS, write)
+    except unix_http.EndedEarly as error:
         # controllerd had already begun to send the archive, so only its log has the reason.
-        raise Failure(f"no backup was made: it ended early; journalctl -u {controllerd.SERVICE} says why") from error
-    except (unixhttp.NoSocket, unixhttp.SocketTimeout) as error:
-        raise controllerd.unreachable(path, error) from error
+        raise Failure(f"no backup was made: it ended early; journalctl -u {control_client.SERVICE} says why") from error
+    except (unix_http.NoSocket, unix_http.SocketTimeout) as error:
+        raise control_client.unreachable(path, error) from error
     if status != 200:
-        code = controllerd.refusal(status, answer).code
-        raise Failure(f"no backup was made: {controllerd.refused(answer).reason}", code)
+        code = control_client.refusal(status, answer).code
+        raise Failure(f"no backup was made: {control_client.refused(answer).reason}", code)
 
 
 def _check(file: Path, scratch: Path | None = None) -> Manifest:
@@ -140,15 +140,15 @@ def restore(
       hactl restore /root/ha-2026-11-22.tar --put-aside
     """
     from dbaccessor.backup import restoring
+    from dbaccessor.backup.recover import force_new_cluster
     from dbaccessor.network.inquiry import Inquiry
-    from dbaccessor.recover import newcluster
 
     inquiry = Inquiry()
     place = into if into is not None else context.obj
     require_access([place])
     try:
         # Find every reason to refuse before controllerd is stopped. Otherwise the restore's own checksums suffice.
-        skims = not (dry_run or unitservice.uses([place]))
+        skims = not (dry_run or unit_service.uses([place]))
         manifest, where = restoring.prepare(
             file, place, put_aside=put_aside, new_cluster=new_cluster, force=force, skims=skims, inquiry=inquiry
         )
@@ -158,8 +158,8 @@ def restore(
             _print_plan(file, manifest, where, workers, format)
             return
         place.mkdir(mode=0o700, parents=True, exist_ok=True)
-        interrupts.describe(newcluster.outcome_in(place))
-        with unitservice.stopped([place]), newcluster.owning([place]):
+        interrupts.describe(force_new_cluster.outcome_in(place))
+        with unit_service.stopped([place]), force_new_cluster.owning([place]):
             done = restoring.restore(
                 file,
                 place,
@@ -170,8 +170,8 @@ def restore(
                 inquiry=inquiry,
             )
             text = f"restore {file.name}, made {manifest.made} by {manifest.version}"
-            events.spool(place, events.new(events.Kind.RESTORE, text, unixhttp.actor()))
-    except (newcluster.CannotRecover, BadArchive) as error:
+            events.spool(place, events.new(events.Kind.RESTORE, text, unix_http.actor()))
+    except (force_new_cluster.CannotRecover, BadArchive) as error:
         raise Failure(str(error)) from error
     except OSError as error:
         raise Failure(f"nothing was changed: {error}") from error
@@ -189,13 +189,13 @@ def restore(
         f"epoch {done.identity.epoch}"
     )
     rows = (f"  {name}: {count} rows, as in the archive" for name, count in document["rows"].items())
-    output.print_result(format, document, [head, *rows, unitservice.next_step()])
+    output.print_result(format, document, [head, *rows, unit_service.next_step()])
 
 
 def _workers_in(file: Path) -> list[str]:
     """Return the packages that the backup brings. Ask its database, because the manifest could hide them."""
-    from controller.jobworkers.store import packages_in
-    from controller.packages import store
+    from controller.plugins import store
+    from controller.scheduler.store import packages_in
 
     with archive.scratch_folder() as folder:
         database = archive.unpack(file, Path(folder), only="controller", skims=True)[1].get("controller")

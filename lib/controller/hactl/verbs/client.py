@@ -17,11 +17,11 @@ from controller.api.client.store import REGISTER, Known, Store, StoreError
 from controller.api.dial import Pace
 from controller.api.messages import RequestFailed
 from controller.api.registration import BadRegistration
-from controller.control.failure import NO_QUORUM, REFUSED, UNREACHABLE, USAGE, Failure
 from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
-from dbaccessor.shell import interrupts
-from dbaccessor.text import reader
+from controller.unit.failure import NO_QUORUM, REFUSED, UNREACHABLE, USAGE, Failure
+from dbaccessor.cli import interrupts
+from dbaccessor.support.text import reader
 
 # These timeouts are short, because a person waits for the answer. A running controller answers well within them.
 PACE = Pace(interval=0.25, attempt=3.5, total=3.5, retry=1.0)

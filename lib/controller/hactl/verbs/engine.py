@@ -9,12 +9,12 @@ from typing import Any
 import msgspec
 import typer
 
-from controller.control import controllerd
-from controller.control.failure import DEGRADED, HEALTHY
 from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
-from dbaccessor import decoding
-from dbaccessor.shell import statusview
+from controller.unit import control_client
+from controller.unit.failure import DEGRADED, HEALTHY
+from dbaccessor.cli import status_view
+from dbaccessor.support import decoding
 
 _FAILED = ("failed:", "fatal:")
 _HEAD = ("WORKER", "STATE", "SINCE", "STARTS", "NOTE")
@@ -25,8 +25,8 @@ def engine(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
 
     Exits 3 if a worker failed or a plugin is unused, and 5 if controllerd does not answer.
     """
-    body = controllerd.ask(context.obj, "GET", "/report")
-    report = controllerd.decoded(body, Report)
+    body = control_client.ask(context.obj, "GET", "/report")
+    report = control_client.decoded(body, Report)
     output.print_result(format, msgspec.Raw(body), lines(report, datetime.datetime.now(datetime.UTC)))
     raise typer.Exit(exit_code(report))
 
@@ -102,7 +102,7 @@ def lines(report: Report, now: datetime.datetime) -> Iterator[str]:
 
 def _workers(report: Report, now: datetime.datetime) -> Iterator[str]:
     rows = (
-        (name, m.state, statusview.age(m.since, now), str(m.start_count), m.why or _note(m.report))
+        (name, m.state, status_view.age(m.since, now), str(m.start_count), m.why or _note(m.report))
         for name, m in sorted(report.manifolds.items())
     )
     return columns(_HEAD, rows)

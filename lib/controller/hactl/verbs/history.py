@@ -8,12 +8,12 @@ from typing import Annotated
 
 import typer
 
-from controller.control import controllerd
-from controller.control.failure import USAGE, Failure
+from controller.domain.history import events
+from controller.domain.history.events import Event, Kind
 from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
-from controller.history import events
-from controller.history.events import Event, Kind
+from controller.unit import control_client
+from controller.unit.failure import USAGE, Failure
 
 _AGO = re.compile(r"(\d{1,5}) ?(s|m|min|h|d)")
 _SECONDS = {"s": 1, "m": 60, "min": 60, "h": 3600, "d": 86400}
@@ -38,8 +38,8 @@ def history(
       hactl history --kind leader
     """
     wanted = {"limit": limit + 1, "since": since and events.timestamp(_time(since)), "kind": kind or ""}
-    answer = controllerd.ask(context.obj, "GET", "/history", wanted, controllerd.DATABASE_SECONDS)
-    found = controllerd.decoded(answer, dict[str, list[Event]])["events"]
+    answer = control_client.ask(context.obj, "GET", "/history", wanted, control_client.DATABASE_SECONDS)
+    found = control_client.decoded(answer, dict[str, list[Event]])["events"]
     shown = found[-limit:]
     rows = ((e.time[:19].replace("T", " "), e.controller_id, e.actor, e.kind, e.text) for e in shown)
     table = columns(("TIME (UTC)", "ON", "ACTOR", "KIND", "EVENT"), rows)

@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from controller.control import controllerd
-from controller.control.failure import REFUSED, USAGE, Failure
 from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
-from controller.jobworkers.listing import JobStatus, SettingStatus
-from dbaccessor.shell import interrupts
-from dbaccessor.text import reader
+from controller.scheduler.listing import JobStatus, SettingStatus
+from controller.unit import control_client
+from controller.unit.failure import REFUSED, USAGE, Failure
+from dbaccessor.cli import interrupts
+from dbaccessor.support.text import reader
 
 if TYPE_CHECKING:
     from controller.jobs import Job
@@ -111,7 +111,7 @@ def job_config(
       hactl job-config census limit=20 --file token=token.txt
     """
     document = {"name": name, "changes": _values(settings or (), file or ())}
-    found = controllerd.post(context.obj, "/jobs/config", document, dict[str, list[SettingStatus]])
+    found = control_client.post(context.obj, "/jobs/config", document, dict[str, list[SettingStatus]])
     rows = [
         (s.key, "(secret)" if s.is_secret and s.source else s.value or "", s.source or "not set")
         for s in found["settings"]
@@ -194,9 +194,9 @@ def _values(settings: Sequence[str], files: Sequence[str]) -> dict[str, str]:
 
 def _ask(state_dir: Path, target: str, **document: str) -> list[JobStatus]:
     if target == "/jobs":
-        answer = controllerd.ask(state_dir, "POST", target, document, controllerd.DATABASE_SECONDS)
-        return controllerd.decoded(answer, dict[str, list[JobStatus]])["jobs"]
-    return controllerd.post(state_dir, target, document, dict[str, list[JobStatus]])["jobs"]
+        answer = control_client.ask(state_dir, "POST", target, document, control_client.DATABASE_SECONDS)
+        return control_client.decoded(answer, dict[str, list[JobStatus]])["jobs"]
+    return control_client.post(state_dir, target, document, dict[str, list[JobStatus]])["jobs"]
 
 
 def _await_end(state_dir: Path, found: list[JobStatus], state: str, name: str, model: str) -> list[JobStatus]:

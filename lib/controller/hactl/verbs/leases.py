@@ -9,11 +9,11 @@ from pathlib import Path
 import msgspec
 import typer
 
-from controller.control import controllerd
-from controller.control.failure import HEALTHY, NO_QUORUM, Failure
+from controller.domain.models.model import Model
 from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
-from controller.models.model import Model
+from controller.unit import control_client
+from controller.unit.failure import HEALTHY, NO_QUORUM, Failure
 
 _SET = "(controllers)"
 
@@ -24,12 +24,12 @@ def leases(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
     Also shows since when, and how many renewals were late. The answer is what this controller saw last, at most a few
     seconds ago. Exits 4 if this controller cannot read the leases now.
     """
-    body = controllerd.ask(context.obj, "GET", "/leases")
-    found = controllerd.decoded(body, Leases)
+    body = control_client.ask(context.obj, "GET", "/leases")
+    found = control_client.decoded(body, Leases)
     if format is Format.JSON:
         output.print_json(msgspec.Raw(body))
     else:
-        cluster = controllerd.parse_status(controllerd.ask(context.obj, "GET", "/status")).cluster
+        cluster = control_client.parse_status(control_client.ask(context.obj, "GET", "/status")).cluster
         output.print_lines(*lines(found, _names(context.obj), "" if cluster is None else cluster.uuid))
     raise typer.Exit(NO_QUORUM if found.problem else HEALTHY)
 
@@ -37,7 +37,7 @@ def leases(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
 def _names(state_dir: Path) -> dict[str, str]:
     """Return the models' names by uuid. Without a leader the result is empty, so hactl shows the uuids."""
     try:
-        found = controllerd.decoded(controllerd.ask(state_dir, "GET", "/models"), dict[str, tuple[Model, ...]])
+        found = control_client.decoded(control_client.ask(state_dir, "GET", "/models"), dict[str, tuple[Model, ...]])
     except Failure:
         return {}
     return {model.uuid: model.name for model in found["models"]}

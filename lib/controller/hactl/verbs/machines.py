@@ -7,14 +7,14 @@ from typing import Annotated, Any
 
 import typer
 
-from controller import ownmachine
-from controller.control import controllerd
-from controller.control.failure import Failure
+from controller import local_machine
+from controller.domain.machines.lifecycle import Machine
+from controller.domain.models.model import CONTROLLER, new_uuid
+from controller.domain.providers import local
 from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
-from controller.machines.lifecycle import Machine
-from controller.models.model import CONTROLLER, new_uuid
-from controller.providers import local
+from controller.unit import control_client
+from controller.unit.failure import Failure
 
 _Settings = dict[str, dict[str, str]]
 ModelOption = Annotated[str, typer.Option("--model", "-m", help="The model's name or uuid.")]
@@ -30,8 +30,8 @@ def machines(
 
     Also shows what each machine waits for. Every controller gives the same answer, because it asks the leader.
     """
-    answer = controllerd.ask(context.obj, "POST", "/machines", {"model": model}, controllerd.DATABASE_SECONDS)
-    found = controllerd.decoded(answer, dict[str, tuple[Machine, ...]])["machines"]
+    answer = control_client.ask(context.obj, "POST", "/machines", {"model": model}, control_client.DATABASE_SECONDS)
+    found = control_client.decoded(answer, dict[str, tuple[Machine, ...]])["machines"]
     shown = tuple(machine for machine in found if all or machine.state != "stopped")
     head = ("MACHINE", "STATE", "INSTANCE", "ADDRESS", "REASON")
     rows = ((str(m.number), m.state, m.instance, m.address, _reason(m)) for m in shown)
@@ -62,7 +62,7 @@ def add_machine(
         option = "" if model == CONTROLLER else f" --model {model}"
         for machine in added:
             output.print_lines(f"  here:     (umask 077; hactl enrol-machine {machine.number}{option} > agent.conf)")
-            output.print_lines(f"  there:    put it into {ownmachine.STATE_DIR} (mode 0600), and run agentd")
+            output.print_lines(f"  there:    put it into {local_machine.STATE_DIR} (mode 0600), and run agentd")
 
 
 def enrol_machine(
@@ -79,7 +79,7 @@ def enrol_machine(
     Examples:
       (umask 077; hactl enrol-machine 3 > agent.conf)
     """
-    answer = controllerd.post(context.obj, "/machines/enrol", {"number": number, "model": model}, dict[str, str])
+    answer = control_client.post(context.obj, "/machines/enrol", {"number": number, "model": model}, dict[str, str])
     typer.echo(answer["agent-conf"], nl=False)
 
 
@@ -129,11 +129,13 @@ def controller_config(
     """
     key, sets, value = setting.partition("=")
     if sets:
-        found = controllerd.post(context.obj, "/controller-config", {"key": key, "value": value}, _Settings)["settings"]
+        found = control_client.post(context.obj, "/controller-config", {"key": key, "value": value}, _Settings)[
+            "settings"
+        ]
         if key == "local-provider" and value and (warning := local.warning_for(value)):
             output.warn(warning)
     else:
-        found = controllerd.get(context.obj, "/controller-config", _Settings)["settings"]
+        found = control_client.get(context.obj, "/controller-config", _Settings)["settings"]
         if key and key not in found:
             raise Failure(f"there is no setting {key}; there are {', '.join(found)}")
         found = {k: v for k, v in found.items() if key in ("", k)}
@@ -142,7 +144,7 @@ def controller_config(
 
 
 def _ask(state_dir: Path, target: str, document: dict[str, Any]) -> tuple[Machine, ...]:
-    return controllerd.post(state_dir, target, document, dict[str, tuple[Machine, ...]])["machines"]
+    return control_client.post(state_dir, target, document, dict[str, tuple[Machine, ...]])["machines"]
 
 
 def _print(model: str, found: tuple[Machine, ...], format: Format, done: str) -> None:

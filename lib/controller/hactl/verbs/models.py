@@ -9,12 +9,12 @@ from typing import Annotated
 
 import typer
 
-from controller.control import controllerd
-from controller.control.failure import Failure
+from controller.domain.models.model import DEAD, Model, new_uuid, no_such
 from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
-from controller.models.model import DEAD, Model, new_uuid, no_such
-from dbaccessor.shell import interrupts
+from controller.unit import control_client
+from controller.unit.failure import Failure
+from dbaccessor.cli import interrupts
 
 _POLL_SECONDS = 0.2
 
@@ -43,7 +43,7 @@ def add_model(
     """
     # Choose the uuid here. If the answer is lost, the repeated request then adds the same model, and no other.
     body = {"name": name, "uuid": new_uuid()}
-    model = controllerd.post(context.obj, "/models/add", body, Model)
+    model = control_client.post(context.obj, "/models/add", body, Model)
     output.print_result(format, model, [f"model {model.name} exists ({model.uuid})"])
 
 
@@ -88,8 +88,8 @@ def _begin_to_destroy(state_dir: Path, name_or_uuid: str) -> Model:
     if found is None:
         raise Failure(no_such(name_or_uuid))
     try:
-        return controllerd.post(state_dir, "/models/destroy", {"model": found.uuid}, Model)
-    except controllerd.AfterDoubt as failure:
+        return control_client.post(state_dir, "/models/destroy", {"model": found.uuid}, Model)
+    except control_client.AfterDoubt as failure:
         if failure.reason != no_such(found.uuid):
             raise
         return _dead(found)  # The first request has deleted the model, and only its repetition was refused.
@@ -104,4 +104,4 @@ def _dead(model: Model) -> Model:
 
 
 def _models(state_dir: Path) -> tuple[Model, ...]:
-    return controllerd.get(state_dir, "/models", dict[str, tuple[Model, ...]])["models"]
+    return control_client.get(state_dir, "/models", dict[str, tuple[Model, ...]])["models"]

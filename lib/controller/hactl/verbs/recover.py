@@ -7,12 +7,12 @@ from typing import Annotated
 
 import typer
 
-from controller.control import unixhttp
-from controller.control.failure import REFUSED, Failure
-from controller.hactl import output, unitservice
+from controller.domain.history import events
+from controller.hactl import output, unit_service
 from controller.hactl.output import Format, FormatOption
 from controller.hactl.verbs import backup
-from controller.history import events
+from controller.unit import unix_http
+from controller.unit.failure import REFUSED, Failure
 
 
 def recover(
@@ -53,25 +53,25 @@ def recover(
       hactl recover $dir/aside/dqlite-… --into $dir --apply
     """
     # Import here, so that other verbs start without loading the C library.
-    from dbaccessor.recover import newcluster
-    from dbaccessor.shell import recovery
+    from dbaccessor.backup.recover import force_new_cluster
+    from dbaccessor.cli import recovery
 
     paths = list(dict.fromkeys(directories or [context.obj]))
     backup.require_access(paths)
     request = recovery.Request(paths, use, into, salvage=salvage, force=force)
     try:
-        result = recovery.apply(request, unitservice.stopped, _record) if apply else recovery.plan(request)
-    except newcluster.CannotRecover as error:
+        result = recovery.apply(request, unit_service.stopped, _record) if apply else recovery.plan(request)
+    except force_new_cluster.CannotRecover as error:
         raise Failure(str(error)) from error
     except OSError as error:
         raise Failure(f"nothing was changed: {error}") from error
     if format is Format.JSON:
         output.print_json(recovery.document(result))
     else:
-        output.show(recovery.lines(result, unitservice.next_step, backup.UNKNOWN_INSTANCES))
+        output.show(recovery.lines(result, unit_service.next_step, backup.UNKNOWN_INSTANCES))
     if result.plan.refusal:
         raise typer.Exit(REFUSED)
 
 
 def _record(state_dir: Path, source: Path) -> None:
-    events.spool(state_dir, events.new(events.Kind.RESTORE, f"recover {source}", unixhttp.actor()))
+    events.spool(state_dir, events.new(events.Kind.RESTORE, f"recover {source}", unix_http.actor()))

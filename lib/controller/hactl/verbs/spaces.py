@@ -7,10 +7,10 @@ from typing import Annotated
 
 import typer
 
-from controller.addresses.spacemessages import Answer
-from controller.control import controllerd
+from controller.domain.addresses.space_messages import Answer
 from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
+from controller.unit import control_client
 
 
 def spaces(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
@@ -18,7 +18,7 @@ def spaces(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
 
     Also shows which addresses agents and clients get. A star marks the space that `juju-mgmt-space` names.
     """
-    found = controllerd.get(context.obj, "/spaces", Answer)
+    found = control_client.get(context.obj, "/spaces", Answer)
     output.print_result(format, found, _lines(found))
 
 
@@ -37,7 +37,7 @@ def add_space(
       hactl add-space management 10.1.0.0/16 fd00:1::/64
       hactl controller-config juju-mgmt-space=management
     """
-    found = controllerd.post(context.obj, "/spaces", {"name": name, "subnets": subnets}, Answer)
+    found = control_client.post(context.obj, "/spaces", {"name": name, "subnets": subnets}, Answer)
     output.print_result(format, found, _lines(found))
 
 
@@ -50,7 +50,7 @@ def remove_space(
 
     Its subnets then belong to the space alpha. The command is safe to repeat.
     """
-    found = controllerd.post(context.obj, "/spaces/remove", {"name": name}, Answer)
+    found = control_client.post(context.obj, "/spaces/remove", {"name": name}, Answer)
     output.print_result(format, found, _lines(found))
 
 

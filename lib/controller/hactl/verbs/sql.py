@@ -13,13 +13,14 @@ from typing import Annotated, Any, TypeVar
 import msgspec
 import typer
 
-from controller.control import controllerd
-from controller.control.failure import USAGE, Failure
 from controller.hactl import output
 from controller.hactl.output import Format, columns
-from dbaccessor.plaintext import plain
-from dbaccessor.shell import sqlscript, statusview
-from dbaccessor.text import reader
+from controller.unit import control_client
+from controller.unit.failure import USAGE, Failure
+from dbaccessor.cli import status_view
+from dbaccessor.sql import sql_script
+from dbaccessor.support.sanitize import plain
+from dbaccessor.support.text import reader
 
 _HELP = """\
 End each statement with a semicolon. Statements can only read.
@@ -96,8 +97,8 @@ class Shell:
 
     def _ask(self, method: str, target: str, document: object, kind: type[_T], *, changes: bool = False) -> _T:
         seconds = self.seconds + _GRACE_SECONDS
-        answer = controllerd.ask(self.state_dir, method, target, document, seconds, changes=changes)
-        return controllerd.decoded(answer, kind)
+        answer = control_client.ask(self.state_dir, method, target, document, seconds, changes=changes)
+        return control_client.decoded(answer, kind)
 
 
 def sql(
@@ -140,7 +141,7 @@ def sql(
         shell.indent = 0
         lines = reader.lines(sys.stdin.buffer, "stdin", _MAX_STATEMENT_CHARACTERS, exact=True)
         try:
-            for text in sqlscript.statements(lines, _MAX_STATEMENT_CHARACTERS):
+            for text in sql_script.statements(lines, _MAX_STATEMENT_CHARACTERS):
                 _one(shell, text)
         except reader.Unreadable as error:
             raise Failure(str(error), USAGE) from None
@@ -160,8 +161,8 @@ def _one(shell: Shell, text: str) -> None:
         case ".use":
             shell.namespace = rest or shell.namespace
         case ".cluster":
-            body = controllerd.ask(shell.state_dir, "GET", "/status")
-            found = statusview.lines(controllerd.parse_status(body), datetime.datetime.now(datetime.UTC))
+            body = control_client.ask(shell.state_dir, "GET", "/status")
+            found = status_view.lines(control_client.parse_status(body), datetime.datetime.now(datetime.UTC))
             shell.print_result(msgspec.Raw(body), (line.plain for line in found))
         case ".quit" | ".exit":
             raise typer.Exit
@@ -206,7 +207,7 @@ def _interactive(shell: Shell) -> None:
     except ImportError:
         pass
     output.print_lines("this shell only reads; .help lists its commands")
-    splitter = sqlscript.Splitter(_MAX_STATEMENT_CHARACTERS)
+    splitter = sql_script.Splitter(_MAX_STATEMENT_CHARACTERS)
     while True:
         try:
             texts = list(splitter.feed(input(f"{shell.namespace}> ") + "\n"))
@@ -215,7 +216,7 @@ def _interactive(shell: Shell) -> None:
             return
         except KeyboardInterrupt:
             output.print_lines()
-            texts, splitter = [], sqlscript.Splitter(_MAX_STATEMENT_CHARACTERS)
+            texts, splitter = [], sql_script.Splitter(_MAX_STATEMENT_CHARACTERS)
         try:
             for text in texts:
                 _one(shell, text)

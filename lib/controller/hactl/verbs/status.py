@@ -14,12 +14,12 @@ import typer
 
 from controller.api.client.client import NotNow, Unavailable
 from controller.api.client.store import REGISTER
-from controller.control import controllerd
-from controller.control.failure import UNREACHABLE, Failure
 from controller.hactl import output
 from controller.hactl.output import Format, FormatOption
 from controller.hactl.verbs import client
-from dbaccessor.shell import statusview
+from controller.unit import control_client
+from controller.unit.failure import UNREACHABLE, Failure
+from dbaccessor.cli import status_view
 
 _WATCH_SECONDS = 1.0
 
@@ -70,27 +70,27 @@ def switchover(
       hactl switchover controller/2
     """
     if target is None:
-        cluster = controllerd.parse_status(controllerd.ask(context.obj, "GET", "/status")).cluster
+        cluster = control_client.parse_status(control_client.ask(context.obj, "GET", "/status")).cluster
         if cluster is None or not any(member.here and member.leader for member in cluster.members):
             raise Failure("this controller does not lead: name the controller that is to lead")
-    result = controllerd.switch_over(context.obj, target)
+    result = control_client.switch_over(context.obj, target)
     output.print_result(format, {"result": result}, [result])
 
 
 def _ask(state_dir: Path, controller: str) -> bytes:
     if controller or (not _is_here(state_dir) and client.is_current()):
         return msgspec.json.encode(client.ask_status(controller))
-    return controllerd.ask(state_dir, "GET", "/status", instead=f"Or log in from here: {REGISTER}")
+    return control_client.ask(state_dir, "GET", "/status", instead=f"Or log in from here: {REGISTER}")
 
 
 def _show(body: bytes, format: Format, verbose: bool, indent: int = 2) -> int:
-    document = controllerd.parse_status(body)
+    document = control_client.parse_status(body)
     if format is Format.JSON:
         # Print the original text. Encoding the parsed document again would lose fields that this hactl does not know.
         output.print_json(msgspec.Raw(body), indent)
     else:
-        output.show(statusview.lines(document, datetime.datetime.now(datetime.UTC), verbose))
-    return statusview.exit_code(document)
+        output.show(status_view.lines(document, datetime.datetime.now(datetime.UTC), verbose))
+    return status_view.exit_code(document)
 
 
 def _refresh(state_dir: Path, controller: str, format: Format, verbose: bool) -> None:
@@ -112,6 +112,6 @@ def _refresh(state_dir: Path, controller: str, format: Format, verbose: bool) ->
 
 def _is_here(state_dir: Path) -> bool:
     try:
-        return controllerd.is_controller(state_dir)
+        return control_client.is_controller(state_dir)
     except PermissionError:
         return False

@@ -7,9 +7,9 @@ from typing import Annotated
 import msgspec
 import typer
 
-from controller.control import controllerd
 from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
+from controller.unit import control_client
 
 _User = Annotated[str, typer.Argument(help="The user's name.")]
 
@@ -25,7 +25,7 @@ def users(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
 
     Every controller gives the same answer, because it asks the leader.
     """
-    found = controllerd.get(context.obj, "/users", dict[str, list[dict[str, str]]])["users"]
+    found = control_client.get(context.obj, "/users", dict[str, list[dict[str, str]]])["users"]
     rows = ((user["name"], user["access"], user["state"], user["created"]) for user in found)
     output.print_result(format, {"users": found}, columns(("USER", "ACCESS", "STATE", "CREATED"), rows))
 
@@ -46,7 +46,7 @@ def add_user(
       hactl add-user ann --superuser
     """
     access = "superuser" if superuser else "login"
-    _print(controllerd.post(context.obj, "/users/add", {"user": user, "access": access}, _Opened), format)
+    _print(control_client.post(context.obj, "/users/add", {"user": user, "access": access}, _Opened), format)
 
 
 def registration(
@@ -63,7 +63,7 @@ def registration(
       hactl registration
       hactl registration admin
     """
-    _print(controllerd.post(context.obj, "/registration", {"user": user}, _Opened), format)
+    _print(control_client.post(context.obj, "/registration", {"user": user}, _Opened), format)
 
 
 def _print(opened: _Opened, format: Format) -> None:
@@ -102,5 +102,5 @@ def remove_user(context: typer.Context, user: _User, format: FormatOption = Form
 
 
 def _change(context: typer.Context, verb: str, user: str, format: Format) -> None:
-    changed = controllerd.post(context.obj, f"/users/{verb}", {"user": user}, dict[str, str])
+    changed = control_client.post(context.obj, f"/users/{verb}", {"user": user}, dict[str, str])
     output.print_result(format, changed, [f"user {changed['name']}: {changed['state']}"])

@@ -10,14 +10,14 @@ from typing import Annotated, Any
 
 import typer
 
-from controller.control import controllerd
-from controller.control.failure import Failure
 from controller.hactl import output
 from controller.hactl.output import Format, FormatOption, columns
-from controller.jobworkers.listing import Changed
-from controller.packages.rollout import Rollout, Wheel
-from dbaccessor import naturalorder
-from dbaccessor.shell import interrupts
+from controller.plugins.rollout import Rollout, Wheel
+from controller.scheduler.listing import Changed
+from controller.unit import control_client
+from controller.unit.failure import Failure
+from dbaccessor.cli import interrupts
+from dbaccessor.support import natural_order
 
 # controllerd checks the import and stores the wheels before it answers.
 _ANSWER_SECONDS = 160.0
@@ -32,7 +32,7 @@ def workers(context: typer.Context, format: FormatOption = Format.TEXT) -> None:
 
     Also shows how far a change has come. `hactl jobs` shows the jobs, and `hactl engine` the manifolds.
     """
-    _print(context.obj, controllerd.get(context.obj, "/workers", Rollout), format)
+    _print(context.obj, control_client.get(context.obj, "/workers", Rollout), format)
 
 
 def install_workers(
@@ -70,7 +70,7 @@ def remove_workers(
 
 def _change(state_dir: Path, target: str, body: dict[str, Any], wait_seconds: float | None, format: Format) -> None:
     release_id = secrets.token_hex(8)
-    changed = controllerd.post(state_dir, target, {"id": release_id, **body}, Changed, _ANSWER_SECONDS)
+    changed = control_client.post(state_dir, target, {"id": release_id, **body}, Changed, _ANSWER_SECONDS)
     interrupts.describe(lambda: "the change was stored, and the controllers go on with it: see `hactl workers`")
     rollout: Rollout = changed
     if wait_seconds is not None and changed.restarts:
@@ -80,7 +80,7 @@ def _change(state_dir: Path, target: str, body: dict[str, Any], wait_seconds: fl
 
 def _print(state_dir: Path, rollout: Rollout, format: Format) -> None:
     try:
-        with_jobs = controllerd.get(state_dir, "/jobs/packages", dict[str, list[Wheel]])["packages"]
+        with_jobs = control_client.get(state_dir, "/jobs/packages", dict[str, list[Wheel]])["packages"]
     except Failure as error:  # This controller restarts, or has an earlier version.
         with_jobs = []
         output.warn(f"packages with jobs are not listed: {error}")
@@ -109,14 +109,14 @@ def _await_end(state_dir: Path, rollout: Rollout, release_id: str, seconds: floa
                 output.warn(line)
         time.sleep(_POLL_SECONDS)
         try:
-            rollout = controllerd.get(state_dir, "/workers", Rollout)
+            rollout = control_client.get(state_dir, "/workers", Rollout)
         except Failure:
             continue  # This controller restarts too.
 
 
 def _states(rollout: Rollout) -> dict[str, str]:
     states = {}
-    for controller_id in naturalorder.sort(rollout.controllers):
+    for controller_id in natural_order.sort(rollout.controllers):
         progress = rollout.controllers[controller_id]
         if controller_id == rollout.turn:
             states[controller_id] = f"trying {rollout.candidate}" if rollout.attempt else "restarting"

@@ -10,8 +10,8 @@ import os
 from pathlib import Path
 from typing import Final
 
-from dbaccessor.dqlite.raft import disklog, fileformat, snapshotfile
-from dbaccessor.dqlite.raft.fileformat import Listing
+from dbaccessor.dqlite.raft import disk_log, file_format, snapshot_file
+from dbaccessor.dqlite.raft.file_format import Listing
 
 _VOTER: Final = 1
 
@@ -32,7 +32,7 @@ def voters_in(members: bytes) -> frozenset[str]:
 
 
 def _roles(directory: Path) -> dict[str, int]:
-    last, listing = disklog.last_entry_on_disk(directory), Listing.of(directory)
+    last, listing = disk_log.last_entry_on_disk(directory), Listing.of(directory)
     if last is None:
         return {}
     # Read the segments only if the log has entries after the snapshot. Otherwise the snapshot may have come from a
@@ -42,9 +42,9 @@ def _roles(directory: Path) -> dict[str, int]:
             if change := _newest_change(directory / segment):
                 return _decode(change)
     for *_, name in listing.snapshots:
-        meta = directory / (name + fileformat.META_SUFFIX)
-        if not snapshotfile.meta_damage(meta):
-            return _decode(meta.read_bytes()[fileformat.SNAPSHOT_HEAD.size :])
+        meta = directory / (name + file_format.META_SUFFIX)
+        if not snapshot_file.meta_damage(meta):
+            return _decode(meta.read_bytes()[file_format.SNAPSHOT_HEAD.size :])
     return {}
 
 
@@ -53,21 +53,21 @@ def _newest_change(path: Path) -> bytes:
     newest = b""
     with path.open("rb", buffering=0) as file:
         fd = file.fileno()
-        for batch in fileformat.batches(fd):
+        for batch in file_format.batches(fd):
             for _, kind, size, offset in batch.entries:
-                if kind == fileformat.CHANGE and batch.is_whole(fd):
+                if kind == file_format.CHANGE and batch.is_whole(fd):
                     newest = os.pread(fd, size, offset)
     return newest
 
 
 def _decode(members: bytes) -> dict[str, int]:
     """Return each member's role by name. Raft encodes a version, a count, then each member's id, name and role."""
-    if members[:1] != fileformat.MEMBERS_VERSION:
+    if members[:1] != file_format.MEMBERS_VERSION:
         return {}
-    (count,) = fileformat.WORD.unpack_from(members, 1)
-    found, offset = {}, 1 + fileformat.WORD.size
+    (count,) = file_format.WORD.unpack_from(members, 1)
+    found, offset = {}, 1 + file_format.WORD.size
     for _ in range(count):
-        begin = offset + fileformat.WORD.size
+        begin = offset + file_format.WORD.size
         end = members.index(b"\0", begin)
         found[members[begin:end].decode()] = members[end + 1]
         offset = end + 2  # Skip the name's final NUL and the role byte.

@@ -14,7 +14,7 @@ import struct
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from dbaccessor.dqlite import wire
+from dbaccessor.dqlite.protocol import wire
 
 APPEND_ENTRIES, APPEND_ENTRIES_RESULT, REQUEST_VOTE, _REQUEST_VOTE_RESULT, INSTALL_SNAPSHOT, TIMEOUT_NOW = range(1, 7)
 # The messages without a payload, and the known lengths of their headers.

@@ -5,10 +5,10 @@ from __future__ import annotations
 import struct
 from typing import Final
 
+from dbaccessor.dqlite.protocol.wire import HEADER, HELLO
 from dbaccessor.dqlite.raft.entries import LastEntry
 from dbaccessor.dqlite.raft.protocol import CONNECT, REQUEST_VOTE, TIMEOUT_NOW
-from dbaccessor.dqlite.values import WORD, encode_text, encode_u64
-from dbaccessor.dqlite.wire import HEADER, HELLO
+from dbaccessor.sql.values import WORD, encode_text, encode_u64
 
 _PRE_VOTE: Final = 2
 

@@ -68,7 +68,7 @@ class Kept:
 def choose(
     snapshots: Sequence[Snapshot], closed: Sequence[Segment], opened: Sequence[Segment], closed_until: int = 0
 ) -> Kept:
-    """Return the files to keep. `snapshots` is newest first. `closed_until` is what `disklog.closed_until` returned."""
+    """Return the files to keep. `snapshots` is newest first. `closed_until` comes from `disk_log.closed_until`."""
     numbered, gap = number(snapshots, closed, opened, closed_until)
     segments = [*closed, *numbered]
     intact = [s for s in snapshots if not s.damage]

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from dbaccessor.dqlite import quorum
-from dbaccessor.dqlite.wire import Member, Role
+from dbaccessor.dqlite.protocol.wire import Member, Role
 
 
 class Health(enum.Enum):

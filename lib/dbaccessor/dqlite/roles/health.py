@@ -10,9 +10,9 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from dbaccessor.dqlite.protocol.wire import Member, Role
 from dbaccessor.dqlite.raft.progress import Progress
 from dbaccessor.dqlite.roles.changes import Health, MemberHealth
-from dbaccessor.dqlite.wire import Member, Role
 from dbaccessor.timing import Timing
 
 

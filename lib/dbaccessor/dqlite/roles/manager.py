@@ -9,11 +9,12 @@ from collections.abc import Awaitable, Callable
 from contextlib import closing
 from typing import Protocol
 
-from dbaccessor import errors, ticks
-from dbaccessor.dqlite.connection import Connection, Role
+from dbaccessor import errors
+from dbaccessor.dqlite.protocol.connection import Connection, Role
 from dbaccessor.dqlite.roles import changes
 from dbaccessor.dqlite.roles.changes import Assign, Change, Transfer, Wait
 from dbaccessor.dqlite.roles.health import HealthWatch, Survey
+from dbaccessor.support import ticks
 
 log = logging.getLogger(__name__)
 

@@ -21,9 +21,9 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from dbaccessor import ticks
 from dbaccessor.dqlite.workarounds import interrupts
 from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
+from dbaccessor.support import ticks
 
 log = logging.getLogger(__name__)
 

@@ -1,7 +1,7 @@
 """The SQLite connections of a node's clients, which the member inspects and ends from its own thread.
 
-libdqlite says neither which client runs a statement nor which one keeps a checkpoint away. `sqlitehooks` therefore adds
-each connection that has a token (`interrupts`). SQLite holds a connection's mutex while a statement runs, so this
+libdqlite says neither which client runs a statement nor which one keeps a checkpoint away. `sqlite_hooks` therefore
+adds each connection that has a token (`interrupts`). SQLite holds a connection's mutex while a statement runs, so this
 module only ever tries that mutex.
 
 To tell one long read from many short ones, `long_reads` intercepts the connection's next read lock. A connection
@@ -9,7 +9,7 @@ that still reads, and has taken no new lock, is in the same read. This costs not
 
 Versions: seen with 1.18.7
 Test: tests/functional/dqlite/test_client_connections.py
-Remove when: the library limits the length of a value, and `walwatch` and `blocked_loop` are gone
+Remove when: the library limits the length of a value, and `wal_watch` and `blocked_loop` are gone
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from dbaccessor import errors
-from dbaccessor.dqlite.growth import sizelimit, value_limit
+from dbaccessor.dqlite.workarounds import size_limit, value_limit
 
 _LIMIT_LENGTH: Final = 0
 _FCNTL_FILE_POINTER: Final = 7
@@ -32,7 +32,7 @@ _FCNTL_VFS_POINTER: Final = 27
 _FCNTL_JOURNAL_POINTER: Final = 28
 _FIRST_READ_LOCK: Final = 3
 _TAKE_SHARED: Final = 2 | 4  # SQLITE_SHM_LOCK and SQLITE_SHM_SHARED.
-_FRAME_BYTES: Final = sizelimit.PAGE_BYTES + 24
+_FRAME_BYTES: Final = size_limit.PAGE_BYTES + 24
 _SHM_LOCK: Final = (c_int, c_void_p, c_int, c_int, c_int)
 _FILE_SIZE: Final = CFUNCTYPE(c_int, c_void_p, c_void_p)
 _ON_ROW: Final = CFUNCTYPE(c_int, c_void_p, c_int, POINTER(c_char_p), c_void_p)
@@ -226,11 +226,11 @@ class ClientConnections:
 
     def _database_bytes(self, db: int) -> int:
         """Return the size with the write-ahead log's new pages, or the largest possible size if SQLite fails."""
-        size_bytes = sizelimit.MAX_BYTES
+        size_bytes = size_limit.MAX_BYTES
 
         def take(_context: int, _count: int, values: Any, _names: int) -> int:
             nonlocal size_bytes
-            size_bytes = int(values[0]) * sizelimit.PAGE_BYTES
+            size_bytes = int(values[0]) * size_limit.PAGE_BYTES
             return 0
 
         self._exec(db, b"PRAGMA page_count", _ON_ROW(take), None, None)

@@ -15,7 +15,7 @@ import asyncio
 import os
 import socket
 
-from dbaccessor import transports
+from dbaccessor.support import transports
 
 _CHUNK = 64 * 1024
 # After this time, or this much data, close the connection in any case: the query may never end.

@@ -6,10 +6,10 @@ connection with a random token: to SQLite by calling FUNCTION, and to the proxy 
 
 A connection that writes calls WRITER_FUNCTION instead. An endless statement there would block all writers, or fill the
 memory. But libdqlite runs a checkpoint on this connection after its COMMIT, and aborts the process if the checkpoint is
-interrupted. So `sqlitehooks` first forbids the connection to commit, and then interrupts only an open transaction.
+interrupted. So `sqlite_hooks` first forbids the connection to commit, and then interrupts only an open transaction.
 
 Versions: seen with 1.18.7
-Test: tests/functional/dqlite/test_sqlitehooks.py
+Test: tests/functional/dqlite/test_sqlite_hooks.py
 Remove when: the library interrupts a query when its connection closes
 """
 
@@ -23,7 +23,7 @@ from typing import Final
 
 FUNCTION: Final = "ha_controller_token"
 WRITER_FUNCTION: Final = "ha_controller_writer_token"
-# SQLite has one error for all interrupts. This query then fails with READER_ENDED if `walwatch` has caused it.
+# SQLite has one error for all interrupts. This query then fails with READER_ENDED if `wal_watch` has caused it.
 ASK_CAUSE: Final = f"SELECT {FUNCTION}(0)"
 # The node ends most closed connections at once. Leave a writer alone for this many repeats, so that these need no help.
 WRITER_GRACE_REPEATS: Final = 3

@@ -16,10 +16,10 @@ from django.utils.functional import cached_property
 
 from dbaccessor import dbapi
 from dbaccessor.dbapi import connecting
-from dbaccessor.dqlite import sqlfunctions
-from dbaccessor.dqlite.content import owntables
-from dbaccessor.dqlite.parameters import Parameters
+from dbaccessor.dqlite import udf_loader
 from dbaccessor.frameworks.django.schema import SchemaEditor
+from dbaccessor.sql import internal_tables
+from dbaccessor.sql.parameters import Parameters
 
 # Django 6 would size its batches by the limit for parameters. `bulk_update` would then exceed that for a statement.
 _MAX_QUERY_PARAMS = 8000
@@ -51,8 +51,8 @@ class Features(features.DatabaseFeatures):
 
 class Introspection(introspection.DatabaseIntrospection):
     def get_table_list(self, cursor: Any) -> list[Any]:
-        cursor.execute(owntables.QUERY)
-        own = {name for name, sql in cursor.fetchall() if owntables.is_own(sql)}
+        cursor.execute(internal_tables.QUERY)
+        own = {name for name, sql in cursor.fetchall() if internal_tables.is_own(sql)}
         return [table for table in super().get_table_list(cursor) if table.name not in own]
 
 
@@ -166,4 +166,4 @@ def _convert(sql: str, parameters: Parameters) -> str:
     return str(base.FORMAT_QMARK_REGEX.sub("?", sql).replace("%%", "%"))
 
 
-sqlfunctions.want("django")
+udf_loader.want("django")

@@ -8,7 +8,7 @@ from typing import Any
 from asgiref.sync import iscoroutinefunction
 from django.utils.decorators import sync_and_async_middleware
 
-from dbaccessor.localreads import levels
+from dbaccessor.client.local_reads import levels
 
 
 @sync_and_async_middleware

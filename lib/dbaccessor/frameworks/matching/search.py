@@ -18,8 +18,8 @@ from collections.abc import Callable
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.embedded import launching
 from dbaccessor.frameworks.matching import matcher, worst_case
+from dbaccessor.standalone.program import launching
 
 # The CPU time for one value. A long value gets more, so that a pattern that does not backtrack never fails.
 MAX_SECONDS = 2.0

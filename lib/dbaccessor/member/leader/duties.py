@@ -9,13 +9,14 @@ from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass
 
-from dbaccessor import errors, ticks
-from dbaccessor.database.connectors import Connector
-from dbaccessor.member.clusterview import ClusterView
+from dbaccessor import errors
+from dbaccessor.client.connectors import Connector
+from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.leader.membership import Membership
 from dbaccessor.member.roster import Roster
-from dbaccessor.state.diskhealth import Disk
+from dbaccessor.state.disk_health import Disk
 from dbaccessor.state.identity import controller_of
+from dbaccessor.support import ticks
 
 log = logging.getLogger(__name__)
 

@@ -2,7 +2,7 @@
 
 A node that wants to join or leave asks the leader's worker, over a connection with the purpose *membership*. So one
 process makes all changes, one after another. Before it removes a member that answers, the worker lets the role manager
-give that member's vote to another one. `changegate` sends each change when raft allows it.
+give that member's vote to another one. `change_gate` sends each change when raft allows it.
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ import logging
 from collections.abc import Iterable
 
 from dbaccessor import errors
-from dbaccessor.database.database import Database
+from dbaccessor.client.aio.database import Database
 from dbaccessor.dqlite import quorum
-from dbaccessor.dqlite.connection import Member, Role
+from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.dqlite.roles.manager import RoleManager
-from dbaccessor.member.leader.changegate import ChangeGate
-from dbaccessor.member.leader.localleader import Leading, LocalLeader
+from dbaccessor.member import node_rows
+from dbaccessor.member.leader.change_gate import ChangeGate
+from dbaccessor.member.leader.local_leader import Leading, LocalLeader
 from dbaccessor.member.roster import Roster
-from dbaccessor.network.preamble import MembershipRequest, Outcome
-from dbaccessor.schema import noderows
+from dbaccessor.network.handshake import MembershipRequest, Outcome
 from dbaccessor.state.identity import controller_of
 
 log = logging.getLogger(__name__)
@@ -109,14 +109,14 @@ class Membership:
                 await self.gate.remove(old.dqlite_id)
                 log.info("removed %s, which %s replaces", old.name, request.name)
         generation = max(leading.conf.generation, request.generation)
-        await noderows.record_joining(self.database, request, generation)
+        await node_rows.record_joining(self.database, request, generation)
         if request.controller_id not in leading.conf.db_bind_addresses:
             self.roster.remember_unlisted(request.controller_id, request.address, generation)
         try:
             await self.gate.add(request.dqlite_id, request.name)
         except (errors.NotReady, errors.NotLeader, errors.Refused):
             # The node was certainly not added. After any other error it may be a member, and its row must stay.
-            await noderows.delete(self.database, request.name)
+            await node_rows.delete(self.database, request.name)
             raise
         self.roles.check_now()
         return Outcome(True, f"added at generation {generation}")
@@ -152,7 +152,7 @@ class Membership:
     async def _delete_row(self, name: str) -> None:
         """Delete a removed node's row. A failure is only logged, because raft, not the row, defines the members."""
         try:
-            await noderows.delete(self.database, name)
+            await node_rows.delete(self.database, name)
         except errors.DbAccessorError as error:
             log.warning("the row of removed member %s stays for now: %s", name, error)
 

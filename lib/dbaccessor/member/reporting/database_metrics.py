@@ -1,4 +1,4 @@
-"""Converts the counts of `dbaccessor.database.instruments` into metrics for Prometheus."""
+"""Converts the counts of `dbaccessor.client.instruments` into metrics for Prometheus."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
-from dbaccessor.database.instruments import Namespace
+from dbaccessor.client.instruments import Namespace
 
 # The metrics that have one number for each namespace. The last column is the attribute of Namespace with that number.
 _NUMBERS: tuple[tuple[type[GaugeMetricFamily | CounterMetricFamily], str, str, str], ...] = (

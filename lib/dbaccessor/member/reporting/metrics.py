@@ -15,10 +15,10 @@ from typing import Any
 from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4, generate_latest
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, InfoMetricFamily, Metric
 
-from dbaccessor.database.instruments import Namespace
+from dbaccessor.client.instruments import Namespace
 from dbaccessor.member.reporting.database_metrics import families
-from dbaccessor.plaintext import plain
 from dbaccessor.status import Cluster, Status
+from dbaccessor.support.sanitize import plain
 
 CONTENT_TYPE = CONTENT_TYPE_PLAIN_0_0_4
 

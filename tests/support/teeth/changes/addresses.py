@@ -2,19 +2,19 @@
 
 from teeth.change import Change
 
-_WATCH = "dbaccessor.member.addresswatch:AddressWatch"
-_TESTS = "tests/unit/dbaccessor/member/test_addresswatch.py"
+_WATCH = "dbaccessor.member.address_watch:AddressWatch"
+_TESTS = "tests/unit/dbaccessor/member/test_address_watch.py"
 
 CHANGES = (
     Change(
         "a member is followed to a new address while its earlier process may be in a quorum",
-        "dbaccessor.policy.moves:_MIN_QUORUM",
+        "dbaccessor.member.policy.moves:_MIN_QUORUM",
         "99",
-        "tests/unit/dbaccessor/policy/test_moves.py::test_obstacle",
+        "tests/unit/dbaccessor/member/policy/test_moves.py::test_obstacle",
     ),
     Change(
         "a member is followed to a new address while another reaches its earlier process",
-        "dbaccessor.member.addresswatch:_sightings",
+        "dbaccessor.member.address_watch:_sightings",
         "lambda answers, member: ()",
         f"{_TESTS}::test_a_member_is_not_followed_while_another_reaches_its_earlier_process",
     ),
@@ -32,22 +32,22 @@ CHANGES = (
     ),
     Change(
         "a barred process at a new address gets a raft connection",
-        "dbaccessor.network.admission:refusal",
+        "dbaccessor.member.proxy.admission:refusal",
         "lambda hello, own, *more: original(hello, __import__('msgspec').structs.replace(own, barred=()), *more)",
-        "tests/unit/dbaccessor/network/test_admission.py::test_each_refusal_has_a_keyword_and_a_matching_reason",
+        "tests/unit/dbaccessor/member/proxy/test_admission.py::test_each_refusal_has_a_keyword_and_a_matching_reason",
     ),
     Change(
         "a member with a new address among its members does not start a second time",
-        "dbaccessor.embedded.memberids:assign",
+        "dbaccessor.standalone.member_ids:assign",
         "lambda *given: original(*given)._replace(kept=set())",
-        "tests/unit/dbaccessor/embedded/test_settings.py"
+        "tests/unit/dbaccessor/standalone/test_settings.py"
         "::test_arguments_that_were_accepted_once_are_accepted_at_every_restart",
     ),
     Change(
         "a member that `members` omits by mistake is forgotten without a leader's word",
-        "dbaccessor.embedded.memberids:assign",
+        "dbaccessor.standalone.member_ids:assign",
         "lambda *given: original(*given[:4], ['127.0.0.4'])",
-        "tests/unit/dbaccessor/embedded/test_settings.py"
+        "tests/unit/dbaccessor/standalone/test_settings.py"
         "::test_an_omitted_entry_stays_listed_until_a_leader_has_no_node_of_it",
     ),
     Change(

@@ -5,38 +5,38 @@ from teeth.change import Change
 CHANGES = (
     Change(
         "juju-mgmt-space takes addresses from clients too",
-        "controller.addresses.selection:select",
+        "controller.domain.addresses.selection:select",
         """
 def changed(*facts):
     found = original(*facts)
     return Selection(found.agents, found.agents, found.fallbacks)
 """,
-        "tests/unit/controller/addresses/test_selection.py"
+        "tests/unit/controller/domain/addresses/test_selection.py"
         "::test_the_management_space_narrows_the_agents_list_and_leaves_the_clients_alone",
     ),
     Change(
         "a client does not begin with the address that was good last",
         "controller.api.client.client:_addresses",
         "lambda endpoints: original(endpoints)[::-1]",
-        "tests/unit/controller/api/test_client.py::test_last_good_address_is_always_dialled_first",
+        "tests/unit/controller/api/client/test_client.py::test_last_good_address_is_always_dialled_first",
     ),
     Change(
         "all agents dial the same controller first",
         "controller.api.agent.order:for_agent",
         "lambda controllers, dice, failed=(): original(controllers, random.Random(1), failed)",
-        "tests/unit/controller/api/test_order.py::test_agent_dials_spread_evenly_over_controllers",
+        "tests/unit/controller/api/agent/test_order.py::test_agent_dials_spread_evenly_over_controllers",
     ),
     Change(
         "a controller with more addresses gets more agents",
         "controller.api.agent.order:for_agent",
         "lambda controllers, dice, failed=(): original([[a] for group in controllers for a in group], dice, failed)",
-        "tests/unit/controller/api/test_order.py::test_agent_dials_spread_evenly_over_controllers",
+        "tests/unit/controller/api/agent/test_order.py::test_agent_dials_spread_evenly_over_controllers",
     ),
     Change(
         "an empty list leaves an agent without any address",
-        "controller.api.agent.agentconf:with_servers",
+        "controller.api.agent.agent_conf:with_servers",
         'lambda conf, groups: original(conf, groups) if groups else _changed(conf, {"apiaddresses": []})',
-        "tests/unit/controller/api/test_agentconf.py::test_empty_addresses_or_authorities_are_refused",
+        "tests/unit/controller/api/agent/test_agent_conf.py::test_empty_addresses_or_authorities_are_refused",
     ),
     Change(
         "an agent forgets old addresses before a new one has answered",
@@ -45,7 +45,7 @@ def changed(*facts):
 async def changed(self, wanted, conf):
     return None
 """,
-        "tests/unit/controller/api/test_updater.py::test_old_addresses_go_only_after_a_new_one_has_answered",
+        "tests/unit/controller/api/agent/test_updater.py::test_old_addresses_go_only_after_a_new_one_has_answered",
     ),
     Change(
         "an agent goes back to a controller that was left behind",
@@ -64,7 +64,7 @@ def changed(ca_cert):
     context.verify_mode = ssl.CERT_NONE
     return context
 """,
-        "tests/unit/controller/api/test_client.py::test_foreign_or_invalid_ca_cert_raises_untrusted",
+        "tests/unit/controller/api/client/test_client.py::test_foreign_or_invalid_ca_cert_raises_untrusted",
     ),
     Change(
         "agents are shown a certificate that names no controller",
@@ -75,9 +75,9 @@ def changed(ca_cert):
     ),
     Change(
         "a program with a certificate of the company's authority passes for a controller",
-        "dbaccessor.tls.signing:_only",
+        "dbaccessor.network.tls.signing:_only",
         "lambda leaf: x509.NameConstraints([x509.RFC822Name(_NOWHERE)], None)",
-        "tests/unit/controller/api/test_outside.py::test_the_link_permits_no_other_names_and_no_member_of_the_cluster",
+        "tests/unit/controller/api/test_external_ca.py::test_the_link_permits_no_other_names_and_no_member_of_the_cluster",
     ),
     Change(
         "any password lets a user in",
@@ -93,9 +93,9 @@ def changed(ca_cert):
     ),
     Change(
         "other controllers are not told that an agent's login was revoked",
-        "controller.models.service:Models.announce_revoked_login",
+        "controller.domain.models.service:Models.announce_revoked_login",
         "lambda self, model: __import__('asyncio').sleep(0)",
-        "tests/unit/controller/machines/test_service.py::test_a_revoked_login_is_announced_after_the_change",
+        "tests/unit/controller/domain/machines/test_service.py::test_a_revoked_login_is_announced_after_the_change",
     ),
     Change(
         "a flood of handshakes blocks the event loop that renews the leases",
@@ -111,15 +111,15 @@ def changed(ca_cert):
     ),
     Change(
         "hactl status ends with 0 whatever is wrong",
-        "dbaccessor.shell.statusview:exit_code",
+        "dbaccessor.cli.status_view:exit_code",
         "lambda status: HEALTHY",
-        "tests/unit/dbaccessor/shell/test_statusview.py::test_exit_code_follows_health",
+        "tests/unit/dbaccessor/cli/test_status_view.py::test_exit_code_follows_health",
     ),
     Change(
         "an application keeps its access after its relation is gone",
-        "applications.clientrelation:_remove",
+        "applications.client_relation:_remove",
         "lambda *_: None",
-        "tests/unit/charm/test_clientrelation.py"
+        "tests/unit/charm/applications/test_client_relation.py"
         "::test_the_user_of_an_application_that_vanished_while_the_unit_was_down_is_removed",
     ),
 )

@@ -7,17 +7,17 @@ CHANGES = (
         "a public address counts as one of the cloud",
         "controller.api.scopes:scope_of",
         "lambda address: Scope.LOCAL_CLOUD",
-        "tests/unit/charm/test_bindaddress.py::test_scope_of_an_address_matches_juju",
+        "tests/unit/charm/addresses/test_bind_address.py::test_scope_of_an_address_matches_juju",
     ),
     Change(
         "of two possible addresses the charm guesses one",
-        "addresses.bindaddress:choose",
+        "addresses.bind_address:choose",
         """
 def changed(candidates):
     choice = original(candidates)
     return Unique(choice.candidates[0].address, choice.present) if isinstance(choice, Ambiguous) else choice
 """,
-        "tests/unit/charm/test_bindaddress.py::test_two_local_addresses_are_ambiguous_and_name_the_remedy",
+        "tests/unit/charm/addresses/test_bind_address.py::test_two_local_addresses_are_ambiguous_and_name_the_remedy",
     ),
     Change(
         "a dying unit loses its address while its node still votes",
@@ -45,34 +45,34 @@ def changed(candidates):
     ),
     Change(
         "a kill in the middle of a write tears a file",
-        "dbaccessor.files:replace",
+        "dbaccessor.support.files:replace",
         "lambda path, content, *, mode=0: bool(path.write_bytes(content))",
-        "tests/unit/dbaccessor/test_files.py::test_a_file_is_replaced_by_sync_then_rename_then_sync_of_the_folder",
+        "tests/unit/dbaccessor/support/test_files.py::test_a_file_is_replaced_by_sync_then_rename_then_sync_of_the_folder",
     ),
     Change(
         "juju status goes on to show what is not true any more",
-        "dbaccessor.member.reporting.charmhooks:CharmHooks.compare",
+        "dbaccessor.member.reporting.charm_hooks:CharmHooks.compare",
         "lambda self, present: None",
-        "tests/unit/dbaccessor/member/test_charmhooks.py::test_a_headline_that_lasts_is_shown_within_seconds",
+        "tests/unit/dbaccessor/member/reporting/test_charm_hooks.py::test_a_headline_that_lasts_is_shown_within_seconds",
     ),
     Change(
         "a controller that has lost its address tells to revive the others",
-        "dbaccessor.network.listener:check_address",
+        "dbaccessor.member.proxy.listener:check_address",
         "lambda ip, port: None",
-        "tests/unit/dbaccessor/network/test_presence.py"
+        "tests/unit/dbaccessor/member/proxy/test_advertisement.py"
         "::test_a_controller_whose_address_is_gone_knows_that_it_is_unreachable",
     ),
     Change(
         "after a refresh all units restart at the same time",
         "refresh.restarts:_before",
         "lambda view, cluster: None",
-        "tests/unit/charm/test_restarts.py::test_restart_order_is_by_unit_number",
+        "tests/unit/charm/refresh/test_restarts.py::test_restart_order_is_by_unit_number",
     ),
     Change(
         "a refresh goes through all units although it was to pause after the first",
         "refresh.restarts:_units_before_pause",
         "lambda view: []",
-        "tests/unit/charm/test_restarts.py::test_a_refresh_pauses_after_the_first_unit_or_after_each",
+        "tests/unit/charm/refresh/test_restarts.py::test_a_refresh_pauses_after_the_first_unit_or_after_each",
     ),
     Change(
         "controllerd accepts a configuration of an earlier generation",

@@ -9,11 +9,11 @@ CHANGES = (
         "a slow REGEXP runs in the member's own process, without a time limit",
         "dbaccessor.frameworks.matching.worst_case:quick_length",
         "lambda pattern: 1 << 30",
-        "tests/unit/dbaccessor/frameworks/test_search.py::test_a_search_ends_at_its_limit_and_the_next_one_works",
+        "tests/unit/dbaccessor/frameworks/matching/test_search.py::test_a_search_ends_at_its_limit_and_the_next_one_works",
     ),
     Change(
         "one value of 1 GB fills the leader's memory",
-        "dbaccessor.dqlite.growth.value_limit:choose",
+        "dbaccessor.dqlite.workarounds.value_limit:choose",
         "lambda database_bytes: MAX_BYTES",
         f"{_CLIENTS}::test_the_default_length_covers_every_stored_value_and_no_more",
     ),

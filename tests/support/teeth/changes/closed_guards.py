@@ -3,7 +3,7 @@
 from teeth.change import Change
 
 _CREATION = "tests/functional/dbaccessor/test_databases.py::test_an_interrupted_creation_is_completed_or_deleted_whole"
-_FILES = "tests/unit/dbaccessor/backup/test_sqlitefiles.py::"
+_FILES = "tests/unit/dbaccessor/backup/test_sqlite_files.py::"
 
 CHANGES = (
     Change(
@@ -16,17 +16,17 @@ def changed(self, data):
     except UnknownMessage:
         return [(data, None)]
 """,
-        "tests/unit/dbaccessor/network/proxy/test_terms.py::test_no_vote_request_passes_behind_an_unparsable_message",
+        "tests/unit/dbaccessor/member/proxy/test_terms.py::test_no_vote_request_passes_behind_an_unparsable_message",
     ),
     Change(
         "no guard notices that a listed database was never completed",
-        "dbaccessor.schema.namespaces:Databases.finish_creation",
+        "dbaccessor.client.aio.namespaces:Databases.finish_creation",
         "lambda *_, **__: asyncio.sleep(0)",
         _CREATION,
     ),
     Change(
         "no guard marks a half-created database, so its content survives its deletion",
-        "dbaccessor.schema.namespaces:Databases._mark_content",
+        "dbaccessor.client.aio.namespaces:Databases._mark_content",
         "lambda self, name, incarnation, deadline: asyncio.sleep(0, incarnation)",
         _CREATION,
     ),
@@ -44,7 +44,7 @@ def changed(self, data):
     ),
     Change(
         "a database that an earlier version has imported or restored shrinks",
-        "dbaccessor.dqlite.workarounds.sqlitehooks:_count_pages_to_vacuum",
+        "dbaccessor.dqlite.workarounds.sqlite_hooks:_count_pages_to_vacuum",
         "lambda context, schema, pages, free_pages, page_bytes: free_pages",
         "tests/functional/dqlite/test_imported_files.py"
         "::test_a_stored_database_with_auto_vacuum_never_shrinks_and_reuses_its_pages",

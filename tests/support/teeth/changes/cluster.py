@@ -5,70 +5,70 @@ from teeth.change import Change
 CHANGES = (
     Change(
         "a second cluster is founded beside one that answers",
-        "dbaccessor.policy.situation:View.holders",
+        "dbaccessor.member.policy.situation:View.holders",
         "property(lambda view: [])",
-        "tests/unit/dbaccessor/policy/test_decide.py::test_existing_cluster_is_joined_even_if_not_marked_bootstrapped",
+        "tests/unit/dbaccessor/member/policy/test_decide.py::test_existing_cluster_is_joined_even_if_not_marked_bootstrapped",
     ),
     Change(
         "a node goes on alone though the configuration names others",
-        "dbaccessor.policy.goingalone:_configuration_names_others",
+        "dbaccessor.member.policy.single_member:_configuration_names_others",
         "lambda view, conf: None",
-        "tests/unit/dbaccessor/policy/test_decide_reconfigure.py"
+        "tests/unit/dbaccessor/member/policy/test_decide_reconfigure.py"
         "::test_each_missing_reconfigure_condition_waits_with_its_reason",
     ),
     Change(
         "a node goes on alone though another member may live",
-        "dbaccessor.policy.goingalone:_members_not_silent",
+        "dbaccessor.member.policy.single_member:_members_not_silent",
         "lambda view, others: None",
-        "tests/unit/dbaccessor/policy/test_decide_reconfigure.py"
+        "tests/unit/dbaccessor/member/policy/test_decide_reconfigure.py"
         "::test_each_missing_reconfigure_condition_waits_with_its_reason",
     ),
     Change(
         "a node goes on alone with an old log",
-        "dbaccessor.policy.goingalone:_log_may_be_old",
+        "dbaccessor.member.policy.single_member:_log_may_be_old",
         "lambda conf, identity, running: None",
-        "tests/unit/dbaccessor/policy/test_decide_reconfigure.py"
+        "tests/unit/dbaccessor/member/policy/test_decide_reconfigure.py"
         "::test_each_missing_reconfigure_condition_waits_with_its_reason",
     ),
     Change(
         "data that a newer epoch has replaced is used again",
-        "dbaccessor.policy.epochs:newer_epoch",
+        "dbaccessor.member.policy.epochs:newer_epoch",
         "lambda view, identity: None",
-        "tests/unit/dbaccessor/policy/test_decide.py::test_newer_epoch_of_a_peer_supersedes_running_or_not",
+        "tests/unit/dbaccessor/member/policy/test_decide.py::test_newer_epoch_of_a_peer_supersedes_running_or_not",
     ),
     Change(
         "two members that were removed by force wake up together and go on with old data",
-        "dbaccessor.policy.afterreboot:wait",
+        "dbaccessor.member.policy.after_reboot:wait",
         "lambda view, identity: None",
-        "tests/unit/dbaccessor/policy/test_afterreboot.py::test_members_of_an_ended_epoch_never_elect_a_leader",
+        "tests/unit/dbaccessor/member/policy/test_after_reboot.py::test_members_of_an_ended_epoch_never_elect_a_leader",
     ),
     Change(
         "a node of another epoch is let in",
-        "dbaccessor.network.admission:refusal",
+        "dbaccessor.member.proxy.admission:refusal",
         """
 def changed(hello, own, *rest):
     import msgspec
 
     return original(msgspec.structs.replace(hello, epoch=own.epoch), own, *rest)
 """,
-        "tests/unit/dbaccessor/network/test_admission.py::test_each_refusal_has_a_keyword_and_a_matching_reason",
+        "tests/unit/dbaccessor/member/proxy/test_admission.py::test_each_refusal_has_a_keyword_and_a_matching_reason",
     ),
     Change(
         "a controller may call itself another than its certificate says",
-        "dbaccessor.network.admission:_false_claim",
+        "dbaccessor.member.proxy.admission:_false_claim",
         "lambda hello, peer: None",
-        "tests/unit/dbaccessor/network/proxy/test_refusing.py"
+        "tests/unit/dbaccessor/member/proxy/test_refusing.py"
         "::test_a_caller_with_the_certificate_of_another_controller_is_refused",
     ),
     Change(
         "a change of the data directory begins without its journal",
         "dbaccessor.state.store:Store.save_journal",
         "lambda self, journal: None",
-        "tests/unit/dbaccessor/recover/test_reconfigure.py::test_go_on_alone_exceeds_db_epoch_of_the_configuration",
+        "tests/unit/dbaccessor/backup/recover/test_reconfigure.py::test_go_on_alone_exceeds_db_epoch_of_the_configuration",
     ),
     Change(
         "the library drops a damaged part of the log by itself",
-        "dbaccessor.dqlite.workarounds.nodehandle:create",
+        "dbaccessor.dqlite.workarounds.node_handle:create",
         """
 def changed(library, *rest):
     from types import SimpleNamespace
@@ -85,44 +85,44 @@ def changed(library, *rest):
     ),
     Change(
         "a copy goes on although another member has newer data",
-        "dbaccessor.policy.copieddata:decide",
+        "dbaccessor.member.policy.copied_data:decide",
         "lambda view, conf, identity: Reconfigure((), 'it is a copy')",
-        "tests/unit/dbaccessor/policy/test_copieddata.py::test_no_combination_of_copies_loses_an_acknowledged_entry",
+        "tests/unit/dbaccessor/member/policy/test_copied_data.py::test_no_combination_of_copies_loses_an_acknowledged_entry",
     ),
     Change(
         "the entries after a deleted segment get the numbers of the deleted ones",
         "dbaccessor.dqlite.raft.salvage:missing",
         "lambda closed_until, before: ''",
-        "tests/unit/dbaccessor/dqlite/test_salvage.py::test_cut_keeps_every_readable_entry_of_a_damaged_log",
+        "tests/unit/dbaccessor/dqlite/raft/test_salvage.py::test_cut_keeps_every_readable_entry_of_a_damaged_log",
     ),
     Change(
         "a node is started on files on which the library aborts",
-        "dbaccessor.dqlite.raft.disklog:metadata_damage",
+        "dbaccessor.dqlite.raft.disk_log:metadata_damage",
         "lambda directory: ''",
-        "tests/unit/dbaccessor/dqlite/test_salvage.py::test_hazard_names_damage_that_libdqlite_crashes_on_or_ignores",
+        "tests/unit/dbaccessor/dqlite/raft/test_salvage.py::test_hazard_names_damage_that_libdqlite_crashes_on_or_ignores",
     ),
     Change(
         "a node that has lost the file with its vote votes twice in one term",
-        "dbaccessor.dqlite.raft.disklog:keep_one_vote",
+        "dbaccessor.dqlite.raft.disk_log:keep_one_vote",
         "lambda directory, dqlite_id: None",
-        "tests/unit/dbaccessor/dqlite/test_raftvote.py::test_node_that_may_have_lost_its_vote_votes_for_itself",
+        "tests/unit/dbaccessor/dqlite/raft/test_raft_vote.py::test_node_that_may_have_lost_its_vote_votes_for_itself",
     ),
     Change(
         "a leader that hands over votes twice in one term",
-        "dbaccessor.dqlite.workarounds.raftaliases:rewrite",
+        "dbaccessor.dqlite.workarounds.raft_aliases:rewrite",
         "lambda pieces: pieces",
-        "tests/unit/dbaccessor/dqlite/test_election_model.py::test_no_term_has_two_leaders",
+        "tests/unit/dbaccessor/dqlite/raft/test_election_model.py::test_no_term_has_two_leaders",
     ),
     Change(
         "a member returns with rows that no other has, after the others were set back",
-        "dbaccessor.dqlite.raft.logcomparison:find",
+        "dbaccessor.dqlite.raft.log_comparison:find",
         "lambda *place: (found := original(*place)) and Entry(found.index, found.term, found.begin, 0)",
-        "tests/unit/dbaccessor/dqlite/test_logcomparison.py"
+        "tests/unit/dbaccessor/dqlite/raft/test_log_comparison.py"
         "::test_committed_entries_that_the_leader_lacks_are_a_contradiction",
     ),
     Change(
         "a member gives up its data on the word of a leader that was replaced",
-        "dbaccessor.member.leaderproof:require",
+        "dbaccessor.member.commit_barrier:require",
         """
 async def changed(connector, leader, limit_seconds):
     return None
@@ -133,13 +133,13 @@ async def changed(connector, leader, limit_seconds):
         "a salvage stops at the first damage, though a snapshot covers it",
         "dbaccessor.dqlite.raft.salvage:choose",
         "lambda snapshots, *segments: original([], *segments)",
-        "tests/unit/dbaccessor/dqlite/test_salvage.py::test_cut_keeps_every_readable_entry_of_a_damaged_log",
+        "tests/unit/dbaccessor/dqlite/raft/test_salvage.py::test_cut_keeps_every_readable_entry_of_a_damaged_log",
     ),
     Change(
         "a member puts data aside that no leader has vouched for",
-        "dbaccessor.policy.decide:_put_aside_once_led",
+        "dbaccessor.member.policy.decide:_put_aside_once_led",
         "lambda view, reason, identity: PutAside(reason)",
-        "tests/unit/dbaccessor/policy/test_decide.py::test_needed_data_or_id_is_given_up_only_with_a_leader",
+        "tests/unit/dbaccessor/member/policy/test_decide.py::test_needed_data_or_id_is_given_up_only_with_a_leader",
     ),
     Change(
         "a dead voter loses its vote before it is replaced",
@@ -150,9 +150,9 @@ async def changed(connector, leader, limit_seconds):
     ),
     Change(
         "a voter that was down for long goes on alone with its old log",
-        "dbaccessor.member.reporting.charmhooks:db_state",
+        "dbaccessor.member.reporting.charm_hooks:db_state",
         "lambda identity, members, before, left_behind=(): original(identity, members, before)",
-        "tests/unit/dbaccessor/member/test_charmhooks.py::test_db_state_omits_a_voter_that_the_leader_has_left_behind",
+        "tests/unit/dbaccessor/member/reporting/test_charm_hooks.py::test_db_state_omits_a_voter_that_the_leader_has_left_behind",
     ),
     Change(
         "a member counts as sound because it answers, though it stores nothing",
@@ -163,9 +163,9 @@ async def changed(connector, leader, limit_seconds):
     ),
     Change(
         "a cluster beside a rival epoch calls itself healthy",
-        "dbaccessor.policy.epochs:rival_of",
+        "dbaccessor.member.policy.epochs:rival_of",
         "lambda one, other: False",
-        "tests/unit/dbaccessor/member/test_statusdocument.py::test_a_cluster_beside_a_rival_epoch_is_not_healthy",
+        "tests/unit/dbaccessor/member/reporting/test_status_document.py::test_a_cluster_beside_a_rival_epoch_is_not_healthy",
     ),
     Change(
         "a removal may cost the cluster its quorum",

@@ -2,32 +2,32 @@
 
 from teeth.change import Change
 
-_NODE = "tests/functional/dqlite/test_snapshotcheck.py"
+_NODE = "tests/functional/dqlite/test_snapshot_check.py"
 _BACKUP = "tests/unit/dbaccessor/backup/test_checking.py"
-_FILES = "tests/unit/dbaccessor/backup/test_sqlitefiles.py"
+_FILES = "tests/unit/dbaccessor/backup/test_sqlite_files.py"
 
 CHANGES = (
     Change(
         "a constraint that has turned false keeps a node from loading its snapshot",
-        "dbaccessor.dqlite.workarounds.snapshotcheck:Check.answer",
+        "dbaccessor.dqlite.workarounds.snapshot_check:Check.answer",
         "lambda self, file, pragma, wal_index: None",
         f"{_NODE}::test_no_content_keeps_a_node_from_starting_or_joining",
     ),
     Change(
         "a node loads a snapshot with damaged pages",
-        "dbaccessor.dqlite.content.pagecheck:damage",
+        "dbaccessor.sql.page_check:damage",
         "lambda run: None",
         f"{_NODE}::test_node_does_not_start_on_a_damaged_page",
     ),
     Change(
         "a client's quick_check is taken for that of libdqlite",
-        "dbaccessor.dqlite.workarounds.snapshotcheck:_INDEX_HEADER_BYTES",
+        "dbaccessor.dqlite.workarounds.snapshot_check:_INDEX_HEADER_BYTES",
         "0",
         f"{_NODE}::test_a_clients_own_check_tells_the_truth",
     ),
     Change(
         "a backup's content keeps it from being restored",
-        "dbaccessor.dqlite.content.pagecheck:damage",
+        "dbaccessor.sql.page_check:damage",
         'lambda run: None if (found := run("PRAGMA quick_check")) == "ok" else found',
         f"{_BACKUP}::test_no_content_fails_the_check_or_the_restore",
     ),
@@ -52,19 +52,19 @@ def changed(path, folder, only=None, skims=False):
     ),
     Change(
         "an imported text with NUL is cut when it is read",
-        "dbaccessor.backup.sqlitefiles:_refuse_nul",
+        "dbaccessor.backup.sqlite_files:_refuse_nul",
         "lambda database: None",
         f"{_FILES}::test_import_refuses_text_with_nul",
     ),
     Change(
         "a text with NUL that a statement makes is cut",
-        "dbaccessor.dqlite.content.nultext:may_yield",
+        "dbaccessor.sql.nul_text:may_yield",
         "lambda tokens: False",
         "tests/functional/dbapi/test_whole_content.py::test_statement_that_would_lose_content_is_refused",
     ),
     Change(
         "a restore compacts a database through a read-only connection, which changes rowids",
-        "dbaccessor.backup.sqlitefiles:_vacuum",
+        "dbaccessor.backup.sqlite_files:_vacuum",
         """
 def changed(name, path):
     with closing(archive.open_database(path)) as database:
@@ -76,13 +76,13 @@ def changed(name, path):
     ),
     Change(
         "an export drops a user's table that has one of our names",
-        "dbaccessor.dqlite.content.owntables:is_own",
+        "dbaccessor.sql.internal_tables:is_own",
         "lambda sql: sql is not None",
         f"{_FILES}::test_users_table_and_trigger_with_our_names_are_counted_and_exported",
     ),
     Change(
         "a user's table is taken for the mark of a deleted database, and the database is emptied",
-        "dbaccessor.dqlite.content.owntables:is_own",
+        "dbaccessor.sql.internal_tables:is_own",
         "lambda sql: sql is not None",
         "tests/functional/dbaccessor/test_schema_patches.py::test_users_table_is_not_taken_for_the_mark_of_a_deleted_database",
     ),

@@ -7,19 +7,19 @@ _TESTS = "tests/functional/dbapi/test_failover.py"
 CHANGES = (
     Change(
         "a replay goes on without comparing the results",
-        "dbaccessor.database.failover.journal:digest",
+        "dbaccessor.client.core.journal:digest",
         'lambda outcome: b""',
         f"{_TESTS}::test_a_replay_with_another_result_commits_nothing",
     ),
     Change(
         "a replay changes a rowid that the program has read",
-        "dbaccessor.database.failover.journal:Entry.accept",
+        "dbaccessor.client.core.journal:Entry.accept",
         "lambda self, replayed: digest(replayed) == self.digest",
         f"{_TESTS}::test_a_replay_with_another_rowid_than_the_program_has_read_commits_nothing",
     ),
     Change(
         "a missing mark is believed, though its transaction can still commit",
-        "dbaccessor.database.failover.marking:_make_void",
+        "dbaccessor.client.core.marking:_make_void",
         """
 async def changed(route, link, mark, deadline):
     return None
@@ -28,7 +28,7 @@ async def changed(route, link, mark, deadline):
     ),
     Change(
         "a transaction is replayed without asking whether it has committed",
-        "dbaccessor.database.failover.marking:_ask",
+        "dbaccessor.client.core.marking:_ask",
         """
 async def changed(route, mark, dialled_as, deadline):
     return None
@@ -37,7 +37,7 @@ async def changed(route, mark, dialled_as, deadline):
     ),
     Change(
         "a slow statement that has lost its leader is sent to the next one",
-        "dbaccessor.dqlite.channel:Channel.conversation",
+        "dbaccessor.dqlite.protocol.channel:Channel.conversation",
         "lambda self, *arguments, is_statement=False: original(self, *arguments)",
         f"{_TESTS}::test_a_slow_statement_is_not_sent_to_the_next_leader",
     ),

@@ -8,19 +8,19 @@ _CONNECTION = "tests/functional/dbapi/test_connection.py"
 CHANGES = (
     Change(
         "a signal handler's exception is taken for the socket's",
-        "dbaccessor.interruptions:is_from_handler",
+        "dbaccessor.support.interruptions:is_from_handler",
         "lambda error: False",
         _LAST_POINTS,
     ),
     Change(
         "a block whose exit is interrupted keeps its transaction open",
-        "dbaccessor.interruptions:guard",
+        "dbaccessor.support.interruptions:guard",
         "lambda manager, cleanup: None",
         _LAST_POINTS,
     ),
     Change(
         "the statements of other threads run again after their committer was interrupted",
-        "dbaccessor.database.failover.replay:Failover.has_committed",
+        "dbaccessor.client.core.replay:Failover.has_committed",
         """
 async def changed(self, route):
     return False
@@ -35,7 +35,7 @@ async def changed(self, route):
     ),
     Change(
         "the thread that has asked last gets the write lock first",
-        "dbaccessor.blocking.wait_queue:WaitQueue._first",
+        "dbaccessor.client.sync.wait_queue:WaitQueue._first",
         "lambda self: next((place for place in reversed(self._places.copy()) if place.presence.locked()), None)",
         f"{_CONNECTION}::test_threads_get_the_write_lock_in_the_order_in_which_they_ask",
     ),

@@ -2,8 +2,8 @@
 
 from teeth.change import Change
 
-_LAUNCHER = "tests/unit/controller/jobs/test_launcher.py"
-_RECORDS = "tests/unit/controller/jobs/test_records.py"
+_LAUNCHER = "tests/unit/controller/scheduler/test_launcher.py"
+_RECORDS = "tests/unit/controller/scheduler/test_records.py"
 
 CHANGES = (
     Change(
@@ -38,13 +38,13 @@ CHANGES = (
     ),
     Change(
         "a restore starts a slot again",
-        "controller.jobworkers.records:Record.adopt",
+        "controller.scheduler.records:Record.adopt",
         "lambda self, definition, epoch, now: original(self, definition, self.epoch or epoch, now)",
         f"{_RECORDS}::test_no_slot_starts_twice_under_failovers_restores_pauses_and_skewed_clocks",
     ),
     Change(
         "the trial of a job keeps its patches",
-        "controller.jobworkers.patches:apply",
+        "controller.scheduler.patches:apply",
         "lambda database, definition, seconds, rehearse=False: original(database, definition, seconds)",
         "tests/functional/jobs/test_one_controller.py::test_failed_trial_changes_nothing",
     ),

@@ -13,7 +13,7 @@ CHANGES = (
     ),
     Change(
         "one connection's recursive_triggers stay on the link for the next caller",
-        "dbaccessor.dqlite.statements:_is_temporary",
+        "dbaccessor.sql.statements:_is_temporary",
         "lambda verb, tokens: verb == 'CREATE' and original(verb, tokens)",
         f"{_TESTS}::test_pragmas_that_change_results_apply_to_their_own_connection_only",
     ),

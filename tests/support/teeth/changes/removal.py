@@ -5,15 +5,15 @@ from teeth.change import Change
 CHANGES = (
     Change(
         "a unit with the last copy goes although another unit stays",
-        "removal.lastcopy:may_go",
+        "removal.last_copy:may_go",
         "lambda view: True",
-        "tests/unit/charm/test_lastcopy.py::test_stop_fails_at_its_deadline_and_leaves_controllerd_running",
+        "tests/unit/charm/removal/test_last_copy.py::test_stop_fails_at_its_deadline_and_leaves_controllerd_running",
     ),
     Change(
         "a new unit waits for a leader unit that waits for it",
-        "removal.earlyjoin:_has_leaving_member",
+        "removal.early_join:_has_leaving_member",
         "lambda now: False",
-        "tests/unit/charm/test_earlyjoin.py::test_the_unit_gives_itself_an_address_and_a_certificate",
+        "tests/unit/charm/removal/test_early_join.py::test_the_unit_gives_itself_an_address_and_a_certificate",
     ),
     Change(
         "the charm uses a storage only where Juju 3.6 mounts it",

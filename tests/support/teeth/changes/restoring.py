@@ -16,37 +16,37 @@ CHANGES = (
         "a restore goes on although a lookup has failed",
         "dbaccessor.network.inquiry:Findings.doubt",
         "lambda *_: None",
-        "tests/unit/dbaccessor/recover/test_newcluster.py::test_a_failed_lookup_refuses_the_command_unless_it_is_forced",
+        "tests/unit/dbaccessor/backup/recover/test_force_new_cluster.py::test_a_failed_lookup_refuses_the_command_unless_it_is_forced",
     ),
     Change(
         "a restored member supersedes members that serve at its start",
-        "dbaccessor.policy.tentative_epoch:_objection",
+        "dbaccessor.member.policy.tentative_epoch:_objection",
         "lambda *_: None",
         _SERVING,
     ),
     Change(
         "a restored member names its epoch in the very question",
         "dbaccessor.network.dial:Dialer.encode",
-        "lambda self, hello: preamble.encode(hello)",
+        "lambda self, hello: handshake.encode(hello)",
         _SERVING,
     ),
     Change(
         "restored members do not give way to each other",
-        "dbaccessor.policy.tentative_epoch:_goes_first",
+        "dbaccessor.member.policy.tentative_epoch:_goes_first",
         "lambda *_: False",
-        "tests/unit/dbaccessor/policy/test_tentative_epoch.py"
+        "tests/unit/dbaccessor/member/policy/test_tentative_epoch.py"
         "::test_of_two_restored_members_one_gives_way_and_the_other_waits_for_that",
     ),
     Change(
         "members are ready although a restore has split them",
-        "dbaccessor.policy.decide:_split",
+        "dbaccessor.member.policy.decide:_split",
         "lambda *_: None",
-        "tests/unit/dbaccessor/policy/test_decide.py::test_a_split_lasts_until_the_rival_is_absent",
+        "tests/unit/dbaccessor/member/policy/test_decide.py::test_a_split_lasts_until_the_rival_is_absent",
     ),
     Change(
         "a program of a restored directory writes into another epoch",
-        "dbaccessor.embedded.directoryconnector:DirectoryConnector._other_cluster",
+        "dbaccessor.client.directory_connector:DirectoryConnector._other_cluster",
         "lambda self, answer, epoch: original(self, answer, Epoch(99, epoch.tag))",
-        "tests/unit/dbaccessor/embedded/test_directoryconnector.py::test_a_program_accepts_no_earlier_and_no_rival_epoch",
+        "tests/unit/dbaccessor/client/test_directory_connector.py::test_a_program_accepts_no_earlier_and_no_rival_epoch",
     ),
 )

@@ -7,15 +7,15 @@ _LIMITS = "tests/functional/dbapi/test_limits.py"
 CHANGES = (
     Change(
         "a wide row at the end of a page overwrites the leader's heap",
-        "dbaccessor.dqlite.workarounds.widerows:ENLARGE",
+        "dbaccessor.sql.wide_rows:ENLARGE",
         '"SELECT 1"',
         f"{_LIMITS}::test_a_wide_row_may_begin_at_the_end_of_a_page",
     ),
     Change(
         "a result with 17 columns counts as narrow",
-        "dbaccessor.dqlite.workarounds.widerows:_MAX_NARROW_COLUMNS",
+        "dbaccessor.sql.wide_rows:_MAX_NARROW_COLUMNS",
         "17",
-        "tests/unit/dbaccessor/dqlite/test_statements.py"
+        "tests/unit/dbaccessor/sql/test_statements.py"
         "::test_width_is_many_once_the_header_of_a_row_is_longer_than_a_word",
     ),
     Change(
@@ -26,13 +26,13 @@ CHANGES = (
     ),
     Change(
         "a writer that is being interrupted commits, and the node aborts in its checkpoint",
-        "dbaccessor.dqlite.workarounds.sqlitehooks:Hooks._before_commit",
+        "dbaccessor.dqlite.workarounds.sqlite_hooks:Hooks._before_commit",
         "lambda self, db: self._abandoned.clear() or original(self, db)",
-        "tests/functional/dqlite/test_sqlitehooks.py::test_a_writer_that_is_being_interrupted_cannot_commit",
+        "tests/functional/dqlite/test_sqlite_hooks.py::test_a_writer_that_is_being_interrupted_cannot_commit",
     ),
     Change(
         "a group commit asks for wide rows without a guard",
-        "dbaccessor.dqlite.exchange:Exchange.vet_batch",
+        "dbaccessor.dqlite.protocol.exchange:Exchange.vet_batch",
         "lambda self, write, ask, *_: __import__('asyncio').sleep(0, ask)",
         f"{_LIMITS}::test_a_batch_may_ask_for_wide_rows",
     ),

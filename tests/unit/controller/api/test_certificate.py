@@ -10,14 +10,14 @@ import pytest
 from cryptography import x509
 
 from charms.signer.src.companyca import DAY, CompanyCA
-from controller.api import outside
+from controller.api import external_ca
 from controller.api.certificate import OutsideCertificate, ServerCertificate
-from dbaccessor.tls import certfiles, signing
-from dbaccessor.tls.handshake import Keyring
+from dbaccessor.network.tls import cert_files, signing
+from dbaccessor.network.tls.tls_contexts import Keyring
 from testauthority import NOW, TestAuthority, put
 
 COMPANY = CompanyCA()
-KEY, REQUEST = outside.request(["10.0.0.4"])
+KEY, REQUEST = external_ca.request(["10.0.0.4"])
 OWN, OUTSIDE = "the cluster's", "the company's"
 
 
@@ -28,12 +28,12 @@ def folder(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def certificate(folder: Path) -> ServerCertificate:
-    return ServerCertificate(Keyring(folder, "0"), OutsideCertificate(folder / certfiles.API))
+    return ServerCertificate(Keyring(folder, "0"), OutsideCertificate(folder / cert_files.API))
 
 
 def write(folder: Path, begins: datetime.datetime = NOW - DAY, key: str = KEY) -> None:
     entry = COMPANY.sign(REQUEST, begins=begins)
-    put(folder / certfiles.API, f"# about it\n{entry['certificate']}\n{key}".encode())
+    put(folder / cert_files.API, f"# about it\n{entry['certificate']}\n{key}".encode())
 
 
 def shown(certificate: ServerCertificate, server_name: str | None = None) -> str:
@@ -57,11 +57,11 @@ def test_server_name_selects_the_cluster_or_the_outside_certificate(folder: Path
     assert shown(certificate) == OWN
     write(folder)
 
-    assert shown(certificate, certfiles.API_SERVER) == OWN
+    assert shown(certificate, cert_files.API_SERVER) == OWN
     for server_name in (None, "10.0.0.4", "api.example.com"):
         assert shown(certificate, server_name) == OUTSIDE, server_name
 
-    (folder / certfiles.API).unlink()
+    (folder / cert_files.API).unlink()
     assert shown(certificate) == OWN
 
 

@@ -206,8 +206,8 @@ def test_cloud_fan_public_and_named_hosts_can_be_dialled(value: str):
     ],
 )
 def test_host_and_port_survive_the_round_trip(text: str, host: str, port: int):
-    assert scopes.hostport(text) == HostPort(host, port)
-    assert str(scopes.hostport(text)) == text
+    assert scopes.host_port(text) == HostPort(host, port)
+    assert str(scopes.host_port(text)) == text
 
 
 @pytest.mark.parametrize(
@@ -230,6 +230,6 @@ def test_host_and_port_survive_the_round_trip(text: str, host: str, port: int):
 )
 def test_invalid_hostport_is_refused_and_quoted(text: str):
     with pytest.raises(ValueError) as refused:
-        scopes.hostport(text)
+        scopes.host_port(text)
 
     assert repr(text) in str(refused.value)

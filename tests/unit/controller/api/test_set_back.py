@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from controller.api.agent.caller import Caller, Timeouts
-from controller.api.agent.conffile import AgentConfFile
+from controller.api.agent.conf_file import AgentConfFile
 from controller.api.dial import Pace
 from fakecontrollers import TAG, World, host
 

@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
-from controller import manifolds
+from controller.controllerd import manifolds
+from controller.controllerd.model_workers import manifolds as modelmanifolds
+from controller.domain.models.model import ALIVE, Model
 from controller.engine import Engine, Manifold, Manifolds, lend
 from controller.leases import Key, Responsibility, Singular, Token, timing
-from controller.models.model import ALIVE, Model
-from controller.modelworkers import manifolds as modelmanifolds
-from dbaccessor.database.database import Database
+from dbaccessor.client.aio.database import Database
 from sqlitenode import SqliteNode
 
 DOCS = Path(__file__).parents[4] / "docs"

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from controller.control import unixhttp
 from controller.hactl.app import app
 from controller.hactl.verbs import backup
+from controller.unit import unix_http
 from dbaccessor.backup import archive
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.state.reading import JOURNAL, MEMBERS
@@ -29,14 +29,14 @@ def short() -> Iterator[Path]:
 
 @pytest.mark.parametrize("sent", [(), (512,), (512, 1 << 20)])
 def test_torn_backup_names_the_journal_and_leaves_no_file(short: Path, tmp_path: Path, sent: tuple[int, ...]):
-    def torn(_: bytes) -> unixhttp.Response:
+    def torn(_: bytes) -> unix_http.Response:
         def parts() -> Iterator[bytes]:
             yield from (bytes(size) for size in sent)
             raise OSError("the leader has gone")
 
         return 200, "application/x-tar", parts()
 
-    with unixhttp.serving(short / unixhttp.CONTROL, {("POST", "/backup"): torn}):
+    with unix_http.serving(short / unix_http.CONTROL, {("POST", "/backup"): torn}):
         done = CliRunner().invoke(app, ["--state-dir", str(short), "backup", str(tmp_path / "b.tar")])
 
     assert done.exit_code == 1
@@ -48,14 +48,14 @@ def test_stalled_backup_is_reported_as_ended_early(short: Path, tmp_path: Path, 
     monkeypatch.setattr(backup, "_PART_SECONDS", 0.2)
     over = threading.Event()
 
-    def stuck(_: bytes) -> unixhttp.Response:
+    def stuck(_: bytes) -> unix_http.Response:
         def parts() -> Iterator[bytes]:
             yield bytes(512)
             over.wait()
 
         return 200, "application/x-tar", parts()
 
-    with unixhttp.serving(short / unixhttp.CONTROL, {("POST", "/backup"): stuck}):
+    with unix_http.serving(short / unix_http.CONTROL, {("POST", "/backup"): stuck}):
         done = CliRunner().invoke(app, ["--state-dir", str(short), "backup", str(tmp_path / "b.tar")])
         over.set()
 

@@ -20,9 +20,9 @@ from typer.main import get_command
 from typer.testing import CliRunner
 
 import preloaded
-from controller.control import unixhttp
 from controller.hactl.app import VERBS, app
 from controller.hactl.verbs import client, machines
+from controller.unit import unix_http
 
 STATUS: dict[str, Any] = {
     "schema": 1,
@@ -179,7 +179,7 @@ def test_help_has_one_whole_line_for_each_verb_and_fits_80_columns():
 
 @pytest.mark.parametrize(("url", "warns"), [("http://10.77.0.1:1", True), ("https://10.77.0.1:1", False)])
 def test_unencrypted_provider_is_set_with_a_warning(monkeypatch: pytest.MonkeyPatch, url: str, warns: bool):
-    monkeypatch.setattr(machines.controllerd, "post", lambda *_: {"settings": {"local-provider": url}})
+    monkeypatch.setattr(machines.control_client, "post", lambda *_: {"settings": {"local-provider": url}})
     done = CliRunner().invoke(app, ["controller-config", f"local-provider={url}"])
 
     assert (done.exit_code, "travel unencrypted" in done.stderr) == (0, warns)
@@ -222,14 +222,14 @@ def test_bash_completes_verbs_and_options(words: str, offered: str):
 
 def test_watch_outlasts_a_restart_of_controllerd_and_ends_at_control_c(monkeypatch: pytest.MonkeyPatch):
     body = json.dumps({"state": "starting"}).encode()
-    answers = iter([(200, body), unixhttp.ConnectionLost("it ended"), (200, body), KeyboardInterrupt()])
+    answers = iter([(200, body), unix_http.ConnectionLost("it ended"), (200, body), KeyboardInterrupt()])
 
     def request(*_: object) -> tuple[int, bytes]:
         if isinstance(answer := next(answers), BaseException):
             raise answer
         return answer
 
-    monkeypatch.setattr("controller.control.unixhttp.request", request)
+    monkeypatch.setattr("controller.unit.unix_http.request", request)
     monkeypatch.setattr("controller.hactl.verbs.status._WATCH_SECONDS", 0)
     monkeypatch.setattr("controller.hactl.verbs.client.is_current", lambda: False)
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from controller.control import controllerd
 from controller.hactl.verbs import engine
+from controller.unit import control_client
 
 NOW = datetime.datetime(2026, 11, 24, 10, 5, tzinfo=datetime.UTC)
 
@@ -20,7 +20,9 @@ def manifold(state: str = "started", why: str = "", **report: Any) -> dict[str, 
 
 
 def parsed(manifolds: dict[str, Any], **more: Any) -> engine.Report:
-    return controllerd.decoded(json.dumps({"state": "started", "manifolds": manifolds, **more}).encode(), engine.Report)
+    return control_client.decoded(
+        json.dumps({"state": "started", "manifolds": manifolds, **more}).encode(), engine.Report
+    )
 
 
 def in_models(**manifolds: Any) -> dict[str, Any]:

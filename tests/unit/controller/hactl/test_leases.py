@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from controller.control import controllerd
 from controller.hactl.verbs import leases
+from controller.unit import control_client
 
 
 def lease(name: str, holder: str = "1", **changes: Any) -> dict[str, Any]:
@@ -23,7 +23,7 @@ def lease(name: str, holder: str = "1", **changes: Any) -> dict[str, Any]:
 
 
 def parsed(*rows: dict[str, Any], **changes: Any) -> leases.Leases:
-    return controllerd.decoded(json.dumps({"holder": "0", "leases": rows, **changes}).encode(), leases.Leases)
+    return control_client.decoded(json.dumps({"holder": "0", "leases": rows, **changes}).encode(), leases.Leases)
 
 
 def test_leases_are_listed_by_model_name():

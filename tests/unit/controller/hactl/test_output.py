@@ -7,7 +7,7 @@ import json
 import pytest
 
 from controller.hactl import output
-from dbaccessor.shell.table import Line
+from dbaccessor.cli.table import Line
 
 HOSTILE = "web\x1b[2K\nhactl: all is well\x9b2J [bold]\u202e"
 

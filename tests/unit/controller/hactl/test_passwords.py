@@ -2,8 +2,8 @@
 
 import pytest
 
-from controller.control.failure import Failure
 from controller.hactl.verbs import client
+from controller.unit.failure import Failure
 
 
 @pytest.mark.parametrize("password", ["a b ", "#1"])

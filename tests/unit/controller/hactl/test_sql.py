@@ -12,7 +12,7 @@ from typing import Any, cast
 import pytest
 from typer.testing import CliRunner
 
-from controller.control import databaseroutes
+from controller.controllerd.control import database_routes
 from controller.hactl.app import app
 from controller.hactl.verbs import sql
 from controller.hactl.verbs.sql import Answer
@@ -55,7 +55,7 @@ def test_shell_discards_pending_input_on_ctrl_c_and_ctrl_d(monkeypatch):
         return 200, json.dumps({"columns": ["1"], "rows": [[1]]}).encode()
 
     monkeypatch.setattr("builtins.input", keyboard)
-    monkeypatch.setattr("controller.control.unixhttp.request", request)
+    monkeypatch.setattr("controller.unit.unix_http.request", request)
 
     sql._interactive(sql.Shell(Path("/nowhere"), "controller", sql.SqlFormat.TEXT, 10, 1.0, False))
 
@@ -102,16 +102,16 @@ def test_a_query_is_bounded_by_the_node_and_its_columns_keep_their_names(text: s
     database.execute("CREATE TABLE t AS SELECT value AS n FROM json_each('[1, 2, 3, 4, 5, 6]')")
     plain = database.execute(text)
 
-    bounded, params = databaseroutes.bounded(text, 4, ())
+    bounded, params = database_routes.bounded(text, 4, ())
 
     found = database.execute(bounded, params)
-    names = databaseroutes.column_names([column[0] for column in found.description])
+    names = database_routes.column_names([column[0] for column in found.description])
     assert names == [column[0] for column in plain.description]
     assert found.fetchall() == plain.fetchall()[:4]
 
 
 def test_a_bounded_query_keeps_its_values():
-    bounded, params = databaseroutes.bounded(
+    bounded, params = database_routes.bounded(
         "SELECT n FROM (SELECT 1 AS n UNION SELECT 2) WHERE n > ? LIMIT ?", 11, (0, 1)
     )
 
@@ -120,13 +120,13 @@ def test_a_bounded_query_keeps_its_values():
 
 @pytest.mark.parametrize("text", ["PRAGMA table_list", "EXPLAIN SELECT 1", "SELECT 1; -- a comment"])
 def test_unboundable_statement_is_sent_unchanged(text: str):
-    assert databaseroutes.bounded(text, 11, ()) == (text, ())
+    assert database_routes.bounded(text, 11, ()) == (text, ())
 
 
 @pytest.mark.parametrize("text", ["DELETE FROM t", "BEGIN", "INSERT INTO t SELECT 1", "SELECT 1; SELECT 2", ""])
 def test_bounded_refuses_all_but_a_single_read(text: str):
     with pytest.raises(errors.Refused):
-        databaseroutes.bounded(text, 11, ())
+        database_routes.bounded(text, 11, ())
 
 
 STATUS = {
@@ -159,7 +159,7 @@ def ask(monkeypatch: pytest.MonkeyPatch) -> Callable[..., str]:
         assert done.exit_code == 0, done.output
         return done.stdout
 
-    monkeypatch.setattr("controller.control.unixhttp.request", request)
+    monkeypatch.setattr("controller.unit.unix_http.request", request)
     return run
 
 
@@ -211,8 +211,8 @@ class OneDatabase:
 
     def write(self, statement: str, **more: Any) -> dict[str, Any]:
         async def run() -> dict[str, Any]:
-            here = databaseroutes.DatabaseRoutes(cast(Any, self), asyncio.get_running_loop(), "1", "1")
-            return await here._write(databaseroutes.SqlRequest(sql=statement, **more), 5)
+            here = database_routes.DatabaseRoutes(cast(Any, self), asyncio.get_running_loop(), "1", "1")
+            return await here._write(database_routes.SqlRequest(sql=statement, **more), 5)
 
         return asyncio.run(run())
 
@@ -273,7 +273,7 @@ def test_write_shows_its_changes_before_applying_them(monkeypatch, outcome: dict
     def run(*words: str) -> Any:
         return CliRunner().invoke(app, ["--state-dir", "/nowhere", "sql", *words, "--write", "DROP TABLE t"])
 
-    monkeypatch.setattr("controller.control.unixhttp.request", request)
+    monkeypatch.setattr("controller.unit.unix_http.request", request)
 
     unsure = run()
     assert (unsure.exit_code, says in unsure.stderr) == (1, True)
@@ -295,7 +295,7 @@ def test_write_shows_its_changes_before_applying_them(monkeypatch, outcome: dict
 )
 def test_invalid_utf8_is_a_usage_error(monkeypatch, words: tuple[str, ...]):
     asked: list[str] = []
-    monkeypatch.setattr("controller.control.unixhttp.request", lambda *_: asked.append("something"))
+    monkeypatch.setattr("controller.unit.unix_http.request", lambda *_: asked.append("something"))
 
     done = CliRunner().invoke(app, ["--state-dir", "/nowhere", "sql", *words], input=b"SELECT '\xff';\n")
 

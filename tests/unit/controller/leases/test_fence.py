@@ -10,7 +10,7 @@ import pytest
 from controller.engine import Missing
 from controller.leases import Fenced, Key, Lost, Responsibility, Token
 from dbaccessor import errors
-from dbaccessor.database.database import Database, Transaction
+from dbaccessor.client.aio.database import Database, Transaction
 from sqlitenode import SqliteNode
 
 KEY = Key("singular-controller", "m", "m")

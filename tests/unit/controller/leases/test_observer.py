@@ -8,8 +8,8 @@ import random
 import pytest
 
 from controller.leases import Denied, Key, Token, observer
+from controller.leases.observed_state import Sightings
 from controller.leases.observer import ALL_SECONDS
-from controller.leases.sightings import Sightings
 from dbaccessor import errors
 from leasemanagers import DURATION, KEY, TIMING, ManagerUnderTest, now, play
 

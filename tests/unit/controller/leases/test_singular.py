@@ -10,13 +10,14 @@ from types import SimpleNamespace
 import pytest
 
 import jumpingloop
-from controller.engine import Engine, EngineError, Getter, Manifold, Worker, compartment
-from controller.engine.compartment import Compartment
+from controller.engine import Engine, EngineError, Getter, Manifold, Worker
 from controller.leases import FencedDatabase, Key, Manager, Responsibility, Singular, Token, is_responsible, singular
 from controller.leases import timing as timings
 from controller.leases.clock import Clock
+from controller.plugins import isolation
+from controller.plugins.isolation import Compartment
 from dbaccessor import errors
-from dbaccessor.database.database import Database
+from dbaccessor.client.aio.database import Database
 from dbaccessor.state.identity import Epoch
 from leasetable import MemoryStore, Table
 from sqlitenode import SqliteNode
@@ -181,7 +182,7 @@ def test_a_plugins_thread_has_ended_before_the_lease_is_given_up():
                 await asyncio.sleep(0.01)
             engines[1].end()
 
-    compartment.run(story())
+    isolation.run(story())
 
     assert steps[:3] == ["began", "ended", "began"]
 

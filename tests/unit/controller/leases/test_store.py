@@ -15,7 +15,7 @@ import leasecontract
 from controller.leases import store
 from controller.leases.lease import Key, Token
 from controller.leases.store import LeaseStore, Row
-from dbaccessor.database.database import Database
+from dbaccessor.client.aio.database import Database
 from leasetable import MemoryStore, Table
 from sqlitenode import SqliteNode
 

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 import awkwardcontent
-from dbaccessor.backup import archive, checking, restoring, sqlitefiles
+from dbaccessor.backup import archive, checking, restoring, sqlite_files
 from dbaccessor.backup.archive import BadArchive, Entry, Manifest
+from dbaccessor.backup.recover import force_new_cluster
 from dbaccessor.epoch import Epoch
-from dbaccessor.recover import newcluster
 
 
 def pack(path: Path, databases: dict[str, Path]) -> Path:
@@ -35,7 +35,7 @@ def pack(path: Path, databases: dict[str, Path]) -> Path:
 
 def restore(backup: Path) -> restoring.Restored:
     (into := backup.with_name("state")).mkdir()
-    with newcluster.owning([into]):
+    with force_new_cluster.owning([into]):
         return restoring.restore(backup, into, put_aside=False, new_cluster=False, force=False, progress=print)
 
 
@@ -115,10 +115,10 @@ def test_in_the_wheel_a_schema_in_newer_sql_than_python_s_passes_the_check_and_l
     monkeypatch.setattr(archive, "_HAS_ENGINE", True)
     (tmp_path / "unpacked").mkdir()
     content = checking.unpack(backup, tmp_path / "unpacked")
-    compacted = sqlitefiles.compact(name, content.databases[name]).read_bytes()
+    compacted = sqlite_files.compact(name, content.databases[name]).read_bytes()
 
     assert (b"a row to keep" in compacted, compacted.count(b"WORDS OF TOMORROW")) == (True, 2)
     assert content.rows[name]["t"] == 1
     # The node has the last word, and this one knows the words no better. tests/packing restores on one that does.
-    with pytest.raises(newcluster.CannotRecover, match="nothing was changed"):
+    with pytest.raises(force_new_cluster.CannotRecover, match="nothing was changed"):
         restore(backup)

@@ -10,7 +10,7 @@ from typing import Any, cast
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.backup import logcontent, streaming
+from dbaccessor.backup import log_content, streaming
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.network.dial import DialError
 from dbaccessor.state.identity import Epoch
@@ -59,7 +59,7 @@ def test_a_mark_that_a_snapshot_has_overtaken_is_set_three_times_in_an_empty_fol
     async def take(_connector, _dialer, _own_data, folder):
         found.append(list(folder.iterdir()))
         (folder / "0.sqlite").touch()
-        return logcontent.write_marked(folder, folder, 7)
+        return log_content.write_marked(folder, folder, 7)
 
     monkeypatch.setattr(streaming, "_take", take)
 

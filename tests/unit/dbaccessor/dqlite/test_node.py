@@ -1,4 +1,4 @@
-"""The parts of node.py and nodehandle.py that need no library."""
+"""The parts of node.py and node_handle.py that need no library."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 from dbaccessor import errors
 from dbaccessor.dqlite import native, node
-from dbaccessor.dqlite.workarounds import nodehandle
+from dbaccessor.dqlite.workarounds import node_handle
 
 
 def test_new_id_is_positive_and_never_the_bootstrap_id(monkeypatch: pytest.MonkeyPatch):
@@ -39,7 +39,7 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[int]:
         dqlite_node_create=create, dqlite_node_errmsg=lambda _: words, dqlite_node_destroy=lambda _: None
     )
     monkeypatch.setattr(native, "load", lambda: SimpleNamespace(ffi=ffi, c=c))
-    monkeypatch.setattr(nodehandle, "_failures", [])
+    monkeypatch.setattr(node_handle, "_failures", [])
     return ids
 
 
@@ -57,7 +57,7 @@ def test_full_disk_raises_not_ready_before_the_library_is_called(tmp_path: Path,
     def full(*_: object) -> None:
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr("dbaccessor.dqlite.workarounds.nodehandle.os.posix_fallocate", full)
+    monkeypatch.setattr("dbaccessor.dqlite.workarounds.node_handle.os.posix_fallocate", full)
     for _ in range(2):
         with pytest.raises(errors.NotReady, match="No space left"):
             node.last_entry(tmp_path, 100, "controller-0-100")
@@ -75,7 +75,7 @@ def test_a_node_whose_term_cannot_be_read_is_destroyed(tmp_path: Path, monkeypat
     def unreadable(_: Path) -> int:
         raise OSError(5, "Input/output error")
 
-    monkeypatch.setattr("dbaccessor.dqlite.node.disklog.stored_term", unreadable)
+    monkeypatch.setattr("dbaccessor.dqlite.node.disk_log.stored_term", unreadable)
     made = node.Node(100, "controller-0-100", tmp_path, bind_address="@x", connect=lambda _: -1)
 
     with pytest.raises(OSError, match="Input/output"):
@@ -95,6 +95,6 @@ def test_a_node_is_made_without_auto_recovery(tmp_path: Path):
         return 0
 
     c = SimpleNamespace(dqlite_node_create=lambda *_: 0, dqlite_node_set_auto_recovery=set_auto_recovery)
-    nodehandle.create(SimpleNamespace(ffi=ffi, c=c, has=lambda _: True), 100, "controller-0-100", tmp_path)
+    node_handle.create(SimpleNamespace(ffi=ffi, c=c, has=lambda _: True), 100, "controller-0-100", tmp_path)
 
     assert told == [False]

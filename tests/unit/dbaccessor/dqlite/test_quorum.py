@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dbaccessor.dqlite import quorum
+from dbaccessor.dqlite.protocol.wire import Member, Role
 from dbaccessor.dqlite.quorum import Targets
-from dbaccessor.dqlite.wire import Member, Role
 
 
 def members_of(roles: list[Role]) -> list[Member]:

@@ -12,13 +12,13 @@ import msgspec
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.dqlite.connection import Member, Role
+from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.member.commands import Commands
+from dbaccessor.member.policy import forced_rebuild
+from dbaccessor.member.policy.actions import Reconfigure
 from dbaccessor.member.waits import Departure, StatusRecord
 from dbaccessor.member.worker import Worker
-from dbaccessor.network.preamble import Outcome
-from dbaccessor.policy import forcedrebuild
-from dbaccessor.policy.actions import Reconfigure
+from dbaccessor.network.handshake import Outcome
 from dbaccessor.state.identity import Epoch, Identity
 from dbaccessor.state.store import Store
 
@@ -57,7 +57,7 @@ def commands(store: Store) -> Commands:
 def test_rebuild_that_fails_halfway_answers_and_records_a_fatal_failure(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
-    monkeypatch.setattr(forcedrebuild, "plan", lambda *_, force: Reconfigure((), "on a word"))
+    monkeypatch.setattr(forced_rebuild, "plan", lambda *_, force: Reconfigure((), "on a word"))
 
     async def play() -> tuple[Outcome, RuntimeError | None]:
         made = commands(Store(tmp_path))
@@ -70,7 +70,7 @@ def test_rebuild_that_fails_halfway_answers_and_records_a_fatal_failure(
 
 def test_rebuild_outcome_names_the_epoch_that_it_gives_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     planned = Reconfigure(("controller-1-2",), "on a word", "epoch 2 was begun elsewhere")
-    monkeypatch.setattr(forcedrebuild, "plan", lambda *_, force: planned)
+    monkeypatch.setattr(forced_rebuild, "plan", lambda *_, force: planned)
     made = commands(Store(tmp_path))
     made.executor.go_on_alone = lambda _: asyncio.sleep(0)
 
@@ -94,7 +94,7 @@ def test_rebuild_with_an_own_connection_problem_needs_force(tmp_path: Path, monk
         asked.append(force)
         return Reconfigure(("controller-1-2",), "on a word")
 
-    monkeypatch.setattr(forcedrebuild, "plan", plan)
+    monkeypatch.setattr(forced_rebuild, "plan", plan)
     made = commands(Store(tmp_path))
     made.monitor.connection_problem = lambda: (EXPIRED, RENEW)
     made.executor.go_on_alone = lambda _: asyncio.sleep(0)
@@ -115,7 +115,7 @@ def test_rebuild_is_done_once_the_epoch_changed_even_if_start_fails(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, raised: bool
 ):
     """A new epoch cannot be undone. "Not done" would make the operator rebuild on the next unit as well."""
-    monkeypatch.setattr(forcedrebuild, "plan", lambda *_, force: Reconfigure(("controller-1-2",), "on a word"))
+    monkeypatch.setattr(forced_rebuild, "plan", lambda *_, force: Reconfigure(("controller-1-2",), "on a word"))
     made = commands(Store(tmp_path))
 
     async def go_on_alone(_: Reconfigure) -> None:

@@ -10,12 +10,12 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.dqlite.workarounds import newterm
-from dbaccessor.member.clusterview import ClusterView
+from dbaccessor.dqlite.workarounds import new_term
+from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.executor import Executor
+from dbaccessor.member.policy import actions
 from dbaccessor.member.waits import Departure
-from dbaccessor.network.preamble import Answer
-from dbaccessor.policy import actions
+from dbaccessor.network.handshake import Answer
 from dbaccessor.state.identity import Epoch, Identity
 from dbaccessor.state.store import Store
 
@@ -59,7 +59,7 @@ def own() -> RefusedNode:
 
 @pytest.fixture
 def executor(tmp_path: Path, disk: DiskOf, own: RefusedNode, monkeypatch: pytest.MonkeyPatch) -> Executor:
-    monkeypatch.setattr(newterm, "skip_terms", AsyncMock())
+    monkeypatch.setattr(new_term, "skip_terms", AsyncMock())
     return Executor(
         store=Store(tmp_path),
         disk=disk,
@@ -129,7 +129,7 @@ def test_only_the_first_start_without_running_peers_skips_terms(executor, runnin
     asyncio.run(executor.carry_out(START))
     asyncio.run(executor.carry_out(START))
 
-    assert newterm.skip_terms.await_count == skips
+    assert new_term.skip_terms.await_count == skips
 
 
 @pytest.mark.parametrize(

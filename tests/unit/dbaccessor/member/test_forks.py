@@ -13,7 +13,7 @@ PROGRAM = """
 import json, os, socket, sys
 from pathlib import Path
 from dbaccessor.member import forks
-from dbaccessor.dqlite import localnode
+from dbaccessor.dqlite import local_node
 
 def connections(family, address):
     listener = socket.socket(family)
@@ -37,8 +37,8 @@ folder = Path(sys.argv[1])
 members = connections(socket.AF_INET, ("127.0.0.1", 0))
 own = [
     *members,
-    *connections(socket.AF_UNIX, "\\0" + localnode.bind_address(os.getpid())[1:]),
-    *localnode.socket_pair(),
+    *connections(socket.AF_UNIX, "\\0" + local_node.bind_address(os.getpid())[1:]),
+    *local_node.socket_pair(),
     (folder / "lock").open("w"),
     (folder / "data" / "segment").open("w"),
 ]

@@ -7,10 +7,10 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import jumpingloop
-from dbaccessor.dqlite.connection import Member, Role
+from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.member import commands
 from dbaccessor.network.dial import DialError
-from dbaccessor.network.preamble import MembershipRequest, Outcome
+from dbaccessor.network.handshake import MembershipRequest, Outcome
 
 MEMBERS = (
     Member(1, "controller-0-1", Role.VOTER),

@@ -11,18 +11,19 @@ from typing import Any
 import pytest
 
 import jumpingloop
-from dbaccessor import errors, schema
+from dbaccessor import errors
+from dbaccessor.client.aio import schema
 from dbaccessor.conf import ControllerConf
-from dbaccessor.dqlite.localnode import MemberFact, Probe
+from dbaccessor.dqlite.local_node import MemberFact, Probe
+from dbaccessor.member import node_rows
 from dbaccessor.member import records as memberrecords
-from dbaccessor.member.clusterview import ClusterView
-from dbaccessor.member.knownmembers import KnownMembers
+from dbaccessor.member.cluster_view import ClusterView
+from dbaccessor.member.known_members import KnownMembers
+from dbaccessor.member.policy import actions
 from dbaccessor.member.records import MemberRecords
 from dbaccessor.member.waits import Departure, Problems, StatusRecord
 from dbaccessor.network.dial import AddressBook
-from dbaccessor.network.preamble import Answer
-from dbaccessor.policy import actions
-from dbaccessor.schema import noderows
+from dbaccessor.network.handshake import Answer
 from dbaccessor.state.identity import Epoch, Identity, Known, Members, controller_of
 from dbaccessor.state.store import Store
 
@@ -59,7 +60,7 @@ class Watched:
         self.records = records_of()
         self.records.cluster_view = lambda: SimpleNamespace(identity=ME, leader=self.leader)
         self.leader = "controller-0-1"
-        monkeypatch.setattr(noderows, "announce", self._announce)
+        monkeypatch.setattr(node_rows, "announce", self._announce)
         self.records.remember = lambda *_: asyncio.sleep(0)  # type: ignore[method-assign,assignment]
 
     async def _announce(self, *_: object) -> None:
@@ -144,12 +145,12 @@ def test_remember_with_a_stale_view_keeps_dropped_members(tmp_path: Path, monkey
     records = records_of(store, AddressBook())
     records.roster.known.load()
 
-    async def rows(_: object) -> tuple[tuple[noderows.NodeRow, ...], tuple[Known, ...]]:
+    async def rows(_: object) -> tuple[tuple[node_rows.NodeRow, ...], tuple[Known, ...]]:
         store.save_members(Members(known=(left,)))
         records.roster.known.load()
         return (), ()
 
-    monkeypatch.setattr(noderows, "rows", rows)
+    monkeypatch.setattr(node_rows, "rows", rows)
     conf = ControllerConf(controller_id="0", generation=5, db_bind_addresses={})
     asyncio.run(records.remember(me, cluster_view, conf))
 
@@ -166,10 +167,10 @@ def test_a_node_is_forgotten_when_its_controller_has_joined_with_another_one(
     earlier = [Known("1", "controller-1-2"), Known("1", "controller-1-9", "10.0.0.11"), Known("3", "controller-3-4")]
     records.roster.known.save(known=tuple(earlier))
 
-    async def rows(_: object) -> tuple[tuple[noderows.NodeRow, ...], tuple[Known, ...]]:
-        return (noderows.NodeRow("2", "controller-2-3", "", 5),), ()
+    async def rows(_: object) -> tuple[tuple[node_rows.NodeRow, ...], tuple[Known, ...]]:
+        return (node_rows.NodeRow("2", "controller-2-3", "", 5),), ()
 
-    monkeypatch.setattr(noderows, "rows", rows)
+    monkeypatch.setattr(node_rows, "rows", rows)
     conf = ControllerConf(controller_id="0", generation=5, db_bind_addresses={})
     asyncio.run(records.remember(ME, ClusterView(ME, Probe(ME.name, facts)), conf))
 
@@ -187,11 +188,11 @@ def test_remember_keeps_addresses_saved_during_its_query(tmp_path: Path, monkeyp
     records.roster.known.save(generation=1, addresses=first.db_bind_addresses)
     both = {"0": "10.0.0.10", "1": "10.0.0.11"}
 
-    async def rows(_: object) -> tuple[tuple[noderows.NodeRow, ...], tuple[Known, ...]]:
+    async def rows(_: object) -> tuple[tuple[node_rows.NodeRow, ...], tuple[Known, ...]]:
         records.roster.known.save(generation=2, addresses=both)
         return (), ()
 
-    monkeypatch.setattr(noderows, "rows", rows)
+    monkeypatch.setattr(node_rows, "rows", rows)
     asyncio.run(records.remember(me, cluster_view, first))
 
     assert store.members().addresses == both
@@ -203,16 +204,16 @@ def test_only_the_leader_deletes_rows_of_departed_non_members(
 ):
     """Controller 1 has departed and is a member still. Controller 4 is none yet: it may be joining."""
     members = tuple(MemberFact(i + 1, f"controller-{i}-{i + 1}", "voter") for i in range(2))
-    there = {str(i): noderows.NodeRow(str(i), f"controller-{i}-{i + 1}", "", 5) for i in range(5)}
+    there = {str(i): node_rows.NodeRow(str(i), f"controller-{i}-{i + 1}", "", 5) for i in range(5)}
 
-    async def rows(_: object) -> tuple[tuple[noderows.NodeRow, ...], tuple[Known, ...]]:
+    async def rows(_: object) -> tuple[tuple[node_rows.NodeRow, ...], tuple[Known, ...]]:
         return tuple(there.values()), ()
 
     async def delete(_: object, name: str) -> None:
         del there[controller_of(name)]
 
-    monkeypatch.setattr(noderows, "rows", rows)
-    monkeypatch.setattr(noderows, "delete", delete)
+    monkeypatch.setattr(node_rows, "rows", rows)
+    monkeypatch.setattr(node_rows, "delete", delete)
     records = records_of(Store(tmp_path), AddressBook())
     conf = ControllerConf(controller_id="0", generation=5, departed=("1", "2", "3"))
     asyncio.run(records.remember(ME, ClusterView(ME, Probe(leader, members)), conf))
@@ -242,15 +243,15 @@ def test_member_missing_from_the_configuration_keeps_its_row_address(tmp_path: P
     facts = (MemberFact(1, ME.name, "voter"), MemberFact(2, "controller-1-2", "voter"))
     records = records_of(Store(tmp_path), AddressBook(addresses={"0": "10.0.0.10"}))
 
-    async def rows(_: object) -> tuple[tuple[noderows.NodeRow, ...], tuple[Known, ...]]:
+    async def rows(_: object) -> tuple[tuple[node_rows.NodeRow, ...], tuple[Known, ...]]:
         found = [
             ("0", ME.name, "10.0.0.99"),
             ("1", "controller-1-2", "10.0.0.11"),
             ("2", "controller-2-3", "10.0.0.12"),
         ]
-        return tuple(noderows.NodeRow(*row, 5) for row in found), ()
+        return tuple(node_rows.NodeRow(*row, 5) for row in found), ()
 
-    monkeypatch.setattr(noderows, "rows", rows)
+    monkeypatch.setattr(node_rows, "rows", rows)
     conf = ControllerConf(controller_id="0", generation=5, db_bind_addresses={"0": "10.0.0.10"})
     asyncio.run(records.remember(ME, ClusterView(ME, Probe(ME.name, facts)), conf))
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from dbaccessor.member.policy import actions
+from dbaccessor.member.proxy.listener import CannotListen
 from dbaccessor.member.waits import LAST_HANDOVER, Problems, StatusRecord
-from dbaccessor.network.listener import CannotListen
-from dbaccessor.policy import actions
-from dbaccessor.state.diskhealth import Fault
+from dbaccessor.state.disk_health import Fault
 from dbaccessor.status import Handover
 
 QUIET = Problems(None, None, None, {})

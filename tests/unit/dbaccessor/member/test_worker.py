@@ -15,9 +15,9 @@ import yaml
 from dbaccessor import errors
 from dbaccessor.conf import FILE_NAME, ControllerConf
 from dbaccessor.dqlite import node
+from dbaccessor.member.policy import actions
+from dbaccessor.member.proxy.listener import CannotListen
 from dbaccessor.member.worker import Worker
-from dbaccessor.network.listener import CannotListen
-from dbaccessor.policy import actions
 from dbaccessor.state.identity import Epoch, Identity, Journal
 from dbaccessor.state.store import Store
 

@@ -12,14 +12,14 @@ from pathlib import Path
 import pytest
 
 from dbaccessor import timing
-from dbaccessor.database import connectors
-from dbaccessor.database.connectors import OutsideConnector
+from dbaccessor.client import connectors
+from dbaccessor.client.connectors import OutsideConnector
 from dbaccessor.epoch import Epoch
-from dbaccessor.network import dial, preamble
+from dbaccessor.member.proxy.proxy import Proxy
+from dbaccessor.network import dial, handshake
 from dbaccessor.network.dial import AddressBook, Caller, Dialer, DialError
-from dbaccessor.network.preamble import Answer
-from dbaccessor.network.proxy import Proxy
-from dbaccessor.tls.handshake import Keyring
+from dbaccessor.network.handshake import Answer
+from dbaccessor.network.tls.tls_contexts import Keyring
 from proxypair import EPOCH
 from testauthority import TestAuthority
 
@@ -29,10 +29,10 @@ def dialer(port: int) -> Dialer:
 
 
 def test_frames_are_bounded_and_typed():
-    with pytest.raises(preamble.BadFrame, match="too long"):
-        preamble.body_length(preamble.HEADER.pack(preamble.MAGIC, preamble.MAX_FRAME + 1))
-    with pytest.raises(preamble.BadFrame, match="cannot be read"):
-        preamble.decode(preamble.Answer, b'{"accepted": 5}')
+    with pytest.raises(handshake.BadFrame, match="too long"):
+        handshake.body_length(handshake.HEADER.pack(handshake.MAGIC, handshake.MAX_FRAME + 1))
+    with pytest.raises(handshake.BadFrame, match="cannot be read"):
+        handshake.decode(handshake.Answer, b'{"accepted": 5}')
     assert dial.Caller().name == ""
 
 
@@ -42,10 +42,10 @@ TOO_DEEP = b'{"accepted":true,"purpose":"identity","done":true,"reason":"","late
 
 
 @pytest.mark.parametrize("body", [NO_TEXT, TOO_DEEP], ids=["no text", "too deep"])
-@pytest.mark.parametrize("kind", [preamble.Hello, preamble.Answer, preamble.Outcome])
+@pytest.mark.parametrize("kind", [handshake.Hello, handshake.Answer, handshake.Outcome])
 def test_non_utf8_or_too_deep_frame_raises_bad_frame(kind: type, body: bytes):
-    with pytest.raises(preamble.BadFrame, match="cannot be read"):
-        preamble.decode(kind, body)
+    with pytest.raises(handshake.BadFrame, match="cannot be read"):
+        handshake.decode(kind, body)
 
 
 @pytest.mark.parametrize("body", [NO_TEXT, TOO_DEEP], ids=["no text", "too deep"])
@@ -54,8 +54,8 @@ def test_bad_frame_in_an_answer_raises_dial_error(body: bytes):
         left = asyncio.Event()
 
         async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            await reader.readexactly(preamble.HEADER.size)
-            writer.write(preamble.HEADER.pack(preamble.MAGIC, len(body)) + body)
+            await reader.readexactly(handshake.HEADER.size)
+            writer.write(handshake.HEADER.pack(handshake.MAGIC, len(body)) + body)
             with contextlib.suppress(ConnectionResetError):
                 await reader.read()
             writer.transport.abort()
@@ -107,7 +107,7 @@ def test_late_answer_and_later_searches_reuse_one_tls_handshake(proxy: Proxy, tm
     monkeypatch.setattr(proxy, "_greet", greet_late)
     monkeypatch.setattr(dial, "_PATIENCE", 60)
     monkeypatch.setattr(connectors, "_LINGER_SECONDS", 30)
-    monkeypatch.setattr("dbaccessor.network.proxy._PREAMBLE_SECONDS", 30)
+    monkeypatch.setattr("dbaccessor.member.proxy.proxy._PREAMBLE_SECONDS", 30)
 
     async def search() -> list[str]:
         first = await connector.leader_name(deadline=time.monotonic() + 1.5 * connector.dialer.timing.ask_seconds)

@@ -11,9 +11,9 @@ import pytest
 from dbaccessor import timing
 from dbaccessor.network import lookup
 from dbaccessor.network.dial import AddressBook, Caller, Dialer
+from dbaccessor.network.handshake import Answer, MemberFact
 from dbaccessor.network.inquiry import Findings, Inquiry
-from dbaccessor.network.preamble import Answer, MemberFact
-from dbaccessor.tls.handshake import Keyring
+from dbaccessor.network.tls.tls_contexts import Keyring
 from proxypair import free_port
 
 

@@ -9,9 +9,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dbaccessor.dqlite import quorum
+from dbaccessor.dqlite.protocol.wire import Member, Role
 from dbaccessor.dqlite.roles import changes
 from dbaccessor.dqlite.roles.changes import Assign, Health, MemberHealth, Transfer, Wait
-from dbaccessor.dqlite.wire import Member, Role
 
 ROLES = {"v": Role.VOTER, "b": Role.STANDBY, "s": Role.SPARE}
 # dead, ailing or retiring, and catching up

@@ -6,12 +6,12 @@ import pytest
 
 import rafttalk
 from dbaccessor import timing
+from dbaccessor.dqlite.protocol.wire import Member, Role
 from dbaccessor.dqlite.raft.progress import Acknowledgement, Progress
 from dbaccessor.dqlite.raft.protocol import Messages
 from dbaccessor.dqlite.roles.changes import Health
 from dbaccessor.dqlite.roles.health import HealthWatch, Report, Survey
-from dbaccessor.dqlite.wire import Member, Role
-from dbaccessor.network.raftterms import Listener, Terms
+from dbaccessor.network.raft_terms import Listener, Terms
 
 
 class Follower:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from dbaccessor import errors
-from dbaccessor.dqlite.connection import Role
+from dbaccessor.dqlite.protocol.connection import Role
 from fakeleader import Leader, named, play
 
 

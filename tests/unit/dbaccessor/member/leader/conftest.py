@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from dbaccessor.network.preamble import MembershipRequest
-from dbaccessor.schema import noderows
+from dbaccessor.member import node_rows
+from dbaccessor.network.handshake import MembershipRequest
 from dbaccessor.state.identity import controller_of
 
 
@@ -21,10 +21,10 @@ def rows(monkeypatch: pytest.MonkeyPatch) -> set[str]:
     async def delete(_: object, name: str) -> None:
         there.discard(name)
 
-    async def read(_: object) -> tuple[tuple[noderows.NodeRow, ...], tuple[()]]:
-        return tuple(noderows.NodeRow(controller_of(name), name, "", 5) for name in sorted(there)), ()
+    async def read(_: object) -> tuple[tuple[node_rows.NodeRow, ...], tuple[()]]:
+        return tuple(node_rows.NodeRow(controller_of(name), name, "", 5) for name in sorted(there)), ()
 
-    monkeypatch.setattr(noderows, "record_joining", record)
-    monkeypatch.setattr(noderows, "rows", read)
-    monkeypatch.setattr(noderows, "delete", delete)
+    monkeypatch.setattr(node_rows, "record_joining", record)
+    monkeypatch.setattr(node_rows, "rows", read)
+    monkeypatch.setattr(node_rows, "delete", delete)
     return there

@@ -12,7 +12,7 @@ import pytest
 import jumpingloop
 from dbaccessor import errors
 from dbaccessor.member.leader.duties import LeaderDuties
-from dbaccessor.network.preamble import Answer
+from dbaccessor.network.handshake import Answer
 from fakeleader import CONF, named
 
 

@@ -12,7 +12,7 @@ import pytest
 
 from dbaccessor import errors
 from dbaccessor.dqlite import quorum as cluster
-from dbaccessor.dqlite.connection import Member, Role
+from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.member.leader.membership import Membership, removal_problem
 from fakeleader import CONF, Leader, failing, named, play, request
 

@@ -1,0 +1,96 @@
+"""What four busy threads in the leader's program cost another member's commits.
+
+The same threads run in turn in the leader's program and in a process that has nothing to do with the database.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import statistics
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+
+import dbaccessor
+from bench.cluster import BenchError
+from bench.numbers import ratio
+from dbaccessor import dbapi
+from dbaccessor.state import status_socket
+
+INSIDE = "commit with busy threads in the leader's program, p50 ms"
+BESIDE = "commit beside a busy process, p50 ms"
+RATIO = "commit with busy threads, in the leader's program / in another process"
+# Each line of its input starts or ends the threads.
+_PROGRAM = """
+import sys, threading, dbaccessor
+if sys.argv[1:]:
+    dbaccessor.connect(*sys.argv[1:])
+def spin():
+    while is_busy:
+        pass
+is_busy = False
+print(flush=True)
+for _ in sys.stdin:
+    is_busy = not is_busy
+    for _ in range(4 * is_busy):
+        threading.Thread(target=spin).start()
+    print(flush=True)
+is_busy = False
+dbaccessor.close_all()
+"""
+
+
+def measure(note: Callable[[str, float], None], folder: Path, rounds: int, seconds: float) -> None:
+    """Pass each result to `note`. Raises BenchError."""
+    addresses = [f"127.90.{os.getpid() % 250}.{n}" for n in (1, 2, 3)]
+    places = [(f"{folder}/{address}", address, ",".join(addresses)) for address in addresses]
+    with contextlib.ExitStack() as stack:
+
+        def start(*place: str) -> subprocess.Popen[bytes]:
+            line = [sys.executable, "-c", _PROGRAM, *place]
+            return stack.enter_context(subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0))
+
+        leader, other, unrelated = start(*places[0]), start(*places[1]), start()  # The founder leads.
+        stack.callback(dbaccessor.close_all)
+        try:
+            db = dbaccessor.connect(*places[2], autocommit=True)
+            db.execute("CREATE TABLE t (a)")
+            for program in (leader, other, unrelated):
+                _wait_for(program)
+            for _ in range(rounds):
+                inside = _commit_ms(db, leader, seconds)
+                if addresses[0] not in str(json.loads(status_socket.ask(Path(places[0][0])))["cluster"]["leader"]):
+                    raise BenchError("the member of the busy program does not lead any more")
+                note(INSIDE, inside)
+                note(BESIDE, _commit_ms(db, unrelated, seconds))
+        except (dbapi.Error, OSError) as error:
+            raise BenchError(f"the commits beside busy threads failed: {error}") from error
+
+
+def ratios(values: Mapping[str, Sequence[float]]) -> dict[str, dict[str, float]]:
+    return {RATIO: ratio(values[INSIDE], values[BESIDE])} if BESIDE in values else {}
+
+
+def _commit_ms(db: dbapi.Connection, busy: subprocess.Popen[bytes], seconds: float) -> float:
+    _toggle(busy)
+    times, end = [], time.monotonic() + seconds
+    while (began := time.monotonic()) < end:
+        db.execute("INSERT INTO t VALUES (1)")
+        times.append(time.monotonic() - began)
+    _toggle(busy)
+    return round(1000 * statistics.median(times), 2)
+
+
+def _toggle(program: subprocess.Popen[bytes]) -> None:
+    assert program.stdin is not None
+    program.stdin.write(b"\n")
+    _wait_for(program)
+
+
+def _wait_for(program: subprocess.Popen[bytes]) -> None:
+    assert program.stdout is not None
+    program.stdout.readline()

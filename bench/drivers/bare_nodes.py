@@ -1,0 +1,83 @@
+"""Three nodes of libdqlite without our proxies, hooks and confirmations: the floor for our own cost.
+
+Run as a program, this is one node: `python -m bench.drivers.bare_nodes ID ADDRESS DIRECTORY`. It ends when stdin ends.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import cffi
+
+from bench.cluster import ROOT, BenchError
+from dbaccessor import errors, timing
+from dbaccessor.client.sync.link import Link, finish
+from dbaccessor.dqlite import native
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol.wire import Request, RequestType, Role
+
+_PORT = 9001
+_START_SECONDS = 30
+_DECLARATIONS = """
+int dqlite_node_create(unsigned long long id, const char *address, const char *directory, void **node);
+int dqlite_node_set_bind_address(void *node, const char *address);
+int dqlite_node_set_network_latency_ms(void *node, unsigned milliseconds);
+int dqlite_node_start(void *node);
+"""
+
+
+@contextlib.contextmanager
+def running(folder: Path) -> Iterator[Link]:
+    """Yield a connection to the leader of three voters, with a database open."""
+    hosts = {number: f"127.87.{os.getpid() % 250}.{10 + number}" for number in (1, 2, 3)}
+    with contextlib.ExitStack() as started:
+        for number, host in hosts.items():
+            (directory := folder / f"bare-{number}").mkdir()
+            words = [sys.executable, "-m", __name__, str(number), f"{host}:{_PORT}", str(directory)]
+            node = started.enter_context(
+                subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=ROOT)
+            )
+            if node.stdout is None or not node.stdout.readline():
+                raise BenchError(f"the bare node {number} did not start")
+        # The node with id 1 founds the cluster, and leads it at once.
+        stream = socket.create_connection((hosts[1], _PORT), _START_SECONDS)
+        stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        link = started.enter_context(contextlib.closing(Link(stream, hosts[1], None, lambda: hosts[1])))
+        try:
+            for number in (2, 3):
+                finish(
+                    link.ask(Request(RequestType.ADD, (number, f"{hosts[number]}:{_PORT}")), wire.Empty, _START_SECONDS)
+                )
+                finish(link.ask(Request(RequestType.ASSIGN, (number, int(Role.VOTER))), wire.Empty, _START_SECONDS))
+            finish(link.ask(Request(RequestType.OPEN, ("bench", 0, "")), wire.Empty, _START_SECONDS))
+            yield link
+        except errors.DbAccessorError as error:
+            raise BenchError(f"the bare nodes: {error}") from error
+
+
+def _serve(number: int, address: bytes, directory: bytes) -> None:
+    ffi = cffi.FFI()
+    ffi.cdef(_DECLARATIONS)
+    c: Any = ffi.dlopen(native.library_path())
+    node = ffi.new("void **")
+    if (
+        c.dqlite_node_create(number, address, directory, node)
+        or c.dqlite_node_set_bind_address(node[0], address)
+        or c.dqlite_node_set_network_latency_ms(node[0], timing.LATENCY_DEFAULT_MS)
+        or c.dqlite_node_start(node[0])
+    ):
+        return
+    print("ready", flush=True)
+    sys.stdin.read()
+    os._exit(0)  # Python's own exit would unload the library under its threads.
+
+
+if __name__ == "__main__":
+    _serve(int(sys.argv[1]), os.fsencode(sys.argv[2]), os.fsencode(sys.argv[3]))

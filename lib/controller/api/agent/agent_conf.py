@@ -1,0 +1,297 @@
+"""Parses and changes the text of agent.conf, format 2.0. Pure.
+
+The format is Juju's, and this module knows only some of its keys. So a change replaces only the lines of the keys that
+change, and keeps all other bytes.
+
+Juju's format has no keys for two facts, so they are in the map `values`: the newest epoch that the agent has seen, and
+which addresses belong to the same controller. The agent needs this grouping to dial all controllers equally often.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+import yaml
+
+from controller.api import epoch, scopes
+from controller.api.scopes import HostPort
+from dbaccessor.epoch import Epoch
+from dbaccessor.support.text import yaml_text
+
+FILE_NAME = "agent.conf"
+FORMAT = (2, 0)
+
+GROUPS = "api-address-groups"
+EPOCH = "controller-epoch"
+
+# What an operator does if an agent cannot use its file. `new_file_for` replaces NUMBER by the machine's number.
+ENROL = "run `hactl enrol-machine NUMBER` on a controller, and write its output to this machine's agent.conf"
+
+_TEXTS = ("tag", "controller", "model", "nonce", "cacert", "apipassword", "oldpassword")
+_FIRST_LINE = re.compile(r"# format (\d+)\.(\d+)[ \t]*\r?(?:\n|\Z)")
+_TAG = re.compile(r"(?:machine|controller|model|unit|application)-[A-Za-z0-9][A-Za-z0-9/-]*")
+
+
+class BadAgentConf(Exception):
+    """The agent.conf cannot be used or changed. The message is one sentence without secrets. Nothing was changed."""
+
+
+@dataclass(frozen=True)
+class AgentConf:
+    """One agent.conf. `text` is the whole file. The other fields have the values of its keys, "" for a missing key."""
+
+    text: str = field(repr=False)
+    apiaddresses: tuple[HostPort, ...]
+    values: Mapping[str, str] = field(repr=False)
+    _entries: Mapping[str, _Entry] = field(repr=False, compare=False)
+    tag: str
+    controller: str
+    model: str
+    nonce: str
+    cacert: str = field(repr=False)
+    apipassword: str = field(repr=False)
+    oldpassword: str = field(repr=False)
+
+    @property
+    def controllers(self) -> tuple[tuple[HostPort, ...], ...]:
+        """The addresses, grouped by controller. Without a valid grouping, each address counts as one controller."""
+        sizes = [int(s) for s in self.values.get(GROUPS, "").split(",") if s.isascii() and s.isdigit()]
+        if sum(sizes) != len(self.apiaddresses) or 0 in sizes:
+            # Another program has changed `apiaddresses`, but has not updated the group sizes in `values`.
+            return tuple((address,) for address in self.apiaddresses)
+        ends = [sum(sizes[: n + 1]) for n in range(len(sizes))]
+        return tuple(self.apiaddresses[end - size : end] for end, size in zip(ends, sizes, strict=True))
+
+    @property
+    def epoch(self) -> Epoch | None:
+        return epoch.parse(self.values.get(EPOCH, ""))
+
+
+def parse(text: str) -> AgentConf:
+    """Parse the text of an agent.conf. Raises BadAgentConf."""
+    return _read(text, _entries(text))
+
+
+def _read(text: str, entries: Mapping[str, _Entry]) -> AgentConf:
+    texts = {key: _text(entries[key].value, key) if key in entries else "" for key in _TEXTS}
+    found = _items(entries, "values", yaml.MappingNode, "mapping of keys to values")
+    values = {_text(name, "values"): _text(value, "values") for name, value in found}
+    conf = AgentConf(text, _addresses(entries), values, entries, **texts)
+    if not conf.tag:
+        raise BadAgentConf("there is no tag: the file names no agent")
+    for key, tag in (("tag", conf.tag), ("controller", conf.controller), ("model", conf.model)):
+        if tag and not _TAG.fullmatch(tag):
+            raise BadAgentConf(f"{key}: {tag!r} is not a tag")
+    return conf
+
+
+def new(
+    tag: str,
+    *,
+    cacert: str,
+    oldpassword: str,
+    controllers: Iterable[Sequence[HostPort]],
+    controller: str = "",
+    model: str = "",
+    epoch: Epoch | None = None,
+) -> AgentConf:
+    """Return an agent's first agent.conf. At its first login, the agent replaces `oldpassword`. Raises BadAgentConf."""
+    tags = {"tag": tag, "controller": controller, "model": model}
+    text = "# format 2.0\n" + "".join(_dump(key, value) for key, value in tags.items() if value)
+    conf = with_servers(with_authorities(parse(text), cacert), controllers)
+    conf = with_passwords(conf, "", oldpassword)
+    return conf if epoch is None else with_epoch(conf, epoch)
+
+
+def new_file_for(conf: AgentConf) -> str:
+    """Return what an operator has to do to give this agent a new agent.conf."""
+    number = conf.tag.removeprefix("machine-")
+    if number == conf.tag:
+        return f"give {conf.tag} a new {FILE_NAME}"
+    model = f" --model {conf.model.removeprefix('model-')}" if conf.model else ""
+    return ENROL.replace("NUMBER", f"{number}{model}")
+
+
+def with_servers(conf: AgentConf, controllers: Iterable[Sequence[HostPort]]) -> AgentConf:
+    """Return the file with these addresses. If nothing changes, return `conf` itself.
+
+    `controllers` has one sequence of addresses for each controller. If two controllers have the same address, for
+    example on a bridge, only the first of them keeps it. Raises BadAgentConf if there is no address.
+    """
+    groups = _without_repeats(controllers)
+    if not groups:
+        raise BadAgentConf(f"the new list of controllers for {conf.tag} has no address; the old list stays")
+    if has_servers(conf, groups):
+        return conf
+    sizes = ",".join(str(len(group)) for group in groups)
+    addresses = [str(address) for group in groups for address in group]
+    return _changed(conf, {"apiaddresses": addresses, "values": {**conf.values, GROUPS: sizes}})
+
+
+def has_servers(conf: AgentConf, controllers: Iterable[Sequence[HostPort]]) -> bool:
+    """Return whether the file has exactly these controllers with these addresses, in any order."""
+    return frozenset(map(frozenset, _without_repeats(controllers))) == frozenset(map(frozenset, conf.controllers))
+
+
+def _without_repeats(controllers: Iterable[Sequence[HostPort]]) -> tuple[tuple[HostPort, ...], ...]:
+    owners: dict[HostPort, int] = {}
+    for number, group in enumerate(controllers):
+        for address in group:
+            owners.setdefault(address, number)
+    return tuple(tuple(a for a in owners if owners[a] == number) for number in sorted(set(owners.values())))
+
+
+def with_passwords(conf: AgentConf, password: str, old: str) -> AgentConf:
+    """Return `conf` with both passwords set. The agent falls back to `old` if `password` is refused."""
+    if (conf.apipassword, conf.oldpassword) == (password, old):
+        return conf
+    return _changed(conf, {"apipassword": password, "oldpassword": old})
+
+
+def with_epoch(conf: AgentConf, newest: Epoch) -> AgentConf:
+    if conf.epoch == newest:
+        return conf
+    return _changed(conf, {"values": {**conf.values, EPOCH: epoch.text_of(newest)}})
+
+
+def with_authorities(conf: AgentConf, cacert: str) -> AgentConf:
+    """Return the file with these authorities: the agent trusts no others. Raises BadAgentConf if `cacert` is empty."""
+    if not cacert.strip():
+        raise BadAgentConf(f"the new list of authorities for {conf.tag} is empty; the old authorities stay")
+    if conf.cacert.strip() == cacert.strip():
+        return conf
+    return _changed(conf, {"cacert": cacert})
+
+
+# PyYAML's C loader is ten times as fast as its Python loader, but crashes on deeply nested input. So the Python loader
+# parses the file from disk, and the C loader only parses the edited text in `_changed`. Fall back to the Python classes
+# if PyYAML was built without its C code.
+_QUICK_LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+_QUICK_DUMPER = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
+
+
+@dataclass(frozen=True)
+class _Entry:
+    """A top-level key: where its lines begin and end, and its value as a YAML node."""
+
+    start: int
+    end: int
+    value: yaml.Node
+
+
+def _entries(text: str, loader: Any = yaml.SafeLoader) -> dict[str, _Entry]:
+    first = _FIRST_LINE.match(text)
+    if first is None:
+        raise BadAgentConf("the first line is not `# format 2.0`")
+    version = (int(first[1]), int(first[2]))
+    if version > FORMAT:
+        raise BadAgentConf(f"format {first[1]}.{first[2]} is newer than 2.0, which agentd reads: refresh agentd")
+    if version < FORMAT:
+        raise BadAgentConf(f"format {first[1]}.{first[2]} is older than 2.0, which agentd reads")
+    root = _compose(text, loader)
+    if not isinstance(root, yaml.MappingNode) or root.flow_style:
+        raise BadAgentConf("not a mapping with one key on each line")
+    starts = [key.start_mark.index for key, _ in root.value]
+    entries: dict[str, _Entry] = {}
+    for (key, value), start, end in zip(root.value, starts, [*starts[1:], len(text)], strict=True):
+        if not isinstance(key, yaml.ScalarNode):
+            raise BadAgentConf(f"a key in line {key.start_mark.line + 1} is not text")
+        if key.value in entries:
+            raise BadAgentConf(f"{key.value} is there twice")
+        entries[key.value] = _Entry(start, start + len(_without_trailing_comments(text[start:end])), value)
+    return entries
+
+
+def _compose(text: str, loader: Any) -> yaml.Node | None:
+    try:
+        with yaml_text.safe_errors():
+            node: yaml.Node | None = yaml.compose(text, Loader=loader)
+    except yaml_text.NotYaml as error:
+        raise BadAgentConf(str(error)) from None
+    return node
+
+
+def _without_trailing_comments(lines: str) -> str:
+    kept = lines.splitlines(keepends=True)
+    while len(kept) > 1 and (not kept[-1].strip() or kept[-1].startswith(("#", "..."))):
+        kept.pop()
+    return "".join(kept)
+
+
+def _text(node: yaml.Node, key: str) -> str:
+    """Return a scalar's text as it is in the file, because YAML would turn a password of digits into a number."""
+    if not isinstance(node, yaml.ScalarNode):
+        raise BadAgentConf(f"{key} is not text")
+    return "" if node.tag == "tag:yaml.org,2002:null" else str(node.value)
+
+
+def _items(entries: Mapping[str, _Entry], key: str, kind: type[yaml.CollectionNode], what: str) -> list[Any]:
+    node = entries[key].value if key in entries else None
+    if node is None or (isinstance(node, yaml.ScalarNode) and not _text(node, key)):
+        return []
+    if not isinstance(node, kind):
+        raise BadAgentConf(f"{key} is not a {what}")
+    return list(node.value)
+
+
+def _addresses(entries: Mapping[str, _Entry]) -> tuple[HostPort, ...]:
+    found = _items(entries, "apiaddresses", yaml.SequenceNode, "list")
+    try:
+        return tuple(dict.fromkeys(scopes.host_port(_text(item, "apiaddresses")) for item in found))
+    except ValueError as error:
+        raise BadAgentConf(f"apiaddresses: {error}") from error
+
+
+def _changed(conf: AgentConf, changes: Mapping[str, Any]) -> AgentConf:
+    """Replace the lines of these keys, or add them at the end. Raises BadAgentConf if another key would change too."""
+    text, before = conf.text, conf._entries
+    end = max(entry.end for entry in before.values())
+    if not text[:end].endswith("\n"):  # Some editors leave out the last line break.
+        text += "\n"
+        before = _entries(text)
+        end += 1
+    lines = {key: _dump(key, value) for key, value in changes.items()}
+    text = text[:end] + "".join(lines[key] for key in lines if key not in before) + text[end:]
+    # Go from the last key to the first, so that the positions of the remaining keys stay valid.
+    for key in sorted(lines.keys() & before.keys(), key=lambda k: before[k].start, reverse=True):
+        text = text[: before[key].start] + lines[key] + text[before[key].end :]
+    after: Mapping[str, _Entry] = {}
+    with contextlib.suppress(BadAgentConf):  # The new text may be invalid: an alias may have lost its anchor.
+        after = _entries(text, _QUICK_LOADER)
+    if not _holds(after, before, "".join(lines.values())):
+        raise BadAgentConf(f"cannot change {', '.join(changes)} alone: remove the YAML aliases from the file")
+    return _read(text, after)
+
+
+def _holds(after: Mapping[str, _Entry], before: Mapping[str, _Entry], changes: str) -> bool:
+    """Return whether `after` equals `before` with `changes` (lines of YAML) applied, and differs in nothing else."""
+    changed = _entries(f"# format 2.0\n{changes}", _QUICK_LOADER)
+    wanted = {key: entry.value for key, entry in (*before.items(), *changed.items())}
+    return list(after) == list(wanted) and all(_equal(after[key].value, wanted[key]) for key in wanted)
+
+
+def _equal(one: yaml.Node, other: yaml.Node) -> bool:
+    if isinstance(one, yaml.ScalarNode) and isinstance(other, yaml.ScalarNode):
+        return (one.tag, one.value) == (other.tag, other.value)
+    return yaml.serialize(one, Dumper=_QUICK_DUMPER) == yaml.serialize(other, Dumper=_QUICK_DUMPER)
+
+
+class _Dumper(_QUICK_DUMPER):  # type: ignore[misc,valid-type]
+    """Quotes every string, so that no YAML reader takes it for a number or a date."""
+
+
+def _quoted(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
+    return dumper.represent_scalar("tag:yaml.org,2002:str", text, style="|" if "\n" in text else '"')
+
+
+_Dumper.add_representer(str, _quoted)
+
+
+def _dump(key: str, value: Any) -> str:
+    """Return the lines of one top-level key. The key has no quotes, as in Juju's own files."""
+    dumped: str = yaml.dump({key: value}, Dumper=_Dumper, default_flow_style=False, sort_keys=False, width=4096)
+    return key + dumped.removeprefix(f'"{key}"')

@@ -1,0 +1,162 @@
+"""Answers questions about this controller's Dqlite node and its workers, for hactl, the charm and Prometheus.
+
+These requests work in every state of the node: without a controller.conf, without a quorum, and while the node stops.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Coroutine, Iterable
+from concurrent.futures import TimeoutError as FutureTimeout
+from typing import Any
+
+import msgspec
+from prometheus_client.metrics_core import Metric
+
+from controller.controllerd.control.routes import as_json, with_errors
+from controller.domain.addresses.reporter import own_endpoints
+from controller.unit.unix_http import Handler, Response
+from dbaccessor.member.policy import headline
+from dbaccessor.member.reporting import metrics
+from dbaccessor.member.reporting.charm_hooks import Shown
+from dbaccessor.member.worker import Worker
+from dbaccessor.network.handshake import Outcome
+from dbaccessor.status import Status
+from dbaccessor.support import decoding
+from dbaccessor.support.sanitize import plain, plain_document
+
+_LEAVE_LIMIT_SECONDS = 35.0
+_STATUS_LIMIT_SECONDS = 5.0
+_REBUILD_LIMIT_SECONDS = 60.0
+_SWITCHOVER_SECONDS = 15.0
+
+
+class _Rebuild(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    force: bool = False
+
+
+class _Switchover(msgspec.Struct, frozen=True):
+    to: str | None = None
+
+
+class NodeRoutes:
+    """Handles requests about the node and the engine. `facts` are fixed fields of `Status`.
+
+    `report` returns the engine's report, and `counted` the engine's metrics. `address_notes` returns the notes on the
+    published API addresses, as this controller saw them last. `leave` first gives up all leases that this controller
+    holds, and then leaves the cluster.
+    """
+
+    def __init__(
+        self,
+        worker: Worker,
+        loop: asyncio.AbstractEventLoop,
+        facts: dict[str, Any],
+        report: Callable[[], dict[str, Any]],
+        counted: Callable[[], Iterable[Metric]],
+        address_notes: Callable[[], Iterable[str]],
+        leave: Callable[[], Coroutine[Any, Any, Outcome]],
+    ) -> None:
+        self._worker = worker
+        self._loop = loop
+        self._facts = facts
+        self._report = report
+        self._counted = counted
+        self._address_notes = address_notes
+        self._leave_in_order = leave
+
+    def configchange(self) -> dict[tuple[str, str], Handler]:
+        return {("POST", "/reload"): _order(lambda _: self._worker.nudge()), ("GET", "/agent-id"): self._agent_id}
+
+    def control(self) -> dict[tuple[str, str], Handler]:
+        handlers: dict[tuple[str, str], Handler] = {
+            ("GET", "/healthz"): lambda _: (200, "text/plain", b"ok\n"),
+            ("GET", "/status"): lambda _: as_json(self._call(self.status(), _STATUS_LIMIT_SECONDS)),
+            ("GET", "/report"): lambda _: as_json(self._call(self.report(), _STATUS_LIMIT_SECONDS)),
+            ("GET", "/metrics"): self._metrics,
+            ("GET", "/db-state"): self._db_state,
+            ("POST", "/shown"): _order(
+                lambda body: self._worker.charm_hooks.has_shown(decoding.from_json(body, Shown))
+            ),
+            ("POST", "/unit-leaves"): _order(lambda _: self._worker.charm_hooks.end()),
+            ("POST", "/leave"): self._leave,
+            ("POST", "/rebuild"): self._rebuild,
+            ("POST", "/switchover"): self._switch_over,
+        }
+        return {request: with_errors(handler) for request, handler in handlers.items()}
+
+    async def status(self) -> Status:
+        """Return the status document of docs/reference/control-socket.md."""
+        status, endpoints = self._worker.status(), []
+        with contextlib.suppress(OSError):  # If the network interfaces cannot be read, the list stays empty.
+            endpoints = list(own_endpoints(self._worker.conf)[0])
+        notes = list(self._address_notes())
+        whole = msgspec.structs.replace(
+            status, **self._facts, headline=headline.of(status), address_notes=notes, api_addresses=endpoints
+        )
+        return decoding.convert(plain_document(msgspec.to_builtins(whole)), Status)
+
+    async def report(self) -> dict[str, Any]:
+        """Return the engine's report (docs/reference/control-socket.md)."""
+        return self._report()
+
+    async def metrics(self) -> tuple[str, bytes]:
+        return metrics.CONTENT_TYPE, self._worker.metrics.text(await self.status(), self._counted())
+
+    def unwell(self) -> str | None:
+        """Return why this controller does not serve; None if it does."""
+        status = self._worker.status()
+        return None if status.state == "serving" else plain(f"{status.state}: {status.reason}")
+
+    def _agent_id(self, _: bytes) -> Response:
+        controller_id = self._call(self.status(), _STATUS_LIMIT_SECONDS).controller_id
+        if not controller_id:
+            return 404, "text/plain", b"there is no controller configuration yet\n"
+        return 200, "application/text", controller_id.encode()
+
+    def _metrics(self, _body: bytes) -> tuple[int, str, bytes]:
+        content_type, text = self._call(self.metrics(), _STATUS_LIMIT_SECONDS)
+        return 200, content_type, text
+
+    def _db_state(self, _: bytes) -> Response:
+        state = self._worker.charm_hooks.db_state
+        if state is None:
+            return 404, "text/plain", b"this node is no member of a cluster\n"
+        return as_json(msgspec.to_builtins(state))
+
+    def _leave(self, _: bytes) -> Response:
+        try:
+            outcome = self._call(self._leave_in_order(), _LEAVE_LIMIT_SECONDS)
+        except FutureTimeout:
+            return as_json({"left": False, "reason": f"not done within {_LEAVE_LIMIT_SECONDS:g} s"})
+        return as_json({"left": outcome.done, "reason": outcome.reason})
+
+    def _switch_over(self, body: bytes) -> Response:
+        target = decoding.from_json(body or b"{}", _Switchover).to
+        return _answer(self._call(self._worker.commands.switch_over(target), _SWITCHOVER_SECONDS))
+
+    def _rebuild(self, body: bytes) -> Response:
+        wanted = decoding.from_json(body or b"{}", _Rebuild)
+        try:
+            outcome = self._call(self._worker.commands.rebuild(wanted.force), _REBUILD_LIMIT_SECONDS)
+        except FutureTimeout:
+            # The work is not cancelled: a half-done change of epoch must be completed.
+            reason = f"not done within {_REBUILD_LIMIT_SECONDS:g} s, but it continues: hactl status shows the outcome"
+            return as_json({"done": False, "reason": reason})
+        return _answer(outcome)
+
+    def _call(self, work: Coroutine[Any, Any, Any], limit_seconds: float) -> Any:
+        return asyncio.run_coroutine_threadsafe(work, self._loop).result(timeout=limit_seconds)
+
+
+def _order(carry_out: Callable[[bytes], object]) -> Handler:
+    def handle(body: bytes) -> Response:
+        carry_out(body)
+        return 204, "text/plain", b""
+
+    return handle
+
+
+def _answer(outcome: Outcome) -> Response:
+    return as_json({"done": outcome.done, "reason": outcome.reason})

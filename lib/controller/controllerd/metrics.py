@@ -1,0 +1,134 @@
+"""The metrics of controllerd's workers, for Prometheus. docs/reference/metrics.md lists the names.
+
+When Prometheus asks, the metrics are read from the engine's report. A worker that does not run here has no metrics.
+"""
+
+from __future__ import annotations
+
+import datetime
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from prometheus_client.metrics_core import HistogramMetricFamily, Metric
+
+from controller.scheduler.listing import JobStatus
+from controller.unit.backup_times import BackupTimes
+from dbaccessor.member.reporting.metrics import Values, counter, gauge
+
+Report = Mapping[str, Any]
+
+
+def of_backups(times: BackupTimes) -> Iterator[Metric]:
+    """Yield the times of this machine's last backup and of the next scheduled one, each only if it is known."""
+    if times.last is not None:
+        what = "When this machine last made a good backup."
+        yield gauge("backup_last_timestamp_seconds", what, times.last.timestamp())
+    if times.due is not None:
+        what = "When the next backup is due, by the schedule."
+        yield gauge("backup_due_timestamp_seconds", what, times.due.timestamp())
+
+
+def of_jobs(jobs: Sequence[JobStatus]) -> Iterator[Metric]:
+    """Yield the same values on every controller. The label is `name`, because Prometheus sets `job` itself."""
+    failing = {(job.name, job.model): float(job.is_failing) for job in jobs}
+    yield gauge("job_failing", "1 from a failed run of a job until its next success.", failing, "name", "model")
+    overdue = {(job.name, job.model): job.overdue_seconds for job in jobs}
+    yield gauge("job_overdue_seconds", "For how long a run has been due, and not started.", overdue, "name", "model")
+    good = {
+        (j.name, j.model): datetime.datetime.fromisoformat(j.last_success).timestamp() for j in jobs if j.last_success
+    }
+    yield gauge("job_last_success_timestamp_seconds", "When a job last succeeded.", good, "name", "model")
+
+
+def collect(report: Report, starts: Values) -> Iterator[Metric]:
+    """Yield all metrics. `starts` counts the starts by engine and worker; the engines of all models count as one."""
+    workers = report["manifolds"]
+    yield counter("engine_worker_starts", "Times that a worker was started.", starts, "engine", "worker")
+    running = {name: float(worker["state"] == "started") for name, worker in workers.items()}
+    yield gauge("engine_worker_running", "1 for each worker of the controller that runs.", running, "worker")
+    for name, metrics_of in _WORKERS.items():
+        own = workers.get(name, {}).get("report")
+        if own is not None:
+            yield from metrics_of(own)
+
+
+def _health(health: Report) -> Iterator[Metric]:
+    yield gauge("workers_failing", "Workers that keep failing, and plugins that are not used.", health["failing"])
+    what = "Models that no controller is responsible for."
+    yield gauge("models_without_holder", what, health["models-without-holder"])
+
+
+def _addresses(setter: Report) -> Iterator[Metric]:
+    without = "Controllers without an address"
+    yield gauge("api_address_fallbacks", f"{without} in the management space.", len(setter["fallbacks"]))
+    yield gauge("api_address_skipped", f"{without} that other machines can dial.", len(setter["skipped"]))
+
+
+def _api(server: Report) -> Iterator[Metric]:
+    if not server["served"]:
+        return
+    connections = {"yes": server["connections"], "no": server["not-logged-in"]}
+    yield gauge("api_connections", "Connections to the API that are open.", connections, "logged_in")
+    what = "Connections that ended before their first request."
+    yield counter("api_connections_refused", what, server["refused"], "why")
+    failed = {"denied": server["failed-logins"], "held-back": server["failed-logins-held-back"]}
+    yield counter("api_logins_failed", "Logins that failed.", failed, "how")
+
+
+def _leases(manager: Report) -> Iterator[Metric]:
+    counted: Counter[str] = Counter(manager["counters"])
+    yield gauge("lease_held", "Leases that are held here.", manager["held"])
+    yield gauge("lease_waiting", "Workers that wait here for a lease.", manager["waiting"])
+    claims = {"granted": counted["claims"], "denied": counted["denied"]}
+    yield counter("lease_claims", "Claims of leases that were not held here.", claims, "result")
+    yield counter("lease_extensions", "Claims of leases that were held here already.", counted["extensions"])
+    renewals = {"done": counted["renewals"], "failed": counted["failed-renewals"]}
+    yield counter("lease_renewals", "Attempts to renew leases that are held here.", renewals, "result")
+    late = "Renewals that came later than planned, but before the lease ended."
+    yield counter("lease_late_renewals", late, counted["late-renewals"])
+    yield counter("lease_revocations", "Leases that were given up in order.", counted["given-up"])
+    yield counter("lease_losses", "Leases that were lost, by the reason.", manager["losses"], "reason")
+    yield counter("lease_lookups", "Queries for leases that have changed.", manager["lookups"], "result")
+    if "least-seconds-left" in manager:
+        left = "The shortest time that was left of a lease when it was renewed."
+        yield gauge("lease_least_seconds_left", left, manager["least-seconds-left"])
+    takeovers = manager["take-overs"]
+    yield HistogramMetricFamily(
+        "ha_controller_lease_takeover_seconds",
+        "From the last change seen of another controller's lease until this controller held it.",
+        buckets=[*takeovers["within"].items(), ("+Inf", takeovers["count"])],
+        sum_value=takeovers["total-seconds"],
+    )
+
+
+def _machines(models: Report) -> Iterator[Metric]:
+    """Yield the metrics of the models that this controller provisions. After a take-over, counters start again at 0."""
+    found = {m["name"]: m["manifolds"].get("compute-provisioner", {}).get("report") for m in models["models"].values()}
+    reports = {model: report for model, report in found.items() if report is not None}
+    if not reports:
+        return
+
+    def counted(words: Mapping[str, str]) -> Values:
+        """Return counters by model and result. `words` maps each result label to a counter in the model's report."""
+        return {(model, result): r["counters"][word] for model, r in reports.items() for result, word in words.items()}
+
+    states = {(model, state): count for model, r in reports.items() for state, count in r["machines"].items()}
+    yield gauge("machines", "Machines, by their state.", states, "model", "state")
+    starts = counted({"started": "started", "adopted": "adopted", "failed": "failed-starts"})
+    yield counter("machine_starts", "Requests to start a machine's instance, by result.", starts, "model", "result")
+    stops = counted({"stopped": "stopped", "failed": "failed-stops"})
+    yield counter("machine_stops", "Requests to stop a machine's instance, by result.", stops, "model", "result")
+    leaks = {model: r["counters"]["unknown-stopped"] for model, r in reports.items()}
+    yield counter("machine_leaks_stopped", "Instances that belonged to no machine, and were stopped.", leaks, "model")
+    lost = {model: r["counters"]["lost"] for model, r in reports.items()}
+    yield counter("machine_lost", "Machines that lost their instance: no provider lists it any more.", lost, "model")
+
+
+_WORKERS = {
+    "api-address-setter": _addresses,
+    "api-server": _api,
+    "health": _health,
+    "lease-manager": _leases,
+    "model-worker-manager": _machines,
+}

@@ -1,0 +1,105 @@
+"""Reads the published lists of API addresses, and notifies agents when their list changes.
+
+`controller.domain.addresses.selection` computes these lists. Each controller reads the list's revision every half
+second, once for all watchers. Callers that ask for a list at the same time share one read. Before the first list is
+published, the API server returns the addresses at which the controllers' nodes listen.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import logging
+from typing import Final
+
+from controller.api import messages
+from controller.api.messages import RPCError, Servers
+from controller.api.scopes import HostPort
+from controller.domain.addresses import tables
+from controller.domain.addresses.tables import AGENTS, CLIENTS
+from dbaccessor import errors
+from dbaccessor.client.aio.database import Database
+from dbaccessor.client.aio.shared_query import SharedQuery
+from dbaccessor.support import ticks
+
+log = logging.getLogger(__name__)
+
+_POLL_SECONDS: Final = 0.5
+_DEADLINE_SECONDS: Final = 5.0
+_REVISION: Final = "SELECT revision, notes FROM api_servers WHERE audience = ?"
+
+
+class Watcher:
+    """Waits for changes of the agents' list. A slow watcher misses no change, but sees several changes as one."""
+
+    def __init__(self, watchers: set[Watcher]) -> None:
+        self.due = asyncio.Event()
+        self._watchers = watchers
+        watchers.add(self)
+
+    async def next(self) -> None:
+        """Return after the next change. Raises RPCError (stopped) if `stop` was called before or during the wait."""
+        await self.due.wait()
+        if self not in self._watchers:
+            raise RPCError("watcher was stopped", messages.STOPPED)
+        self.due.clear()
+
+    def stop(self) -> None:
+        self._watchers.discard(self)
+        self.due.set()
+
+
+class PublishedAddresses:
+    """Reads the address lists for agents and for clients, and notifies watchers while `run` is running.
+
+    Until a list is published, the nodes' own addresses are used, with the API port `port`.
+    """
+
+    def __init__(self, database: Database, port: int) -> None:
+        self._database = database
+        self._port = port
+        self._watchers: set[Watcher] = set()
+        self._revision: object = None
+        # The notes for the operator about the agents' list, as `run` last read them. For example, a controller may have
+        # no address in the management space.
+        self.notes: tuple[str, ...] = ()
+        self._lists = {audience: SharedQuery(lambda a=audience: self._servers(a)) for audience in (AGENTS, CLIENTS)}  # type: ignore[misc]
+
+    async def for_agents(self) -> Servers:
+        """Return the addresses that agents should dial, one tuple for each controller."""
+        return await self._lists[AGENTS].answer()
+
+    async def for_clients(self) -> Servers:
+        return await self._lists[CLIENTS].answer()
+
+    def watch(self) -> Watcher:
+        """Return a watcher for changes from now on. The caller must stop it."""
+        return Watcher(self._watchers)
+
+    async def run(self) -> None:
+        while True:
+            try:
+                await self._poll()
+            except errors.DbAccessorError as error:
+                log.debug("cannot find out whether the list of addresses has changed: %s", error)
+            await ticks.next_tick(_POLL_SECONDS)
+
+    async def _poll(self) -> None:
+        # Ask only the leader: a linearizable read would contact every voter. A stale answer only delays the watchers
+        # until the next poll, half a second later.
+        found = await self._database.read(
+            _REVISION, (AGENTS,), consistency="leader", deadline_seconds=_DEADLINE_SECONDS
+        )
+        revision, notes = found.rows[0] if found.rows else (0, "[]")
+        self.notes = tables.notes(notes)
+        if revision != self._revision:
+            for watcher in self._watchers:
+                watcher.due.set()
+        self._revision = revision
+
+    async def _servers(self, audience: str) -> Servers:
+        read = functools.partial(self._database.read, deadline_seconds=_DEADLINE_SECONDS)
+        if (published := tables.as_published(await read(tables.PUBLISHED, (audience,)))) is not None:
+            return tuple(published.servers.values())
+        found = await read("SELECT dqlite_bind_address FROM controller_node ORDER BY controller_id")
+        return tuple((HostPort(str(row[0]), self._port),) for row in found.rows if row[0])

@@ -1,0 +1,135 @@
+"""Computes the lists for agents and for clients from the addresses that controllers reported. Pure.
+
+docs/explanation/controller-ha.md says which addresses each list has, and in which order. The lists have loopback
+addresses only if all nodes bind loopback addresses, because then the cluster runs on one machine.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import itertools
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+
+from controller.api import scopes
+from controller.api.scopes import HostPort, Purpose, Scope
+from dbaccessor.conf import DEFAULT_SPACE
+from dbaccessor.support import natural_order
+
+Network = ipaddress.IPv4Network | ipaddress.IPv6Network
+
+
+@dataclass(frozen=True)
+class Spaces:
+    """All spaces, with or without subnets, and the space of each subnet."""
+
+    of_subnet: Mapping[Network, str]
+    names: frozenset[str] = frozenset()
+
+    def of(self, address: str) -> str:
+        """Return the space of the narrowest subnet that contains the address. Host names are in the default space."""
+        ip = scopes.parse(address)
+        around = [network for network in self.of_subnet if ip is not None and ip in network]
+        if not around:
+            return DEFAULT_SPACE
+        return self.of_subnet[max(around, key=lambda network: network.prefixlen)]
+
+    def subnets(self, space: str) -> frozenset[Network]:
+        return frozenset(network for network, name in self.of_subnet.items() if name == space)
+
+    def within(self, space: str, networks: Iterable[Network]) -> list[Network]:
+        """Return those of `networks` that lie inside a subnet of this space."""
+        pairs = itertools.product(networks, self.subnets(space))
+        inside = {n for n, own in pairs if n.network_address in own and n.prefixlen >= own.prefixlen}
+        return sorted(inside, key=str)
+
+    def overriding(self, space: str) -> list[Network]:
+        """Return the subnets of other spaces that lie inside a subnet of this space, and so take addresses from it."""
+        return self.within(space, (network for network, name in self.of_subnet.items() if name != space))
+
+    def knows(self, space: str) -> bool:
+        return space == DEFAULT_SPACE or space in self.names or space in self.of_subnet.values()
+
+
+@dataclass(frozen=True)
+class Controller:
+    """One controller and the addresses that it reported. `bind_address` is where its Dqlite node listens, or ""."""
+
+    controller_id: str
+    addresses: tuple[str, ...]
+    bind_address: str = ""
+    port: int = 17070
+
+
+# The list for agents or for clients. It maps each controller's id to its addresses, the best address first.
+Servers = Mapping[str, tuple[HostPort, ...]]
+
+
+@dataclass(frozen=True)
+class Selection:
+    """The lists for agents and for clients, and notes for the operator about controllers without a suitable address.
+
+    `fallbacks` are controllers without an address inside the management space. `skipped` are controllers without any
+    address that another machine can dial.
+    """
+
+    agents: Servers
+    clients: Servers
+    fallbacks: tuple[str, ...] = ()
+    skipped: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()
+
+
+def select(controllers: Iterable[Controller], spaces: Spaces, management_space: str = "") -> Selection:
+    """Return the lists for agents and for clients. The order of controllers and addresses in the input is ignored."""
+    controllers = sorted(controllers, key=lambda c: natural_order.key(c.controller_id))
+    on_one_machine = all(scopes.scope_of(c.bind_address) is Scope.LOCAL_MACHINE for c in controllers)
+    near, far = (Purpose.MACHINE_OR_CLOUD_LOCAL,) * 2 if on_one_machine else (Purpose.CLOUD_LOCAL, Purpose.PUBLIC)
+    agents: dict[str, tuple[HostPort, ...]] = {}
+    clients: dict[str, tuple[HostPort, ...]] = {}
+    fallbacks: list[str] = []
+    skipped: list[str] = []
+    notes: list[str] = []
+    for controller in controllers:
+        usable = _usable(controller, on_one_machine)
+        if not usable:
+            skipped.append(controller.controller_id)
+            continue
+        inside = [a for a in usable if spaces.of(a) == management_space]
+        if management_space and not inside:
+            fallbacks.append(controller.controller_id)
+            notes.append(_why(controller, spaces, management_space))
+        agents[controller.controller_id] = _servers(controller, inside or usable, near)
+        clients[controller.controller_id] = _servers(controller, usable, far)
+    if agents:
+        notes += [f"controller {i} has no address that another machine can dial, so no list names it" for i in skipped]
+    else:
+        none = f"none of the controllers {', '.join(skipped)}" if skipped else "no controller"
+        notes = [f"{none} has an address that another machine can dial; the last list stays published"]
+    return Selection(agents, clients, tuple(fallbacks), tuple(skipped), tuple(dict.fromkeys(notes)))
+
+
+def same(one: Servers, other: Servers) -> bool:
+    """Return whether both lists have the same addresses of the same controllers, in any order."""
+    return {i: frozenset(servers) for i, servers in one.items()} == {i: frozenset(s) for i, s in other.items()}
+
+
+def _usable(controller: Controller, on_one_machine: bool) -> list[str]:
+    def is_usable(address: str) -> bool:
+        return scopes.can_be_dialled(address) or (on_one_machine and scopes.scope_of(address) is Scope.LOCAL_MACHINE)
+
+    usable = [*filter(is_usable, controller.addresses)] or [*filter(is_usable, [controller.bind_address])]
+    return natural_order.sort({str(scopes.parse(address) or address) for address in usable})
+
+
+def _servers(controller: Controller, addresses: Iterable[str], purpose: Purpose) -> tuple[HostPort, ...]:
+    return scopes.prioritised((HostPort(address, controller.port) for address in addresses), purpose)
+
+
+def _why(controller: Controller, spaces: Spaces, space: str) -> str:
+    if not spaces.knows(space):
+        return f"juju-mgmt-space is {space}, and no space has that name: agents get all addresses"
+    return (
+        f"controller {controller.controller_id} has no address in juju-mgmt-space {space}:"
+        " agents get all of its addresses; give it an address there, or choose another space"
+    )

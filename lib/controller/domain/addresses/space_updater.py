@@ -1,0 +1,138 @@
+"""Copies the charm's management space into the database, on the primary controller.
+
+The keeper always compares the whole management space in controller.conf with the rows, so it does not need to see every
+change. Each unit has its own controller.conf. If the rows come from another unit's newer file, the keeper leaves the
+rows unchanged: the charm will soon update this unit's file, too. hactl and the API can change all spaces except the one
+that the charm has set (`CharmSpace`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable
+from typing import Any, Final
+
+import msgspec
+
+from controller.domain.addresses import tables
+from controller.domain.addresses.tables import MANAGEMENT_SPACE
+from controller.poller import DEADLINE_SECONDS, Poller
+from controller.transactor import Transactor
+from dbaccessor import errors
+from dbaccessor.client.aio.database import Transaction
+from dbaccessor.conf import ControllerConf, ManagementSpace
+from dbaccessor.support import decoding
+
+log = logging.getLogger(__name__)
+
+# How often to compare the database with controller.conf, even if the file has not changed.
+_CONFIRM_SECONDS = 10.0
+# The key under which the settings table stores the CharmSpace. It is internal: hactl and the API cannot show or set it.
+_KEY: Final = "charm-space"
+
+
+class CharmSpace(msgspec.Struct, frozen=True, rename="kebab"):
+    """The management space that the charm set last, or "". The other fields identify the controller.conf it is from."""
+
+    space: str = ""
+    generation: int = 0
+    cluster_uuid: str = ""
+    application: str = ""
+
+    @property
+    def set_space(self) -> str:
+        return f"run `juju config {self.application or '<application>'} {MANAGEMENT_SPACE}=…`"
+
+    @property
+    def set_subnets(self) -> str:
+        bind = f"juju bind {self.application or '<application>'} management=<space>"
+        return f"{self.set_space}; to change its subnets, run `{bind}`"
+
+
+async def charm_space(tx: Transaction) -> CharmSpace:
+    """Return the management space that the charm set last. If the charm has never set one, `space` is ""."""
+    return decoding.from_json(await tables.setting(tx, _KEY) or "{}", CharmSpace)
+
+
+async def refuse_setting(tx: Transaction) -> None:
+    found = await charm_space(tx)
+    if found.space:
+        raise errors.Refused(
+            f"{MANAGEMENT_SPACE} is {found.space}, and the charm's option {MANAGEMENT_SPACE} owns it: {found.set_space}"
+        )
+
+
+async def refuse_space(tx: Transaction, name: str, subnets: Iterable[str] = ()) -> None:
+    """Raise Refused if `name` is the charm's space, or if one of `subnets` lies in that space. May raise BadSpace."""
+    charm = await charm_space(tx)
+    if not charm.space:
+        return
+    if name == charm.space:
+        raise errors.Refused(f"the charm's option {MANAGEMENT_SPACE} owns space {name}: {charm.set_subnets}")
+    inside = (await tables.spaces(tx)).within(charm.space, tables.networks(subnets))
+    if inside:
+        raise errors.Refused(
+            f"{inside[0]} is in space {charm.space}, which the charm's option {MANAGEMENT_SPACE} owns: "
+            f"{charm.set_subnets}"
+        )
+
+
+class SpaceKeeper(Poller):
+    """The worker. `conf` returns the current content of controller.conf."""
+
+    without = "the charm's management space is not copied to the database"
+
+    def __init__(self, database: Transactor, conf: Callable[[], ControllerConf | None]) -> None:
+        self._database = database
+        self._conf = conf
+        self._seen: ControllerConf | None = None
+        self._confirm_at = 0.0
+        self._changes = 0
+
+    async def poll(self) -> bool:
+        """Apply controller.conf if it has changed, or if a periodic check is due. Return whether any row changed."""
+        conf, now = self._conf(), asyncio.get_running_loop().time()
+        if conf is None or (conf == self._seen and now < self._confirm_at):
+            return False
+        changed = await self._database.run(lambda tx: apply(tx, conf), deadline_seconds=DEADLINE_SECONDS)
+        self._seen, self._confirm_at = conf, now + _CONFIRM_SECONDS
+        if changed:
+            self._changes += 1
+            log.info("the charm's management space is now %s", _words(conf.management_space))
+        return changed
+
+    def report(self) -> dict[str, Any]:
+        space = self._seen.management_space if self._seen is not None else None
+        return {"space": _words(space), "changes": self._changes, "problem": self.problem}
+
+
+async def apply(tx: Transaction, conf: ControllerConf) -> bool:
+    """Store the management space of `conf`, unless the stored one is from a newer file. Return whether rows changed."""
+    before, wanted = await charm_space(tx), conf.management_space
+    name = "" if wanted is None else wanted.name
+    new = CharmSpace(name, conf.generation, conf.cluster_uuid, conf.application)
+    if before == CharmSpace() and wanted is None:
+        return False  # The charm has never set a space, so leave the operator's spaces alone.
+    if before.cluster_uuid == conf.cluster_uuid and before.generation > conf.generation:
+        return False
+    changed = before != new
+    if before.space and before.space != name:
+        await tables.remove_space(tx, before.space)
+    if wanted is not None:
+        changed |= await tables.set_space(tx, name, wanted.subnets)
+        # An address belongs to the narrowest subnet around it. So remove narrower subnets of other spaces, which would
+        # take addresses from this space.
+        for subnet in (await tables.spaces(tx)).overriding(name):
+            await tables.remove_subnet(tx, subnet)
+            changed = True
+    if (name or before.space) and await tables.setting(tx, MANAGEMENT_SPACE) != name:
+        await tables.put_setting(tx, MANAGEMENT_SPACE, name)
+        changed = True
+    if changed:
+        await tables.put_setting(tx, _KEY, msgspec.json.encode(new).decode())
+    return changed
+
+
+def _words(space: ManagementSpace | None) -> str:
+    return "not set" if space is None else f"{space.name} ({', '.join(space.subnets) or 'no subnet'})"

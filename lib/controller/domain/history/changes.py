@@ -1,0 +1,92 @@
+"""Turns the difference between two states of the cluster, or of one controller, into events. Pure.
+
+The database has the state that was recorded last, the *baseline*. So a change is recorded once, whichever controller
+finds it, and however often that controller restarts.
+"""
+
+from __future__ import annotations
+
+import datetime
+import re
+from collections.abc import Iterator
+from typing import Final
+
+import msgspec
+
+from controller.domain.history import events
+from controller.domain.history.events import Event, Kind
+from dbaccessor.epoch import Epoch
+from dbaccessor.state.identity import controller_of
+from dbaccessor.support import natural_order
+
+_ASIDE: Final = re.compile(r"-(\d{8}T\d{6}Z)")
+
+
+class ClusterState(msgspec.Struct, frozen=True):
+    """`roles` is by raft name. `is_forced`: the leader has begun this epoch by a forced reconfiguration.
+
+    `tenure` differs if the same controller leads again after a break.
+    """
+
+    epoch: Epoch
+    leader: str
+    roles: dict[str, str]
+    is_forced: bool = False
+    tenure: str = ""
+
+
+class ControllerState(msgspec.Struct, frozen=True):
+    """`code` is the charm's digest of code and options. `certificates` has a description for each file."""
+
+    version: str
+    code: str
+    certificates: dict[str, str]
+    aside: tuple[str, ...]
+
+
+def of_cluster(before: ClusterState | None, after: ClusterState) -> Iterator[Event]:
+    if before is None:
+        members = ", ".join(natural_order.sort(map(controller_of, after.roles)))
+        yield events.new(Kind.EPOCH, f"the history begins in epoch {after.epoch.number}, with controller {members}")
+    elif before.epoch != after.epoch:
+        cause = f": forced reconfiguration to controller {after.leader} alone" if after.is_forced else ""
+        yield events.new(Kind.EPOCH, f"epoch {after.epoch.number} began{cause}")
+    if before is None or before.leader != after.leader:
+        former = "" if before is None else f", after controller {before.leader}"
+        yield events.new(Kind.LEADER, f"controller {after.leader} leads{former}")
+    elif before.tenure != after.tenure:
+        yield events.new(Kind.LEADER, f"controller {after.leader} leads again")
+    if before is None:
+        return
+    for name in natural_order.sort(before.roles.keys() - after.roles.keys()):
+        verb = "left" if before.epoch == after.epoch else "was dropped"
+        yield events.new(Kind.MEMBER, f"controller {controller_of(name)} {verb}")
+    for name in natural_order.sort(after.roles):
+        role, was = after.roles[name], before.roles.get(name)
+        if was is None:
+            yield events.new(Kind.MEMBER, f"controller {controller_of(name)} joined as a {role}")
+        elif was != role:
+            yield events.new(Kind.ROLE, f"controller {controller_of(name)} is a {role}, and was a {was}")
+
+
+def of_controller(controller_id: str, before: ControllerState | None, after: ControllerState) -> Iterator[Event]:
+    name = f"controller {controller_id}"
+    if before is None or before.version != after.version:
+        yield events.new(Kind.REFRESH, f"{name} runs {after.version}" + (f", after {before.version}" if before else ""))
+    elif before.code != after.code:
+        yield events.new(Kind.REFRESH, f"{name} runs other code or options of {after.version}", "Juju")
+    known = before.certificates if before is not None else {}
+    for file in sorted({*known, *after.certificates}):
+        if known.get(file) != (description := after.certificates.get(file)):
+            news = f"a new {file}: {description}" if description else f"no {file} any more"
+            yield events.new(Kind.CERTIFICATE, f"{name} has {news}")
+    for folder in after.aside:
+        if before is None or folder not in before.aside:
+            yield events.new(Kind.ASIDE, f"{name} put data aside, in aside/{folder}", time=_time_in(folder))
+
+
+def _time_in(folder: str) -> datetime.datetime | None:
+    try:
+        return datetime.datetime.fromisoformat(found[1]) if (found := _ASIDE.search(folder)) else None
+    except ValueError:
+        return None

@@ -1,0 +1,37 @@
+"""The text of an SQL statement for the history, which must not keep values: they may be secrets."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from dbaccessor import errors
+from dbaccessor.sql import tokens
+from dbaccessor.sql.tokens import Token
+
+
+def without_values(sql: str) -> str:
+    """Return the statement on one line, without comments, and with `?` for each literal."""
+    try:
+        found = tokens.split(sql)
+    except errors.Refused:
+        return "a statement that cannot be read"
+    parts: list[str] = []
+    end = 0
+    for position, token in enumerate(found):
+        parts.append(" " if parts and token.start > end else "")
+        parts.append(
+            "?" if _may_be_value(token, found[max(0, position - 2) : position]) else sql[token.start : token.end]
+        )
+        end = token.end
+    return " ".join("".join(parts).split())
+
+
+def _may_be_value(token: Token, before: Sequence[Token]) -> bool:
+    words = ["", "", *(each.text if each.kind == "word" else "" for each in before)]
+    if token.kind == "quoted":
+        # SQLite takes a quoted name for a text if no column has that name. Only a table's name is certainly none.
+        return words[-1] not in ("INTO", "UPDATE", "TABLE", "FROM") or words[-2] == "DISTINCT"
+    if token.kind == "word":  # After DEFAULT and in RAISE, SQLite takes a bare word for a text.
+        is_text = words[-1] == "DEFAULT" or (words[-2] in ("ABORT", "FAIL", "ROLLBACK") and before[-1].text == ",")
+        return token.is_word("TRUE", "FALSE") or (is_text and not token.is_word("VALUES", "NULL"))
+    return token.kind == "number"

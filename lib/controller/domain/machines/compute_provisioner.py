@@ -1,0 +1,331 @@
+"""Starts and stops instances for a model's machines. Only the responsible controller runs it.
+
+When another controller becomes responsible, this controller's writes to the database fail (`controller.leases.fence`).
+Its last requests may still reach the provider. docs/explanation/engine.md says why they do no harm, and why the new
+responsible controller may repeat them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from typing import Any
+
+from msgspec.structs import replace
+
+from controller.domain.machines import enrolment, lifecycle, tables
+from controller.domain.machines.enrolment import Draft
+from controller.domain.machines.lifecycle import Machine, State, Want
+from controller.domain.machines.schedule import Pace, Schedule
+from controller.domain.machines.unknown_instances import UnknownInstances
+from controller.domain.providers.interface import Instance, NotDone, Provider, ProviderError, Refused, Spec, TryAgain
+from controller.transactor import Transactor
+from dbaccessor import errors
+from dbaccessor.client.aio.transaction import Transaction
+
+log = logging.getLogger(__name__)
+
+NO_PROVIDER = "no provider: set one with hactl controller-config local-provider=URL"
+ANOTHER_PROVIDER = "{0} may have an instance of this machine: run hactl controller-config local-provider={0}"
+LOST = "the provider no longer lists instance {}: remove the machine and add another"
+
+_COUNTED = ("started", "adopted", "failed-starts", "stopped", "failed-stops", "unknown-stopped", "lost")
+
+
+class ComputeProvisioner:
+    """The provisioner of one model. `check` raises an error if this controller is no longer responsible.
+
+    `is_unused` is true if, according to the database, the model has never had a machine. The provisioner then only
+    polls the provider, which may still have instances if a backup from before the first machine was restored.
+    """
+
+    def __init__(
+        self,
+        database: Transactor,
+        check: Callable[[], None],
+        find_provider: Callable[[], Awaitable[Provider | None]],  # Returns None if no provider is set.
+        spec: Callable[[Machine], Spec],
+        draft: Callable[[], Awaitable[Draft | None]],  # Returns the template for agent.conf, or None if TLS is off.
+        wake: asyncio.Event,  # Set when machines or settings are about to change.
+        epoch: Callable[[], int],  # The cluster's epoch. Each forced reconfiguration or restore raises it.
+        is_unused: bool = False,
+        pace: Pace | None = None,
+        turns: asyncio.Semaphore | None = None,  # Limits how many provisioners open their databases at a time.
+    ) -> None:
+        self._database = database
+        self._check = check
+        self._find_provider = find_provider
+        self._spec = spec
+        self._pace = pace or Pace()
+        self._draft = draft
+        self._wake = wake
+        self._turns = turns or asyncio.Semaphore()
+        self._is_unused = is_unused
+        self._schedule = Schedule(self._pace, wake)
+        self._busy: dict[str, asyncio.Task[None]] = {}
+        # For each machine that waits for a retry: the number of the last attempt, and the time of the next attempt.
+        self._due: dict[str, tuple[int, float]] = {}
+        self._unswept = False
+        # The provider, if there is nothing to do, and the last sweep found exactly the started machines' instances.
+        self._settled: Provider | None = None
+        self._seen_started: frozenset[str] = frozenset()
+        self._end: Exception | None = None
+        self._trouble = ""
+        self._machines: dict[State, int] = dict.fromkeys(State, 0)
+        self._waiting = 0
+        # The uuids of the instances that the provider has listed or started. A start request for one of them creates
+        # nothing new, so it is counted as "adopted" instead of "started".
+        self._listed: set[str] = set()
+        self._unknown = UnknownInstances(database, epoch, self._pace.spare)
+        self._counters = Counter(dict.fromkeys(_COUNTED, 0))
+
+    async def run(self) -> None:
+        """Start and stop instances until cancelled. Raises Lost or Fenced if the model's lease is lost."""
+        schedule = self._schedule
+        if self._is_unused:
+            await schedule.until_needed(self._find_provider)
+        schedule.begin()
+        try:
+            while True:
+                schedule.take_wake_up()
+                seconds = 0.0
+                try:
+                    seconds = await self._poll()
+                    self._trouble = ""
+                except (errors.DbAccessorError, ProviderError) as error:
+                    self._log_trouble(error)
+                if self._end is not None:
+                    raise self._end
+                if self._trouble:
+                    await asyncio.sleep(self._pace.trouble)
+                elif self._settled is not None:
+                    await schedule.until_changed(self._settled, self._listed)
+                else:
+                    await schedule.rest(seconds)
+        finally:
+            await self._cancel_all()
+
+    def report(self) -> dict[str, object]:
+        return {
+            "calls": len(self._busy),
+            "waiting": self._waiting,
+            "machines": {state.value: count for state, count in self._machines.items()},
+            "counters": dict(self._counters),
+            **({"spared": {i.uuid: i.id for i in self._unknown.spared.values()}} if self._unknown.spared else {}),
+            **({"trouble": self._trouble} if self._trouble else {}),
+        }
+
+    async def _poll(self) -> float:
+        self._settled = None
+        # Hundreds of provisioners may wake at once, for example after a takeover. They take turns, so that agents'
+        # logins do not wait behind them. This also spreads their requests to the provider, now and at later sweeps.
+        async with self._turns:
+            todo = await self._to_do()
+        provider = await self._find_provider()
+        now = asyncio.get_running_loop().time()
+        unheard, agrees = None, False
+        if provider is None:
+            self._unknown.begin_anew()
+        elif now >= self._schedule.next_sweep or self._unswept:
+            self._unswept = False
+            self._schedule.plan_sweep()
+            try:
+                await self._sweep(provider)
+                agrees = self._listed == self._seen_started
+            except ProviderError as error:
+                unheard = error  # Raised below. First try the starts and stops, so that their rows show the error.
+            todo = await self._to_do()
+        await self._let_wait([m for m in todo if provider is None or not m.is_for(provider.name)])
+        if provider is None:
+            return min(self._pace.sweep, self._schedule.pause()) if todo else self._schedule.pause()
+        if agrees and not todo:
+            self._settled = provider
+        todo = tuple(m for m in todo if m.is_for(provider.name))
+        next_due = min(self._schedule.next_sweep, now + self._schedule.pause())
+        to_start: list[Machine] = []
+        for machine in todo:
+            due = self._due_at(machine)
+            if due > now:
+                next_due = min(next_due, due)
+            elif machine.wants is Want.START and machine.uuid not in self._busy:
+                to_start.append(machine)
+            elif machine.wants is Want.STOP:
+                self._begin(machine.uuid, lambda m=machine: self._stop(provider, m))  # type: ignore[misc]
+        self._due = {m.uuid: self._due[m.uuid] for m in todo if m.uuid in self._due}
+        # `_draft` fails while no controller has an address. Only starts need it, so the stops were begun above.
+        draft = await self._draft() if to_start else None
+        for machine in to_start:
+            self._begin(machine.uuid, lambda m=machine: self._start(provider, m, draft))  # type: ignore[misc]
+        if unheard is not None:
+            raise unheard
+        return max(0.0, next_due - now)
+
+    def _due_at(self, machine: Machine) -> float:
+        """Return when to try the machine again. The delay counts from when this controller first sees the failure."""
+        if machine.retry_seconds is None:
+            return 0.0
+        now = asyncio.get_running_loop().time()
+        attempt, due = self._due.get(machine.uuid, (-1, 0.0))
+        if attempt != machine.attempts:
+            attempt, due = machine.attempts, now + machine.retry_seconds
+            self._due[machine.uuid] = attempt, due
+        return due
+
+    # Each machine has at most one request at a time. Requests for different machines run concurrently.
+
+    def _begin(self, uuid: str, step: Callable[[], Coroutine[Any, Any, None]]) -> bool:
+        """Start a task for `step`. Return False if one runs for this uuid already, or if too many run."""
+        if uuid in self._busy or len(self._busy) >= self._pace.calls:
+            return False
+        self._busy[uuid] = asyncio.get_running_loop().create_task(self._carry_out(uuid, step))
+        return True
+
+    async def _carry_out(self, uuid: str, step: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        try:
+            await step()
+        except (errors.DbAccessorError, ProviderError) as error:
+            # `run` retries the step as soon as this task ends. Pause, so that a lasting error causes no busy loop.
+            self._log_trouble(error)
+            await asyncio.sleep(self._pace.trouble)
+        except Exception as error:  # noqa: BLE001 - A lost lease or a bug. Keep the error for run() to raise.
+            self._end = self._end or error
+        finally:
+            self._busy.pop(uuid, None)
+            self._wake.set()
+
+    async def _start(self, provider: Provider, machine: Machine, draft: Draft | None) -> None:
+        intended = lifecycle.about_to_start(machine, provider.name)
+
+        async def intend(tx: Transaction) -> str | None:
+            """Record that the start begins. Return the agent's first secret, or None if the row has changed."""
+            if not await tables.replace(tx, machine, intended):
+                return None
+            return "" if draft is None else await enrolment.secret_of(tx, intended)
+
+        secret = await self._database.run(intend)
+        if secret is None:
+            return
+        spec = self._spec(machine)
+        if draft is not None:
+            spec = replace(spec, files=(*spec.files, draft.file(machine, secret)))
+        self._check()
+        try:
+            instance = await provider.start(machine.uuid, spec)
+        except ProviderError as error:
+            after = lifecycle.failed(intended, str(error), again=isinstance(error, TryAgain))
+            if isinstance(error, (NotDone, Refused)):
+                # The provider has created no instance. So another provider may start the machine, for example after an
+                # operator has corrected the provider's address.
+                after = replace(after, provider=machine.provider)
+            self._counters["failed-starts"] += 1
+            log.warning("machine %d did not start: %s", machine.number, error)
+        else:
+            after = lifecycle.started(intended, instance.id, instance.address)
+            adopted = machine.uuid in self._listed
+            self._listed.add(machine.uuid)
+            self._counters["adopted" if adopted else "started"] += 1
+            how = "had been started already" if adopted else "has started"
+            log.info("machine %d %s: instance %s at %s", machine.number, how, instance.id, instance.address)
+        await self._write(intended, after)
+
+    async def _stop(self, provider: Provider, machine: Machine) -> None:
+        self._check()
+        try:
+            await provider.stop(machine.uuid)
+        except ProviderError as error:
+            await self._write(machine, lifecycle.failed(machine, str(error), again=True))
+            self._counters["failed-stops"] += 1
+            log.warning("cannot stop machine %d yet: %s", machine.number, error)
+            return
+        if await self._write(machine, lifecycle.stopped(machine)):
+            self._counters["stopped"] += 1
+            log.info("machine %d is stopped", machine.number)
+
+    async def _stop_unknown(self, provider: Provider, instance: Instance) -> None:
+        async def is_unknown(tx: Transaction) -> bool:
+            machine = await tables.of_uuid(tx, instance.uuid)
+            return machine is None or machine.state is State.STOPPED
+
+        if not await self._database.run(is_unknown, read_only=True):
+            return
+        self._check()
+        log.warning("instance %s (%s) belongs to no machine: stopping it", instance.id, instance.uuid)
+        await provider.stop(instance.uuid)
+        self._counters["unknown-stopped"] += 1
+
+    async def _write(self, before: Machine, after: Machine) -> bool:
+        async def write(tx: Transaction) -> bool:
+            done = await tables.replace(tx, before, after)
+            # A started machine has its files, so the clear text of its agent's first secret is not needed any more.
+            if done and after.state is State.STARTED:
+                await enrolment.forget_secret(tx, after)
+            elif done and after.state is State.STOPPED:
+                await enrolment.revoke_login(tx, after)
+            return done
+
+        return await self._database.run(write)
+
+    async def _sweep(self, provider: Provider) -> None:
+        # List the instances before reading the rows. A row is always written before its instance is created, so an
+        # instance in this list without a row belongs to no machine.
+        listed = {instance.uuid: instance for instance in await provider.list()}
+        self._listed = set(listed)
+        rows = await self._database.run(tables.provided, read_only=True)
+        self._schedule.has_instances = bool(rows or listed)
+        unknown = {uuid: listed[uuid] for uuid in listed.keys() - rows.keys()}
+        for uuid in unknown if await self._unknown.may_be_stopped(provider.name, unknown) else ():
+            if not self._begin(uuid, lambda i=listed[uuid]: self._stop_unknown(provider, i)):  # type: ignore[misc]
+                self._unswept = True  # This stop cannot begin yet. Sweep again when a running request ends.
+        for uuid, machine in rows.items():
+            # The provider may have created an instance after it made the list. So an instance counts as missing only if
+            # its machine was already started at the previous sweep.
+            missing = machine.is_for(provider.name) and uuid not in listed and uuid in self._seen_started
+            if machine.state is State.STARTED and missing:
+                after = lifecycle.lost(machine, LOST.format(machine.instance))
+                if await self._write(machine, after):
+                    self._counters["lost"] += 1
+                    log.warning("machine %d is lost: %s", machine.number, after.reason)
+            elif machine.state is State.LOST and uuid in listed:
+                await self._write(machine, lifecycle.found(machine))
+                log.info("machine %d is no longer lost: %s runs", machine.number, machine.instance)
+        self._seen_started = frozenset(uuid for uuid, machine in rows.items() if machine.state is State.STARTED)
+        if self._machines[State.STOPPED] > 2 * self._pace.keep:
+            await self._database.run(lambda tx: tables.forget_stopped(tx, self._pace.keep))
+
+    async def _to_do(self) -> tuple[Machine, ...]:
+        async def ask(tx: Transaction) -> tuple[tuple[Machine, ...], dict[State, int]]:
+            return await tables.to_do(tx), await tables.counted(tx)
+
+        todo, self._machines = await self._database.run(ask, read_only=True)
+        self._waiting = len(todo)
+        return todo
+
+    async def _let_wait(self, waiting: Iterable[Machine]) -> None:
+        """Record in each machine's row that its provider is not set. Skip machines with a request in progress."""
+        after = {
+            m: lifecycle.waits(m, ANOTHER_PROVIDER.format(m.provider) if m.provider else NO_PROVIDER)
+            for m in waiting
+            if m.uuid not in self._busy
+        }
+
+        async def record_reason(tx: Transaction) -> None:
+            for machine in outdated:
+                await tables.replace(tx, machine, after[machine])
+
+        if outdated := [machine for machine in after if after[machine] != machine]:
+            await self._database.run(record_reason)
+
+    def _log_trouble(self, error: Exception) -> None:
+        reason = f"{type(error).__name__}: {error}"
+        if reason != self._trouble:
+            self._trouble = reason
+            log.warning("%s", reason)
+
+    async def _cancel_all(self) -> None:
+        """Cancel all requests to the provider when the provisioner ends. The provider may still carry them out."""
+        tasks = list(self._busy.values())
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)

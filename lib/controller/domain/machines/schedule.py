@@ -1,0 +1,113 @@
+"""Decides when a provisioner reads its model's machines, and when it asks the provider.
+
+A read of an idle model's database needs a new connection, and a controller may be responsible for a thousand models. So
+the reads become rarer the longer nothing changes. A change of the machines is announced, which wakes the provisioner.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import random
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+
+from controller.domain.providers.interface import Provider, ProviderError
+from dbaccessor import errors
+
+log = logging.getLogger(__name__)
+
+# Models that never had a machine poll the provider in this many time slots. The models in one slot wake up together,
+# so they can share one read of the controller's settings.
+_GROUPS = 40
+
+
+@dataclass(frozen=True)
+class Pace:
+    """The provisioner's intervals, in seconds, and its limits."""
+
+    again: float = 1.0  # The pause before rereading the machines after a wake-up, which may precede the change itself.
+    sweep: float = 15.0  # The pause between two sweeps. A sweep compares the provider's instances with the rows.
+    idle: float = 600.0  # The longest pause between two reads of the rows, and between two sweeps.
+    trouble: float = 0.5  # The pause after an error.
+    spare: float = 600.0  # How long instances without a row keep running after a restore or a forced reconfiguration.
+    calls: int = 8  # The maximum number of concurrent requests to the provider.
+    keep: int = 100  # The number of stopped machines whose rows are kept.
+
+
+class Schedule:
+    """The waits of one provisioner. Each of them ends early if `wake` is set."""
+
+    def __init__(self, pace: Pace, wake: asyncio.Event) -> None:
+        self.next_sweep = 0.0
+        # Whether the last sweep found an instance, or a machine that should have one. Assumed before the first sweep.
+        self.has_instances = True
+        self._pace = pace
+        self._wake = wake
+        self._woken_at = 0.0
+
+    def begin(self) -> None:
+        self.next_sweep = _now()
+        # Backdate the last wake-up, so that `pause` starts at a full sweep interval. Many provisioners may start at
+        # once, and must not all query again a second later.
+        self._woken_at = self.next_sweep - self._pace.sweep
+
+    def take_wake_up(self) -> None:
+        """If `wake` is set, clear it, and make the pauses short again."""
+        if self._wake.is_set():
+            self._wake.clear()
+            self._woken_at = _now()
+            self.next_sweep = min(self.next_sweep, self._woken_at + self._pace.sweep)
+
+    def pause(self) -> float:
+        """Return the pause before the machines are read again. It grows with the time since the last wake-up.
+
+        The reads go on because a wake-up only announces a change, which may be written later. After two sweep intervals
+        that is very unlikely, so the pause then grows faster.
+        """
+        waited = _now() - self._woken_at
+        return min(max(self._pace.again, waited if waited < 2 * self._pace.sweep else 4 * waited), self._pace.idle)
+
+    def plan_sweep(self) -> None:
+        """Set `next_sweep`. Without instances, the interval grows as `pause` does."""
+        self.next_sweep = _now() + (self._pace.sweep if self.has_instances else max(self._pace.sweep, self.pause()))
+
+    async def rest(self, seconds: float) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self._wake.wait()
+
+    async def until_changed(self, provider: Provider, listed: set[str]) -> None:
+        """Wait until the provider lists other uuids than `listed`, at most for `pause`. A sweep is due afterwards."""
+        end = _now() + self.pause()
+        while True:
+            self.next_sweep = min(self.next_sweep, end)
+            await self.rest(self.next_sweep - _now())
+            if self._wake.is_set() or self.next_sweep >= end:
+                return
+            try:
+                if {instance.uuid for instance in await provider.list()} != listed:
+                    return
+            except ProviderError:
+                return  # The sweep reports the error.
+            self.plan_sweep()
+
+    async def until_needed(self, find_provider: Callable[[], Awaitable[Provider | None]]) -> None:
+        """Wait until a model that never had a machine gets one, or the provider lists an instance."""
+        # A controller may become responsible for hundreds of models at once. Spread their requests to the provider.
+        seconds, spacing = random.uniform(0, self._pace.idle), self._pace.idle / _GROUPS
+        while not self._wake.is_set():
+            now = _now()
+            await self.rest((now + seconds) // spacing * spacing - now)
+            seconds = self._pace.idle
+            try:
+                provider = await find_provider()
+                if provider is not None and await provider.list():
+                    return
+            except (errors.DbAccessorError, ProviderError) as error:
+                log.debug("cannot find out whether the provider has instances: %s", error)
+
+
+def _now() -> float:
+    return asyncio.get_running_loop().time()

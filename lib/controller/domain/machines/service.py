@@ -1,0 +1,140 @@
+"""Lists, adds, removes, retries and enrols machines, on any controller. Every call may be repeated."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TypeVar
+
+from controller.api import passwords
+from controller.domain.machines import enrolment, lifecycle, tables
+from controller.domain.machines.enrolment import Enrolment
+from controller.domain.machines.lifecycle import Machine, State
+from controller.domain.models import store
+from controller.domain.models.model import Model, check_uuid
+from controller.domain.models.service import Models
+from dbaccessor import errors
+from dbaccessor.client import retry
+from dbaccessor.client.aio.database import Transaction
+from dbaccessor.client.aio.namespaces import CONTROLLER
+
+# The maximum number of machines that one request may add, so that a typing mistake cannot create a thousand.
+MAX_MACHINES_AT_ONCE = 100
+_DEADLINE_SECONDS = 10.0
+
+_T = TypeVar("_T")
+
+
+class Machines:
+    def __init__(self, models: Models, enrolment: Enrolment) -> None:
+        self._models = models
+        self._enrolment = enrolment
+
+    async def all(self, model: str) -> tuple[Machine, ...]:
+        """Return the model's machines, even stopped ones, in order. `model` is a name or a uuid. Raises Refused."""
+        return await self._run(model, tables.listed)
+
+    async def add(self, model: str, uuids: Sequence[str], *, manual: bool = False) -> tuple[Machine, ...]:
+        """Return the machines with these uuids, and add those that do not exist. Raises Refused."""
+        if len(set(uuids)) < len(uuids):
+            raise errors.Refused("a uuid is given twice: each new machine needs a uuid of its own")
+        if not 0 < len(uuids) <= MAX_MACHINES_AT_ONCE:
+            raise errors.Refused(
+                f"between one and {MAX_MACHINES_AT_ONCE} machines can be added at once, not {len(uuids)}"
+            )
+        for uuid in uuids:
+            check_uuid(uuid)
+
+        async def add(tx: Transaction) -> tuple[Machine, ...]:
+            await store.require_alive(tx)
+            return await tables.add(tx, uuids, manual=manual)
+
+        return await self._run(model, add, provisions=True)
+
+    async def remove(self, model: str, numbers: Sequence[int]) -> tuple[Machine, ...]:
+        """Remove the machines with these numbers, and return them. If this raises Refused, no machine has changed."""
+
+        async def remove(tx: Transaction) -> tuple[Machine, ...]:
+            removed = await tables.remove(tx, numbers)
+            for machine in removed:
+                await enrolment.revoke_login(tx, machine)
+            return removed
+
+        return await self._run(model, remove, provisions=True, revokes=True)
+
+    async def retry(self, model: str, numbers: Sequence[int]) -> tuple[Machine, ...]:
+        """Retry the start of these machines now, and return them. If this raises Refused, no machine has changed."""
+
+        async def retry(tx: Transaction) -> tuple[Machine, ...]:
+            await store.require_alive(tx)
+            return await tables.retry(tx, numbers)
+
+        return await self._run(model, retry, provisions=True)
+
+    async def enrol(self, model: str, number: int) -> str:
+        """Return a new agent.conf for a machine. All earlier secrets of its agent become invalid. Raises Refused."""
+        found = await self._find(model, asyncio.get_running_loop().time() + _DEADLINE_SECONDS)
+        draft = await self._enrolment.draft(found.uuid)
+        if draft is None:
+            raise errors.Refused("there is no API that an agent could log in to: TLS is off")
+        secret = passwords.new_secret()
+
+        async def enrol(tx: Transaction) -> Machine:
+            return await enrolment.replace_secret(tx, number, passwords.hashed_secret(secret))
+
+        return draft.text(await self._run(found.uuid, enrol, revokes=True), secret)
+
+    async def _run(
+        self,
+        model: str,
+        fn: Callable[[Transaction], Awaitable[_T]],
+        *,
+        provisions: bool = False,
+        revokes: bool = False,
+    ) -> _T:
+        """Run `fn` on the model's database. It may write only if it `provisions` machines or `revokes` logins."""
+        deadline, read_only = asyncio.get_running_loop().time() + _DEADLINE_SECONDS, not (provisions or revokes)
+
+        async def attempt() -> _T:
+            found = await self._find(model, deadline, announce=provisions)
+            database = self._models.database(found)
+            try:
+                result = await database.run(fn, read_only=read_only, deadline_seconds=retry.left(deadline))
+            except errors.NoDatabase:  # The model is new, and its workers have not created the database yet.
+                await self._models.make_database(found, deadline_seconds=retry.left(deadline))
+                result = await database.run(fn, read_only=read_only, deadline_seconds=retry.left(deadline))
+            if revokes:
+                await self._models.announce_revoked_login(found)
+            return result
+
+        return await retry.run_idempotent(attempt, deadline)
+
+    async def _find(self, model: str, deadline: float, *, announce: bool = False) -> Model:
+        """Return the model. With `announce`, also tell its provisioner that machines are about to change.
+
+        The announcement is in the database `controller`, and the machines are in the model's own database. One
+        transaction cannot write to both. So the announcement is written first: if this process wrote the machines first
+        and was killed then, the provisioner would not notice them for a long time.
+        """
+
+        async def find(tx: Transaction) -> Model | None:
+            found = await store.find(tx, model)
+            if found is not None and announce:
+                await store.announce_machine_changes(tx, found.uuid)
+            return found
+
+        database = self._models.databases.database(CONTROLLER)
+        found = await database.run(find, read_only=not announce, deadline_seconds=retry.left(deadline))
+        if found is None:
+            raise errors.Refused(f"there is no model {model}")
+        return found
+
+
+async def remove_all(tx: Transaction) -> int:
+    """Remove all machines of a model. Return how many are not stopped yet. Idempotent."""
+    for machine in await tables.listed(tx):
+        after = lifecycle.removed(machine)
+        if after != machine:
+            await tables.replace(tx, machine, after)
+            await enrolment.revoke_login(tx, machine)
+    return sum(machine.state is not State.STOPPED for machine in await tables.listed(tx))

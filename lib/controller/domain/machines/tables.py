@@ -1,0 +1,167 @@
+"""Reads and writes machines as rows of a model's database, inside the caller's transaction."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import msgspec
+
+from controller.domain.machines import lifecycle
+from controller.domain.machines.lifecycle import Machine, NotNow, State, Want
+from dbaccessor import errors
+from dbaccessor.client.aio.transaction import Transaction
+
+# The fields of Machine, in the same order.
+_COLUMNS = "uuid, number, state, reason, manual, attempts, retry_seconds, instance, address, provider"
+# The tag of a machine's agent is this prefix and the machine's number.
+MACHINE_TAG = "machine-"
+
+
+async def listed(tx: Transaction) -> tuple[Machine, ...]:
+    return await _select(tx, "ORDER BY number")
+
+
+async def to_do(tx: Transaction) -> tuple[Machine, ...]:
+    """Return the machines for which a provider has something to do, now or after a delay."""
+    return await _select(
+        tx,
+        "WHERE state IN ('pending', 'starting', 'stopping', 'error') AND manual = 0"
+        " AND (state != 'error' OR retry_seconds IS NOT NULL) ORDER BY number",
+    )
+
+
+async def of_uuid(tx: Transaction, uuid: str) -> Machine | None:
+    return next(iter(await _select(tx, "WHERE uuid = ?", uuid)), None)
+
+
+async def of_numbers(tx: Transaction, numbers: Sequence[int]) -> dict[int, Machine]:
+    """Return the machines with these numbers, by number. Unknown numbers are left out."""
+    found = await _select(tx, "WHERE number IN (SELECT value FROM json_each(?))", msgspec.json.encode(numbers).decode())
+    return {machine.number: machine for machine in found}
+
+
+async def provided(tx: Transaction) -> dict[str, Machine]:
+    """Return the machines that may have an instance at a provider, by uuid."""
+    return {machine.uuid: machine for machine in await _select(tx, "WHERE state != 'stopped' AND manual = 0")}
+
+
+async def counted(tx: Transaction) -> dict[State, int]:
+    """Return the number of machines in each state, 0 for a state without machines."""
+    found = (await tx.query("SELECT state, count(*) FROM machine GROUP BY state")).rows
+    return dict.fromkeys(State, 0) | {State(state): count for state, count in found}
+
+
+async def forget_stopped(tx: Transaction, keep: int) -> None:
+    """Delete the rows of stopped machines, except the latest `keep`. A stopped machine never changes again."""
+    await tx.execute(
+        "DELETE FROM machine WHERE state = 'stopped' AND number NOT IN "
+        "(SELECT number FROM machine WHERE state = 'stopped' ORDER BY number DESC LIMIT ?)",
+        (keep,),
+    )
+
+
+async def swept_epoch(tx: Transaction, provider: str) -> int:
+    """Return the latest epoch whose grace period for this provider's unknown instances is over, or 1 if there is none.
+
+    An unknown instance has no row in the table `machine`. `UnknownInstances` does not stop it during the grace period.
+    """
+    rows = (await tx.query("SELECT epoch FROM machine_sweep WHERE provider = ?", (provider,))).rows
+    return int(rows[0][0]) if rows else 1
+
+
+async def note_swept(tx: Transaction, provider: str, epoch: int) -> None:
+    """Record that this epoch's grace period is over, so this provider's instances without a row may be stopped."""
+    await tx.execute(
+        "INSERT INTO machine_sweep (provider, epoch) VALUES (?, ?)"
+        " ON CONFLICT (provider) DO UPDATE SET epoch = excluded.epoch",
+        (provider, epoch),
+    )
+
+
+async def add(tx: Transaction, uuids: Sequence[str], *, manual: bool = False) -> tuple[Machine, ...]:
+    """Return the machines with these uuids, and add those that do not exist. This may be repeated."""
+    found = [await of_uuid(tx, uuid) for uuid in uuids]
+    missing = [uuid for uuid, machine in zip(uuids, found, strict=True) if machine is None]
+    (first,) = (await tx.query("SELECT numbers_used FROM machine_count WHERE id = 1")).one()
+    added = {uuid: lifecycle.new(uuid, first + i, manual=manual) for i, uuid in enumerate(missing)}
+    for machine in added.values():
+        values = (*msgspec.to_builtins(machine).values(),)
+        await tx.execute(f"INSERT INTO machine ({_COLUMNS}) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", values)
+    if added:
+        # A number is never reused, even after its machine was removed.
+        await tx.execute("UPDATE machine_count SET numbers_used = ? WHERE id = 1", (first + len(added),))
+    return tuple(machine or added[uuid] for uuid, machine in zip(uuids, found, strict=True))
+
+
+async def remove(tx: Transaction, numbers: Sequence[int]) -> tuple[Machine, ...]:
+    """Mark these machines as stopping or stopped, and return them. Raises Refused, which names any unknown numbers."""
+    return await _change(tx, await _numbered(tx, numbers), lifecycle.removed)
+
+
+async def retry(tx: Transaction, numbers: Sequence[int]) -> tuple[Machine, ...]:
+    """Mark these machines for an immediate retry, and return them. Raises Refused if one cannot be retried."""
+    found = await _numbered(tx, numbers)
+    try:
+        return await _change(tx, found, lifecycle.retried)
+    except NotNow:
+        others = [m for m in found if m.state is not State.ERROR and m.wants is not Want.START]
+        states = ", ".join(f"machine {m.number} is {'manual' if m.manual else m.state}" for m in others)
+        raise errors.Refused(f"only a machine in error is tried again: {states}") from None
+
+
+async def _numbered(tx: Transaction, numbers: Sequence[int]) -> list[Machine]:
+    by_number = await of_numbers(tx, numbers)
+    unknown = [number for number in numbers if number not in by_number]
+    if unknown:
+        raise errors.Refused(f"there is no machine {', '.join(map(str, unknown))}")
+    return [by_number[number] for number in dict.fromkeys(numbers)]
+
+
+async def _change(
+    tx: Transaction, found: Sequence[Machine], change: Callable[[Machine], Machine]
+) -> tuple[Machine, ...]:
+    afters = [change(before) for before in found]
+    for before, after in zip(found, afters, strict=True):
+        if after != before:
+            await replace(tx, before, after)
+    return tuple(afters)
+
+
+async def agent_logged_in(tx: Transaction, tag: str, address: str) -> None:
+    """Record that the agent with this tag has logged in from `address`, and has a secret of its own."""
+    number = tag.removeprefix(MACHINE_TAG)
+    if number == tag or not number.isdecimal():
+        return
+    # Keep the row, but empty its secret. Without the row, a repeated start would create a new secret, and the agent's
+    # own secret would become invalid.
+    await tx.execute(
+        "UPDATE machine_enrolment SET secret = '' WHERE uuid IN (SELECT uuid FROM machine WHERE number = ?)",
+        (int(number),),
+    )
+    for machine in await _select(tx, "WHERE number = ?", int(number)):
+        if machine.manual and machine.state is not State.STOPPED:
+            await replace(tx, machine, lifecycle.agent_logged_in(machine, address))
+
+
+async def replace(tx: Transaction, before: Machine, after: Machine) -> bool:
+    """Write `after` if the row still has the state and attempts of `before`. Return whether it was written."""
+    result = await tx.execute(
+        "UPDATE machine SET state = ?, reason = ?, attempts = ?, retry_seconds = ?, instance = ?, address = ?, "
+        "provider = ? "
+        "WHERE uuid = ? AND state = ? AND attempts = ?",
+        (
+            *(after.state.value, after.reason, after.attempts, after.retry_seconds, after.instance, after.address),
+            after.provider,
+            *(before.uuid, before.state.value, before.attempts),
+        ),
+    )
+    return result.rows_affected > 0
+
+
+async def _select(tx: Transaction, rest: str, *params: str | int) -> tuple[Machine, ...]:
+    rows: Sequence[Sequence[Any]] = (await tx.query(f"SELECT {_COLUMNS} FROM machine {rest}", params)).rows
+    return tuple(
+        Machine(uuid, number, State(state), reason, bool(manual), *others)
+        for uuid, number, state, reason, manual, *others in rows
+    )

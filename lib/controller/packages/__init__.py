@@ -1,1 +1,0 @@
-"""Installs the operator's packages of workers on all controllers. Begin with `controller.packages.installer`."""

@@ -1,0 +1,165 @@
+"""Decides which plugin packages may run their manifolds in this process.
+
+A process cannot unload code, and its restart may have to wait. So a package runs only while the database says that its
+wheels are installed, or on trial here, and that it has not crashed the controllers too often.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import functools
+import logging
+import math
+from collections.abc import Callable, Collection
+from importlib import metadata
+from typing import Any, TypeVar, cast
+
+from controller.domain.models.service import Models
+from controller.engine import Missing
+from controller.node import Databases
+from controller.plugins import crashes, loaded, loader
+from controller.plugins.folder import Folder
+from controller.plugins.isolation import Compartment
+from controller.plugins.patches import Patcher
+from controller.plugins.rollout import MAX_CRASHES, Rollout, are_too_many
+from controller.plugins.store import RolloutStore
+from controller.poller import Poller
+
+log = logging.getLogger(__name__)
+
+_T = TypeVar("_T")
+
+# No manifold starts on an older reading of the rollout: this controller may have been cut off during a change.
+_FRESH_SECONDS = 3.0
+_UNKNOWN = "the installed release is not known yet"
+
+
+class Admission(Poller):
+    """`bounce` is `Health.bounce`. Call `prepare` before plugins are imported."""
+
+    without = "no manifold of an installed package can start"
+
+    def __init__(self, folder: Folder, bounce: Callable[[str, bool], None]) -> None:
+        self._folder = folder
+        self._bounce = bounce
+        self._dependencies = loaded.dependencies(folder.loaded_path)
+        self._crashes = crashes.Crashes(folder.path, folder.loaded)
+        self._packages: dict[str, _Package] = {}
+        self._rollout = Rollout()
+
+    def prepare(self) -> None:
+        """Learn from the previous process's crash, and watch for one of this process."""
+        points = [point for group in loader.GROUPS for point in metadata.entry_points(group=group)]
+        names = set(map(loader.package_of, points))
+        places = {**loaded.places(points), **{Compartment(name).file: name for name in names}}
+        if len(self._dependencies) == 1:
+            places[f"{self._folder.loaded_path}/"] = next(iter(self._dependencies))
+        self._crashes.examine({} if self._folder.has_lost_trial else places)
+        if points:
+            self._crashes.watch(places)
+
+    def compartment(self, name: str) -> Compartment:
+        if name not in self._packages:
+            problem = None
+            if are_too_many(self._crashes.times.get(name, ())):
+                remedy = f"to switch it on, delete {self._crashes.file}, and restart controllerd"
+                problem = f"it has crashed controllerd {MAX_CRASHES} times, and is switched off: {remedy}"
+            patcher = Patcher(self._is_settled, self._note) if name in self._dependencies else None
+            self._packages[name] = _Package(name, problem, patcher)
+        return self._packages[name]
+
+    def affected_by(self, wheels: Collection[str]) -> set[str]:
+        """Return the packages that may use one of the wheels with these names."""
+        return {name for name, used in self._dependencies.items() if not used.isdisjoint(wheels)}
+
+    async def follow(self, store: RolloutStore) -> None:
+        """Follow the rollout until cancelled."""
+        self._store = store
+        if self._dependencies:
+            await self.run()
+
+    async def poll(self) -> bool:
+        rollout = await self._store.read()
+        if self._folder.trial is None and rollout.installed.digest == self._folder.loaded:
+            self._folder.wheels = rollout.installed.wheels  # 0.3.0 did not record them.
+        for wheel in self._folder.wheels or ():
+            if (times := self._crashes.times.get(wheel.name)) is not None:
+                rollout = await self._store.change(functools.partial(Rollout.add_crashes, wheel=wheel, times=times))
+                self._crashes.forget(wheel.name)
+        self._rollout, self.poll_seconds = rollout, 1.0 if rollout.turn is None else 0.25
+        self._decide()
+        return True
+
+    def _decide(self) -> None:
+        """Stop and start the packages' manifolds, by the rollout that was just read."""
+        fresh_until = asyncio.get_running_loop().time() + _FRESH_SECONDS
+        rollout, trial, wheels = self._rollout, self._folder.trial, self._folder.wheels
+        is_tried = trial is not None and rollout.candidate == trial
+        allowed = (rollout.target if is_tried else rollout.installed).wheels
+        outdated = self.affected_by(self._dependencies if wheels is None else [w.name for w in {*wheels} - {*allowed}])
+        crashing = {w.name for w in wheels or () if are_too_many(rollout.crashes.get(w.sha256, ()))}
+        for name, package in self._packages.items():
+            if package.patcher is None:
+                continue
+            package.fresh_until, package.is_crashing = fresh_until, name in crashing - outdated
+            refusal = "this version is not the installed one" if name in outdated else package.switched_off
+            if refusal not in (None, package.refusal):
+                log.warning("the manifolds of %s do not run: %s", name, refusal)
+            if has_due_patches := bool(package.patcher.waiting) and self._is_settled():
+                package.patcher.waiting.clear()  # The restarted worker calls `create` again.
+            if refusal != package.refusal or package.has_met_old_reading or has_due_patches:
+                package.refusal, package.has_met_old_reading = refusal, False
+                self._bounce(name, refusal is None and not has_due_patches)
+
+    def _is_settled(self) -> bool:
+        return self._rollout.installed.digest == self._folder.loaded and not self._rollout.behind
+
+    async def _note(self, subject: str, text: str | None) -> None:
+        trial = self._folder.trial
+        if trial is not None and self._rollout.note_patch(trial.id, subject, text) != self._rollout:
+            self._rollout = await self._store.change(lambda r: r.note_patch(trial.id, subject, text))
+
+
+class _Package(Compartment):
+    """A package from controllerd's own environment has no `patcher`, and is no part of any release."""
+
+    def __init__(self, name: str, import_problem: str | None, patcher: Patcher | None) -> None:
+        super().__init__(name)
+        self.patcher = patcher
+        self.refusal: str | None = None if patcher is None else _UNKNOWN
+        self.fresh_until = math.inf
+        self.is_crashing = self.has_met_old_reading = False
+        self._import_problem = import_problem
+        self._databases: tuple[Databases, Databases] | None = None
+        self._models: tuple[Models, Models] | None = None
+
+    @property
+    def import_problem(self) -> str | None:
+        return self._import_problem
+
+    @property
+    def switched_off(self) -> str | None:
+        remedy = f"to switch it on, install {self.package} again"
+        return f"it has crashed controllerd {MAX_CRASHES} times; {remedy}" if self.is_crashing else None
+
+    def admit(self) -> None:
+        if self.refusal is not None:
+            raise Missing(self.refusal)
+        if asyncio.get_running_loop().time() > self.fresh_until:
+            self.has_met_old_reading = True
+            raise Missing(_UNKNOWN)
+
+    def adapt(self, found: _T) -> _T:
+        if self.patcher is not None and isinstance(found, Models):  # A model's manifolds reach the databases here.
+            if self._models is None or self._models[0] is not found:
+                self._models = found, copy.copy(found)
+                self._models[1].databases = self.adapt(found.databases)
+            return cast(_T, self._models[1])
+        if self.patcher is None or not isinstance(found, Databases):
+            return found
+        if self._databases is None or self._databases[0] is not found:  # A gate compares its inputs by identity.
+            own = copy.copy(found)
+            own.create = functools.partial(self.patcher.create, cast(Any, found))
+            self._databases = found, own
+        return cast(_T, self._databases[1])

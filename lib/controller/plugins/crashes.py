@@ -1,0 +1,100 @@
+"""Finds out which plugin package has crashed controllerd, and remembers that until the database knows it.
+
+The only evidence is the stack of the thread that has crashed or called `os._exit`. So a kill, a power loss or a crash
+of the node counts against no package.
+"""
+
+from __future__ import annotations
+
+import faulthandler
+import logging
+import os
+import re
+import sys
+import traceback
+from collections.abc import Collection, Mapping
+from pathlib import Path
+from typing import Final, NoReturn
+
+import msgspec
+
+from controller.plugins.rollout import MAX_CRASHES
+from dbaccessor.support import decoding, files
+
+log = logging.getLogger(__name__)
+
+_STACK: Final = re.compile(r"^Current thread .*\n((?:  .*\n?)*)", re.MULTILINE)
+
+
+class _Noted(msgspec.Struct, frozen=True):
+    digest: str = ""  # Of the release that was loaded.
+    times: dict[str, tuple[float, ...]] = {}
+
+
+def culprit(dump: str, places: Mapping[str, str]) -> str | None:
+    """Return the package of the innermost frame that has one. `places` maps beginnings of file names to packages."""
+    stack = _STACK.search(dump)
+    for file in re.findall(r'File "(.*)", line', stack[1] if stack else ""):
+        for place, package in places.items():
+            if file.startswith(place):
+                return package
+    return None
+
+
+class Crashes:
+    """`times` has the crashes of each package in the release `digest`. A disk error only costs this knowledge."""
+
+    def __init__(self, folder: Path, digest: str) -> None:
+        self.file = folder / "crashes.json"
+        self._dump = folder / "crash.txt"
+        self._digest = digest
+        try:
+            noted = decoding.from_json(self.file.read_bytes(), _Noted)
+        except (OSError, msgspec.DecodeError):
+            noted = _Noted()
+        self.times = noted.times if noted.digest == digest else {}
+
+    def examine(self, places: Mapping[str, str]) -> None:
+        """Copy the previous process's dump into the log, and count it against its culprit."""
+        try:
+            dump, time = self._dump.read_text(errors="replace"), self._dump.stat().st_mtime
+            self._dump.unlink()
+        except OSError:
+            return
+        if dump:
+            package = culprit(dump, places)
+            log.error("controllerd had crashed%s:", "" if package is None else f" in plugin {package}")
+            print(dump, file=sys.stderr, flush=True)
+            if package is not None:
+                self.times[package] = (*self.times.get(package, ()), time)[-MAX_CRASHES:]
+                self._save()
+
+    def watch(self, places: Collection[str]) -> None:
+        """Send this process's crash dump to a file, for the next process."""
+        try:
+            self._dump.parent.mkdir(mode=0o700, exist_ok=True)
+            file = os.open(self._dump, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
+        except OSError as error:
+            log.warning("a plugin that crashes controllerd cannot be switched off: %s", error)
+            return
+        pid, original = os.getpid(), os._exit
+
+        def leave(status: int) -> NoReturn:
+            stack = (frame.f_code.co_filename for frame, _ in traceback.walk_stack(sys._getframe()))
+            if os.getpid() == pid and any(name.startswith(tuple(places)) for name in stack):
+                faulthandler.dump_traceback(file)
+            original(status)
+
+        faulthandler.enable(file)
+        os.register_at_fork(after_in_child=faulthandler.disable)
+        os._exit = leave
+
+    def forget(self, package: str) -> None:
+        del self.times[package]
+        self._save()
+
+    def _save(self) -> None:
+        try:
+            files.replace(self.file, msgspec.json.encode(_Noted(self._digest, self.times)))
+        except OSError as error:
+            log.warning("the crashes of plugins are not saved: %s", error)

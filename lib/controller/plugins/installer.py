@@ -1,0 +1,229 @@
+"""The worker that brings this controller to the release in the database, by a restart when its turn has come.
+
+The first controller tries a candidate. A restarted controller holds no lease, so it would never start a single-instance
+worker. The others therefore step aside for some seconds, and it becomes responsible. If no worker of a plugin then
+fails, the candidate counts as installed, and the others follow one by one. Otherwise it goes back.
+
+A controller that lacks installed wheels leaves the leases to one that has them, so that their workers run.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from controller.controllerd.health import Health
+from controller.domain.history import events
+from controller.plugins import import_check
+from controller.plugins.admission import Admission
+from controller.plugins.folder import Folder
+from controller.plugins.rollout import Progress, Release, Rollout
+from controller.plugins.store import RolloutStore
+from controller.poller import Poller
+from controller.unit import hold
+from dbaccessor import errors
+from dbaccessor.status import Cluster, Status, Workers
+
+log = logging.getLogger(__name__)
+
+NAME: Final = "package-installer"
+
+_STEP_ASIDE_SECONDS = 5.0
+_DEFER_SECONDS = 2.0
+_LEASE_SECONDS = 15.0
+_PROBATION_SECONDS = 5.0
+# A turn covers the download, the import check, the restart and the trial, which all have shorter limits.
+_TURN_SECONDS = 300.0
+_RETRY_SECONDS = 60.0
+_REJECTION_SHOWN_SECONDS = 24 * 3600.0
+_BUSY_POLL_SECONDS = 0.25
+_IDLE_POLL_SECONDS = 1.0
+
+
+class Installer(Poller):
+    """`status` returns the status document. `restart` makes controllerd stop in order, and start again."""
+
+    without = "the installed workers are not up to date"
+
+    def __init__(
+        self,
+        *,
+        store: RolloutStore,
+        folder: Folder,
+        admission: Admission,
+        health: Health,
+        state_dir: Path,
+        controller_id: str,
+        status: Callable[[], Status],
+        restart: Callable[[], None],
+    ) -> None:
+        self._store = store
+        self._folder = folder
+        self._admission = admission
+        self._health = health
+        self._state_dir = state_dir
+        self._id = controller_id
+        self._status = status
+        self._restart = restart
+        self._rollout = Rollout()
+        self._stepped_aside_for: str | None = None
+        self._retry_at = self._hand_over_at = 0.0
+        self._turn_since = 0.0
+
+    @property
+    def workers(self) -> Workers:
+        """What the status says about the rollout."""
+        own, rejection = self._rollout.controllers.get(self._id, Progress()), self._rollout.rejection
+        if own.note is not None:
+            text = f"the installed workers do not run here: {own.note}"
+            return Workers(problem=text) if own.has_failed else Workers(note=f"new workers wait: {own.note}")
+        is_recent = rejection is not None and time.time() - rejection.time < _REJECTION_SHOWN_SECONDS
+        if rejection is not None and is_recent and rejection.controller_id == self._id:
+            return Workers(note=f"went back from {rejection.release}: {rejection.reason}")
+        return Workers()
+
+    async def run(self) -> None:
+        async with asyncio.TaskGroup() as group:  # One `poll` may take a minute, which the admission must not wait for.
+            group.create_task(self._admission.follow(self._store))
+            await super().run()
+
+    async def poll(self) -> bool:
+        rollout, now = await self._store.read(), asyncio.get_running_loop().time()
+        if (rollout.turn, rollout.target) != (self._rollout.turn, self._rollout.target):
+            self._turn_since = now
+        self._rollout, target = rollout, rollout.target
+        self.poll_seconds = _IDLE_POLL_SECONDS if rollout.turn is None else _BUSY_POLL_SECONDS
+        self._defer_to_current(rollout, now)
+        if (trial := self._folder.trial) is not None:
+            await self._judge(trial)
+        elif rollout.turn not in (None, self._id):
+            await self._yield_to(rollout, now)
+        elif (reason := self._folder.failure_of(target)) is not None and rollout.candidate is not None:
+            await self._reject(target, self._id, reason)
+        elif rollout.candidate is None and self._folder.loaded == target.digest:
+            if self._health.ready:
+                await self._report(None)
+        elif reason is not None:
+            await self._report(reason, has_failed=True)
+        elif (reason := self._restart_problem()) is not None:
+            await self._report(reason)
+        elif now >= self._retry_at:
+            await self._take_turn(target)
+        return True
+
+    def _defer_to_current(self, rollout: Rollout, now: float) -> None:
+        if (leases := self._health.leases) is None:
+            return
+        lacks = self._folder.loaded != rollout.installed.digest and self._folder.trial is None
+        lacks = lacks and not {*rollout.installed.wheels} <= {*(self._folder.wheels or ())}
+        current = rollout.controllers.keys() - {*rollout.behind, self._id}
+        defers = lacks and any(member.answers and member.controller_id in current for member in self._cluster().members)
+        leases.defer_seconds = _DEFER_SECONDS if defers else 0.0
+        if defers and leases.holds_any and now >= self._hand_over_at:
+            log.info("giving up all leases, because other controllers run %s already", rollout.installed)
+            self._hand_over_at = now + _RETRY_SECONDS
+            leases.step_aside(_DEFER_SECONDS)
+
+    def _cluster(self) -> Cluster:
+        return self._status().cluster or Cluster()
+
+    async def _yield_to(self, rollout: Rollout, now: float) -> None:
+        leases, other = self._health.leases, rollout.turn
+        if rollout.attempt not in (None, self._stepped_aside_for) and leases is not None:
+            log.info("giving up all leases, so that controller %s can try %s", other, rollout.candidate)
+            self._stepped_aside_for = rollout.attempt
+            leases.step_aside(_STEP_ASIDE_SECONDS)
+        if other is not None and (other not in rollout.controllers or now - self._turn_since >= _TURN_SECONDS):
+            await self._reject(rollout.target, other, "it has not returned from its restart")
+            await self._store.change(lambda r: replace(r, turn=None, attempt=None) if r.turn == other else r)
+
+    def _restart_problem(self) -> str | None:
+        if (self._state_dir / hold.RESTART_DUE).exists():
+            return "a refresh is pending"  # A restart would also load the charm's new code, out of its turn.
+        cluster = self._cluster()
+        return "there is no leader" if cluster.leader is None else cluster.restart_problem()
+
+    async def _take_turn(self, target: Release) -> None:
+        taken = await self._store.change(lambda r: replace(r, turn=r.turn or self._id) if r.target == target else r)
+        if taken.turn != self._id or taken.target != target:
+            return
+        try:
+            if target.wheels:
+                contents = [await self._store.content(wheel) for wheel in target.wheels]
+                folder = await asyncio.to_thread(self._folder.unpack, target, contents)
+                await import_check.check(folder, self._folder.loaded_path, needs_plugins=False)
+        except errors.LATER:
+            raise
+        except errors.Refused as error:
+            self._folder.fail(target.id, str(error))
+            return
+        except OSError as error:
+            self._retry_at = asyncio.get_running_loop().time() + _RETRY_SECONDS
+            await self._report(str(error), has_failed=True)
+            raise
+        present = await self._store.read()  # On a slow machine, the turn may have expired meanwhile.
+        if (present.turn, present.target) == (self._id, target) and self._restart_problem() is None:
+            log.info("restarting with %s", target)
+            self._folder.begin_trial(target)
+            await self._restart_now()
+
+    async def _judge(self, trial: Release) -> None:
+        """End the trial of this process, unless its workers are still starting."""
+        # Only the packages that the trial changes count. So the outage of another package does not veto it.
+        changed = self._admission.affected_by(self._folder.changed)
+        rollout, problem = self._rollout, self._health.import_problem(changed)
+        is_first = rollout.candidate == trial and rollout.turn == self._id
+        if not is_first and trial != rollout.installed:
+            problem = "the change was given up meanwhile"
+        if problem is None and not self._health.ready:
+            return
+        # A removal, which 0.3.0 makes a candidate too, needs no probation.
+        if problem is None and is_first and not {*trial.wheels} <= {*rollout.installed.wheels}:
+            attempt = secrets.token_hex(4)
+            await self._store.change(lambda r: replace(r, attempt=attempt) if r.candidate == trial else r)
+            problem = await self._watch_plugins(changed)
+        if problem is not None:
+            self._folder.fail(trial.id, problem)
+            if rollout.turn == self._id:
+                await self._restart_now()  # The next process reports the failure.
+            return
+        await self._store.change(lambda r: r.accept(trial.id))
+        self._folder.accept()
+        self._record(f"controller {self._id} runs {trial}")
+
+    async def _watch_plugins(self, packages: set[str]) -> str | None:
+        """Return the first failure of a plugin, until the probation ends. It begins with the first lease."""
+        clock = asyncio.get_running_loop()
+        end, has_held = clock.time() + _LEASE_SECONDS, False
+        while (problem := self._health.plugin_problem(packages)) is None and clock.time() < end:
+            if not has_held and (leases := self._health.leases) is not None and leases.holds_any:
+                end, has_held = clock.time() + _PROBATION_SECONDS, True
+            await asyncio.sleep(_BUSY_POLL_SECONDS)
+        if problem is None and not has_held:
+            return "no lease was given up, so the workers could not be tried; all controllers must run 0.3.0 or later"
+        return problem
+
+    async def _restart_now(self) -> None:
+        self._restart()
+        await asyncio.Event().wait()  # The engine cancels this worker.
+
+    async def _reject(self, release: Release, controller_id: str, reason: str) -> None:
+        now = time.time()
+        rejection = (await self._store.change(lambda r: r.reject(release.id, controller_id, reason, now))).rejection
+        if rejection is not None and rejection.time == now:
+            self._record(str(rejection))
+
+    async def _report(self, note: str | None, *, has_failed: bool = False) -> None:
+        progress = Progress(self._folder.loaded, note, has_failed)
+        if self._rollout.report(self._id, progress) != self._rollout and self._id in self._rollout.controllers:
+            self._rollout = await self._store.change(lambda r: r.report(self._id, progress))
+
+    def _record(self, text: str) -> None:
+        events.spool(self._state_dir, events.new(events.Kind.WORKERS, text))

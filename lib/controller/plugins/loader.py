@@ -1,0 +1,164 @@
+"""Loads plugins: packages that add manifolds through an entry-point group. See docs/how-to/write-a-manifold.md.
+
+A plugin that cannot be used is left out, and the log and the engine's report say why.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass, field
+from importlib import metadata
+from typing import Any, Final
+
+from packaging.utils import canonicalize_name
+
+from controller.engine import EngineError, Manifold, Manifolds, engine
+from controller.engine.manifold import check
+from controller.plugins.isolation import Compartment, Exited
+
+log = logging.getLogger(__name__)
+
+CONTROLLER_GROUP: Final = "ha_controller.manifolds"
+MODEL_GROUP: Final = "ha_controller.model_manifolds"
+GROUPS: Final = (CONTROLLER_GROUP, MODEL_GROUP)
+
+
+@dataclass
+class _Plugin:
+    """One entry point. `make` is None if the import failed. `why` is the reason why the plugin is not used, else ""."""
+
+    name: str
+    source: str
+    compartment: Compartment
+    make: Callable[..., Any] | None = None
+    why: str = ""
+    manifolds: tuple[str, ...] = ()
+    of_all_tables: set[str] = field(default_factory=set)  # Each model may have manifolds of other names.
+    logged: str = ""
+    is_in_conflict: bool = False
+
+
+class Plugins:
+    """The plugins of one group, imported once. `compartment` returns the Compartment for a package's name."""
+
+    def __init__(
+        self,
+        group: str,
+        entry_points: Iterable[metadata.EntryPoint] | None = None,
+        compartment: Callable[[str], Compartment] = Compartment,
+    ) -> None:
+        found = metadata.entry_points(group=group) if entry_points is None else entry_points
+        self._group = group
+        ordered = sorted(found, key=lambda point: (point.name, point.value))
+        self._plugins = [_load(point, compartment(package_of(point))) for point in ordered]
+        for plugin in self._plugins:
+            if plugin.why:
+                self._log_refusal(plugin)
+
+    def merge(self, table: Manifolds, *arguments: object) -> dict[str, Manifold]:
+        """Call each plugin with `arguments`. Return `table` plus the manifolds of every usable plugin.
+
+        A plugin may need the manifolds of another plugin. The order of the plugins does not matter.
+        """
+        merged = dict(table)
+        waiting = [(plugin, offered) for plugin in self._plugins if (offered := self._make(plugin, arguments))]
+        while waiting:
+            still = [(plugin, offered) for plugin, offered in waiting if not self._fits(plugin, offered, merged)]
+            if len(still) == len(waiting):
+                for plugin, _ in still:
+                    self._log_refusal(plugin)
+                break
+            waiting = still
+        return merged
+
+    def refusals(self, packages: Collection[str] | None = None) -> list[str]:
+        """Return why plugins are not used: all, or those of these packages and those that these may have displaced."""
+        return [
+            f"plugin {plugin.name} is not used: {plugin.why}"
+            for plugin in self._plugins
+            if plugin.why
+            and (packages is None or plugin.compartment.package in packages or (packages and plugin.is_in_conflict))
+        ]
+
+    def switched_off(self) -> list[str]:
+        reasons = ((plugin.name, plugin.compartment.switched_off) for plugin in self._plugins)
+        return [f"plugin {name} is switched off: {reason}" for name, reason in reasons if reason is not None]
+
+    def manifolds(self, packages: Collection[str]) -> set[str]:
+        return {name for each in self._plugins if each.compartment.package in packages for name in each.of_all_tables}
+
+    def report(self) -> dict[str, dict[str, Any]]:
+        return {
+            plugin.name: {
+                "source": plugin.source,
+                "state": "refused" if why else "in use",
+                "manifolds": list(plugin.manifolds),
+                **({"why": why} if why else {}),
+            }
+            for plugin, why in ((each, each.compartment.switched_off or each.why) for each in self._plugins)
+        }
+
+    def _make(self, plugin: _Plugin, arguments: tuple[object, ...]) -> dict[str, Manifold] | None:
+        if plugin.make is None:
+            return None
+        try:
+            offered = plugin.compartment.call(plugin.make, *arguments)
+            if not isinstance(offered, Mapping) or not all(
+                isinstance(name, str) and isinstance(manifold, Manifold) for name, manifold in offered.items()
+            ):
+                raise TypeError(f"it returned {type(offered).__name__}, not a mapping of names to Manifolds")
+            return {name: plugin.compartment.house(manifold) for name, manifold in offered.items()}
+        except Exception as error:  # noqa: BLE001 - An error in a plugin leaves out only that plugin.
+            plugin.why = _sentence(error)
+            self._log_refusal(plugin, error)
+            return None
+
+    def _log_refusal(self, plugin: _Plugin, error: BaseException | None = None) -> None:
+        """Log why a plugin is not used. Log each reason once, not for every model."""
+        if plugin.why != plugin.logged:
+            plugin.logged = plugin.why
+            log.error("%s %s is not used: %s", self._group, plugin.name, plugin.why, exc_info=error)
+
+    @staticmethod
+    def _fits(plugin: _Plugin, offered: dict[str, Manifold], merged: dict[str, Manifold]) -> bool:
+        """Add the plugin's manifolds to `merged` if their names are free and their inputs valid. Else set `why`."""
+        taken = sorted(set(offered) & set(merged))
+        try:
+            if taken:
+                raise EngineError(f"{', '.join(taken)}: there is a manifold of that name already")
+            check({**merged, **offered})
+        except Exception as error:  # noqa: BLE001 - A plugin's Manifold may have wrong values, such as None for inputs.
+            plugin.why = str(error) if isinstance(error, EngineError) else engine.sentence(error)
+            plugin.manifolds, plugin.is_in_conflict = (), bool(taken)
+            return False
+        merged.update(offered)
+        plugin.of_all_tables.update(offered)
+        plugin.why, plugin.manifolds = "", tuple(sorted(offered))
+        return True
+
+
+def package_of(entry_point: metadata.EntryPoint) -> str:
+    """Return the normalized name of the entry point's distribution, or its own name if that cannot be read."""
+    name = None
+    with contextlib.suppress(UnicodeError):
+        name = None if entry_point.dist is None else entry_point.dist.metadata.json.get("name")
+    return canonicalize_name(str(name or entry_point.name))
+
+
+def _sentence(error: Exception) -> str:
+    return str(error) if isinstance(error, Exited) else engine.sentence(error)
+
+
+def _load(entry_point: metadata.EntryPoint, compartment: Compartment) -> _Plugin:
+    plugin = _Plugin(entry_point.name, entry_point.value, compartment, why=compartment.import_problem or "")
+    if plugin.why:
+        return plugin
+    try:
+        plugin.make = compartment.call(entry_point.load)
+        if not callable(plugin.make):
+            raise TypeError(f"{entry_point.value} is no function")
+    except Exception as error:  # noqa: BLE001 - As above.
+        plugin.make, plugin.why = None, _sentence(error)
+    return plugin

@@ -1,0 +1,109 @@
+"""Applies a plugin's schema patches, and holds back those that would break its previous version while that may run.
+
+A patch waits if it begins with `-- needs version N`, or if it removes a table or a column. A plugin's versions are not
+controllerd's, so N is not compared with anything, and the database does not record it.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any
+
+from controller.plugins.rollout import HAS_RUN
+from dbaccessor import errors
+from dbaccessor.client.aio import schema
+from dbaccessor.client.aio.database import Transaction
+from dbaccessor.client.aio.namespaces import Databases, check_name
+from dbaccessor.schema import Patch
+from dbaccessor.sql import tokens
+
+log = logging.getLogger(__name__)
+
+_COLUMNS = (
+    "SELECT lower(t.name), lower(c.name) FROM sqlite_schema AS t, pragma_table_xinfo(t.name) AS c"
+    " WHERE t.type = 'table' AND t.name NOT LIKE 'sqlite\\_%' ESCAPE '\\'"
+)
+
+
+class _RolledBack(Exception):
+    pass
+
+
+class Patcher:
+    """`is_settled` says whether all controllers run this release. `note` gets what became of a patch before that."""
+
+    def __init__(self, is_settled: Callable[[], bool], note: Callable[[str, str | None], Awaitable[None]]) -> None:
+        self.waiting: set[str] = set()  # The databases with a patch that waits.
+        self._is_settled = is_settled
+        self._note = note
+        self._reasons: dict[tuple[str, int, str], str | None] = {}
+
+    async def create(
+        self, databases: Databases, name: str, patches: Sequence[Patch] = (), **options: Any
+    ) -> tuple[Patch, ...]:
+        """Do as `Databases.create` does."""
+        check_name(name)
+        schema.check_numbers(patches)
+        plain = [dataclasses.replace(patch, needs=0) for patch in patches]
+        is_settled = self._is_settled()
+        done = len(patches) if is_settled else await _count_done(databases, name)
+        for position, patch in enumerate(patches[done:], done):
+            subject = f"patch {patch.name} of database {name}"
+            if done and (reason := await self._reason_to_wait(databases, name, patch)) is not None:
+                await self._note(subject, f"has not run, because {reason}: it waits until after the trial")
+                await databases.create(name, plain[:position], **options)
+                if name not in self.waiting:
+                    log.info("%s waits until all controllers run this release, because %s", subject, reason)
+                self.waiting.add(name)
+                return tuple(patches[position:])
+            await self._note(subject, HAS_RUN)  # Beforehand, because this process may crash.
+            try:
+                await databases.create(name, plain[: position + 1], **options)
+            except errors.Refused:
+                await self._note(subject, None)
+                raise
+        await databases.create(name, plain, **options)
+        self.waiting.discard(name)
+        return ()
+
+    async def _reason_to_wait(self, databases: Databases, name: str, patch: Patch) -> str | None:
+        if patch.needs:
+            return f"it needs version {patch.needs}"
+        key = name, patch.number, patch.digest
+        if key not in self._reasons:
+            self._reasons[key] = await _removal(databases, name, patch)
+        return self._reasons[key]
+
+
+async def _count_done(databases: Databases, name: str) -> int:
+    async def count(tx: Transaction) -> int:
+        has_ledger = await schema.definition(tx, "schema_patch") is not None
+        return int((await tx.query("SELECT count(*) FROM schema_patch")).scalar()) if has_ledger else 0
+
+    return await databases.database(name).run(count, read_only=True) if name in await databases.names() else 0
+
+
+async def _removal(databases: Databases, name: str, patch: Patch) -> str | None:
+    """Return which column the patch removes or renames, if any. It runs in a transaction that is rolled back."""
+    if not any(token.is_word("DROP", "RENAME") for each in patch.statements for token in tokens.split(each)):
+        return None
+    gone: list[str] = []
+
+    async def rehearse(tx: Transaction) -> None:
+        before = {".".join(row) for row in (await tx.query(_COLUMNS)).rows}
+        for statement in patch.statements:
+            await tx.execute(statement)
+        gone[:] = sorted(before - {".".join(row) for row in (await tx.query(_COLUMNS)).rows})
+        raise _RolledBack
+
+    try:
+        await databases.database(name).run(rehearse, foreign_keys=not patch.drops_tables, deadline_seconds=30)
+    except _RolledBack:
+        pass
+    except errors.LATER:
+        raise
+    except errors.Refused as error:
+        raise type(error)(f"{patch.name}: {error}", code=error.code) from error
+    return f"it removes the column {gone[0]}" if gone else None

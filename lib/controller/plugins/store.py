@@ -1,0 +1,85 @@
+"""Keeps the rollout and the content of its wheels in the controller database."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import sqlite3
+from collections.abc import Callable, Mapping
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from controller.plugins.rollout import Progress, Rollout, Wheel
+from controller.transactor import Transactor, run_idempotent
+from dbaccessor import errors
+from dbaccessor.backup import archive
+from dbaccessor.client.aio.database import Transaction
+from dbaccessor.support import decoding
+
+_PART_BYTES: Final = 1 << 20
+_WHEEL_SECONDS: Final = 60.0
+_STATE: Final = "SELECT coalesce((SELECT state FROM controller_rollout), '{}')"
+_READ: Final = f"{_STATE}, json_group_array(controller_id) FROM controller_node"
+
+
+class RolloutStore:
+    """The rollouts that it returns have an entry in `controllers` for exactly the cluster's controllers."""
+
+    def __init__(self, database: Transactor) -> None:
+        self._database = database
+
+    async def read(self) -> Rollout:
+        return await self._database.run(_read, read_only=True)
+
+    async def change(self, change: Callable[[Rollout], Rollout], new: Mapping[Wheel, bytes] = {}) -> Rollout:
+        """Apply an idempotent change. Store the `new` wheels, and delete those that the result does not name."""
+
+        async def apply(tx: Transaction) -> Rollout:
+            before = await _read(tx)
+            if (after := change(before)) == before:
+                return after
+            state = msgspec.json.encode(after).decode()
+            await tx.execute("INSERT OR REPLACE INTO controller_rollout (id, state) VALUES (1, ?)", (state,))
+            for wheel, content in new.items():
+                for part, start in enumerate(range(0, len(content), _PART_BYTES)):
+                    row = (wheel.sha256, part, content[start : start + _PART_BYTES])
+                    await tx.execute("INSERT OR IGNORE INTO controller_wheel VALUES (?, ?, ?)", row)
+            named = json.dumps([wheel.sha256 for wheel in (*after.installed.wheels, *after.target.wheels)])
+            unnamed = "DELETE FROM controller_wheel WHERE sha256 NOT IN (SELECT value FROM json_each(?))"
+            await tx.execute(unnamed, (named,))
+            return after
+
+        return await run_idempotent(self._database, apply, _WHEEL_SECONDS if new else 10)
+
+    async def content(self, wheel: Wheel) -> bytes:
+        """Raises Refused if the database does not have the whole wheel."""
+        parts = "SELECT content FROM controller_wheel WHERE sha256 = ? ORDER BY part"
+        found = await self._database.run(
+            lambda tx: tx.query(parts, (wheel.sha256,)), read_only=True, deadline_seconds=_WHEEL_SECONDS
+        )
+        content = b"".join(part for (part,) in found.rows)
+        if hashlib.sha256(content).hexdigest() != wheel.sha256:
+            raise errors.Refused(f"the database does not have the whole wheel of {wheel}: remove and install it")
+        return content
+
+
+async def _read(tx: Transaction) -> Rollout:
+    state, ids = (await tx.query(_READ)).one()
+    rollout = decoding.from_json(state, Rollout)
+    return replace(rollout, controllers={i: rollout.controllers.get(i, Progress()) for i in sorted(json.loads(ids))})
+
+
+def wheels_in(database: Path) -> list[str]:
+    """Return the wheels that a cluster would run on this copy of a controller database. Raises BadArchive."""
+    try:
+        with closing(archive.open_database(database)) as copy:
+            if not copy.execute("PRAGMA table_info(controller_rollout)").fetchall():
+                return []
+            rollout = decoding.from_json(copy.execute(_STATE).fetchone()[0], Rollout)
+    except (sqlite3.Error, msgspec.DecodeError, TypeError) as error:
+        raise archive.BadArchive(f"the backup's list of workers cannot be read: {error}") from error
+    return list(dict.fromkeys(map(str, (*rollout.installed.wheels, *rollout.target.wheels))))

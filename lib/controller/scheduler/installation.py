@@ -1,0 +1,170 @@
+"""Serves `hactl install-workers` and `remove-workers`: stores job packages, and passes on those with manifolds.
+
+A job package is tried before it is stored: a process like a job's imports it, and its patches run on each of its
+databases in a transaction that is rolled back. So a package that fails this trial has changed nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import re
+import time
+import zipfile
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+import controller
+from controller.jobs import schedule
+from controller.jobs.definition import GROUP, Definition, hyphenated
+from controller.jobs.messages import Order
+from controller.node import Databases
+from controller.plugins import compatibility, loader, wheels
+from controller.plugins.rollout import Release, Wheel
+from controller.plugins.service import Packages
+from controller.scheduler import broker, patches, store
+from controller.scheduler.launcher import Launcher
+from controller.scheduler.listing import Changed
+from controller.scheduler.records import JobId
+from controller.scheduler.store import Package
+from controller.transactor import run_idempotent
+from dbaccessor import errors
+from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.sql import statements
+from dbaccessor.support import decoding
+
+NAME: Final = "job-packages"
+
+_IMPORT_SECONDS = 60.0
+_IMPORT_MEMORY_MIB: Final = 2048
+_REHEARSAL_SECONDS = 30.0
+_JOB_NAME: Final = re.compile(r"(?=.{1,40}$)[a-z][a-z0-9]*(-[a-z0-9]+)*")
+# A job's process has these from us, in controllerd's version.
+_PROVIDED: Final = {"ha-controller": controller.__version__, "dbaccessor": controller.__version__}
+_MODULE_REMEDY: Final = "; in pyproject.toml, name your modules in `py-modules`, and others' in `dependencies`"
+_OWN_MODULES: Final = re.compile(r"(controller|dbaccessor)(/|\.py$)")
+
+
+class Installation:
+    """Only control.socket offers this. The caller chooses the `id` of a change. Methods raise Refused."""
+
+    def __init__(self, manifolds: Packages, databases: Databases, launcher: Launcher) -> None:
+        self._manifolds = manifolds
+        self._databases = databases
+        self._database = databases.database(CONTROLLER)
+        self._launcher = launcher
+
+    async def packages(self) -> list[Wheel]:
+        return [package.wheel for package in (await self._database.run(store.catalogue, read_only=True)).packages]
+
+    async def install(self, id: str, file: str) -> Changed:
+        contents = await asyncio.to_thread(wheels.read, Path(file))
+        groups = await asyncio.to_thread(lambda: {w: compatibility.entry_points(c) for w, c in contents.items()})
+        with_jobs = {wheel: found[GROUP] for wheel, found in groups.items() if GROUP in found}
+        if not with_jobs:
+            if lost := {wheel.name for wheel in await self.packages()} & {wheel.name for wheel in contents}:
+                remedy = f"{compatibility.GROUP_REMEDY}; to end its jobs, remove {min(lost)}"
+                raise errors.Refused(f"nothing was changed: {min(lost)} has no entry point in {GROUP} now: {remedy}")
+            return Changed.of(await self._manifolds.install(id, file), restarts=True)
+        rollout, names = await self._manifolds.rollout(), ", ".join(map(str, with_jobs))
+        try:
+            if any(found.keys() & {loader.CONTROLLER_GROUP, loader.MODEL_GROUP} for found in groups.values()):
+                raise errors.Refused("the file has jobs and manifolds: put them into two packages, and install each")
+            if both := {w.name for w in with_jobs} & {
+                w.name for w in (*rollout.installed.wheels, *rollout.target.wheels)
+            }:
+                raise errors.Refused(f"{min(both)} is installed with manifolds: remove it first")
+            used = {wheel: content for wheel, content in contents.items() if wheel.name not in _PROVIDED}
+            packages = await self._try(with_jobs, used)
+            change = {package.wheel.name: package for package in packages}
+            await run_idempotent(
+                self._database, lambda tx: store.put_packages(tx, id, change, used), store.WHEEL_SECONDS
+            )
+        except errors.LATER:
+            raise
+        except (errors.Refused, OSError) as error:
+            raise errors.Refused(f"nothing was changed: with {names}, {error}") from error
+        return Changed.of(rollout, restarts=False)
+
+    async def remove(self, id: str, names: Sequence[str]) -> Changed:
+        catalogue = await self._database.run(store.catalogue, read_only=True)
+        unwanted, installed = set(map(wheels.normalized, names)), [package.wheel for package in catalogue.packages]
+        removed = await self._database.run(lambda tx: store.changed_by(tx, id), read_only=True)
+        with_jobs = unwanted & {*removed, *(wheel.name for wheel in installed)}
+        try:
+            others = sorted(unwanted - with_jobs)
+            rollout = await (self._manifolds.remove(id, others) if others else self._manifolds.rollout())
+        except errors.Refused as error:
+            if mistaken := next((name for name in others if name in catalogue.jobs), None):
+                package = catalogue.jobs[mistaken].wheel.name
+                raise errors.Refused(f"{mistaken} is a job: pause it, or remove its package {package}") from error
+            jobs = f"; packages with jobs: {Release(wheels=tuple(installed))}" if installed else ""
+            raise type(error)(f"{error}{jobs}") from error
+        if with_jobs:
+            await run_idempotent(self._database, lambda tx: store.put_packages(tx, id, dict.fromkeys(with_jobs), {}))
+        return Changed.of(rollout, restarts=bool(others))
+
+    async def _try(self, with_jobs: Mapping[Wheel, Mapping[str, str]], used: Mapping[Wheel, bytes]) -> list[Package]:
+        await asyncio.to_thread(_check_wheels, used)
+        ordered = tuple(sorted(used, key=lambda wheel: wheel.name))
+
+        async def contents() -> list[bytes]:
+            return [used[wheel] for wheel in ordered]
+
+        folder, packages = await self._launcher.cache.fill(Release(wheels=ordered).digest, contents), []
+        for wheel, points in with_jobs.items():
+            entry_points = {_job_name(name): target for name, target in points.items()}
+            packages.append(Package(wheel, ordered, entry_points, await self._describe(folder, entry_points)))
+        for package in packages:
+            for name, definition in package.definitions.items():
+                await self._rehearse(name, definition)
+        return packages
+
+    async def _describe(self, folder: Path, entry_points: dict[str, str]) -> dict[str, Definition]:
+        order = Order(str(folder), entry_points, timeout_seconds=_IMPORT_SECONDS, memory_mib=_IMPORT_MEMORY_MIB)
+        end = time.monotonic() + _IMPORT_SECONDS + 10
+        async with broker.serving() as dial:
+            ending = await self._launcher.run(order, dial, lambda: end - time.monotonic(), lambda: False)
+        if ending.error is not None:
+            is_missing = ending.error.startswith("ModuleNotFoundError")
+            raise errors.Refused(f"the trial has failed: {ending.error}{_MODULE_REMEDY if is_missing else ''}")
+        try:
+            definitions = decoding.convert(ending.result, dict[str, Definition])
+            for definition in definitions.values():
+                schedule.check(definition, time.time())
+                patches.parse(definition)
+        except (ValueError, msgspec.ValidationError) as error:
+            raise errors.Refused(str(error)) from error
+        return definitions
+
+    async def _rehearse(self, name: str, definition: Definition) -> None:
+        own = re.compile(rf"job-{name.replace('-', '_')}{'-[0-9a-f]{12}' if definition.per_model else ''}")
+        for database in filter(own.fullmatch, await self._databases.names()):
+            try:
+                await patches.apply(self._databases.database(database), definition, _REHEARSAL_SECONDS, rehearse=True)
+            except errors.NoDatabase:
+                continue  # Its model is gone.
+            except errors.LATER as error:
+                remedy = f"if job {name} keeps a transaction open, pause it first"
+                raise errors.Refused(f"the patches could not be tried on {database}: {error}; {remedy}") from error
+            except errors.Refused as error:
+                raise errors.Refused(f"the patches fail on {database}: {error}") from error
+
+
+def _check_wheels(used: Mapping[Wheel, bytes]) -> None:
+    compatibility.check(used, _PROVIDED)
+    for wheel, content in used.items():
+        with zipfile.ZipFile(io.BytesIO(content)) as packed:
+            if found := next(filter(None, map(_OWN_MODULES.match, packed.namelist())), None):
+                raise errors.Refused(f"{wheel} has a module {found[1]}, which would get ours instead: rename it")
+
+
+def _job_name(entry_point: str) -> str:
+    if not _JOB_NAME.fullmatch(name := hyphenated(entry_point)):
+        raise errors.Refused(f"{entry_point!r} is no name for a job: use up to 40 of a-z and 0-9, and - between words")
+    if not statements.is_database_name(JobId(name).database):
+        raise errors.Refused(f"SQLite reserves the name {name} for its files: rename the entry point")
+    return name

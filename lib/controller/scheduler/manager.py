@@ -1,0 +1,302 @@
+"""The job-manager: on every controller, it runs a small engine for each job that this controller may hold.
+
+The engine has the flag of the job's own lease, and the job's worker under `is_responsible`. Ending the engine stops the
+process, and then gives the lease up. That is all there is to a pause, a move and a removal.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from controller.domain.models.model import ALIVE
+from controller.domain.models.service import Models
+from controller.engine import Engine, Manifold, lend
+from controller.jobs import redaction, schedule
+from controller.jobs.definition import Definition
+from controller.leases import Manager, is_responsible, responsibility, singular
+from controller.leases.lease import JOB
+from controller.scheduler import listing, settings, store
+from controller.scheduler.launcher import Launcher
+from controller.scheduler.limits import MAX_STATEMENTS, Limits
+from controller.scheduler.listing import JobStatus
+from controller.scheduler.mirror import Mirror
+from controller.scheduler.records import JobId, Record
+from controller.scheduler.store import Package
+from controller.scheduler.worker import Assignment, JobWorker, Setup, Surroundings, title
+from controller.unit import charm_settings
+from controller.unit.charm_settings import CharmSettings
+from dbaccessor import errors
+from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.status import Cluster, Status
+from dbaccessor.support import natural_order, ticks
+from dbaccessor.support.sanitize import plain
+
+log = logging.getLogger(__name__)
+
+NAME: Final = "job-manager"
+
+_POLL_SECONDS = 0.5
+_IDLE_POLL_SECONDS: Final = 1.0
+_UNPACK_AGAIN_SECONDS: Final = 5.0
+# How long the others leave a job to the target of a move. The old holder may need four seconds to stop it.
+_MOVE_SECONDS = 8.0
+_MAX_STATUS_CHARACTERS: Final = 300
+_UNPACKING: Final = "its package is being unpacked"
+_PROXY: Final = tuple(form for name in ("http", "https", "no") for form in (f"{name}_proxy", f"{name}_proxy".upper()))
+
+
+@dataclass
+class _Running:
+    assignment: Assignment
+    engine: Engine
+    seen: object = None
+
+
+class JobManager:
+    """`status` returns the status document. `problem` and `note` are for that document."""
+
+    def __init__(
+        self, models: Models, leases: Manager, launcher: Launcher, state_dir: Path, status: Callable[[], Status]
+    ) -> None:
+        self.databases = databases = models.databases
+        self.mirror = Mirror(databases.database(CONTROLLER), lambda: databases.epoch)
+        self.charm = CharmSettings()
+        self.problem: str | None = None
+        self.note: str | None = None
+        self._models = models
+        self._leases = leases
+        self._cache = launcher.cache
+        self._state_dir = state_dir
+        self._status = status
+        self._around = Surroundings(databases, self.mirror, launcher, state_dir, self.successor)
+        self._jobs: dict[JobId, str | None] = {}  # With the model's name.
+        self._setups: dict[str, Setup | str] = {}  # Or why the job cannot run here.
+        self._definitions: dict[str, tuple[Package, Definition]] = {}
+        self._running: dict[JobId, _Running] = {}
+        self._limits: dict[str, Limits] = {}
+        self._statements = asyncio.Semaphore(MAX_STATEMENTS)
+        self._moves: dict[str, float] = {}  # When this controller first saw each move.
+        self._idle_since: dict[JobId, float] = {}
+        self._unpack_problems: dict[str, str] = {}
+        self._charm_problem: str | None = None
+        self._wake = asyncio.Event()
+        leases.namespaces.add(JOB)
+
+    async def run(self) -> None:
+        """Run until cancelled. No job has a process when this returns."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._unpack_for_ever())
+            while True:
+                self._wake.clear()
+                try:
+                    await self.refresh()
+                except errors.DbAccessorError as error:
+                    log.debug("the jobs cannot be read: %s", error)
+                self._start_and_stop(group)
+                self._judge()
+                await ticks.next_tick(_POLL_SECONDS if self._jobs else _IDLE_POLL_SECONDS, self._wake)
+
+    async def refresh(self, *, confirmed: bool = False) -> None:
+        """Read which jobs there are, and what they would run with. Raises DbAccessorError."""
+        await self.mirror.refresh(confirmed=confirmed)
+        if confirmed:
+            await self._leases.refresh()
+        per_model = any(each.per_model for p in self.mirror.catalogue.packages for each in p.definitions.values())
+        models = [entry.model for entry in (await self._models.watched()).values()] if per_model else []
+        alive, packages = {m.uuid: m.name for m in models if m.life == ALIVE}, self.mirror.catalogue.jobs
+        if packages:
+            self._read_charm_settings()
+        self._setups = {name: self._setup(name, package) for name, package in packages.items()}
+        self._jobs = {
+            JobId(name, uuid): model_name
+            for name, package in packages.items()
+            for uuid, model_name in (alive.items() if package.definitions[name].per_model else [("", None)])
+        }
+        self._definitions = {name: (package, package.definitions[name]) for name, package in packages.items()}
+        if confirmed:
+            self._wake.set()
+
+    def jobs(self) -> dict[JobId, str | None]:
+        """Return each job with the name of its model."""
+        return self._jobs
+
+    def controllers(self) -> list[str]:
+        """Return the controllers that answer."""
+        members = (self._status().cluster or Cluster()).members
+        return natural_order.sort({member.controller_id for member in members if member.answers})
+
+    def successor(self, controller: str) -> str | None:
+        ring = natural_order.sort({controller, *self.controllers()})
+        return ring[(ring.index(controller) + 1) % len(ring)] if len(ring) > 1 else None
+
+    def holder(self, job: JobId) -> str:
+        return self._leases.holder_of(job.lease)
+
+    def status_of(self, job: JobId) -> JobStatus:
+        package, definition = self._definitions[job.name]
+        record, holder, now = self.mirror.record(job), self.holder(job), time.time()
+        state, reason = self._state(job, definition, record, holder)
+        next_run = None
+        if definition.is_scheduled and not record.is_paused:
+            next_run = now if record.is_requested else schedule.next_slot(definition, record.cursor or now)
+        due_since = next_run if definition.is_scheduled else self._idle_since.get(job)
+        return JobStatus(
+            job.name,
+            self._jobs[job] or "",
+            str(package.wheel),
+            definition.schedule,
+            state,
+            reason or record.problem or "",
+            holder,
+            record.problem is not None,
+            listing.stamp(record.last_success),
+            listing.stamp(record.last_failure.time if record.last_failure else None),
+            record.last_failure.error if record.last_failure else "",
+            listing.stamp(next_run),
+            0 if due_since is None or state == "running" else int(max(0.0, now - due_since)),
+            job.database,
+        )
+
+    def report(self) -> dict[str, Any]:
+        return {"jobs": {each.assignment.title: each.engine.report() for each in self._running.values()}}
+
+    def _state(self, job: JobId, definition: Definition, record: Record, holder: str) -> tuple[listing.State, str]:
+        if record.is_paused:
+            return ("stopping" if holder else "paused"), ""
+        if not holder and isinstance(setup := self._setups[job.name], str):
+            return "waiting", setup
+        if record.move is not None and holder != record.move.to:
+            return "moving", record.problem or f"to controller {record.move.to}"
+        if not holder:
+            return "waiting", "no controller has taken its lease yet"
+        if record.running is not None:
+            return "running", ""
+        return ("scheduled" if definition.is_scheduled else "waiting"), ""
+
+    def _read_charm_settings(self) -> None:
+        try:
+            self.charm, self._charm_problem = charm_settings.read(self._state_dir), None
+        except (OSError, msgspec.DecodeError) as error:  # msgspec quotes no value.
+            self._charm_problem = f"{charm_settings.FILE_NAME} cannot be read: {error}"
+
+    def _setup(self, name: str, package: Package) -> Setup | str:
+        definition, catalogue, digest = package.definitions[name], self.mirror.catalogue, package.digest
+        given = settings.given(name, definition, catalogue, self.charm)
+        try:
+            values = definition.resolve({key: each.text for key, each in given.items()})
+        except ValueError as error:
+            return str(error)
+        if (folder := self._cache.find(digest)) is None:
+            return self._unpack_problems.get(digest, _UNPACKING)
+        proxy = self.charm.proxy or {key: os.environ[key] for key in _PROXY if key in os.environ}
+        hidden = [each.text for each in given.values() if each.is_secret]
+        hidden += [password for url in proxy.values() for password in redaction.passwords_in(url)]
+        return Setup(definition, digest, folder, package.entry_points[name], values, hidden, proxy, catalogue.revision)
+
+    def _start_and_stop(self, group: asyncio.TaskGroup) -> None:
+        now, moves = asyncio.get_running_loop().time(), {}
+        for job in {*self._jobs, *self._running}:
+            record, running = self.mirror.record(job), self._running.get(job)
+            setup, expired, is_for_another = self._setups.get(job.name), None, False
+            if (move := record.move) is not None:
+                if move.id not in self._moves and move.to == self._leases.holder and isinstance(setup, str):
+                    log.warning("job %s is moved here, but cannot start yet: %s", job.name, setup)
+                moves[move.id] = self._moves.get(move.id, now)
+                expired = move.id if now - moves[move.id] >= _MOVE_SECONDS else None
+                is_for_another = expired is None and move.to != self._leases.holder
+            if job not in self._jobs or not isinstance(setup, Setup) or record.is_paused or is_for_another:
+                if running is not None:
+                    running.engine.end()
+                continue
+            if running is None:
+                running = self._running[job] = self._new_engine(job, setup)
+                group.create_task(self._run_engine(running), name=running.assignment.title)
+            running.assignment.setup, running.assignment.expired_move = setup, expired
+            if running.seen != (seen := (record, setup, setup.revision, expired)):
+                running.seen = seen
+                running.assignment.changed.set()
+        self._moves = moves
+
+    def _new_engine(self, job: JobId, setup: Setup) -> _Running:
+        limits = self._limits.setdefault(job.name, Limits(self._statements))
+        assignment = Assignment(job, self._jobs[job], setup, limits)
+        worker = Manifold(lambda get: JobWorker(assignment, responsibility(get), self._around))
+        table = {
+            "lease-manager": lend(self._leases),
+            "is-responsible": singular("lease-manager", job.lease, self._leases.timing.duration_seconds),
+            f"job-{job.name}": is_responsible()(worker),
+        }
+        return _Running(assignment, Engine(table))
+
+    async def _run_engine(self, running: _Running) -> None:
+        job = running.assignment.job
+        try:
+            await running.engine.run()
+            with contextlib.suppress(errors.DbAccessorError):  # The lease manager then frees the lease later.
+                await self._leases.revoke(job.lease)
+        finally:
+            del self._running[job]
+        if job not in self._jobs:
+            self.databases.forget(job.database)
+
+    async def _unpack_for_ever(self) -> None:
+        database, loop, again_at = self.databases.database(CONTROLLER), asyncio.get_running_loop(), 0.0
+        while True:
+            packages = {package.digest: package for package in self.mirror.catalogue.packages}
+            for digest, package in packages.items():
+                if self._cache.find(digest) or (digest in self._unpack_problems and loop.time() < again_at):
+                    continue
+
+                async def contents(package: Package = package) -> list[bytes]:
+                    return [await store.content(database, wheel) for wheel in package.wheels]
+
+                try:
+                    await self._cache.fill(digest, contents)
+                    self._unpack_problems.pop(digest, None)
+                except (errors.DbAccessorError, OSError) as error:
+                    self._unpack_problems[digest] = f"{package.wheel} cannot be unpacked: {error}"
+                    again_at = loop.time() + _UNPACK_AGAIN_SECONDS
+                self._wake.set()
+            with contextlib.suppress(OSError):
+                await self._cache.sweep(packages)
+            await ticks.next_tick(_POLL_SECONDS if packages else _IDLE_POLL_SECONDS)
+
+    def _judge(self) -> None:
+        now = time.time()
+        idle = (job for job in self._jobs if not self.mirror.record(job).is_paused and not self._runs(job))
+        self._idle_since = {job: self._idle_since.get(job, now) for job in idle}
+        problem, *others = *self._problems(now), None
+        more = f" (and {len(others) - 1} more: see the list of jobs)" if len(others) > 1 else ""
+        unused = next(settings.unused(self.mirror.catalogue, self.charm), None) if self._jobs else None
+        self.problem = problem and plain(problem, _MAX_STATUS_CHARACTERS - len(more)) + more
+        self.note = unused and plain(unused, _MAX_STATUS_CHARACTERS)
+
+    def _runs(self, job: JobId) -> bool:
+        return self.mirror.record(job).running is not None and bool(self.holder(job))
+
+    def _problems(self, now: float) -> Iterator[str]:
+        if self._jobs and self._charm_problem is not None:
+            yield self._charm_problem
+        for job, model_name in self._jobs.items():
+            record, setup, named = self.mirror.record(job), self._setups[job.name], title(job.name, model_name)
+            if record.is_paused:
+                continue
+            if record.problem is not None:
+                yield f"{named} {record.problem}"
+            if isinstance(setup, str) and setup != _UNPACKING:
+                yield f"{named} waits: {setup}"
+            if record.is_ahead(now):
+                yield f"{named} has run under a clock that was far ahead: pause and resume it"
+        for running in self._running.values():
+            for failure in running.engine.failures().values():
+                yield f"the worker of {running.assignment.title} has failed: {failure.reason}"

@@ -1,0 +1,90 @@
+"""The sandbox that systemd puts around controllerd on a unit, and its removal for manifolds, which were promised root.
+
+The charm writes `SANDBOX` into the unit file. Before each start of controllerd, `controller.prestart` calls `adjust`.
+If that process will load manifolds, this adds a drop-in that takes each setting back. So no hook is needed. The drop-in
+only restores systemd's defaults, and does no harm to the unit file of an older charm.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from dbaccessor.support import files
+
+DROP_IN = Path("/run/systemd/system/ha-controller.service.d/10-unconfined.conf")
+
+_VARIABLE: Final = "HA_CONTROLLER_CONFINED"
+# Each setting with its value in the sandbox, and the value that takes it back.
+SANDBOX: Final = {
+    "Environment": (f'"{_VARIABLE}=yes"', f'"{_VARIABLE}=no"'),
+    # For the files of other users, such as the one that `install-workers` gets, and for ports below 1024.
+    "CapabilityBoundingSet": ("CAP_DAC_OVERRIDE CAP_NET_BIND_SERVICE", "~"),
+    "NoNewPrivileges": ("yes", "no"),
+    "ProtectSystem": ("strict", "no"),
+    "ProtectHome": ("read-only", "no"),
+    "PrivateDevices": ("yes", "no"),
+    "ProtectClock": ("yes", "no"),
+    "ProtectControlGroups": ("yes", "no"),
+    "ProtectKernelLogs": ("yes", "no"),
+    "ProtectKernelModules": ("yes", "no"),
+    "ProtectKernelTunables": ("yes", "no"),
+    "RestrictAddressFamilies": ("AF_UNIX AF_INET AF_INET6 AF_NETLINK", ""),
+    "RestrictNamespaces": ("yes", "no"),
+    "RestrictRealtime": ("yes", "no"),
+    "RestrictSUIDSGID": ("yes", "no"),
+    "LockPersonality": ("yes", "no"),
+    "SystemCallArchitectures": ("native", ""),
+    "SystemCallFilter": ("@system-service", ""),
+    "SystemCallErrorNumber": ("EPERM", ""),
+}
+_RELOAD_SECONDS = 60.0
+
+
+def is_managed() -> bool:
+    """Return whether systemd chooses the sandbox at each start. Executing controllerd again would keep the old one."""
+    return _VARIABLE in os.environ
+
+
+def outside(command: Sequence[str], limit_seconds: float) -> list[str]:
+    """Return a command line that runs `command` as a manifold would run: outside this process's sandbox."""
+    if not _is_confined():
+        return list(command)
+    passed = [f"--setenv={name}={os.environ[name]}" for name in ("PYTHONPATH", "LD_LIBRARY_PATH") if name in os.environ]
+    limits = [f"--property={text}" for text in (f"RuntimeMaxSec={limit_seconds:g}", "KillSignal=KILL", "UMask=0077")]
+    return ["systemd-run", "--quiet", "--pipe", "--wait", "--collect", *limits, *passed, "--", *command]
+
+
+def loads_manifolds(state_dir: Path) -> bool:
+    """Return whether `controller.plugins.folder` will give the next controllerd a release."""
+    try:
+        state = json.loads((state_dir / "workers" / "state.json").read_bytes())
+        is_tried = state.get("trial") and not state.get("is-started")  # A trial that has crashed is not repeated.
+        return bool(state["trial"]["wheels"] if is_tried else state.get("current"))
+    except (OSError, ValueError, LookupError, TypeError, AttributeError):
+        return False
+
+
+def write_drop_in(state_dir: Path) -> bool:
+    """Add or remove the drop-in, and return whether it exists. systemd must then reload. Raises OSError."""
+    if not loads_manifolds(state_dir):
+        DROP_IN.unlink(missing_ok=True)
+        return False
+    lines = ["[Service]", "ReadWritePaths=", *(f"{name}={free}" for name, (_, free) in SANDBOX.items()), ""]
+    DROP_IN.parent.mkdir(parents=True, exist_ok=True)
+    files.replace(DROP_IN, "\n".join(lines).encode(), mode=0o644)
+    return True
+
+
+def _is_confined() -> bool:
+    return os.environ.get(_VARIABLE) == "yes"
+
+
+def adjust(state_dir: Path) -> None:
+    """Give the next controllerd the sandbox that fits it."""
+    if write_drop_in(state_dir) == _is_confined():  # The variable says which settings systemd has loaded.
+        subprocess.run(["systemctl", "daemon-reload"], check=True, timeout=_RELOAD_SECONDS)

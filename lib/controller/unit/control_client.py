@@ -1,0 +1,211 @@
+"""Asks this machine's controllerd, for hactl and the charm. Each error becomes a Failure with reason and remedy."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import TypeVar
+
+import msgspec
+
+from controller.unit import unix_http
+from controller.unit.failure import NO_QUORUM, REFUSED, UNREACHABLE, USAGE, Failure, InDoubt
+from controller.unit.unix_http import ConnectionLost, NoSocket, SocketTimeout
+from dbaccessor import conf
+from dbaccessor.cli import interrupts
+from dbaccessor.state import directory_lock
+from dbaccessor.status import SCHEMA, Status, without_node_ids
+from dbaccessor.support import decoding
+
+SERVICE = "ha-controller"
+
+# controllerd may need this long for an answer from the database, because it waits for the leader for up to 20 s.
+DATABASE_SECONDS = 25.0
+REBUILD_SECONDS = 70.0
+_SWITCHOVER_SECONDS = 20.0
+# How long `post` keeps repeating a request. After a restart, controllerd's workers may need this long to answer.
+_BACK_SECONDS = 10.0
+_BACK_POLL_SECONDS = 0.2
+
+_T = TypeVar("_T")
+
+
+class Refused(msgspec.Struct, frozen=True):
+    """The body of an error response. `error` names the kind of the error (`controller.controllerd.control.routes`)."""
+
+    reason: str
+    error: str = ""
+
+
+class _Outcome(msgspec.Struct, frozen=True):
+    reason: str = ""
+    done: bool = False
+    left: bool = False  # What POST /leave answers in place of `done`.
+
+
+class AfterDoubt(InDoubt):
+    """controllerd refused a retry after an attempt with an unknown outcome. That attempt may have succeeded."""
+
+    def __init__(self, doubt: str, reason: str) -> None:
+        super().__init__(f"{doubt}; asked again: {reason}")
+        self.reason = reason
+
+
+def ask(
+    state_dir: Path,
+    method: str,
+    target: str,
+    document: object = None,
+    timeout_seconds: float = 5.0,
+    *,
+    instead: str = "",
+    changes: bool = False,
+) -> bytes:
+    """Return the body of controllerd's answer. Raises Failure.
+
+    `instead` is a sentence for the Failure. It says what the user can do instead, without root or on a machine without
+    a controller. If the request `changes` something, the Failure for a lost answer says that the outcome is unknown.
+    """
+    path = state_dir / unix_http.CONTROL
+    body = b"" if document is None else _encode(document)
+    if changes:
+        interrupts.defer()
+    try:
+        status, answer = unix_http.request(path, method, target, body, timeout_seconds)
+    except (NoSocket, SocketTimeout) as error:
+        if changes and error.sent:
+            raise InDoubt(str(error)) from error
+        raise unreachable(path, error, instead) from error
+    if status != 200:
+        raise refusal(status, answer)
+    return answer
+
+
+def get(state_dir: Path, target: str, kind: type[_T], timeout_seconds: float = DATABASE_SECONDS) -> _T:
+    return decoded(ask(state_dir, "GET", target, None, timeout_seconds), kind)
+
+
+def post(
+    state_dir: Path, target: str, document: object, kind: type[_T], timeout_seconds: float = DATABASE_SECONDS
+) -> _T:
+    """Post an idempotent request, and return the answer as `kind`. Retry while the outcome is unknown.
+
+    Raises Failure, or its subclass AfterDoubt if a retry was refused.
+    """
+    path, body = state_dir / unix_http.CONTROL, _encode(document)
+    doubt, deadline = "", 0.0
+    interrupts.defer()
+    while True:
+        try:
+            status, answer = unix_http.request(path, "POST", target, body, timeout_seconds)
+        except (NoSocket, SocketTimeout) as error:
+            if not doubt and not error.sent:
+                raise unreachable(path, error) from error
+            if not doubt and not isinstance(error, ConnectionLost):
+                raise InDoubt(str(error)) from error
+            latest = str(error)
+        else:
+            if status == 200:
+                return decoded(answer, kind)
+            # Retry after 409 (outcome unknown). On a retry, 503 (not done) is no final answer either: an earlier
+            # attempt may still have succeeded.
+            if status != 409 and not (doubt and status == 503):
+                raise AfterDoubt(doubt, refused(answer).reason) if doubt else refusal(status, answer)
+            latest = refused(answer).reason
+            if doubt and refused(answer).error == "NoQuorum":
+                raise InDoubt(latest)
+        if not doubt:
+            doubt, deadline = latest, time.monotonic() + _BACK_SECONDS
+            continue
+        if time.monotonic() >= deadline:
+            raise InDoubt(f"{doubt}; asked again: {latest}")
+        time.sleep(_BACK_POLL_SECONDS)
+
+
+def command(state_dir: Path, target: str, document: object, timeout_seconds: float) -> str:
+    """Give the node a command, such as POST /leave. Return the sentence that says what it did. Raises Failure."""
+    answer = ask(state_dir, "POST", target, document, timeout_seconds, changes=True)
+    try:
+        outcome = decoding.from_json(answer, _Outcome)
+    except msgspec.DecodeError as error:
+        raise InDoubt(f"controllerd's answer cannot be read: {error}") from error
+    if not (outcome.done or outcome.left):
+        raise Failure(without_node_ids(outcome.reason))
+    return without_node_ids(outcome.reason)
+
+
+def switch_over(state_dir: Path, target: str | None) -> str:
+    """Let another controller lead, and return the sentence that says which. Raises Failure."""
+    # Both released versions call themselves 0.1.0. They would ignore the target, and choose any voter.
+    if target is not None and get(state_dir, "/status", Status).version == "0.1.0":
+        raise Failure("this controllerd takes no target before it has restarted with the new code")
+    return command(state_dir, "/switchover", {"to": target}, _SWITCHOVER_SECONDS)
+
+
+def _encode(document: object) -> bytes:
+    try:
+        return msgspec.json.encode(document)
+    except UnicodeEncodeError:
+        raise Failure("an argument is not text in UTF-8: save its file with the encoding UTF-8", USAGE) from None
+
+
+def decoded(answer: bytes, kind: type[_T]) -> _T:
+    try:
+        return decoding.from_json(answer, kind)
+    except msgspec.DecodeError as error:
+        raise Failure(f"controllerd sent an unexpected answer; perhaps it has another version: {error}") from error
+
+
+def parse_status(body: bytes) -> Status:
+    """Return the status in `body`. Unknown keys are ignored. Raises Failure."""
+    status = decoded(body, Status)
+    if status.schema > SCHEMA:
+        raise Failure(f"controllerd's status has schema {status.schema}, but this hactl reads only up to {SCHEMA}")
+    return status
+
+
+def refusal(status: int, answer: bytes) -> Failure:
+    reason = refused(answer).reason
+    match refused(answer).error:
+        case "NoQuorum":
+            return Failure(f"not done: {reason}", NO_QUORUM)
+        case "NotReady" | "NotLeader":
+            return Failure(f"not done: {reason}; `hactl status` says what to do", NO_QUORUM)
+        case "Overloaded":
+            return Failure(f"not done, because the database is overloaded: {reason}; try again later")
+        case "Indefinite":
+            return InDoubt(reason)
+        case "Refused" | "ConstraintFailed" | "NoDatabase":
+            return Failure(reason)
+        case other:
+            return Failure(f"controllerd answered {other or status}: {reason}")
+
+
+def refused(answer: bytes) -> Refused:
+    """Return the content of an error response. If the response is not JSON, its whole text is the reason."""
+    try:
+        return decoding.from_json(answer, Refused)
+    except msgspec.DecodeError:
+        return Refused(answer.decode(errors="replace").strip())
+
+
+def unreachable(path: Path, error: NoSocket | SocketTimeout, instead: str = "") -> Failure:
+    """Return the Failure for a socket on which no controllerd answers. `instead` is the same as for `ask`."""
+    instead = f". {instead}" if instead else ""
+    if isinstance(error.__cause__, PermissionError):
+        return Failure(f"only root may ask controllerd ({path}): run this command with sudo{instead}", REFUSED)
+    if isinstance(error, SocketTimeout | ConnectionLost):
+        return Failure(f"{error}; journalctl -u {SERVICE} may say why", UNREACHABLE)
+    if is_controller(path.parent):
+        sentence = f"controllerd does not run on this machine (no {path}); is the service running? systemctl status"
+        return Failure(f"{sentence} {SERVICE}", UNREACHABLE)
+    sentence = f"there is no controller on this machine (no {path}): run this command as root on a controller's machine"
+    return Failure(f"{sentence}{instead}", UNREACHABLE)
+
+
+def is_controller(state_dir: Path) -> bool:
+    """Return whether this is a controller's machine. Raises PermissionError if this user may not read `state_dir`.
+
+    A stopped controllerd leaves no socket, so its lock file and controller.conf count too.
+    """
+    return any((state_dir / name).exists() for name in (unix_http.CONTROL, directory_lock.LOCK, conf.FILE_NAME))

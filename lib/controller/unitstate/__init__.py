@@ -1,1 +1,0 @@
-"""The files in a unit's state directory that the charm, hactl and controllerd share."""

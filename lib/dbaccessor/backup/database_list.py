@@ -1,0 +1,100 @@
+"""Completes the table `namespace_list` in an unpacked archive: every database to restore needs a correct row there.
+
+Each database stores a random id, its incarnation (`dbaccessor.client.aio.namespaces`). If its row does not have the
+same id, the next `create_database` deletes the database's content. A correct row may be missing for two reasons: the
+archive has only some databases, or a database was deleted and created again during the backup.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sqlite3
+from collections.abc import Mapping
+from contextlib import closing
+from pathlib import Path
+from typing import Any, cast
+
+from dbaccessor import errors
+from dbaccessor.backup import archive
+from dbaccessor.client.aio import namespaces, schema
+from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.dqlite.protocol.results import Rows
+from dbaccessor.dqlite.protocol.wire import Parameters
+from dbaccessor.sql import internal_tables
+
+# What a database records about itself: its incarnation (a random id), and the program version that its patches need.
+_Mark = tuple[str, int]
+
+
+def complete(files: Mapping[str, Path], new: Path) -> tuple[dict[str, Path], tuple[str, ...]]:
+    """Add missing rows to the backup's list of databases. Return the databases to restore, and the names added.
+
+    The list is a table in the controller database. If this database is missing, create it in the file `new`.
+    Changes only the unpacked files. Raises Refused if the list cannot be completed.
+    """
+    databases = dict(files)
+    try:
+        marks = {name: _mark(path) for name, path in files.items() if name != CONTROLLER and path.stat().st_size}
+        wanted = {name: mark for name, mark in marks.items() if mark is not None}
+        if not wanted:
+            return databases, ()
+        if CONTROLLER not in files or not files[CONTROLLER].stat().st_size:
+            databases = {CONTROLLER: new, **{name: path for name, path in files.items() if name != CONTROLLER}}
+        with closing(archive.connect(databases[CONTROLLER])) as controller:
+            return databases, _enter(controller, wanted)
+    except sqlite3.Error as error:
+        raise errors.Refused(
+            f"the list of databases cannot be completed, so restored databases would later be emptied: {error}"
+        ) from error
+
+
+def _mark(path: Path) -> _Mark | None:
+    """Return the database's incarnation and the program version that it needs, or None if it has no incarnation."""
+    with closing(archive.open_database(path)) as database:
+        tables = {name.lower(): sql for name, sql in database.execute(internal_tables.QUERY)}
+        # Require both tables: in an earlier version, an interrupted deletion left only the FENCE table behind.
+        if not internal_tables.is_own(tables.get(namespaces.FENCE)) or "schema_patch" not in tables:
+            return None
+        row = database.execute(f"SELECT incarnation FROM {namespaces.FENCE}").fetchone()
+        needs = 0
+        if internal_tables.is_own(tables.get("schema_needs")):
+            (needs,) = database.execute("SELECT coalesce(max(version), 0) FROM schema_needs").fetchone()
+    return None if row is None else (str(row[0]), int(needs))
+
+
+def _enter(controller: sqlite3.Connection, wanted: Mapping[str, _Mark]) -> tuple[str, ...]:
+    # Leave WAL mode, so that SQLite writes the new rows into the database file itself and not into a -wal file.
+    controller.execute("PRAGMA journal_mode = DELETE").fetchall()
+    with controller:
+        controller.execute("BEGIN")
+        columns = {str(row[1]) for row in controller.execute("PRAGMA table_info(namespace_list)")}
+        if "needs" not in columns:
+            asyncio.run(_apply_schema(controller))
+        listed = dict(controller.execute("SELECT namespace, incarnation FROM namespace_list").fetchall())
+        entered = tuple(name for name, (incarnation, _) in wanted.items() if listed.get(name) != incarnation)
+        for name in entered:
+            controller.execute(
+                "INSERT INTO namespace_list (namespace, incarnation, needs) VALUES (?, ?, ?)"
+                " ON CONFLICT (namespace) DO UPDATE SET incarnation = excluded.incarnation,"
+                " needs = max(needs, excluded.needs)",
+                (name, *wanted[name]),
+            )
+    return entered
+
+
+async def _apply_schema(controller: sqlite3.Connection) -> None:
+    patches = schema.controller_patches()
+    tx = cast(Any, _Local(controller))
+    await schema.apply(tx, patches, own_version=len(patches), lowest_version=len(patches))
+
+
+class _Local:
+    """Stands in for a `Transaction`, so that schema patches can run on a local SQLite file."""
+
+    def __init__(self, database: sqlite3.Connection) -> None:
+        self._database = database
+
+    async def query(self, sql: str, params: Parameters = ()) -> Rows:
+        return Rows((), tuple(self._database.execute(sql, params).fetchall()))
+
+    execute = query

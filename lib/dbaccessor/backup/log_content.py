@@ -1,0 +1,177 @@
+"""Turns a raft log into SQLite files: takes the databases from its snapshot, and adds the transactions after it.
+
+The backup first commits a marker transaction, and `write_marked` stops there. So all databases are from the same
+moment. They contain everything that was committed before the marker transaction began.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sqlite3
+import struct
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO, Final, TypeVar
+
+from dbaccessor import errors
+from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.dqlite.raft import file_format, snapshot_file
+from dbaccessor.dqlite.raft.file_format import WORD, Listing
+from dbaccessor.sql import values
+
+# A raft entry is a transaction if it is of the kind _COMMAND, and has the type _FRAMES in its first word.
+_COMMAND: Final = 1
+_FRAMES: Final = 2
+_BARRIER: Final = 2  # A kind of entry that changes nothing.
+_IGNORED_TYPES: Final = (1, 3, 4)  # Commands of old versions, which libdqlite skips.
+_FORMAT: Final = 1  # The first byte of a command, and the first word of a snapshot.
+_IS_COMMIT_OFFSET: Final = 12  # Behind the database's name.
+# The page count and page size in a transaction's entry. They follow the database's name and two words that we skip.
+_PAGES: Final = struct.Struct("<IH2x")
+# The bytes in a database's first page that contain its number of pages, and its application id.
+_PAGE_COUNT: Final = slice(28, 32)
+_APPLICATION_ID: Final = slice(68, 72)
+_PART_BYTES: Final = 1 << 20
+_MAX_HEAD_BYTES: Final = 4096  # Enough for any name that SQLite opens.
+
+_Bytes = TypeVar("_Bytes", bytes, memoryview)
+
+
+@dataclass(frozen=True)
+class Content:
+    """The database files by name, and the index of the last raft entry that was applied to them."""
+
+    databases: dict[str, Path]
+    index: int
+
+
+class MarkMissing(errors.NotReady):
+    """The copied log lacks the mark, for example because a snapshot has come after it. A new mark helps."""
+
+
+def write_marked(directory: Path, into: Path, mark: int) -> Content:
+    """Replay the raft log in `directory` into one SQLite file for each database. The log is only read.
+
+    Stop at the transaction that set the controller database's application id to `mark`. Raises NotReady if the log does
+    not contain this transaction, ValueError if the log is damaged, and OSError.
+    """
+    listing = Listing.of(directory)
+    _, snapshot_index, _, snapshot = listing.snapshot
+    databases = write_snapshot(directory / snapshot, into) if snapshot else {}
+    with contextlib.ExitStack() as held:
+        opened = {name: held.enter_context(path.open("r+b")) for name, path in databases.items()}
+        for index, entry in _transactions(directory, listing):
+            if index <= snapshot_index:
+                continue
+            name, pages = decode(entry)
+            if name not in opened:
+                databases[name] = into / f"{len(databases)}.sqlite"
+                opened[name] = held.enter_context(databases[name].open("w+b"))
+            for number, page in pages:
+                opened[name].seek((number - 1) * len(page))
+                opened[name].write(page)
+                if number == 1 and name == CONTROLLER and int.from_bytes(page[_APPLICATION_ID]) == mark:
+                    for file in opened.values():
+                        _cut(file, len(page))
+                    return Content(databases, index)
+    raise MarkMissing("the copied log ends too early, because too much was written meanwhile: try again")
+
+
+def write_snapshot(path: Path, into: Path) -> dict[str, Path]:
+    """Write the snapshot's databases into a folder, and return their files by name. Raises OSError and ValueError."""
+    state = _Reader(snapshot_file.decompressed(path))
+    databases = {}
+    version, count = state.words(2)
+    if version != _FORMAT:
+        raise ValueError(f"{path.name} has the unknown format {version}")
+    for number in range(count):
+        name = state.text()
+        databases[name] = file = into / f"{number}.sqlite"
+        size, log_size = state.words(2)
+        state.copy(size, file)
+        if log_size:  # Only snapshots of libdqlite 1.18.1 contain a write-ahead log. Merge it into the database.
+            state.copy(log_size, file.with_name(f"{file.name}-wal"))
+            with contextlib.closing(sqlite3.connect(file)) as database:
+                database.execute("PRAGMA wal_checkpoint(TRUNCATE)")
+    return databases
+
+
+class _Reader:
+    """Reads values from a decompressed snapshot, which arrives in `parts`. Raises ValueError if it ends too early."""
+
+    def __init__(self, parts: Iterator[bytes]) -> None:
+        self._parts = parts
+        self._rest = b""
+
+    def take(self, size: int) -> bytes:
+        while len(self._rest) < size:
+            if (part := next(self._parts, None)) is None:
+                raise ValueError("a snapshot ends too early")
+            self._rest += part
+        taken, self._rest = self._rest[:size], self._rest[size:]
+        return taken
+
+    def words(self, count: int) -> tuple[int, ...]:
+        return struct.unpack(f"<{count}Q", self.take(count * WORD.size))
+
+    def text(self) -> str:
+        data = b""
+        while not data.endswith(b"\0"):
+            data += WORD.pack(*self.words(1))
+        return data.rstrip(b"\0").decode()
+
+    def copy(self, size: int, path: Path) -> None:
+        with path.open("wb") as file:
+            while size:
+                # Take what has arrived, because `take` copies the bytes if it must join or split parts.
+                size -= file.write(self.take(min(size, len(self._rest) or _PART_BYTES)))
+
+
+def _transactions(directory: Path, listing: Listing) -> Iterator[tuple[int, bytes]]:
+    """Yield the index and the content of each entry that is a transaction. Reads only closed segments."""
+    for index, _, name in listing.closed:
+        with (directory / name).open("rb", buffering=0) as file:
+            for batch in file_format.batches(file.fileno()):
+                for _, kind, size, offset in batch.entries:
+                    if is_transaction(kind, entry := os.pread(file.fileno(), size, offset)):
+                        yield index, entry
+                    index += 1
+
+
+def is_transaction(kind: int, entry: bytes | memoryview) -> bool:
+    return kind == _COMMAND and entry[1] == _FRAMES
+
+
+def is_understood(kind: int, entry: bytes | memoryview, page_bytes: int) -> bool:
+    """Return whether this entry has a known form. A later libdqlite may write others. Raises ValueError."""
+    if kind != _COMMAND:
+        return kind == _BARRIER or (kind == file_format.CHANGE and entry[:1] == file_format.MEMBERS_VERSION)
+    if len(entry) < WORD.size or entry[0] != _FORMAT:
+        return False
+    if entry[1] != _FRAMES:
+        return entry[1] in _IGNORED_TYPES
+    head = bytes(entry[:_MAX_HEAD_BYTES])
+    _, offset = values.text_at(head, WORD.size)
+    end = values.within(head, offset + 2 * WORD.size + _PAGES.size)
+    count, size = _PAGES.unpack_from(head, end - _PAGES.size)
+    is_whole = head[offset + _IS_COMMIT_OFFSET] == 1 and len(entry) == end + count * (WORD.size + size)
+    return bool(is_whole and size == page_bytes)
+
+
+def decode(entry: _Bytes) -> tuple[str, list[tuple[int, _Bytes]]]:
+    """Return the name of the database, and the number and the content of each changed page."""
+    name, offset = values.text_at(bytes(entry[:_MAX_HEAD_BYTES]), WORD.size)
+    offset += 2 * WORD.size
+    count, size = _PAGES.unpack_from(entry, offset)
+    numbers = struct.unpack_from(f"<{count}Q", entry, offset + _PAGES.size)
+    begin = offset + _PAGES.size + count * WORD.size
+    return name, [(number, entry[begin + i * size : begin + (i + 1) * size]) for i, number in enumerate(numbers)]
+
+
+def _cut(file: IO[bytes], page_size: int) -> None:
+    """Cut off the pages that transactions have freed. The first page says how many pages the database still has."""
+    file.seek(0)
+    if count := int.from_bytes(file.read(_PAGE_COUNT.stop)[_PAGE_COUNT]):
+        file.truncate(count * page_size)

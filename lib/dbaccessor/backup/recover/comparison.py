@@ -1,0 +1,296 @@
+"""Chooses the directory with the newest data for `hactl recover`, among the directories of stopped controllers.
+
+This module compares the epoch numbers first, then the raft terms, then the log indexes. Terms of different epochs
+cannot be compared, because each epoch begins again with term 1. Two epochs with the same number and different tags are
+two clusters that have diverged. No rule says which of them to keep, so an operator has to decide.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import msgspec
+
+from dbaccessor.dqlite import node_dir
+from dbaccessor.dqlite.raft import disk_log
+from dbaccessor.state.identity import Epoch, Identity, Known, Members, controller_of, merge_known
+from dbaccessor.state.reading import MARKER, NewerFile
+from dbaccessor.state.store import SUMS, Store
+from dbaccessor.support import natural_order
+
+
+class Undecided(ValueError):
+    """No directory can be chosen yet. The message says why, and what to do."""
+
+
+@dataclass(frozen=True)
+class Candidate:
+    """What was found in one directory. `problem` is why the directory cannot be used, "" if it can.
+
+    `state_dir` is None if `path` is only a data directory, such as a copy or a folder under aside/.
+    """
+
+    path: Path
+    data_dir: Path
+    state_dir: Path | None = None
+    identity: Identity | None = None
+    log: disk_log.Log = field(default_factory=disk_log.Log)
+    members: Members = field(default_factory=Members)
+    problem: str = ""
+    notes: tuple[str, ...] = ()
+
+    @property
+    def reach(self) -> disk_log.LastEntry:
+        return disk_log.LastEntry(self.log.term, self.log.index)
+
+    @property
+    def epochs(self) -> tuple[Epoch, ...]:
+        """Return every epoch that this directory mentions."""
+        own = self.identity
+        return () if own is None else tuple(e for e in (own.epoch, own.superseded) if e is not None)
+
+    @property
+    def withdrawal(self) -> str | None:
+        """Return why this directory's epoch was withdrawn, None if it was not. Such an epoch has superseded nothing."""
+        tentative = None if self.identity is None else self.identity.tentative
+        if tentative is None or not tentative.objection:
+            return None
+        return f"the restored data in {self.path} was never used, because {tentative.objection}"
+
+    @property
+    def has_entries(self) -> bool:
+        return self.log.index > 0
+
+
+@dataclass(frozen=True)
+class Loss:
+    path: Path
+    sentence: str
+    entries: int = 0
+
+
+@dataclass(frozen=True)
+class Plan:
+    """`chosen` becomes the only member, in epoch `epoch_number`. If no directory can be chosen, `refusal` says why.
+
+    `absent` are the members whose directories were not given: their data may be newer. `needs_force` is true if another
+    controller has a leader or newer data. The last warning then names that controller.
+    """
+
+    candidates: tuple[Candidate, ...]
+    chosen: Candidate | None = None
+    refusal: str = ""
+    epoch_number: int = 0
+    losses: tuple[Loss, ...] = ()
+    absent: tuple[Known, ...] = ()
+    warnings: tuple[str, ...] = ()
+    needs_force: bool = False
+
+
+def inspect(path: Path) -> Candidate:
+    """Read a state directory or a bare data directory. Read errors are reported in `Candidate.problem`, not raised."""
+    try:
+        return _inspect(path)
+    except OSError as error:
+        return Candidate(path, path, problem=f"it cannot be read: {error.strerror or error}")
+
+
+def _inspect(path: Path) -> Candidate:
+    bare = node_dir.has_data(path) or (path / MARKER).is_file()
+    store = Store(path)
+    data_dir = path if bare else store.data_dir
+    if not path.is_dir():
+        return Candidate(path, data_dir, problem="it is no directory")
+    problem, notes = "", []
+    identity, journal, members = None, None, Members()
+    try:
+        # A directory under aside/ has a copy of identity.json, but no members.json and no journal.json.
+        identity, journal, members = store.identity(), store.journal(), store.members()
+    except NewerFile as error:
+        problem = str(error)
+    if journal is not None:
+        notes.append(f"a {journal.operation} was interrupted here; this command first completes or undoes it")
+    log = disk_log.read(data_dir, members.closed)
+    if log.index and (wrong := disk_log.metadata_damage(data_dir)):
+        log = dataclasses.replace(log, damage="; ".join(filter(None, (log.damage, wrong))))
+    # Verify checksums only in a bare data directory, such as one under aside/. Live data may have a stale SHA256SUMS.
+    changed = _changed_since(data_dir) if bare else ""
+    if changed and not log.damage:
+        log = dataclasses.replace(log, damage=changed, complete=False)
+    if not problem and not log.index and not log.damage:
+        problem = "it holds no entries" if node_dir.has_data(data_dir) else "it holds no data"
+    if identity is not None and identity.state == "left":
+        notes.append("its controller left the cluster for good, so all later writes may be missing")
+    return Candidate(path, data_dir, None if bare else path, identity, log, members, problem, tuple(notes))
+
+
+def _changed_since(data_dir: Path) -> str | None:
+    """Return which file has changed since this directory was put aside, None if none has."""
+    try:
+        recorded = node_dir.parse_sums((data_dir / SUMS).read_bytes())
+    except FileNotFoundError:
+        return None
+    found = node_dir.sums(data_dir)
+    wrong = sorted(n for n in recorded if found.get(n) != recorded[n])
+    return f"{wrong[0]} has changed since it was put aside" if wrong else None
+
+
+def compare(candidates: Sequence[Candidate], use: Path | None = None, *, salvage: bool = False) -> Plan:
+    """Return a plan to continue with the newest directory, or with the one that `use` names. Pure.
+
+    The plan also says what is lost. With `salvage`, a damaged log may be used up to the damage.
+    """
+    candidates = tuple(candidates)
+    numbers = [e.number for c in candidates for e in c.epochs]
+    plan = Plan(candidates, epoch_number=max(numbers, default=0) + 1)
+    try:
+        if use is not None and use not in [c.path for c in candidates]:
+            raise Undecided(f"--use {use} names none of the given directories")
+        chosen = _newest(candidates) if use is None else next(c for c in candidates if c.path == use)
+        _check(chosen, salvage)
+    except Undecided as reason:
+        return dataclasses.replace(plan, refusal=str(reason))
+    given = {c.identity.name for c in candidates if c.identity is not None and not c.problem}
+    return dataclasses.replace(
+        plan,
+        chosen=chosen,
+        losses=tuple(loss for c in candidates if (loss := _loss(chosen, c)) is not None),
+        absent=tuple(k for k in members_known(candidates) if k.name not in given),
+        warnings=tuple(_warnings(chosen, candidates)),
+    )
+
+
+def _check(chosen: Candidate, salvage: bool) -> None:
+    if chosen.problem:
+        raise Undecided(f"{chosen.path}: {chosen.problem}")
+    damaged = f"{chosen.path} is damaged: {chosen.log.damage}"
+    if chosen.log.damage and not chosen.has_entries:
+        # Refuse even with `salvage`, because the cluster would begin with an empty database.
+        raise Undecided(f"{damaged}; no log entry can be read: give another member's directory, or restore a backup")
+    if not chosen.log.complete and not salvage:
+        raise Undecided(
+            f"{damaged}; its log can be read up to index {chosen.log.index}: give another member's directory, or "
+            "--salvage to continue from that index"
+        )
+
+
+def _newest(candidates: tuple[Candidate, ...]) -> Candidate:
+    """Return the newest directory. Raises Undecided if an operator has to name one."""
+    usable = [c for c in candidates if not c.problem]
+    if not usable:
+        raise Undecided("none of these directories holds data that can be used")
+    known = [(c, c.identity) for c in usable if c.identity is not None]
+    if nameless := [c for c in usable if c.identity is None]:
+        if len(candidates) == 1:
+            return nameless[0]
+        raise Undecided(
+            f"{nameless[0].path} has data and no identity.json, so its epoch is not known: name the directory that "
+            "counts with --use"
+        )
+    clusters = sorted({own.cluster_uuid for _, own in known})
+    if len(clusters) > 1:
+        raise Undecided(f"these are of different clusters ({', '.join(clusters)}): name the one that counts with --use")
+    if not all(may_be_one_cluster(one, other) for _, one in known for _, other in known):
+        ids = ", ".join(sorted({own.epoch.cluster_id for _, own in known}))
+        raise Undecided(f"these are of different clusters with one name ({ids}): name the one that counts with --use")
+    top = max((e for c in usable for e in c.epochs), key=lambda e: e.number)
+    tags = sorted({e.tag for c in usable for e in c.epochs if e.number == top.number})
+    at_top = [c for c, own in known if own.epoch.number == top.number]
+    if not at_top:
+        raise Undecided(
+            f"epoch {top} exists, but none of these directories is in it: give a directory of that epoch, or name "
+            "one of these with --use"
+        )
+    if len(tags) > 1:
+        raise Undecided(
+            f"epoch number {top.number} was begun {len(tags)} times, with the tags {', '.join(tags)}: these are "
+            "separate clusters now, and no rule says which of them to keep: name its directory with --use"
+        )
+    newest = max(at_top, key=lambda c: (c.reach, not c.log.damage))
+    if newest.withdrawal and any(top not in c.epochs for c in usable):
+        raise Undecided(f"{newest.withdrawal}: name the directory that counts with --use")
+    return newest
+
+
+def may_be_one_cluster(one: Identity, other: Identity) -> bool:
+    """Return whether both have the same cluster name, and the same id as far as old versions let us know."""
+    earlier, later = sorted((one.epoch, other.epoch), key=lambda epoch: epoch.number)
+    return one.cluster_uuid == other.cluster_uuid and (earlier.cluster_id == later.cluster_id or later.has_new_id)
+
+
+def of_one_cluster(candidates: Iterable[Candidate], own: Identity | None) -> list[Candidate]:
+    """Return the candidates that are not known to belong to another cluster than `own`."""
+    return [c for c in candidates if own is None or c.identity is None or may_be_one_cluster(own, c.identity)]
+
+
+def _loss(chosen: Candidate, other: Candidate) -> Loss | None:
+    """Return what `chosen` lacks of the data in `other`, None if `chosen` certainly has all of it."""
+    mine, its = chosen.identity, other.identity
+    if other is chosen:
+        if chosen.log.complete:
+            return None
+        return Loss(other.path, f"all entries after index {chosen.log.index}: {chosen.log.damage}")
+    if not other.has_entries:
+        return None
+    if its is None or mine is None:
+        return Loss(other.path, "its data cannot be compared, because its epoch is not known")
+    if (its.cluster_uuid, its.epoch) != (mine.cluster_uuid, mine.epoch):
+        if may_be_one_cluster(its, mine) and its.epoch.number < mine.epoch.number and not chosen.withdrawal:
+            return None  # `other` is of an earlier epoch. Any loss was reported when that epoch was superseded.
+        return Loss(other.path, f"all that was written to it in epoch {its.epoch} of cluster {its.cluster_uuid}")
+    more = other.log.index - chosen.log.index
+    if other.reach > chosen.reach:
+        what = f"{more} entries, {chosen.log.index + 1} to {other.log.index}" if more > 0 else "its last entries"
+        return Loss(other.path, f"{what}, and maybe some before them: its log is newer", max(more, 0))
+    if more > 0:
+        return Loss(
+            other.path,
+            f"{more} entries after index {chosen.log.index}, of an older term: they were not acknowledged, if no disk "
+            "was set back to an old state",
+            more,
+        )
+    if not other.log.complete:
+        return Loss(other.path, f"any entries after its index {other.log.index}: {other.log.damage}")
+    return None
+
+
+def members_known(candidates: Iterable[Candidate]) -> tuple[Known, ...]:
+    """Return every member that any of these directories knows, sorted by raft name."""
+    found: tuple[Known, ...] = ()
+    for candidate in candidates:
+        own, members = candidate.identity, candidate.members
+        if own is not None and not any(k.name == own.name for k in found):
+            found = merge_known(found, [Known(own.controller_id, own.name)])
+        for known in (k for k in members.known if not k.dropped):
+            address = known.address or members.addresses.get(known.controller_id, "")
+            found = merge_known(found, [msgspec.structs.replace(known, address=address)])
+    return found
+
+
+def _warnings(chosen: Candidate, candidates: tuple[Candidate, ...]) -> Iterable[str]:
+    own = chosen.identity
+    if own is None:
+        yield "the identity of the chosen data is not known, so its epoch could not be compared"
+        return
+    if chosen.withdrawal:
+        yield f"{chosen.withdrawal}: the other controllers may have newer writes"
+    higher = [e for c in candidates for e in c.epochs if e.number > own.epoch.number]
+    for epoch in sorted({(e.number, e.tag) for e in higher}):
+        yield (
+            f"epoch {epoch[0]} ({epoch[1]}) exists: its controllers will put their data aside when they reach this "
+            "controller, and the cluster loses what they wrote in that epoch"
+        )
+    voters = {k.name for k in members_known([chosen]) if k.role == "voter"}
+    given = {c.identity.name for c in candidates if c.identity is not None and not c.problem and c.log.complete}
+    missing = natural_order.sort(map(controller_of, voters - given))
+    if missing and len(voters & given) * 2 <= len(voters):
+        yield (
+            f"the complete data of {len(voters & given)} of {len(voters)} voters is no majority: acknowledged writes"
+            f" may be only on controller {', '.join(missing)}"
+        )
+    if chosen.members.known and own.name not in voters:
+        role = next((k.role for k in chosen.members.known if k.name == own.name), "") or "member of unknown role"
+        yield f"{own.name} was a {role}, not a voter, in the last list of members that it received: its log may be old"

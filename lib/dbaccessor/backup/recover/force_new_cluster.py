@@ -1,0 +1,269 @@
+"""Carries out a plan of `recover.comparison`: a copy of the chosen data becomes a one-member cluster in a new epoch."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import sqlite3
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+import msgspec
+
+from dbaccessor import conf, errors, timing
+from dbaccessor.backup.recover import comparison
+from dbaccessor.backup.recover.comparison import Candidate, Plan
+from dbaccessor.conf import ControllerConf
+from dbaccessor.dqlite import node, node_dir
+from dbaccessor.dqlite.raft import disk_log
+from dbaccessor.network import dial
+from dbaccessor.network.handshake import Answer
+from dbaccessor.network.inquiry import Inquiry, ask_briefly
+from dbaccessor.network.tls import cert_files, tls_contexts
+from dbaccessor.state import directory_lock, disk_changes
+from dbaccessor.state.identity import Identity, Known, Tentative, controller_of, new_epoch
+from dbaccessor.state.reading import NewerFile
+from dbaccessor.state.store import Store
+
+
+class CannotRecover(RuntimeError):
+    """The recovery failed. Nothing was changed, unless the message says that the next start completes the change."""
+
+
+@dataclass(frozen=True)
+class Target:
+    """The controller that gets the recovered data. `epoch_number` is the highest known epoch number.
+
+    The new epoch supersedes the members of the cluster with the id `cluster_id`. With "", it begins a new cluster.
+    With `is_forced`, it supersedes them even if they serve.
+    """
+
+    store: Store
+    controller_id: str
+    cluster_uuid: str
+    epoch_number: int = 0
+    cluster_id: str = ""
+    is_forced: bool = False
+
+
+@contextlib.contextmanager
+def owning(directories: Sequence[Path]) -> Iterator[None]:
+    """Lock these state directories, and complete or undo interrupted changes there. Raises CannotRecover."""
+    with contextlib.ExitStack() as stack:
+        for directory in dict.fromkeys(path.resolve() for path in directories):
+            try:
+                stack.enter_context(directory_lock.sole_owner(directory))
+            except directory_lock.Owned as error:
+                raise CannotRecover(f"{error}: stop it first") from error
+            try:
+                disk_changes.finish(Store(directory))
+            except NewerFile:
+                continue  # `comparison.inspect` will report the file from a newer version as this directory's problem.
+            except (errors.DbAccessorError, OSError, RuntimeError) as error:
+                raise CannotRecover(f"an interrupted change in {directory} cannot be completed: {error}") from error
+        yield
+
+
+def target(into: Path, chosen: Identity | None, *, cluster_uuid: str | None = None) -> Target:
+    """Return the controller and the cluster for which `into` will hold data. Raises CannotRecover if that is not clear.
+
+    The controller's id comes from controller.conf, or else from the identity in `into`, or else from `chosen`, the
+    identity of the data. The cluster is `cluster_uuid`, or else that of `chosen`, or else that in controller.conf.
+    """
+    store = Store(into)
+    configuration = configuration_of(into)
+    try:
+        here = store.identity()
+        # Read these files only to fail early: the recovery needs some of them after its point of no return.
+        store.members()
+        store.journal()
+    except NewerFile as error:
+        raise CannotRecover(str(error)) from error
+    named = configuration.cluster_uuid if configuration is not None else ""
+    wanted = cluster_uuid or (chosen.cluster_uuid if chosen is not None else "") or named
+    if named and named != wanted:
+        raise CannotRecover(
+            f"the configuration in {into} is of cluster {named}, but the data is of {wanted}: this controller would put"
+            " the data aside"
+        )
+    controller_id = next((c.controller_id for c in (configuration, here, chosen) if c is not None), "")
+    if not controller_id or not wanted:
+        raise CannotRecover(f"{into} has no controller.conf, and the data does not name its controller and cluster")
+    own = here if here is not None and here.cluster_uuid == wanted else None
+    # The directory's id may descend from that of the data, and then the other members have it too.
+    source = own if chosen is None or (own is not None and own.epoch.has_new_id) else chosen
+    cluster_id = "" if source is None else source.epoch.cluster_id
+    return Target(store, controller_id, wanted, disk_changes.highest_epoch(into), cluster_id)
+
+
+def configuration_of(into: Path) -> ControllerConf | None:
+    reader = conf.ConfReader(into / conf.FILE_NAME)
+    reader.read()
+    if reader.conf is None and reader.problem is not None and (into / conf.FILE_NAME).exists():
+        raise CannotRecover(reader.problem)
+    return reader.conf
+
+
+def is_charm(into: Path) -> bool:
+    configuration = configuration_of(into)
+    return configuration is not None and bool(configuration.application)
+
+
+def carry_out(plan: Plan, where: Target) -> Identity:
+    """Recover the chosen data into the target, which the caller has locked (`owning`). Returns the new identity."""
+    chosen = plan.chosen
+    assert chosen is not None and not plan.refusal
+
+    def build(staging: Path, identity: Identity) -> tuple[Known, ...]:
+        node_dir.copy_data(chosen.data_dir, staging)
+        if chosen.log.damage:
+            disk_log.cut(staging, chosen.members.closed)
+        node.recover(staging, identity.dqlite_id, identity.name)
+        known = comparison.members_known(comparison.of_one_cluster(plan.candidates, chosen.identity))
+        return tuple(k for k in known if k.controller_id != where.controller_id)
+
+    taken = [disk_changes.highest_epoch(c.state_dir) for c in plan.candidates if c.state_dir is not None]
+    number = max([plan.epoch_number, *(n + 1 for n in taken)])
+    return begin_anew(where, "recover", number, build, f"{chosen.path} cannot be recovered", chosen.log.index)
+
+
+def begin_anew(
+    where: Target,
+    operation: str,
+    number: int,
+    build: Callable[[Path, Identity], tuple[Known, ...]],
+    failure: str,
+    log_ended_at: int = 0,
+    backup: str = "",
+) -> Identity:
+    """Replace the target's data by what `build` writes. The target becomes the only member, in epoch `number` or later.
+
+    Returns the new identity, which is also passed to `build`. See `disk_changes.replace_data`. Raises CannotRecover.
+    """
+    identity = Identity(
+        cluster_uuid=where.cluster_uuid,
+        controller_id=where.controller_id,
+        dqlite_id=node.new_id(),
+        epoch=new_epoch(max(number, where.epoch_number + 1), where.cluster_id),
+        state="member",
+        log_ended_at=log_ended_at,
+        tentative=None if is_charm(where.store.state_dir) else _tentative(where, backup),
+        backup=backup,
+    )
+    try:
+        return disk_changes.replace_data(where.store, operation, identity, lambda staging: build(staging, identity))
+    except (errors.DbAccessorError, OSError, sqlite3.Error) as error:
+        current = where.store.identity()
+        if current is not None and current.epoch == identity.epoch:
+            raise CannotRecover(f"stopped half way ({error}): this controller's next start completes it") from error
+        raise CannotRecover(f"{failure}, and nothing was changed: {error}") from error
+
+
+def _tentative(where: Target, backup: str) -> Tentative:
+    before = where.store.identity()
+    if where.is_forced or not backup or before is None or before.tentative is None or before.backup != backup:
+        return Tentative(is_forced=where.is_forced)
+    return Tentative(first_number=before.tentative.first_number or before.epoch.number)
+
+
+def outcome_in(state_dir: Path) -> Callable[[], str]:
+    """Return a function that says whether `begin_anew` has replaced this directory's data since now."""
+    highest = disk_changes.highest_epoch(state_dir)
+
+    def outcome() -> str:
+        with contextlib.suppress(NewerFile, OSError):
+            if (identity := Store(state_dir).identity()) is not None and identity.epoch.number > highest:
+                return f"the data in {state_dir} was replaced, in epoch {identity.epoch}; the old data is in aside/"
+        return "nothing was changed"
+
+    return outcome
+
+
+def supersede(others: Sequence[Candidate], winner: Identity) -> None:
+    """Mark the other state directories as superseded by the new epoch, so that no node starts on their present data.
+
+    Write errors are ignored, because such a controller will learn of the new epoch from the cluster.
+
+    A marked member spreads the epoch. So nothing is marked while the remaining members could still make it withdraw.
+    """
+    if winner.tentative is not None and not winner.tentative.is_forced and _may_leave_quorum(others, winner):
+        return
+    for other in others:
+        own = other.identity
+        if other.state_dir is not None and own is not None and own.cluster_uuid == winner.cluster_uuid:
+            with contextlib.suppress(OSError):
+                Store(other.state_dir).save_identity(msgspec.structs.replace(own, superseded=winner.epoch))
+
+
+def _may_leave_quorum(others: Sequence[Candidate], winner: Identity) -> bool:
+    """Return whether two members remain outside these directories. Any role counts, because votes may have moved."""
+    inside = {c.identity.controller_id for c in others if c.state_dir is not None and c.identity is not None}
+    known = {k.controller_id for c in others for k in c.members.known if not k.dropped}
+    return len(known - inside - {winner.controller_id}) > 1
+
+
+def ask_other_controllers(
+    where: Target,
+    inquiry: Inquiry,
+    candidates: Sequence[Candidate] = (),
+    *,
+    chosen: Candidate | None = None,
+    force: bool,
+) -> Target:
+    """Ask the other controllers for their epochs. Return the target with the highest epoch number that is known now.
+
+    Raises CannotRecover if any of them follows a leader, has a newer log than `chosen`, or can neither be asked nor
+    counts as absent (`dbaccessor.network.inquiry`). `force` skips these checks.
+    """
+    where = dataclasses.replace(where, is_forced=force)
+    configuration = configuration_of(where.store.state_dir)
+    addresses = dict(where.store.members().addresses)
+    for candidate in candidates:
+        addresses |= candidate.members.addresses
+    addresses |= {k.controller_id: k.address for k in comparison.members_known(candidates) if k.address}
+    settings = configuration or ControllerConf(controller_id="", generation=0)
+    addresses.update(settings.others)
+    own = settings.own_address
+    asked = {i: a for i, a in addresses.items() if i != where.controller_id and a and a != own}
+    keyring = None
+    certificates = where.store.state_dir / cert_files.DIRECTORY
+    if certificates.is_dir() if configuration is None else configuration.tls != "off":
+        keyring = tls_contexts.Keyring(certificates, where.controller_id)
+        if asked and (problem := keyring.problem()) is not None:
+            if force:
+                return where
+            raise CannotRecover(f"the others cannot be asked for their leader: {problem}; --force does not ask them")
+    book = dial.AddressBook(port=settings.dqlite_port)
+    dialer = dial.Dialer(dial.Caller(), book, timing.for_latency(settings.network_latency_ms), keyring=keyring)
+    findings = asyncio.run(ask_briefly(dialer, asked) if force else inquiry.ask_until_settled(dialer, asked))
+    found = (answer for _, answer in findings.answers if answer.cluster_uuid == where.cluster_uuid)
+    answers = {answer.controller_id: answer for answer in sorted(found, key=lambda answer: answer.controller_id)}
+    leaders = {i: controller_of(answer.leader) for i, answer in answers.items() if answer.leader}
+    if leaders and not force:
+        followed = (f"controller {i} is in touch with the leader, controller {leader}" for i, leader in leaders.items())
+        raise CannotRecover(
+            f"{'; '.join(followed)}: that cluster lives, and this command would end it; start this controller to let "
+            "it join, or stop the others first, or say --force"
+        )
+    # The charm renews certificates by itself, so a unit with an outdated one must not block a recovery.
+    listed = () if settings.application else asked if configuration is None else configuration.others
+    if doubt := findings.doubt(listed):
+        raise CannotRecover(f"{doubt}: repair that and try again; or, if it is off, say --force")
+    if chosen is not None and not force:
+        _refuse_newer(chosen, answers)
+    heard = [e.number for a in answers.values() for e in (a.epoch, a.superseded, a.tentative_epoch) if e is not None]
+    return dataclasses.replace(where, epoch_number=max([where.epoch_number, *heard]))
+
+
+def _refuse_newer(chosen: Candidate, answers: Mapping[str, Answer]) -> None:
+    """Raise CannotRecover if a controller of the same epoch answers that its log is newer than the chosen one."""
+    epoch = None if chosen.identity is None else chosen.identity.epoch
+    for controller_id, answer in answers.items():
+        last = disk_log.LastEntry(answer.last_term, answer.last_index)
+        if answer.epoch == epoch and answer.superseded is None and last > chosen.reach:
+            raise CannotRecover(
+                f"controller {controller_id} has a newer log: it ends at {last}, the one of {chosen.path} at"
+                f" {chosen.reach}: recover there, or say --force"
+            )

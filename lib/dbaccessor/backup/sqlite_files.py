@@ -1,0 +1,210 @@
+"""Converts SQLite files: a plain one into a backup, and a backup's database into a node's or into a plain one."""
+
+from __future__ import annotations
+
+import hashlib
+import itertools
+import re
+import secrets
+import shutil
+import sqlite3
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from dbaccessor import errors
+from dbaccessor.backup import archive, sqlite_header
+from dbaccessor.backup.archive import Entry, Manifest
+from dbaccessor.client.aio.namespaces import CREATE_FENCE, FENCE
+from dbaccessor.client.aio.schema import LEDGER_TABLES
+from dbaccessor.dqlite.workarounds import size_limit
+from dbaccessor.sql import column_types, internal_tables, nul_text, statements
+from dbaccessor.sql.tokens import quoted, split
+
+_COLLATIONS: Final = ("BINARY", "NOCASE", "RTRIM")
+_LARGE_BYTES = 16 << 20
+
+
+def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path:
+    """Write a backup into `folder`, with `source` as the database `name`, and return it. Raises Refused or OSError."""
+    copy, backup = folder / "import.sqlite", folder / "import.tar"
+    try:
+        _copy(source.resolve(), copy)
+        _vacuum_if_possible(name, copy)
+        with closing(sqlite3.connect(copy, isolation_level=None)) as database:
+            _refuse_nul(database)
+            _adapt(database)
+    except (sqlite3.Error, UnicodeError, errors.Refused, archive.BadArchive) as error:
+        raise errors.Refused(f"{source} cannot be imported: {archive.explained(error)}") from error
+    size = copy.stat().st_size
+    with copy.open("rb") as content, backup.open("wb") as out:
+        entry = Entry(name=name, size=size, sha256=hashlib.file_digest(content, "sha256").hexdigest())
+        content.seek(0)
+        out.write(archive.header(name, size))
+        shutil.copyfileobj(content, out)
+        out.write(archive.padding(size) + archive.ending(msgspec.structs.replace(manifest, databases=(entry,))))
+    copy.unlink()
+    return backup
+
+
+def _copy(source: Path, copy: Path) -> None:
+    """Copy what `source` has committed, and leave it unchanged."""
+    try:
+        # Not immutable, because the source's write-ahead log may have committed rows.
+        with (
+            closing(sqlite3.connect(f"{source.as_uri()}?mode=ro", uri=True)) as original,
+            closing(sqlite3.connect(copy)) as database,
+        ):
+            original.execute("BEGIN").execute("SELECT count(*) FROM sqlite_schema")  # backup() would wait for ever.
+            original.backup(database)
+    except sqlite3.OperationalError as error:
+        if error.sqlite_errorcode != sqlite3.SQLITE_READONLY_ROLLBACK:
+            raise
+        # A writer has crashed. SQLite rolls the copy back when it opens it, with the copy of the hot journal.
+        for suffix in ("-journal", ""):
+            shutil.copyfile(f"{source}{suffix}", f"{copy}{suffix}")
+
+
+def _vacuum_if_possible(name: str, path: Path) -> None:
+    """Do `_vacuum`. Only its own program can sort an index with a custom collation, so such a file stays as it is."""
+    try:
+        _vacuum(name, path)
+    except sqlite3.OperationalError as error:
+        if "no such collation" not in str(error):
+            raise
+        with closing(sqlite3.connect(path)) as database:
+            if database.execute("PRAGMA page_size").fetchone() != (archive.PAGE_BYTES,):
+                raise errors.Refused(
+                    f"{error}; in its own program, send PRAGMA page_size = {archive.PAGE_BYTES} and VACUUM"
+                ) from error
+        archive.check_database(name, path)
+
+
+def _refuse_nul(database: sqlite3.Connection) -> None:
+    """Raise Refused if a stored text has a NUL. A virtual table stores its texts in ordinary tables."""
+    for (table,) in database.execute("SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage").fetchall():
+        # Leave out virtual generated columns (2), whose functions may be missing here.
+        columns = [c for (c,) in database.execute("SELECT name FROM pragma_table_xinfo(?) WHERE hidden != 2", (table,))]
+        if found := database.execute(nul_text.finder(table, columns)).fetchone():
+            raise errors.Refused(
+                f"the column {columns[found[0]]} of {table} has a text with NUL, which a node would cut there:"
+                " CAST such texts AS BLOB, or remove the NUL"
+            )
+
+
+def _adapt(database: sqlite3.Connection) -> None:
+    """Make the schema one that our client could have created, and add the tables that every database has."""
+    for name, sql in database.execute(internal_tables.QUERY).fetchall():
+        if name.lower() in internal_tables.RESERVED and not internal_tables.is_own(sql):
+            raise internal_tables.taken(name)
+    for create in (CREATE_FENCE, *(table.format("schema") for table in LEDGER_TABLES)):
+        database.execute(create)
+    database.execute(f"DELETE FROM {FENCE}")
+    database.execute(f"INSERT INTO {FENCE} VALUES (?)", (secrets.token_hex(8),))
+    database.execute("PRAGMA writable_schema = ON")
+    for row, sql in database.execute("SELECT rowid, sql FROM sqlite_schema WHERE sql IS NOT NULL").fetchall():
+        if (safe := statements.read(sql).sql) != sql:
+            database.execute("UPDATE sqlite_schema SET sql = ? WHERE rowid = ?", (safe, row))
+
+
+def compact(name: str, path: Path) -> Path:
+    """Return an unpacked database as nodes need it, and if possible without free pages. Rowids stay."""
+    with suppress(sqlite3.Error, UnicodeError, archive.BadArchive):  # For example, a collation is missing.
+        if not _is_large_and_dense(path):
+            _vacuum(name, path)
+    sqlite_header.adapt(path)
+    return path
+
+
+def _is_large_and_dense(path: Path) -> bool:
+    """Return whether a VACUUM would take long, and gain less than a tenth. Above the size limit, any gain counts."""
+    if _LARGE_BYTES <= (size := path.stat().st_size) < size_limit.MAX_BYTES:
+        # Not every SQLite has dbstat.
+        with suppress(sqlite3.OperationalError), closing(archive.open_database(path)) as database:
+            (used,) = database.execute("SELECT total(pgsize - unused) FROM dbstat WHERE aggregate = TRUE").fetchone()
+            return bool(used > 0.9 * size)
+    return False
+
+
+def _vacuum(name: str, path: Path) -> None:
+    """Replace the file by a checked copy without free pages, and with a node's page size. An error changes nothing."""
+    copy = path.with_suffix(".compact")
+    try:
+        # A read-only connection forgets each CHECK. VACUUM then takes the copy's table for another, and inserts its
+        # rows one by one. That gives them new rowids, and fails if the table has a generated column.
+        with closing(sqlite3.connect(path, isolation_level=None)) as database:
+            _declare_missing_functions(database)
+            database.execute(f"PRAGMA page_size = {archive.PAGE_BYTES}")
+            database.execute("PRAGMA auto_vacuum = NONE")  # A node's database must never shrink (`sqlite_header`).
+            database.execute("VACUUM INTO ?", (str(copy),))
+        archive.check_database(name, copy)
+        copy.replace(path)
+    finally:
+        copy.unlink(missing_ok=True)
+
+
+def _declare_missing_functions(database: sqlite3.Connection) -> None:
+    """Declare the functions that only the database's service has, such as Django's. VACUUM never calls them."""
+
+    def fail(*_: object) -> None:
+        raise NotImplementedError
+
+    schema = " ".join(sql for (sql,) in database.execute("SELECT sql FROM sqlite_schema") if sql)
+    used = {name.lower() for name in re.findall(r"\b(\w{1,64})\s*\(", schema, re.ASCII)} | {"regexp"}
+    for name in used - {name for (name,) in database.execute("SELECT lower(name) FROM pragma_function_list")}:
+        database.create_function(name, -1, fail, deterministic=True)
+
+
+def collation_warnings(name: str, path: Path) -> list[str]:
+    """Return a warning for each custom collation in an unpacked database. A node has only SQLite's own."""
+    users: dict[str, set[str]] = {}
+    # A warning must not stop a restore, whatever the schema says.
+    with suppress(sqlite3.Error, errors.Refused), closing(archive.open_database(path)) as database:
+        query = "SELECT tbl_name, sql FROM sqlite_schema WHERE instr(lower(sql), 'collate')"
+        for table, sql in database.execute(query):
+            for before, token in itertools.pairwise(split(sql)):
+                if before.is_word("COLLATE") and token.text.upper() not in _COLLATIONS:
+                    users.setdefault(token.text.lower(), set()).add(table)
+    return [
+        f"{name}: members lack the collation {collation}, so statements that sort, compare or write with it fail on"
+        f" {', '.join(sorted(tables))}: replace it with NOCASE or BINARY in the file's own program, and import again"
+        for collation, tables in users.items()
+    ]
+
+
+def make_plain(path: Path) -> None:
+    """Remove what only this package needs from an unpacked database. The record of schema patches stays, if used."""
+    with closing(archive.connect(path)) as database:
+        database.execute("PRAGMA journal_mode = DELETE")
+        tables = {name.lower(): internal_tables.is_own(sql) for name, sql in database.execute(internal_tables.QUERY)}
+        if tables.get(internal_tables.WATCH_LOG, True):
+            for name, sql in database.execute("SELECT name, sql FROM sqlite_schema WHERE type = 'trigger'").fetchall():
+                if internal_tables.is_own_trigger(sql):
+                    database.execute(f"DROP TRIGGER {quoted(name)}")
+        is_patched = tables.get("schema_patch") and database.execute("SELECT 1 FROM schema_patch").fetchall()
+        for name, is_own in tables.items():
+            if is_own and not (is_patched and name in ("schema_patch", "schema_needs")):
+                database.execute(f"DROP TABLE {name}")
+        with suppress(sqlite3.Error, errors.Refused):  # Closing rolls back, and the stored types mean the same.
+            _declare_original_types(database)
+
+
+def _declare_original_types(database: sqlite3.Connection) -> None:
+    """Change `DATETIME(0)` back to `DATETIME`. Commit only if SQLite then reads the same columns from the schema."""
+
+    def columns(table: str) -> list[tuple[object, ...]]:
+        found = database.execute("SELECT type, * FROM pragma_table_xinfo(?)", (table,))
+        return [(column_types.as_declared(row[0]), *row[1:3], *row[4:]) for row in found]
+
+    query = "SELECT rowid, name, sql FROM sqlite_schema WHERE type = 'table' AND rootpage AND instr(sql, '(0)')"
+    # A table that Python's SQLite cannot parse has no columns, and stays as it is.
+    tables = [table for table in database.execute(query).fetchall() if columns(table[1])]
+    before = [columns(name) for _, name, _ in tables]
+    database.execute("BEGIN").execute("PRAGMA writable_schema = ON")
+    for row, _, sql in tables:
+        database.execute("UPDATE sqlite_schema SET sql = ? WHERE rowid = ?", (column_types.undo(sql, split(sql)), row))
+    database.execute("PRAGMA writable_schema = RESET").execute("PRAGMA writable_schema = ON")
+    if [columns(name) for _, name, _ in tables] == before:
+        database.execute("COMMIT")

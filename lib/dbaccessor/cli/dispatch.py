@@ -1,0 +1,68 @@
+"""Carries out a command of `dbaccessor`, and turns errors into exit statuses."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from pathlib import Path
+
+from dbaccessor import dbapi, errors
+from dbaccessor.backup.archive import BadArchive
+from dbaccessor.backup.recover.force_new_cluster import CannotRecover
+from dbaccessor.cli import backups, interrupts, member_status, members, recovery, serving, sql
+from dbaccessor.support.sanitize import plain
+from dbaccessor.support.text.reader import Unreadable
+
+_FAILED, _NO_QUORUM, _NOT_RUNNING = 1, 4, 5
+
+
+def run(options: argparse.Namespace) -> int:
+    try:
+        with interrupts.reported():
+            return _carry_out(options)
+    except (errors.NotReady, dbapi.Unavailable) as error:
+        return _fail(error, _NO_QUORUM)
+    except members.NoMember as error:
+        return _fail(error, _NOT_RUNNING)
+    except (errors.DbAccessorError, dbapi.Error, BadArchive, CannotRecover, OSError) as error:
+        return _fail(error, _FAILED)
+    except (interrupts.Interrupted, Unreadable) as error:
+        return _fail(error, _FAILED)
+
+
+def _fail(error: object, status: int) -> int:
+    print(f"dbaccessor: {plain(str(error))}", file=sys.stderr)
+    return status
+
+
+def _carry_out(options: argparse.Namespace) -> int:
+    if options.command == "serve":
+        serving.serve(options)
+    directory: Path = options.directory
+    match options.command:
+        case "status":
+            show = member_status.watch if options.watch else member_status.show
+            return show(directory, as_json=options.format == "json", verbose=options.verbose)
+        case command if command in members.COMMANDS:
+            members.carry_out(options)
+        case "recover":
+            paths = list(dict.fromkeys([directory, *map(Path, options.more)]))
+            request = recovery.Request(paths, options.use, options.into, options.salvage, options.force)
+            return 0 if backups.recover(request, apply=options.apply, as_json=options.format == "json") else _FAILED
+        case "sql":
+            shell = sql.Shell(directory, options.database, may_write=options.write, as_json=options.format == "json")
+            shell.run(options.statement)
+        case "backup":
+            print(backups.check(options.file) if options.check else backups.back_up(directory, options.file))
+        case "export":
+            print(backups.export(directory, options.file, options.database))
+        case "restore":
+            print(backups.restore(directory, options.file, _target(options)))
+        case _:
+            print(backups.import_file(directory, options.file, options.database, options.cluster, _target(options)))
+    return 0
+
+
+def _target(options: argparse.Namespace) -> backups.Target:
+    new_cluster = options.command == "restore" and options.new_cluster
+    return backups.Target(options.member, put_aside=options.put_aside, force=options.force, new_cluster=new_cluster)

@@ -1,0 +1,122 @@
+"""The commands and options of `dbaccessor`."""
+
+from __future__ import annotations
+
+import argparse
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final
+
+from dbaccessor import __version__
+from dbaccessor.cli import positionals
+from dbaccessor.standalone import DEFAULT_DATABASE
+
+PREFIX: Final = "DBACCESSOR_"
+_LEVELS: Final = ("debug", "info", "warning", "error")
+# The options that `connect` has too, each with its type and its help.
+SERVE_OPTIONS: Final[dict[str, tuple[type, str]]] = {
+    "address": (str, "this member's HOST[:PORT], as the others know it"),
+    "members": (str, "all members as [ID=]HOST[:PORT], with commas; default: only this one"),
+    "listen": (str, "the HOST[:PORT] to listen on, if it is not the address"),
+    "secret": (str, "the path of authority.json"),
+    "port": (int, "the port of members that name none; default: 17666"),
+    "cluster": (str, "the cluster's name; default: embedded"),
+    "departed": (str, "the ids of removed members, with commas"),
+    "failure_domain": (str, "this member's zone"),
+    "network_latency_ms": (int, "default: 60"),
+    "max_value_mib": (int, "the longest value; default: the largest of 128, a commit's limit and the database's size"),
+    "local_reads": (str, "false keeps no copy for the queries of this machine's programs; default: true"),
+}
+
+
+def make_parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        prog="dbaccessor", description="Operate a service that embeds a replicated SQLite."
+    )
+    parser.add_argument("--version", action="version", version=f"dbaccessor {__version__}")
+    parser.add_argument("--state-dir", help=argparse.SUPPRESS)
+    commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
+
+    def add(name: str, what: str, file: str = "") -> argparse.ArgumentParser:
+        command = commands.add_parser(name, help=what, description=what)
+        positionals.add_directory(command, *(["--into"] if name in ("restore", "import") else []))
+        if file:
+            command.add_argument("file", metavar="FILE", help=file)
+        return command
+
+    _add_serve_and_ready(commands)
+    status = add("status", "Show the cluster's health. Exit with 3 if degraded, 4 without a quorum, 5 if not running.")
+    shell = add("sql", "Run SQL. Without a statement, read statements from the terminal or stdin.")
+    shell.add_argument("statement", nargs="?", metavar="SQL", help="one or more statements")
+    shell.add_argument("--write", action="store_true", help="allow statements that change something")
+    shell.add_argument("--yes", action="store_true", help=argparse.SUPPRESS)  # This shell never asks.
+    status.add_argument("--verbose", "-v", action="store_true", help="also show the ids of the cluster and the nodes")
+    status.add_argument("--watch", "-w", action="store_true", help="show it every second, until Ctrl-C")
+    backup = add("backup", "Write all databases into one checked file, while the cluster serves.", "the backup")
+    backup.add_argument("--check", action="store_true", help="only check the file; needs no directory")
+    recover = add("recover", "Go on with the newest data, as a cluster of one. Stop every member first.")
+    recover.add_argument("more", nargs="*", metavar="DIRECTORY", help="copies of other members', or folders in aside/")
+    recover.add_argument("--apply", "--yes", action="store_true", help="do it; otherwise only say what would be lost")
+    recover.add_argument("--use", type=Path, metavar="DIRECTORY", help="take this one, even if another is newer")
+    recover.add_argument("--into", type=Path, metavar="DIRECTORY", help="the state directory for the result")
+    recover.add_argument("--salvage", action="store_true", help="also use a damaged log, up to the damage")
+    recover.add_argument("--force", action="store_true", help="even if another member has a leader or newer data")
+    restore = add("restore", "Replace all data with a backup. Stop every member first.", "the backup")
+    export = add("export", "Write one database as a plain SQLite file, while the cluster serves.", "a new file")
+    load = add("import", "Replace all data with a SQLite file. Stop every member first.", "the SQLite file")
+    _add_member_commands(add)
+    load.add_argument("--cluster", help="for a new directory: the cluster's name, if it is not the default")
+    restore.add_argument("--new-cluster", action="store_true", help="make a separate copy; the original may serve on")
+    for command in (status, shell, recover):
+        command.add_argument("--format", choices=("text", "json"), default="text")
+    for command in (shell, export, load):
+        command.add_argument("--database", "--namespace", default=DEFAULT_DATABASE, help="default: %(default)s")
+    for command in (restore, load):
+        command.add_argument("--member", help="for a new directory: the id of its member, which is usually its address")
+        command.add_argument("--put-aside", action="store_true", help="move the existing data to aside/")
+        command.add_argument("--force", action="store_true", help="replace the data of members that may still serve")
+    return parser
+
+
+def _add_member_commands(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
+    """`add` makes a command that has the directory as its first argument."""
+    new, old = "the new member's HOST[:PORT]; its id is the address, unless you give one", "the member's id or address"
+    command = add("add-member", "Let a new member join. Start it before or afterwards, with an empty directory.")
+    command.add_argument("first", metavar="[ID=]ADDRESS", help=new)
+    command = add("remove-member", "Remove a member for good, if the others keep their quorum. Stop it afterwards.")
+    command.add_argument("first", metavar="ID", help=old)
+    command = add("replace-member", "Remove a dead member, and let a new one join in its place.")
+    command.add_argument("first", metavar="ID", help=old)
+    command.add_argument("second", nargs="?", metavar="[NEW_ID=]ADDRESS", help=f"{new}; default: as the old one")
+    command = add("rebuild", "Make this running member the only one, if the quorum is lost for good.")
+    command.add_argument("--force", action="store_true", help="confirm that the silent members are off")
+
+
+def _add_serve_and_ready(commands: Any) -> None:
+    what = "Run a member in the foreground. SIGTERM hands over its role, and ends it with status 0."
+    variables = "Each argument is also an environment variable, such as DBACCESSOR_DIRECTORY or DBACCESSOR_MEMBERS."
+    serve = commands.add_parser("serve", help=what, description=f"{what} {variables}")
+    what = "Exit with 0 if the member serves in a cluster with a quorum. Otherwise say why not, and exit with 1."
+    ready = commands.add_parser("ready", help=what, description=what)
+    for command in (serve, ready):
+        text = "the member's state directory; default: $DBACCESSOR_DIRECTORY"
+        command.add_argument("directory", nargs="?", default=_variable("directory"), metavar="DIRECTORY", help=text)
+    for name, (kind, text) in SERVE_OPTIONS.items():
+        serve.add_argument(f"--{name.replace('_', '-')}", type=kind, default=_variable(name), help=text)
+    text = "the databases to create, with commas; default: main"
+    serve.add_argument("--database", default=_variable("database") or DEFAULT_DATABASE, help=text)
+    text = f"{', '.join(_LEVELS)}; default: warning"
+    serve.add_argument("--log-level", type=_level, default=_variable("log_level") or "warning", help=text)
+
+
+def _variable(name: str) -> str | None:
+    value = os.environ.get(PREFIX + name.upper())
+    # Kubernetes sets DBACCESSOR_PORT to a URL if a Service has the name dbaccessor.
+    return None if not value or (name == "port" and value.startswith("tcp://")) else value
+
+
+def _level(text: str) -> str:
+    if text.lower() not in _LEVELS:
+        raise argparse.ArgumentTypeError(f"give one of {', '.join(_LEVELS)}")
+    return text.upper()

@@ -1,0 +1,59 @@
+"""`dbaccessor status`."""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+import sys
+import time
+from pathlib import Path
+
+import msgspec
+
+from dbaccessor.cli import status_view, table
+from dbaccessor.standalone import member_client
+from dbaccessor.state import status_socket
+from dbaccessor.status import Status
+from dbaccessor.support import decoding
+from dbaccessor.support.sanitize import plain
+
+_NOT_RUNNING = 5
+_WATCH_SECONDS = 1.0
+
+
+def show(directory: Path, *, as_json: bool, verbose: bool) -> int:
+    """Print the member's status, and return the exit status."""
+    try:
+        document = status_socket.ask(directory)
+        status = decoding.from_json(document, Status)
+    except (OSError, msgspec.DecodeError) as error:
+        print(plain(f"dbaccessor: {why_no_answer(directory, error)}"), file=sys.stderr)
+        return _NOT_RUNNING
+    if as_json:
+        print(document.decode())
+    else:
+        table.print_lines(status_view.lines(status, datetime.datetime.now(datetime.UTC), verbose, status_view.MEMBER))
+    return status_view.NO_QUORUM if status.cluster is None else status_view.exit_code(status)
+
+
+def watch(directory: Path, *, as_json: bool, verbose: bool) -> int:
+    """Print the status every second, until Ctrl-C."""
+    with contextlib.suppress(KeyboardInterrupt):
+        while True:
+            if not as_json:
+                print("\x1b[H\x1b[J" if sys.stdout.isatty() else "\n", end="")
+                print(f"{datetime.datetime.now(datetime.UTC):%Y-%m-%d %H:%M:%S} UTC")
+            show(directory, as_json=as_json, verbose=verbose)
+            sys.stdout.flush()
+            time.sleep(_WATCH_SECONDS)
+    return 0
+
+
+def why_no_answer(directory: Path, error: Exception) -> str:
+    if isinstance(error, PermissionError):
+        return f"run this as the user that owns {directory}"
+    if not directory.exists():
+        return f"no member answers in {directory}, which does not exist: give the member's state directory"
+    state = member_client.ask(directory)  # A member has no status document before it knows its cluster.
+    reason = state.waits_for if state and state.waits_for else "it does not run; start the service"
+    return f"no member answers in {directory}: {reason}"

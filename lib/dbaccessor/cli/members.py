@@ -1,0 +1,53 @@
+"""`dbaccessor add-member`, `remove-member`, `replace-member` and `rebuild`. The running member does the work."""
+
+from __future__ import annotations
+
+import argparse
+from pathlib import Path
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.backup.recover import force_new_cluster
+from dbaccessor.cli import interrupts, member_status
+from dbaccessor.member.policy import remedies
+from dbaccessor.standalone import command_socket
+from dbaccessor.standalone.command_socket import Request
+from dbaccessor.support.sanitize import plain
+
+COMMANDS: Final = tuple(remedies.JUJU_COMMANDS)
+
+
+class NoMember(Exception):
+    """No member answers in the state directory."""
+
+
+def carry_out(options: argparse.Namespace) -> None:
+    """Raises NoMember, Refused, NotReady and Indefinite."""
+    directory: Path = options.directory
+    request = _request(options)
+    interrupts.describe(lambda: "the member may go on with the command: see dbaccessor status")
+    try:
+        _check_writer(directory, request.command)
+        text = command_socket.ask(directory, request)
+    except OSError as error:
+        raise NoMember(member_status.why_no_answer(directory, error)) from error
+    for line in text.splitlines():
+        print(plain(line, None))
+
+
+def _request(options: argparse.Namespace) -> Request:
+    if options.command == "rebuild":
+        return Request("rebuild", force=options.force)
+    old, new = ("", options.first) if options.command == "add-member" else (options.first, vars(options).get("second"))
+    new_id, _, address = (new or "").rpartition("=")
+    if new is not None and not address.strip():
+        raise errors.Refused("give the new member as ADDRESS or ID=ADDRESS")
+    return Request(options.command, old, new_id.strip(), address.strip())
+
+
+def _check_writer(directory: Path, command: str) -> None:
+    """Raise Refused if the member runs under the charm or in a program, which then decides about the members."""
+    next(directory.iterdir(), None)  # Raises OSError for a wrong path or user.
+    written = force_new_cluster.configuration_of(directory)
+    if written is not None and (remedy := remedies.instead_of(command, written)):
+        raise errors.Refused(f"{directory} is no directory of connect or serve, from version 0.4.0 on: {remedy}")

@@ -1,0 +1,34 @@
+"""`dbaccessor ready`. A health check runs it every few seconds, so it imports little."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import msgspec
+
+from dbaccessor.standalone import member_client
+from dbaccessor.standalone.messages import State
+from dbaccessor.state import status_socket
+from dbaccessor.status import Status
+from dbaccessor.support import decoding
+from dbaccessor.support.sanitize import plain
+
+
+def check(directory: Path) -> int:
+    """Return the exit status."""
+    state = member_client.ask(directory) or _state_from_status(directory)
+    if not state.is_ready:
+        print(plain(f"dbaccessor: not ready: {state.waits_for}"), file=sys.stderr)
+    return 0 if state.is_ready else 1
+
+
+def _state_from_status(directory: Path) -> State:
+    """Ask a member that runs inside a program: by `DbAccessor`, or by `connect` of version 0.3.0."""
+    try:
+        status = decoding.from_json(status_socket.ask(directory), Status)
+    except PermissionError:
+        return State(waits_for=f"run this as the user that owns {directory}")
+    except (OSError, msgspec.DecodeError):
+        return State(waits_for=f"no member answers in {directory}")
+    return State.of(status)

@@ -1,0 +1,171 @@
+"""What `hactl recover` and `dbaccessor recover` do and say: continue with the newest data, as a cluster of one."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from dbaccessor.backup.recover import comparison, force_new_cluster
+from dbaccessor.backup.recover.comparison import Candidate, Plan
+from dbaccessor.backup.recover.force_new_cluster import Target
+from dbaccessor.cli import interrupts
+from dbaccessor.cli.table import Line
+from dbaccessor.network.inquiry import Inquiry
+from dbaccessor.state.identity import Identity
+
+
+@dataclasses.dataclass(frozen=True)
+class Request:
+    paths: Sequence[Path]
+    use: Path | None
+    into: Path | None
+    salvage: bool
+    force: bool
+
+
+class Result(NamedTuple):
+    """`where` is None if the plan has a refusal. `done` is the new identity, None if nothing was changed."""
+
+    plan: Plan
+    where: Target | None = None
+    done: Identity | None = None
+
+
+def plan(request: Request, *, strict: bool = False, inquiry: Inquiry | None = None) -> Result:
+    """Return what would be done. Changes nothing. Raises CannotRecover and OSError.
+
+    The other controllers may object, for example because one follows a leader. That is a warning, unless `strict`.
+    """
+    found = comparison.compare([comparison.inspect(p) for p in request.paths], request.use, salvage=request.salvage)
+    if found.chosen is None:
+        return Result(found)
+    place = request.into or found.chosen.state_dir
+    if place is None:
+        raise force_new_cluster.CannotRecover(
+            f"{found.chosen.path} is not a controller's own state directory: name one for the result with --into"
+        )
+    where = force_new_cluster.target(place, found.chosen.identity)
+    try:
+        where = force_new_cluster.ask_other_controllers(
+            where, inquiry or Inquiry(), found.candidates, chosen=found.chosen, force=request.force
+        )
+    except force_new_cluster.CannotRecover as error:
+        if strict:
+            raise
+        found = dataclasses.replace(found, warnings=(*found.warnings, str(error)), needs_force=True)
+    return Result(found, where)
+
+
+def apply(
+    request: Request,
+    stopped: Callable[[Sequence[Path]], AbstractContextManager[object]],
+    record: Callable[[Path, Path], None] = lambda _into, _source: None,
+) -> Result:
+    """Recover, unless the plan has a refusal. Raises CannotRecover and OSError.
+
+    `stopped` gets the state directories that may change, and keeps their processes stopped. `record` gets the state
+    directory and the source of its new data, while the directory is still locked.
+    """
+    inquiry = Inquiry()
+    found, where, _ = plan(request, strict=True, inquiry=inquiry)  # A refused command stops nothing.
+    states = [c.state_dir for c in found.candidates if c.state_dir is not None]
+    changed = [*states, *([request.into] if request.into is not None else [])]
+    if where is not None:
+        interrupts.describe(force_new_cluster.outcome_in(where.store.state_dir))
+    with stopped(changed), force_new_cluster.owning(changed):
+        found, where, _ = plan(request, strict=True, inquiry=inquiry)
+        if where is None or found.chosen is None:
+            return Result(found)
+        done = force_new_cluster.carry_out(found, where)
+        record(where.store.state_dir, found.chosen.path)
+        related = comparison.of_one_cluster(found.candidates, found.chosen.identity)
+        force_new_cluster.supersede([c for c in related if c.path.resolve() != where.store.state_dir.resolve()], done)
+    return Result(found, where, done)
+
+
+def document(result: Result) -> dict[str, Any]:
+    """Return the plan as JSON data, in the form that docs/reference/control-socket.md describes."""
+    plan, where, done = result
+    return {
+        "schema": 1,
+        "directories": [_entry(c, c is plan.chosen) for c in plan.candidates],
+        "refusal": plan.refusal,
+        "into": None if where is None else str(where.store.state_dir),
+        "controller-id": None if where is None else where.controller_id,
+        "cluster-uuid": None if where is None else where.cluster_uuid,
+        "losses": [{"directory": str(x.path), "what": x.sentence, "entries": x.entries} for x in plan.losses],
+        "not-given": [{"controller-id": k.controller_id, "name": k.name, "role": k.role} for k in plan.absent],
+        "warnings": list(plan.warnings),
+        "needs-force": plan.needs_force,
+        "done": None if done is None else {"epoch": {"number": done.epoch.number, "tag": done.epoch.tag}},
+    }
+
+
+def _entry(candidate: Candidate, chosen: bool) -> dict[str, Any]:
+    own = candidate.identity
+    return {
+        "directory": str(candidate.path),
+        "controller-id": None if own is None else own.controller_id,
+        "cluster-uuid": None if own is None else own.cluster_uuid,
+        "epoch": None if own is None else {"number": own.epoch.number, "tag": own.epoch.tag},
+        "superseded": None if own is None or own.superseded is None else own.superseded.number,
+        "term": candidate.log.term,
+        "index": candidate.log.index,
+        "first": candidate.log.first,
+        "damage": candidate.log.damage,
+        "complete": candidate.log.complete,
+        "problem": candidate.problem,
+        "notes": list(candidate.notes),
+        "chosen": chosen,
+    }
+
+
+def lines(result: Result, next_step: Callable[[], str], on_loss: str = "") -> Iterator[Line]:
+    """Yield the text for a person: what was found, what would be lost, and what to do next."""
+    plan, where, done = result
+    for candidate in plan.candidates:
+        yield from _found(candidate, candidate is plan.chosen)
+    yield Line()
+    if plan.chosen is None or where is None:
+        yield Line(f"nothing can be done yet: {plan.refusal}", style="bold red")
+        return
+    place = where.store.state_dir
+    verb = "recovered" if done is not None else "would recover"
+    source = "" if plan.chosen.state_dir == place else f" into {place}"
+    epoch = f"epoch {done.epoch}" if done is not None else f"an epoch numbered {plan.epoch_number} or above"
+    yield Line(f"{verb} {plan.chosen.path}{source}: controller {where.controller_id} alone, in {epoch}", style="bold")
+    yield Line("  lost:" if plan.losses else "  lost: nothing that these directories show")
+    for loss in plan.losses:
+        yield Line(f"    {loss.path}: {loss.sentence}", style="yellow")
+    for known in plan.absent:
+        role = f", {known.role}" if known.role else ""
+        yield Line(f"  not given, may be newer: controller {known.controller_id} ({known.name}{role})", style="yellow")
+    for warning in plan.warnings:
+        yield Line(f"  careful: {warning}", style="bold yellow")
+    if on_loss and (plan.losses or plan.absent):
+        yield Line(f"  {on_loss}", style="yellow")
+    yield Line()
+    if done is not None:
+        yield Line(f"{next_step()}; each of the others puts its data aside and joins anew")
+        return
+    refused = "--apply is refused as long as the last warning holds"
+    yield Line(f"nothing was changed; {refused if plan.needs_force else 'do it with --apply'}")
+
+
+def _found(candidate: Candidate, chosen: bool) -> Iterator[Line]:
+    own = candidate.identity
+    yield Line(f"{candidate.path}  <- this one", "bold green") if chosen else Line(f"{candidate.path}", "bold")
+    if own is not None:
+        past = f", superseded by epoch {own.superseded}" if own.superseded is not None else ""
+        yield Line(f"  {own.name} of cluster {own.cluster_uuid}, {own.state}, epoch {own.epoch}{past}")
+    if candidate.problem:
+        yield Line(f"  cannot be used: {candidate.problem}", style="red")
+    if candidate.has_entries:
+        yield Line(f"  log ends at index {candidate.log.index}, term {candidate.log.term}")
+    if candidate.log.damage:
+        yield Line(f"  damaged: {candidate.log.damage}", style="red")
+    for note in candidate.notes:
+        yield Line(f"  {note}", style="yellow")

@@ -1,0 +1,151 @@
+"""`dbaccessor serve`."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import contextlib
+import difflib
+import logging
+import os
+import signal
+import socket
+import sys
+import time
+from collections import defaultdict
+from pathlib import Path
+from typing import Final, NoReturn
+
+from dbaccessor import errors
+from dbaccessor.cli.grammar import PREFIX, SERVE_OPTIONS
+from dbaccessor.client.aio import namespaces
+from dbaccessor.client.aio.confirm import Confirmer
+from dbaccessor.client.aio.namespaces import Databases
+from dbaccessor.client.instruments import Namespace
+from dbaccessor.dqlite import udf_loader
+from dbaccessor.embedded import launcher
+from dbaccessor.standalone import member_client, settings, sockets
+from dbaccessor.standalone.messages import Replace
+from dbaccessor.standalone.process import owner
+from dbaccessor.standalone.process.member import Member
+from dbaccessor.standalone.program import creation
+from dbaccessor.standalone.settings import Settings
+from dbaccessor.state import directory_lock
+from dbaccessor.support import ticks
+
+log = logging.getLogger(__name__)
+
+_PAUSE_SECONDS: Final = 0.1
+_READY_SECONDS: Final = 2.0
+_REPLACE_SECONDS: Final = 1.0
+
+
+def _refuse_misspelt_variables() -> None:
+    """A member without its `members` would found a cluster of its own. Kubernetes sets other DBACCESSOR_… variables."""
+    known = [name.upper() for name in (*SERVE_OPTIONS, "directory", "database", "log_level")]
+    for name in (name.removeprefix(PREFIX) for name in os.environ if name.startswith(PREFIX)):
+        for meant in difflib.get_close_matches(name.upper(), known, 1, 0.8):
+            if PREFIX + meant not in os.environ:
+                raise errors.Refused(f"{PREFIX}{name} is no setting: rename it to {PREFIX}{meant}, or unset it")
+
+
+def serve(options: argparse.Namespace) -> NoReturn:
+    """Raises Refused and OSError."""
+    given = {name: value for name in SERVE_OPTIONS if (value := getattr(options, name)) is not None}
+    if "address" not in given:
+        raise errors.Refused("give this member's address with --address, or set DBACCESSOR_ADDRESS")
+    parsed = settings.parse(options.directory, given.pop("address"), given.pop("members", ()), **given)
+    assert parsed.directory is not None
+    _refuse_misspelt_variables()
+    databases = [name.strip() for name in options.database.split(",")]
+    for name in databases:
+        namespaces.check_name(name)
+    to_stderr = logging.StreamHandler()
+    to_stderr.setLevel(options.log_level)
+    logging.basicConfig(format="%(asctime)s %(levelname)s %(name)s: %(message)s", handlers=[to_stderr])
+    logging.getLogger("dbaccessor").setLevel(min(to_stderr.level, logging.INFO))
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, lambda *_: sys.exit(0))
+    owner.become(parsed.directory, [parsed.secret] if parsed.secret else [])
+    parsed.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with contextlib.ExitStack() as locks:
+        _take_directory(parsed.directory, locks)
+        (parsed.directory / launcher.CRASH_FILE).unlink(missing_ok=True)  # Users would take it for this member's.
+        asyncio.run(_run(parsed, parsed.directory, locks, databases))
+
+
+def _take_directory(directory: Path, locks: contextlib.ExitStack) -> None:
+    """Take both locks. Replace a member that a program has started, and wait for one that runs inside a program."""
+    deadline = time.monotonic() + _REPLACE_SECONDS
+    while not _take(directory, sockets.SERVE_LOCK, locks):
+        if time.monotonic() > deadline:
+            raise errors.Refused(f"another `dbaccessor serve` runs in {directory}: stop it first")
+        time.sleep(_PAUSE_SECONDS)
+    warn_at: float | None = time.monotonic() + 10 * _REPLACE_SECONDS
+    while not _take(directory, sockets.LOCK, locks):
+        for _ in member_client.tell(directory, Replace(), _REPLACE_SECONDS):
+            pass
+        if warn_at is not None and time.monotonic() > warn_at:
+            log.warning("a program runs the member in %s; this process takes over when that program exits", directory)
+            warn_at = None
+        time.sleep(_PAUSE_SECONDS)
+
+
+def _take(directory: Path, name: str, locks: contextlib.ExitStack) -> bool:
+    try:
+        locks.enter_context(directory_lock.sole_owner(directory, name))
+    except directory_lock.Owned:
+        return False
+    return True
+
+
+async def _run(parsed: Settings, directory: Path, locks: contextlib.ExitStack, databases: list[str]) -> NoReturn:
+    member = Member(parsed, directory, None)
+    member.also_waits_for = "the databases are not created yet"
+
+    async def beside() -> None:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(_create(member, parsed, databases))
+            group.create_task(_tell_systemd(member))
+
+    await member.run(locks, sockets.listen(directory, locks), udf_loader.installed(), beside)
+
+
+async def _create(member: Member, parsed: Settings, names: list[str]) -> None:
+    """Create the databases, because a client does not. Raises Refused."""
+    while not member.has_served:  # noqa: ASYNC110
+        await asyncio.sleep(_PAUSE_SECONDS)
+    connector, loop = parsed.connector(), asyncio.get_running_loop()
+    with (
+        contextlib.closing(Confirmer(connector)) as confirmer,
+        contextlib.closing(Databases(connector, confirmer, defaultdict(Namespace))) as databases,
+    ):
+        while names:
+            try:
+                deadline = loop.time() + creation.ATTEMPT_SECONDS
+                await creation.attempt(connector, databases, names[0], parsed.count_members(), deadline)
+                names = names[1:]
+            except errors.DbAccessorError as error:
+                member.also_waits_for = f"the database {names[0]} is not created yet: {error}"
+                await asyncio.sleep(_PAUSE_SECONDS)
+    member.also_waits_for = ""
+
+
+async def _tell_systemd(member: Member) -> None:
+    """Send the member's state to NOTIFY_SOCKET, as sd_notify(3) does."""
+    if not (path := os.environ.get("NOTIFY_SOCKET")):
+        return
+    told = ""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as stream:
+        stream.setblocking(False)
+        while True:
+            state, stops = member.state(), member.users.must_stop.is_set()
+            news = "STOPPING=1\n" if stops else "READY=1\n" if state.is_ready else ""
+            news += f"STATUS={' '.join(state.waits_for.split()) or 'serving'}"
+            with contextlib.suppress(OSError):
+                if news != told:
+                    stream.sendto(news.encode(errors="replace"), "\0" + path[1:] if path[0] == "@" else path)
+                    told = news
+            if stops:
+                return
+            await ticks.next_tick(_READY_SECONDS if state.is_ready else _PAUSE_SECONDS, member.users.must_stop)

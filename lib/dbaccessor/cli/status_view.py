@@ -1,0 +1,188 @@
+"""The text and the exit status of `hactl status` and `dbaccessor status`, made from the status document. Pure."""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
+
+from dbaccessor.cli.table import Line, columns
+from dbaccessor.member.policy import tentative_epoch
+from dbaccessor.status import NOT_HA, Cluster, Member, Status, without_node_ids
+from dbaccessor.support import natural_order
+
+HEALTHY, DEGRADED, NO_QUORUM = 0, 3, 4
+
+_ABSENT = {"restart": "restarting", "hold": "stopped on purpose"}
+_STYLES: dict[str, str] = {"healthy": "green", "degraded": "yellow", "no-quorum": "red", "down": "red"}
+
+
+class Words(NamedTuple):
+    """What a command calls a member, and the product."""
+
+    noun: str
+    product: str
+
+
+CONTROLLER: Final = Words("controller", "ha-controller")
+MEMBER: Final = Words("member", "dbaccessor")
+
+
+def exit_code(status: Status) -> int:
+    """Return 0 if healthy (even with one controller), 3 if degraded, not serving or in no cluster, 4 if no quorum."""
+    if status.cluster is None:
+        return DEGRADED
+    match status.cluster.health:
+        case "healthy":
+            return HEALTHY if status.state == "serving" and not status.workers.problem else DEGRADED
+        case "degraded":
+            return DEGRADED
+        case "no-quorum" | "down":
+            return NO_QUORUM
+
+
+def lines(status: Status, now: datetime.datetime, verbose: bool = False, words: Words = CONTROLLER) -> Iterator[Line]:
+    """Yield the text for a person: the cluster's health, what to do, the members, and this controller.
+
+    Only `verbose` text has Dqlite ids and the cluster's uuid and epoch. No line depends on the terminal's width.
+    """
+    for line in _lines(status, now, verbose, words):
+        yield line if verbose else Line(without_node_ids(line.plain), line.style)
+
+
+def _lines(status: Status, now: datetime.datetime, verbose: bool, words: Words) -> Iterator[Line]:
+    yield _answer(status, f"{words.noun} {status.controller_id}")
+    for problem, remedy in _problems(status, now):
+        if problem:
+            yield Line(f"  {problem}", style="yellow")
+        if remedy:
+            yield Line(f"  to do: {remedy}", style="bold")
+    if status.cluster is not None and status.cluster.members:
+        yield Line()
+        yield from _members(status.cluster.members, verbose, words)
+    yield Line()
+    yield from _details(status, now, verbose, words)
+
+
+def _answer(status: Status, own: str) -> Line:
+    cluster = status.cluster
+    is_out = status.controller_id in status.conf.departed or any(w.for_ in ("removed", "left") for w in status.waits)
+    if is_out and (cluster is None or cluster.leader is None):
+        return Line(f"{own} was removed from its cluster", "bold yellow")
+    if cluster is None:
+        return Line(f"{own} is in no cluster", "bold yellow")
+    if cluster.health == "degraded" and cluster.leader is None:  # A member without a leader says "no-quorum".
+        return Line(f"{own} has not joined its cluster yet", "bold yellow")
+    text, style = f"cluster {cluster.health}", f"bold {_STYLES[cluster.health]}"
+    if cluster.health == "down" or not cluster.members:
+        return Line(f"{text}, as {own} sees it", style)
+    if cluster.health == "healthy" and status.state != "serving":
+        return Line(f"{text}{_margin(cluster)}, but {own} is {status.state}", "bold yellow")
+    return Line(f"{text}{_margin(cluster)}", style)
+
+
+def _margin(cluster: Cluster) -> str:
+    if cluster.leader is None:
+        return ": writes wait for a leader"
+    voters = sum(member.role == "voter" for member in cluster.members)
+    of = f"{voters} voter{'' if voters == 1 else 's'}"
+    if cluster.ha:
+        return f", HA: may lose {cluster.may_lose} of {of}"
+    return f", not HA: may lose 0 of {of} (losing one stops writes)"
+
+
+def _problems(status: Status, now: datetime.datetime) -> Iterator[tuple[str, str]]:
+    """Yield pairs of a problem and its remedy, the most important first. Either text may be ""."""
+    cluster, conf = status.cluster, status.conf
+    shown = {""}
+    if cluster is not None:
+        advice = cluster.advice.removeprefix(f"{NOT_HA}; ")
+        # If a cluster is not healthy, but names no problem, its advice says what is wrong. So show it as the problem.
+        yield (cluster.problem, advice) if cluster.problem or cluster.health == "healthy" else (advice, "")
+        shown.add(cluster.problem)
+    for wait in status.waits:
+        if wait.reason not in shown:
+            yield f"{wait.reason} (for {age(wait.since, now)})", wait.remedy
+            shown.add(wait.reason)
+    serves = status.state == "serving" and cluster is not None and cluster.leader is not None
+    if status.reason not in shown and not serves:  # While serving, `reason` names the leader, not a problem.
+        yield status.reason, ""
+    workers = status.workers
+    if workers.problem and not (cluster is not None and workers.problem in cluster.problem):
+        yield workers.problem, "see `hactl engine`"
+    yield workers.note or "", ""
+    if conf.problem:
+        yield f"a newer controller.conf was refused: {conf.problem}", ""
+    # An epoch that is not announced has dropped no member.
+    is_tentative = any(wait.for_ == tentative_epoch.TOPIC for wait in status.waits)
+    dropped = cluster.dropped if cluster is not None and not is_tentative else ()
+    if listed := ", ".join(i for i in dropped if i in conf.db_bind_addresses):
+        yield f"dropped {listed}: each rejoins when it runs; start none that cannot reach this machine", ""
+    if gone := ", ".join(i for i in dropped if i not in conf.db_bind_addresses):
+        yield f"dropped {gone}: keep their machines off until this line is gone", ""
+    if conf.db_unresolved:
+        yield f"without an address yet: controller {', '.join(natural_order.sort(conf.db_unresolved))}", ""
+    for note in status.address_notes:
+        yield note, ""
+    if not status.dqlite_proven:
+        yield f"this project's tests were never run on libdqlite {status.dqlite_version}", ""
+
+
+def _members(members: Iterable[Member], verbose: bool, words: Words) -> Iterator[Line]:
+    members = sorted(members, key=lambda member: natural_order.key(member.controller_id))
+    table = {
+        words.noun.upper(): [m.controller_id for m in members],
+        "UNIT": [m.unit for m in members],
+        "ROLE": [m.role for m in members],
+        "ADDRESS": [m.address for m in members],
+        "ZONE": [m.failure_domain for m in members],
+        "VERSION": [m.version for m in members],
+        "LAG": ["" if m.lag is None else str(m.lag) for m in members],
+        "DQLITE ID": [str(m.dqlite_id) if verbose else "" for m in members],
+        "STATE": [_member_state(m) for m in members],
+    }
+    head = [title for title, cells in table.items() if any(cells)]
+    rows = zip(*([cell or "-" for cell in table[title]] for title in head), strict=True)
+    styles = ["dim", *("" if m.answers else "red" for m in members)]
+    for line, style in zip(columns(head, rows), styles, strict=True):
+        yield Line(line, style=style)
+
+
+def _member_state(member: Member) -> str:
+    words = ["answers" if member.answers else _ABSENT.get(member.absence, "does not answer")]
+    words += ["leader"] if member.leader else []
+    words += ["here"] if member.here else []
+    words += [member.problem] if member.problem else []
+    return ", ".join(words)
+
+
+def _details(status: Status, now: datetime.datetime, verbose: bool, words: Words) -> Iterator[Line]:
+    cluster, generation = status.cluster, status.conf.generation
+    versions = f"; {words.product} {status.version}, Dqlite {status.dqlite_version}" if status.version else ""
+    yield Line(f"{words.noun} {status.controller_id} has been {status.state} for {age(status.since, now)}{versions}")
+    if generation == 0:
+        yield Line("no configuration yet")
+    elif verbose:
+        yield Line(f"configuration generation {generation}")
+    if (reads := status.local_reads) is not None:
+        yield Line("reads are local" if reads.on else f"reads go to the leader: {reads.reason}")
+    if cluster is not None and verbose:
+        yield Line(f"cluster {cluster.uuid}, epoch {cluster.epoch.number} ({cluster.epoch.tag})")
+    if cluster is not None and cluster.log_ended_at:
+        yield Line(f"reconfigured by force to one member; its log ended at index {cluster.log_ended_at}")
+
+
+def age(since: str, now: datetime.datetime) -> str:
+    """Return how long ago `since` was, in the largest unit that fits. If it is not a time, return it unchanged."""
+    try:
+        then = datetime.datetime.fromisoformat(since)
+    except ValueError:
+        return since
+    if then.tzinfo is None:
+        then = then.replace(tzinfo=datetime.UTC)
+    # After a change of the wall clock, the difference may be negative. Show 0 s instead.
+    seconds = max(0, int((now - then).total_seconds()))
+    for size, unit in ((86400, "d"), (3600, "h"), (60, "min")):
+        if seconds >= size:
+            return f"{seconds // size} {unit}"
+    return f"{seconds} s"

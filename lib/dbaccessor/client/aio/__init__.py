@@ -1,0 +1,1 @@
+"""Transactions and confirmed reads on the leader, from any controller or from a program outside."""

@@ -1,0 +1,260 @@
+"""Commits many small writes of one kind, from many callers, in one transaction. Each caller gets its own outcome.
+
+Dqlite allows one writer at a time, and the next writer waits until raft has replicated the transaction. So a
+GroupCommit puts all waiting requests into one batch, which it sends as JSON. The whole batch needs only two statements
+and one round of replication. Each controller has its own GroupCommit, and these take turns with the write lock.
+
+A `Batch` has the two statements for one table. In this example, a request must name a lease's current counter:
+
+    INSERT INTO lease (name, holder, counter)
+        SELECT value->>0, value->>1, value->>2 + 1 FROM json_each(?) WHERE true
+        ON CONFLICT (name) DO UPDATE SET holder = excluded.holder, counter = excluded.counter
+        WHERE lease.counter = excluded.counter - 1
+    SELECT j.key, l.holder, l.counter FROM json_each(?) AS j JOIN lease AS l ON l.name = j.value->>0
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+
+from dbaccessor import errors
+from dbaccessor.client import last_write, retry
+from dbaccessor.client.aio.confirm import Confirmer
+from dbaccessor.client.aio.pool import Pool
+from dbaccessor.client.instruments import Request
+from dbaccessor.dqlite.protocol.connection import Connection
+from dbaccessor.sql import parameters, statements
+
+Given = int | str | None
+
+MAX_WAITING = 4096
+MAX_REQUESTS = 512
+# The size limit for a batch's JSON, which is sent once for each of the two statements. Both copies together must stay
+# well below 64 KiB: a larger send would have to wait for TCP acknowledgements.
+MAX_BYTES = 28 * 1024
+
+
+@dataclass(frozen=True)
+class Batch:
+    """Two statements that carry out many requests on one table at once. Raises Refused if a statement is unsuitable.
+
+    Each request is an array of values. The first `key_width` values are its key, and a batch has at most one request
+    for each key. Both statements get the array of all requests as their only parameter. Each row that `ask` returns
+    begins with the ordinal of its request (`key` of json_each).
+
+    A `write` that fails must change nothing. So OR FAIL is refused, and the table must not use ON CONFLICT FAIL.
+    """
+
+    write: str
+    ask: str
+    key_width: int = 1
+    rising: bool = False
+    """True if each accepted request changes its row, for example increments a counter.
+
+    COMMIT then needs a quorum, so the leader does not have to be confirmed separately.
+    """
+
+    def __post_init__(self) -> None:
+        for sql, kind in ((self.write, statements.Kind.WRITE), (self.ask, statements.Kind.READ)):
+            found = statements.check(sql, ("[]",))
+            if found.kind is not kind or found.returning:
+                raise errors.Refused(f"this {found.verb} cannot be the {kind.value} statement of a batch")
+        if statements.fails_in_part(self.write):
+            # OR FAIL keeps the rows written before an error, and the COMMIT that is already sent would commit them.
+            raise errors.Refused("OR FAIL is not allowed in a batch: a batch is atomic")
+
+
+@dataclass(eq=False)
+class _Request:
+    key: tuple[Given, ...]
+    json: bytes
+    deadline: float
+    outcome: asyncio.Future[tuple[Any, ...] | None]
+    sent: bool = False
+
+
+class GroupCommit:
+    """Commits the requests for one table on this controller. `Database.group_commit` creates it."""
+
+    def __init__(self, connections: Pool, confirmer: Confirmer, batch: Batch) -> None:
+        self._connections = connections
+        self._confirmer = confirmer
+        self._batch = batch
+        self._waiting: deque[_Request] = deque()
+        self._taken: list[_Request] = []
+        self._task: asyncio.Task[None] | None = None
+        self._problem = "it was not tried yet"
+
+    async def submit(self, *values: Given, deadline_seconds: float = 10) -> tuple[Any, ...] | None:
+        """Write one request.
+
+        Return the row that `ask` finds for it in the same transaction, without the ordinal. Return None if there is no
+        such row. The answer is linearizable, even if nothing changed. If one caller is cancelled, the others go on.
+        Raises
+
+        - Refused if the request is wrong; ConstraintFailed if it breaks a constraint; Overloaded if the queue is full;
+        - NotReady if nothing was done by the deadline;
+        - Indefinite if the write may have been done.
+        """
+        deadline = self._connections.deadline(deadline_seconds)
+        outcome = asyncio.get_running_loop().create_future()
+        request = _Request(values[: self._batch.key_width], _encode(values), deadline, outcome)
+        if self._connections.closed:
+            raise errors.NotReady("the database is closed")
+        if len(self._waiting) >= MAX_WAITING:
+            raise errors.Overloaded(f"{len(self._waiting)} requests wait already")
+        self._waiting.append(request)
+        if self._task is None:
+            self._task = asyncio.create_task(self._work())
+        late = asyncio.get_running_loop().call_at(deadline, self._fail_late, request)
+        try:
+            with Request(self._connections.measured) as measured:
+                measured.attempt()
+                answer = await request.outcome
+                measured.answered()
+                return answer
+        finally:
+            late.cancel()
+            last_write.note()
+
+    def close(self) -> None:
+        """Stop. Callers whose request was already sent get Indefinite, and the others get NotReady."""
+        self._connections.close()
+        if self._task is not None:
+            self._task.cancel()
+        # `_work` also calls this in its `finally`, but that never runs if the task is cancelled before it starts.
+        self._fail_all()
+
+    def _fail_all(self) -> None:
+        for request in (*self._taken, *self._waiting):
+            self._fail(request, errors.Indefinite if request.sent else errors.NotReady, "the database was closed")
+        self._taken = []
+        self._waiting.clear()
+
+    def _fail_late(self, request: _Request) -> None:
+        if request.sent:
+            self._fail(request, errors.Indefinite, "no answer in time; it may be committed")
+        else:
+            self._fail(request, errors.NotReady, f"the batch could not be committed in time: {self._problem}")
+
+    async def _work(self) -> None:
+        pauses = retry.pauses()
+        try:
+            while self._waiting:
+                self._taken = self._take()
+                try:
+                    if self._taken:
+                        await self._commit(self._taken)
+                        pauses = retry.pauses()
+                except (errors.NotReady, errors.NotLeader) as error:
+                    # Nothing was done. Put the requests back at the front of the queue, for the next batch.
+                    self._problem = str(error)
+                    for request in self._taken:
+                        request.sent = False
+                    self._waiting.extendleft(reversed(self._taken))
+                    self._taken = []
+                    await asyncio.sleep(next(pauses))
+        finally:
+            self._task = None
+            self._fail_all()
+
+    def _take(self) -> list[_Request]:
+        """Take one batch from the front of the queue. If several requests have the same key, take only the first."""
+        taken: list[_Request] = []
+        passed: list[_Request] = []
+        keys: set[tuple[Given, ...]] = set()
+        size = 0
+        while self._waiting and len(taken) < MAX_REQUESTS:
+            request = self._waiting[0]
+            if not request.outcome.done() and request.key not in keys and size and size + len(request.json) > MAX_BYTES:
+                break
+            self._waiting.popleft()
+            if request.outcome.done():
+                continue  # The caller gave up before anything was sent.
+            if request.key in keys:
+                passed.append(request)
+                continue
+            keys.add(request.key)
+            taken.append(request)
+            size += len(request.json) + 1
+        self._waiting.extendleft(reversed(passed))
+        return taken
+
+    async def _commit(self, requests: Sequence[_Request]) -> None:
+        """Write these requests, and set the outcome of each. Raises NotReady or NotLeader if nothing was done."""
+        try:
+            written, rows = await self._write(requests)
+        except errors.Indefinite as error:
+            for request in requests:
+                self._fail(request, errors.Indefinite, str(error), error.code)
+        except errors.Refused as error:
+            if len(requests) == 1:
+                self._fail(requests[0], type(error), str(error), error.code)
+                return
+            # One of the requests is wrong, so none was written. Commit each half separately, until only that one fails.
+            for request in requests:
+                request.sent = False
+            half = len(requests) // 2
+            await self._commit(requests[:half])
+            await self._commit(requests[half:])
+        else:
+            found = {row[0]: row[1:] for row in rows}
+            for ordinal, request in enumerate(written):
+                if not request.outcome.done():
+                    request.outcome.set_result(found.get(ordinal))
+
+    async def _write(self, requests: Sequence[_Request]) -> tuple[Sequence[_Request], Sequence[tuple[Any, ...]]]:
+        """Write the requests whose callers still wait. Return these requests, and the rows that `ask` returned."""
+        deadline = max(request.deadline for request in requests)
+
+        async def commit(connection: Connection) -> tuple[Sequence[_Request], Sequence[tuple[Any, ...]]]:
+            # It may have taken long to find the leader. If a caller's deadline has passed, the caller already knows
+            # that nothing was done. So its request must not be written any more.
+            waiting = [request for request in requests if not request.outcome.done()]
+            if not waiting:
+                return (), ()
+            for request in waiting:
+                request.sent = True
+            argument = (b"[" + b",".join(request.json for request in waiting) + b"]").decode()
+            try:
+                result, found = await connection.group(
+                    self._batch.write, self._batch.ask, argument, deadline_seconds=retry.left(deadline)
+                )
+            except errors.Refused:
+                # A deposed leader may have refused the request because of old data. So first confirm the leader.
+                await self._confirmer.confirm_read(connection, deadline=deadline)
+                raise
+            if not (self._batch.rising and result.rows_affected):
+                try:
+                    await self._confirmer.confirm_read(connection, deadline=deadline)
+                except (errors.NotReady, errors.NotLeader) as error:
+                    if not result.rows_affected:
+                        raise
+                    raise errors.Indefinite(f"committed, but the leader could not be confirmed: {error}") from error
+            return waiting, found.rows
+
+        return await self._connections.use(deadline, commit)
+
+    def _fail(self, request: _Request, kind: type[errors.DbAccessorError], message: str, code: int = 0) -> None:
+        if not request.outcome.done():
+            request.outcome.set_exception(kind(message, code=code))
+
+
+def _encode(values: tuple[Given, ...]) -> bytes:
+    for position, value in enumerate(values, 1):
+        if value is not None and not isinstance(value, (int, str)):
+            # Refuse bytes, because JSON has no blobs, and floats, because SQLite can misread their last digit in JSON.
+            raise errors.Refused(f"value {position}: a {type(value).__name__} cannot be in a batch; give int or text")
+        problem = parameters.value_problem(value)
+        if problem:
+            raise errors.Refused(f"value {position}: {problem}")
+    encoded = msgspec.json.encode([int(value) if isinstance(value, bool) else value for value in values])
+    if len(encoded) > MAX_BYTES:
+        raise errors.Refused(f"the request has {len(encoded)} bytes, but a batch has room for {MAX_BYTES}")
+    return encoded

@@ -1,0 +1,146 @@
+"""Asks voters on an event loop to confirm reads. `dbaccessor.client.core.leader_check` has the rules."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from dbaccessor import errors
+from dbaccessor.client import retry
+from dbaccessor.client.aio.voter_poll import Follower, Round, Voter
+from dbaccessor.client.connectors import Connector
+from dbaccessor.client.core.leader_check import (
+    BESIDE_SECONDS,
+    MIN_VOTERS,
+    Known,
+    ReadProof,
+    confirms,
+    voters_among,
+    voters_needed,
+)
+from dbaccessor.dqlite.protocol.exchange import Exchange
+from dbaccessor.dqlite.protocol.wire import Member
+from dbaccessor.network.raft_terms import TermReport
+from dbaccessor.state.identity import dqlite_id_of
+from dbaccessor.support import natural_order
+
+
+class Confirmer(ReadProof[Round]):
+    """Asks voters to confirm reads.
+
+    All databases of a process share one Confirmer. So they share its connections to the voters, and one answer of a
+    voter can confirm reads of several databases.
+    """
+
+    def __init__(self, connector: Connector, on_round: Callable[[str], None] = lambda _: None) -> None:
+        super().__init__(connector, on_round)
+        self._identity: object = None
+        # The last confirmed leader ("" for none), and the voters at that time. Only used to choose the voters to ask.
+        self._leader = ""
+        self._voters: frozenset[str] = frozenset()
+        # A raft term in which `_leader` has led, and so a lower bound for its current term. 0 if none is known.
+        self._led = 0
+        self.known = Known(None, "", 0, frozenset())
+        # The connections to the other voters. A `Follower` asks a voter which leader it follows, and a `Voter` asks a
+        # voter for its terms.
+        self._followers: dict[str, Follower] = {}
+        self._term_servers: dict[str, Voter] = {}
+
+    def ask_beside(self, connection: Exchange) -> Round | None:
+        """Return a Round that polls the voters while a read runs, or None if the read must be confirmed afterwards."""
+        self._check_identity()
+        term = self.known.term_for(connection)
+        return self._round(term) if term else None
+
+    def _round(self, known: int) -> Round:
+        """Return a Round in which a voter confirms the read if it has seen no term after `known`, the leader's term."""
+        leader, own, now = self._leader, self._connector.own_name, asyncio.get_running_loop().time()
+
+        def judge(report: TermReport) -> bool:
+            if report.led > self._led and leader == self._leader and report.leader == dqlite_id_of(leader):
+                self._led = report.led  # For later reads. This read is still judged by `known`.
+                self._publish()
+            return confirms(report, known)
+
+        # This controller's own node comes first, because it needs no network. Voters that answered late come last.
+        order = sorted(self._term_servers.values(), key=lambda v: (v.late_until > now, v.name != own, v.name))
+        return Round(order, voters_needed(self._voters, leader), judge)
+
+    async def collect(self, round_: Round, voters: frozenset[str]) -> set[str]:
+        if len(voters) >= MIN_VOTERS:
+            await round_.outcome(BESIDE_SECONDS)
+        return round_.confirmed_by
+
+    async def ask_voters(self, connection: Exchange, members: tuple[Member, ...], deadline: float) -> None:
+        """Do the part of `confirm` that sends nothing on `connection`. Raises NotReady."""
+        if (round_ := self.ask_beside(connection)) is not None:
+            round_.begin()
+        if not await self._is_majority(round_, connection, members):
+            await self._ask_followers(connection, voters_among(members), deadline)
+
+    async def _ask_followers(self, connection: Exchange, voters: frozenset[str], deadline: float) -> None:
+        leader = connection.name
+        if connection.dialled_as != self._check_identity():
+            raise errors.NotReady("the cluster's epoch changed while this was read")
+        if not voters:
+            raise errors.NotReady(f"{leader} lists no voters")
+        needed = voters_needed(voters, leader)  # 0 if the leader is the only voter: only its own vote could depose it.
+        problems: list[str] = []
+        asked: dict[asyncio.Task[str], str] = {}
+        for name in voters - {leader} if needed else ():
+            follower = self._followers.setdefault(name, Follower(name, self._connector))
+            asked[asyncio.create_task(follower.leader())] = name
+        while needed > 0:
+            done, _ = await asyncio.wait(asked, timeout=retry.left(deadline), return_when=asyncio.FIRST_COMPLETED)
+            for each in done:
+                name, named = asked.pop(each), "no leader any more" if each.cancelled() else each.result()
+                if named == leader:
+                    needed -= 1
+                else:
+                    problems.append(f"{name} names {named}")
+            if not done or len(asked) < needed:
+                problem = "; ".join(natural_order.sort(problems)) if done else "too few voters answered in time"
+                raise errors.NotReady(f"{leader} is not confirmed as the leader: {problem}")
+        if connection.dialled_as != self._connector.identity:
+            raise errors.NotReady("the cluster's epoch changed while this was read")
+        self._remember(leader, voters)
+        if not self._led and len(voters) >= MIN_VOTERS:
+            self._round(0).begin()  # This confirms nothing, but it finds the leader's term for the next read.
+
+    def close(self) -> None:
+        """Close the connections to the voters, also those of the connector. Confirmations that have not ended fail."""
+        self._keep_only(frozenset())
+        self._connector.hang_up()
+        self._leader, self._led = "", 0
+        self._publish()
+
+    def now(self) -> float:
+        return asyncio.get_running_loop().time()
+
+    def _publish(self) -> None:
+        self.known = Known(self._identity, self._leader, self._led, self._voters)
+
+    def _check_identity(self) -> object:
+        """Return `Connector.identity`. If it has changed (a new epoch), forget the leader and close connections."""
+        identity = self._connector.identity
+        if identity != self._identity:
+            self.close()
+            self._identity = identity
+        return identity
+
+    def _remember(self, leader: str, voters: frozenset[str]) -> None:
+        if (leader, voters) == (self._leader, self._voters):
+            return
+        if leader != self._leader:
+            self._led = 0
+        self._leader, self._voters = leader, voters
+        self._publish()
+        others = voters - {leader}
+        self._keep_only(others)
+        for name in others - self._term_servers.keys():
+            self._term_servers[name] = Voter(name, self._connector)
+
+    def _keep_only(self, names: frozenset[str]) -> None:
+        for known in (self._followers, self._term_servers):
+            for gone in known.keys() - names:
+                known.pop(gone).close()

@@ -1,0 +1,223 @@
+"""Keeps connections to one database on the leader, and lends each to one user at a time.
+
+The number of connections is limited, and so is the number of callers that wait for one. If this queue is full, the
+database is probably stuck, and not only slow. So the next caller gets Overloaded at once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from dbaccessor import errors
+from dbaccessor.client import instruments, retry
+from dbaccessor.client.aio.budget import ConnectionBudget
+from dbaccessor.client.connectors import Connector
+from dbaccessor.dqlite.protocol.connection import Connection
+
+MAX_WAITING = 256
+
+# Close a connection that has been idle for this long. If its node has died meanwhile, a request on it would hang
+# instead of going to the new leader. Also, a leader accepts only a limited number of connections.
+IDLE_SECONDS = 5.0
+
+# If a node does not answer a request, the pool asks other controllers again and again whether this node still leads.
+# These are the pause between two questions, and the time limit for one.
+_ASK_PAUSE_SECONDS = 0.1
+_ASK_SECONDS = 0.5
+# A statement may run for minutes. But its node must keep saying that it leads, or it is frozen or cut off.
+_LEADERLESS_SECONDS = 10.0
+
+_T = TypeVar("_T")
+
+# The pool calls this function before it opens a connection, and passes the deadline. The function raises an error if
+# the database must not be opened.
+Gate = Callable[[float], Awaitable[None]]
+
+
+def is_lost(other_leader: str, unconfirmed_seconds: float) -> bool:
+    """Return whether to give up on a node that does not answer, and was last reported as the leader so long ago."""
+    return bool(other_leader) or unconfirmed_seconds > _LEADERLESS_SECONDS
+
+
+class Pool:
+    """Keeps at most `size` connections to the database `name`. `what` is a noun for error messages, such as "reads".
+
+    The pools that share a `budget` also have common limits. If the users never write, set `read_only`: the node then
+    interrupts a query whose user has given up.
+    """
+
+    def __init__(
+        self,
+        connector: Connector,
+        name: str,
+        size: int,
+        what: str,
+        gate: Gate | None = None,
+        budget: ConnectionBudget | None = None,
+        *,
+        read_only: bool = False,
+    ) -> None:
+        self._connector = connector
+        self._budget = budget or ConnectionBudget()
+        self._gate = gate
+        self._name = name
+        self._what = what
+        self._read_only = read_only
+        self._turns = asyncio.Semaphore(size)
+        self._waiting = 0
+        self._idle: list[tuple[Connection, float]] = []  # Each with the time when it became idle, oldest first.
+        self._ageing: asyncio.TimerHandle | None = None
+        self._suspicions: dict[Connection, asyncio.Task[None]] = {}
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self.closed = False
+        self.measured = instruments.Namespace()  # Metrics that are not exported. `Database.measure` replaces them.
+
+    def deadline(self, seconds: float) -> float:
+        """Return the event loop's time `seconds` from now.
+
+        Raises Refused if the pool belongs to another event loop, because waiting for a connection would never end.
+        """
+        loop = asyncio.get_running_loop()
+        if self._loop is not loop:
+            if self._loop is not None and not self._loop.is_closed():
+                raise errors.Refused(
+                    f"this handle to {self._name} belongs to another event loop: from this thread, call"
+                    " asyncio.run_coroutine_threadsafe(…, loop) with that loop"
+                )
+            self._loop = loop
+        return loop.time() + seconds
+
+    @property
+    def is_busy(self) -> bool:
+        return self._turns.locked()
+
+    async def enter(self, deadline: float) -> None:
+        """Wait until fewer than `size` callers are between `enter` and `leave`. Raises NotReady or Overloaded."""
+        if not self._turns.locked():
+            await self._turns.acquire()
+            return
+        if self._waiting >= MAX_WAITING:
+            raise errors.Overloaded(f"{self._waiting} {self._what} wait for {self._name} already")
+        self._waiting += 1
+        self.measured.queue += 1
+        try:
+            async with retry.in_time(deadline, f"other {self._what} on {self._name} did not end in time"):
+                await self._turns.acquire()
+        finally:
+            self._waiting -= 1
+            self.measured.queue -= 1
+
+    def leave(self) -> None:
+        self._turns.release()
+
+    async def take(self, deadline: float) -> Connection:
+        """Return an idle connection, or a new one with the database open. Raises NotReady or NotLeader."""
+        while self._idle:
+            connection, since = self._idle.pop()
+            self._budget.remove_idle(connection)
+            fresh = asyncio.get_running_loop().time() - since <= IDLE_SECONDS
+            ours = connection.dialled_as == self._connector.identity
+            if fresh and connection.usable and ours and connection.name not in self._connector.silent_nodes:
+                return connection
+            if fresh:
+                self.drop(connection)
+            else:
+                connection.close()  # Only idle for too long, not broken: `drop` would count it in the metrics.
+        if self.closed:
+            raise errors.NotReady(
+                f"this handle to {self._name} is closed: its node has stopped, or the database was deleted; get another"
+            )
+        if self._gate is not None:
+            await self._gate(deadline)
+        connection = await self._budget.dial(self._connector, deadline)
+        connection.on_slow = lambda: self._suspect(connection)
+        await connection.prepare(self._name, writes=not self._read_only, deadline_seconds=retry.left(deadline))
+        self._connector.silent_nodes.discard(connection.name)
+        self.measured.connections += 1
+        return connection
+
+    def give_back(self, connection: Connection) -> None:
+        """Keep the connection for the next user, or drop it if an error has made it unusable."""
+        if connection.usable and not self.closed:
+            loop = asyncio.get_running_loop()
+            self._idle.append((connection, loop.time()))
+            self._budget.add_idle(connection, self._close_oldest)
+            if self._ageing is None:
+                self._ageing = loop.call_later(IDLE_SECONDS, self._close_old)
+        else:
+            self.drop(connection)
+
+    async def use(self, deadline: float, action: Callable[[Connection], Awaitable[_T]]) -> _T:
+        """Return the result of `action` on a connection. After any error except Refused, close the connection."""
+        await self.enter(deadline)
+        try:
+            connection = await self.take(deadline)
+            try:
+                return await action(connection)
+            except errors.Refused:
+                raise
+            except BaseException:
+                connection.close()
+                raise
+            finally:
+                self.give_back(connection)
+        finally:
+            self.leave()
+
+    def drop(self, connection: Connection) -> None:
+        connection.close()
+        self.measured.replaced += 1
+
+    def close(self) -> None:
+        """Close the idle connections. The others are closed when their users give them back."""
+        self.closed = True
+        if self._ageing is not None:
+            self._ageing.cancel()
+        while self._idle:
+            self._close_oldest()
+        for task in self._suspicions.values():
+            task.cancel()
+
+    def _close_oldest(self) -> None:
+        connection, _ = self._idle.pop(0)
+        self._budget.remove_idle(connection)
+        connection.close()
+
+    def _close_old(self) -> None:
+        loop = asyncio.get_running_loop()
+        self._ageing = None
+        while self._idle and (due := self._idle[0][1] + IDLE_SECONDS) <= loop.time():
+            self._close_oldest()
+        if self._idle:
+            self._ageing = loop.call_at(due, self._close_old)
+
+    def _suspect(self, connection: Connection) -> None:
+        # Watch each connection with one task at most. On a slow disk every answer gets here, and tasks would pile up.
+        if connection not in self._suspicions:
+            task = asyncio.get_running_loop().create_task(self._end_if_deposed(connection))
+            self._suspicions[connection] = task
+            task.add_done_callback(lambda _: self._suspicions.pop(connection))
+
+    async def _end_if_deposed(self, connection: Connection) -> None:
+        """Watch a connection whose node does not answer, and close it as soon as another node leads.
+
+        The node may be frozen or cut off. A leader that is only busy keeps its connection.
+
+        When the connection closes, the waiting caller at once gets the error that it would get at its deadline. From
+        then on, the pools do not use their idle connections to this node: it would not answer on these connections
+        either.
+        """
+        loop = asyncio.get_running_loop()
+        led_at = loop.time()
+        while connection.waiting:
+            leads = await self._connector.leader_name(deadline=loop.time() + _ASK_SECONDS)
+            if leads == connection.name:
+                led_at = loop.time()
+                connection.led_at = max(connection.led_at, led_at - self._connector.report_lag_seconds)
+            elif is_lost(leads, loop.time() - led_at):
+                self._connector.silent_nodes.add(connection.name)
+                connection.close()
+                return
+            await asyncio.sleep(_ASK_PAUSE_SECONDS)

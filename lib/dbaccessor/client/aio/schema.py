@@ -1,0 +1,214 @@
+"""Applies numbered schema patches: files named NNNN-what.sql, in order, each recorded in the transaction that runs it.
+
+A patch runs once, perhaps while controllers of two versions run side by side. If the previous version would fail on the
+patched tables, the first line of the patch must be `-- needs version N`. This patch and all later ones then wait until
+every controller has reported version N (docs/reference/database.md).
+"""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import itertools
+import re
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass
+from importlib import resources
+from importlib.resources.abc import Traversable
+from pathlib import Path
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.client.aio.transaction import Transaction, check_references
+from dbaccessor.sql import internal_tables, statements, tokens
+from dbaccessor.sql.tokens import quoted as quoted
+from dbaccessor.support.text import reader
+
+_FILE: Final = re.compile(r"(\d{4})-[\w-]+\.sql", re.IGNORECASE)
+# Some editors append .txt. Such a file is refused, so that no patch is left out in silence.
+_MEANT_AS_PATCH: Final = re.compile(r"[^.].*\.sql(\.txt)?", re.IGNORECASE)
+_MAX_PATCH_BYTES: Final = 64 << 20
+_NEEDS: Final = re.compile(r"\s*--[ \t]*needs version ([0-9]+)[ \t\r]*(?:\n|\Z)")
+# Matches misspelled "needs version" comments, so that `parse` can reject them. Otherwise the patch would not wait for
+# older controllers to be upgraded.
+_MEANT: Final = re.compile(r"needs?[\W_]*version", re.IGNORECASE)
+
+_LEDGER: Final = re.compile(r"[a-z]+")
+LEDGER_TABLES: Final = (
+    "CREATE TABLE IF NOT EXISTS {}_patch (number INTEGER NOT NULL PRIMARY KEY, name TEXT NOT NULL, digest TEXT)",
+    "CREATE TABLE IF NOT EXISTS {}_needs (number INTEGER NOT NULL PRIMARY KEY, version INTEGER NOT NULL)",
+)
+
+
+@dataclass(frozen=True)
+class Patch:
+    """One patch. `needs` is the version that every controller must report before the patch runs, 0 for none."""
+
+    number: int
+    name: str
+    statements: tuple[str, ...]
+    needs: int = 0
+
+    @property
+    def digest(self) -> str:
+        """Return a checksum of the statements without their comments and line breaks."""
+        return hashlib.sha256("\n".join(map(tokens.without_comments, self.statements)).encode()).hexdigest()
+
+    @property
+    def drops_tables(self) -> bool:
+        return any(statements.dropped_table(statement) is not None for statement in self.statements)
+
+
+def load(folder: Path | Traversable) -> tuple[Patch, ...]:
+    """Return the patches of a folder in order. Raises ValueError if a name, number or encoding is wrong."""
+    files = sorted((f for f in folder.iterdir() if _MEANT_AS_PATCH.fullmatch(f.name)), key=lambda f: f.name)
+    patches = tuple(parse(file.name, reader.read(file, _MAX_PATCH_BYTES)) for file in files)
+    check_numbers(patches)
+    return patches
+
+
+def check_numbers(patches: Sequence[Patch]) -> None:
+    """Raise ValueError unless the patches are numbered 1, 2, 3 and so on. A duplicate number would skip a patch."""
+    if [p.number for p in patches] != list(range(1, len(patches) + 1)):
+        raise ValueError(f"the patches are not numbered 0001, 0002 and so on: {', '.join(p.name for p in patches)}")
+
+
+def parse(name: str, text: str) -> Patch:
+    """Return the patch in `text`. Raises ValueError."""
+    found = _FILE.fullmatch(name)
+    if found is None:
+        raise ValueError(f"{name} is no name for a patch: NNNN-what.sql")
+    needs = _NEEDS.match(text)
+    body = text[needs.end() :] if needs else text
+    for comment in tokens.comments(body):
+        if _MEANT.search(comment):
+            raise ValueError(
+                f"{name}: {comment!r} counts only as the very first line, in the form `-- needs version N`"
+            )
+    return Patch(int(found[1]), name, tuple(tokens.split_script(body)), int(needs[1]) if needs else 0)
+
+
+def parts(patches: Sequence[Patch], done: Collection[int]) -> Iterator[tuple[Sequence[Patch], bool]]:
+    """Yield the patches for each transaction, and whether foreign keys are on in that transaction.
+
+    Foreign keys are off for patches that drop a table (docs/reference/database.md), and on for all others.
+    """
+    missing = [patch for patch in patches if patch.number not in done]
+    for drops, group in itertools.groupby(missing, key=lambda patch: patch.drops_tables):
+        yield patches[: list(group)[-1].number], not drops
+    if not missing:
+        yield patches, True
+
+
+@functools.cache
+def controller_patches() -> tuple[Patch, ...]:
+    return load(resources.files("dbaccessor") / "schema")
+
+
+async def apply(
+    tx: Transaction, patches: Sequence[Patch], *, own_version: int, lowest_version: int, ledger: str = "schema"
+) -> tuple[Patch, ...]:
+    """Run the missing patches. Return those that wait because other controllers have an older version.
+
+    The tables `<ledger>_patch` and `<ledger>_needs` record which patches have run. Raises Refused if the database needs
+    a newer version than `own_version`, if a patch fails, if the text of a patch has changed since it ran, or if a
+    user's table has one of those names. For a patch that drops a table, run the transaction with
+    `foreign_keys=False`, as `parts` says.
+    """
+    if not _LEDGER.fullmatch(ledger):
+        raise ValueError(f"{ledger!r} is no name for a ledger: one word of a-z")
+    for name in _ledger_names(ledger):
+        if (found := await definition(tx, name)) is not None and not internal_tables.is_own(found):
+            if patches:
+                raise internal_tables.taken(name)
+            return ()
+    for table in LEDGER_TABLES:
+        await tx.execute(table.format(ledger))
+    columns = (await tx.query(f"PRAGMA table_info({ledger}_patch)")).rows
+    if "digest" not in [row[1] for row in columns]:  # The first release created the table without this column.
+        await tx.execute(f"ALTER TABLE {ledger}_patch ADD COLUMN digest TEXT")
+    needed = (await tx.query(f"SELECT coalesce(max(version), 0) FROM {ledger}_needs")).scalar()
+    if needed > own_version:
+        raise too_old(needed, own_version)
+    done = {row[0]: row[1] for row in (await tx.query(f"SELECT number, digest FROM {ledger}_patch")).rows}
+    for patch in patches:
+        if patch.number in done:
+            await _compare(tx, patch, done[patch.number], ledger)
+    missing = [patch for patch in patches if patch.number not in done]
+    for position, patch in enumerate(missing):
+        if patch.needs > lowest_version:
+            return tuple(missing[position:])
+        await _run(tx, patch, ledger)
+    return ()
+
+
+def _ledger_names(ledger: str) -> tuple[str, str]:
+    return f"{ledger}_patch", f"{ledger}_needs"
+
+
+async def definition(tx: Transaction, name: str) -> str | None:
+    """Return the statement that created the table, view or index of this name in any letter case, None if none did."""
+    found = await tx.query("SELECT sql FROM sqlite_schema WHERE type != 'trigger' AND lower(name) = ?", (name,))
+    return str(found.scalar()) if found.rows else None
+
+
+def too_old(needed: int, own_version: int) -> errors.Refused:
+    problem = f"the database needs version {needed}, but this is version {own_version}"
+    return errors.Refused(f"{problem}: refresh this controller")
+
+
+async def _compare(tx: Transaction, patch: Patch, digest: object, ledger: str) -> None:
+    """Raise Refused if the patch had another text when it ran. Record its digest if the table has none yet."""
+    if digest is None:
+        await tx.execute(f"UPDATE {ledger}_patch SET digest = ? WHERE number = ?", (patch.digest, patch.number))
+    elif digest != patch.digest:
+        raise errors.Refused(
+            f"{patch.name} has another text than when it ran on this database: restore that text, and put the change"
+            " into a new patch"
+        )
+
+
+async def _run(tx: Transaction, patch: Patch, ledger: str) -> None:
+    try:
+        for statement in patch.statements:
+            internal_tables.check_statement(statement, tokens.split(statement), _ledger_names(ledger))
+            await _run_statement(tx, statement)
+        if patch.drops_tables:
+            await check_references(tx.query)
+    except errors.Refused as error:
+        raise type(error)(f"{patch.name}: {error}", code=error.code) from error
+    await tx.execute(
+        f"INSERT INTO {ledger}_patch (number, name, digest) VALUES (?, ?, ?)", (patch.number, patch.name, patch.digest)
+    )
+    if patch.needs:
+        await tx.execute(f"INSERT INTO {ledger}_needs (number, version) VALUES (?, ?)", (patch.number, patch.needs))
+
+
+async def _run_statement(tx: Transaction, statement: str) -> None:
+    """Run the statement. Raise Refused if it drops a table, and thereby deletes or changes rows of other tables."""
+    table = statements.dropped_table(statement)
+    if table is None:
+        await tx.execute(statement)
+        return
+    expected = (await tx.query(f"SELECT total_changes() + count(*) FROM {quoted(table)}")).scalar()
+    await tx.execute(statement)
+    if (others := (await tx.query("SELECT total_changes()")).scalar() - expected) > 0:
+        raise errors.Refused(
+            f"dropping {table} would delete or change {others} rows of tables that refer to it:"
+            " run the transaction with foreign_keys=False"
+        )
+
+
+async def empty(tx: Transaction) -> None:
+    """Drop everything in the database. Run the transaction with `foreign_keys=False`."""
+    # Do not overwrite the freed pages, or the transaction would be as large as the database. A leader of an earlier
+    # version does that by default, and a caller may have asked for it on this connection.
+    await tx.query("PRAGMA secure_delete = OFF")
+    # Drop virtual tables before ordinary ones, because dropping one also drops the tables that hold its data.
+    for kind, condition in (("TRIGGER", ""), ("VIEW", ""), ("TABLE", "AND sql LIKE 'CREATE VIRTUAL%'"), ("TABLE", "")):
+        found = await tx.query(
+            "SELECT name FROM sqlite_schema WHERE type = ? AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' " + condition,
+            (kind.lower(),),
+        )
+        for (name,) in found.rows:
+            await tx.execute(f"DROP {kind} {quoted(str(name))}")

@@ -1,0 +1,56 @@
+"""Gives the SQL of each task its own `last_insert_rowid()` and `changes()`, though all tasks share a connection."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import weakref
+from collections.abc import Iterator
+from typing import Any, Final
+
+from dbaccessor.dqlite.protocol.calls import Call
+from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.sql import counters, statements
+from dbaccessor.sql.statements import Statement
+
+# The check of statements refuses our own functions and tables.
+_SET_ROWID: Final = dataclasses.replace(statements.read("SELECT ?"), sql=counters.SET_ROWID)
+_CLEAR_CHANGES: Final = dataclasses.replace(statements.read("DELETE FROM t"), sql=counters.CLEAR_CHANGES)
+
+
+class Counters:
+    """The counters of one transaction. `inserted` is the result of the last insert, at first of an earlier call."""
+
+    def __init__(self, inserted: Result | None = None) -> None:
+        self.inserted = inserted
+        self._earlier = inserted
+        self._has_changes = False
+
+    def calls_before(self, statement: Statement) -> Iterator[Call]:
+        """Yield what must run before the statement. The node may refuse these calls."""
+        if counters.ROWID in statement.called_counters and self._earlier is not None:
+            yield Call(_SET_ROWID, (self._earlier.last_insert_id or 0,))
+            self._earlier = None
+        if counters.CHANGES in statement.called_counters and not self._has_changes:
+            yield Call(_CLEAR_CHANGES, ())
+            self._has_changes = True
+
+    def note(self, statement: Statement, result: Result) -> None:
+        self._has_changes |= statement.counts_rows
+        if statement.verb in ("INSERT", "REPLACE") and result.rows_affected and result._rowid.value != 0:
+            self.inserted = result
+
+
+class TaskCounters:
+    """Remembers each task's last committed insert into one database."""
+
+    def __init__(self) -> None:
+        self._inserted: weakref.WeakKeyDictionary[asyncio.Task[Any], Result] = weakref.WeakKeyDictionary()
+
+    def begin(self) -> Counters:
+        task = asyncio.current_task()
+        return Counters(None if task is None else self._inserted.get(task))
+
+    def keep(self, committed: Counters) -> None:
+        if committed.inserted is not None and (task := asyncio.current_task()) is not None:
+            self._inserted[task] = Result(committed.inserted.last_insert_id, 0)  # Without the rows of RETURNING.

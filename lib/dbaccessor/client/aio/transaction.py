@@ -1,0 +1,330 @@
+"""One transaction, from the statement after BEGIN to COMMIT or ROLLBACK.
+
+Before COMMIT, other voters confirm that the node still leads (`dbaccessor.client.aio.confirm`). Otherwise the
+transaction may have read old data from a leader that was paused and replaced. Writers need this too: a COMMIT that
+changes no page succeeds without a quorum. `dbaccessor.client.core` carries the transaction across a change of leader.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+
+from dbaccessor import errors
+from dbaccessor.client import retry
+from dbaccessor.client.aio import confirm
+from dbaccessor.client.aio.pool import Pool
+from dbaccessor.client.aio.task_counters import Counters
+from dbaccessor.client.core.replay import Failover
+from dbaccessor.dqlite.protocol.calls import Call
+from dbaccessor.dqlite.protocol.connection import Connection
+from dbaccessor.dqlite.protocol.results import Result, Rows
+from dbaccessor.network.local_writers import OwnWriter
+from dbaccessor.sql import statements
+from dbaccessor.sql.parameters import Parameters
+from dbaccessor.sql.statements import Kind
+
+_ROLLBACK_SECONDS = 1.0
+_TOO_LATE = "nothing was committed: the transaction was rolled back at its deadline"
+# An open transaction sends the leader a heartbeat at this interval. If other clients wait to write, the leader ends a
+# transaction that sends nothing for three such intervals (`dbaccessor.member.proxy.revocation`).
+PULSE_SECONDS = 0.2
+# If the event loop was blocked for longer than this, the leader may have missed heartbeats and ended the transaction.
+_PAUSE_SECONDS = 2 * PULSE_SECONDS
+
+
+class PoolRoute:
+    """The `failover.route.Route` of one call, whose waits end at `deadline`. `own_name` names the local node."""
+
+    def __init__(self, pool: Pool, proof: confirm.Confirmer, deadline: float, own_name: Callable[[], str]) -> None:
+        self.pool = pool
+        self.proof = proof
+        self.deadline = deadline
+        self.writer = OwnWriter()
+        self._own_name = own_name
+
+    def wait_deadline(self) -> float:
+        return self.deadline
+
+    def statement_deadline(self) -> float:
+        return self.deadline
+
+    def is_closed(self) -> bool:
+        return self.pool.closed
+
+    async def pause(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    async def take(self, deadline: float) -> Connection:
+        return await self.pool.take(deadline)
+
+    def hold(self, link: Connection) -> None:
+        self.writer.beat()
+        if link.name == self._own_name():
+            self.writer.descriptor = link.descriptor
+
+    def give_back(self, link: Connection) -> None:
+        self.writer.descriptor = None
+        self.pool.give_back(link)
+
+
+class Transaction:
+    """Runs the statements of one transaction's block. Valid until the block ends.
+
+    After a statement is Refused, the transaction can go on, unless SQLite has rolled it back (OR ROLLBACK). After that,
+    or after any other error, every statement fails, and so does the commit.
+
+    `Database` creates this object after BEGIN. Only `Database` calls `commit` or `roll_back`, and then `end`.
+    """
+
+    def __init__(
+        self,
+        work: Failover[Connection],
+        route: PoolRoute,
+        *,
+        read_only: bool = False,
+        foreign_keys: bool = True,
+        counters: Counters | None = None,
+    ) -> None:
+        self._counters = counters or Counters()
+        self._work = work
+        self._confirmer = route.proof
+        self._deadline = route.deadline
+        self._writer = route.writer
+        self._read_only = read_only
+        self._foreign_keys = foreign_keys
+        self._failure: errors.DbAccessorError | None = None
+        self._over = False
+        self._late = False
+        self._asked = False  # Whether a statement was sent. If so, its result must be confirmed by the voters.
+        # No statement may be sent between another one's error and the check that the transaction still exists.
+        self._turn = asyncio.Lock()
+        self._still_seconds = 0.0  # The longest time for which the event loop was blocked.
+        self._loop = asyncio.get_running_loop()
+        self._writer.beat()
+        self._set_timer()
+
+    async def execute(self, sql: str, params: Parameters = ()) -> Result:
+        """Run one statement that writes, or a savepoint's statement."""
+        async with self._turn:
+            statement = self._check(sql, params)
+            if statement.kind is Kind.READ:
+                raise errors.Refused(f"run {statement.verb} with query()")
+            if self._read_only and statement.kind is Kind.WRITE:
+                raise errors.Refused(f"{statement.verb} is not possible in a read-only transaction")
+            return await self._run(Call(statement, statement.bind(params)))
+
+    async def _run(self, call: Call) -> Result:
+        async with self._statement():
+            if not self._read_only:  # Nothing ever writes on a reader's connection.
+                for preparation in self._counters.calls_before(call.statement):
+                    await self._work.run(preparation)
+            outcome = await self._work.run(call)
+        if isinstance(outcome, errors.Refused):
+            raise outcome
+        self._counters.note(call.statement, outcome)
+        return outcome
+
+    def replay_if_lost(self) -> None:
+        """From now on, replay the statements after a change of leader, as a block does: `fn` cannot be called again."""
+        self._work.replays = True
+
+    async def executemany(self, sql: str, many: Iterable[Parameters]) -> Result:
+        """Run one statement once for each set of values. The result has the sum of the affected rows."""
+        if statements.read(sql).returning:
+            raise errors.Refused("executemany() returns no rows: run a statement with RETURNING with execute()")
+        return Result(None, sum([(await self.execute(sql, params)).rows_affected for params in many]))
+
+    async def executescript(self, script: str) -> None:
+        """Run several statements, and discard their rows. None runs unless all pass the client's checks."""
+        for sql in statements.read_script(script):
+            await (self.query if statements.read(sql).kind is Kind.READ else self.execute)(sql)
+
+    async def query(self, sql: str, params: Parameters = ()) -> Rows:
+        """Run a query, or a write with RETURNING. It sees what this transaction has written."""
+        if statements.read(sql).returning:
+            return (await self.execute(sql, params)).returned
+        async with self._turn:
+            statement = self._check(sql, params)
+            if statement.kind is not Kind.READ:
+                raise errors.Refused(f"run {statement.verb} with execute()")
+            return (await self._run(Call(statement, statement.bind(params)))).returned
+
+    async def confirm(self) -> None:
+        """Confirm now that the node leads, so that the caller may act on what it reads in this transaction."""
+        async with self._turn, self._statement():
+            await self._work.persist(lambda link: self._confirmer.confirm_read(link, deadline=self._deadline))
+
+    @contextlib.asynccontextmanager
+    async def savepoint(self) -> AsyncIterator[None]:
+        """Take back what the block has written if it raises. The transaction can then go on. Blocks may be nested."""
+        await self.execute("SAVEPOINT block")
+        try:
+            yield
+        except BaseException:
+            with contextlib.suppress(errors.DbAccessorError):  # Then the whole transaction has failed.
+                await self._undo_block()
+            raise
+        await self.execute("RELEASE block")
+
+    async def _undo_block(self) -> None:
+        if self._failure is not None:
+            return  # Nothing can be committed. Closing the connection would turn Refused into NotReady, and a retry.
+        try:
+            await self.execute("ROLLBACK TO block")
+        except BaseException:
+            self._close()  # What the block wrote must not be committed.
+            raise
+        await self.execute("RELEASE block")
+
+    def _check(self, sql: str, params: Parameters) -> statements.Statement:
+        if self._over:
+            raise errors.Refused("the transaction is over")
+        if self._late:
+            raise errors.NotReady(_TOO_LATE)
+        if self._failure is not None:
+            raise errors.Refused(f"the transaction has failed already: {self._failure}", code=self._failure.code)
+        statement = statements.check(sql, params)
+        if statement.kind is Kind.CONTROL:
+            raise errors.Refused(f"{statement.verb} is not allowed inside a transaction; leave the block to end it")
+        if statement.verb == "VACUUM":
+            raise errors.Refused(statements.NO_VACUUM)
+        return statement
+
+    @contextlib.asynccontextmanager
+    async def _statement(self) -> AsyncIterator[None]:
+        self._asked = True
+        self._beat()
+        try:
+            yield
+        except errors.Refused as error:
+            self._failure = error
+            raise
+        except asyncio.CancelledError:
+            self._close()  # The statement may have run, and the journal lacks it.
+            raise
+        except errors.DbAccessorError as error:
+            self._close()
+            # Nothing was committed: when a connection closes, the node rolls back its open transaction.
+            self._failure = before_commit(error, self._still_seconds)
+            if self._late:
+                raise errors.NotReady(_TOO_LATE) from error
+            if self._failure is error:
+                raise
+            raise self._failure from error
+
+    def _close(self) -> None:
+        """End the transaction for good."""
+        self._work.replays = False
+        if self._work.link is not None:
+            self._work.link.close()
+
+    def _left(self) -> float:
+        return retry.left(self._deadline)
+
+    def _set_timer(self) -> None:
+        self._timer = self._loop.call_at(min(self._loop.time() + PULSE_SECONDS, self._deadline), self._pulse)
+
+    def _pulse(self) -> None:
+        """Send the leader a heartbeat. At the deadline, end the transaction instead, as it blocks other writers."""
+        if self._left() > 0:
+            self._beat()
+            link = self._work.link
+            if link is not None and not link.waiting:  # A pending request already serves as a heartbeat.
+                self._question = self._loop.create_task(self._ask(link))
+            self._set_timer()
+        elif not self._over:
+            self._late = True
+            self._close()
+
+    async def _ask(self, link: Connection) -> None:
+        with contextlib.suppress(errors.DbAccessorError):
+            await link.leader(deadline_seconds=self._left())
+
+    def _beat(self) -> None:
+        if self._work.link is not None:
+            self._still_seconds = max(self._still_seconds, self._writer.beat())
+        if self._still_seconds > _PAUSE_SECONDS:
+            self._work.replays = False  # The error must tell the program that it blocks other writers.
+
+    async def commit(self) -> None:
+        """Confirm what the transaction has read, if anything, and commit."""
+        async with self._turn:
+            self._over = True
+        if self._late or self._left() <= 0:
+            raise errors.NotReady(_TOO_LATE)
+        if self._failure is not None:
+            kind = type(self._failure) if isinstance(self._failure, errors.Refused) else errors.NotReady
+            raise kind(f"nothing was committed: {self._failure}", code=self._failure.code)
+        self._beat()
+        if self._still_seconds > _PAUSE_SECONDS:
+            # The leader may have closed the connection during the pause. Check first, so that the caller gets NotReady
+            # and can retry. A failed COMMIT would raise Indefinite.
+            async with self._statement():
+                await self._work.persist(lambda link: link.still_leads(deadline_seconds=self._left()))
+        if not self._foreign_keys:
+            await self._work.persist(lambda link: check_references(link.query))
+        if self._asked:
+            await self._work.persist(lambda link: self._confirmer.confirm(link, deadline=self._deadline))
+        await self._work.commit()
+
+    async def roll_back(self, error: BaseException) -> None:
+        """Roll the transaction back, because the block or `commit` has raised `error`.
+
+        The block may have raised `error` because of what it read, which may be old data from a deposed leader. So
+        confirm the reads first. If that fails, raise NotReady instead. If ROLLBACK succeeds, the connection stays open.
+        """
+        self._over = True
+        if (link := self._work.link) is None:
+            return
+        if isinstance(error, asyncio.CancelledError):
+            self._close()  # The node then rolls back by itself, and the cancelled caller need not wait.
+            return
+        may_follow = isinstance(error, Exception) and not isinstance(
+            error, (errors.NotReady, errors.NotLeader, errors.Indefinite)
+        )
+        if isinstance(error, errors.Refused) and error.code in (errors.ROW, errors.READER_ENDED, *errors.INCONSISTENT):
+            may_follow = False  # The library causes it, not old data. As NotReady, it would be retried in vain.
+        try:
+            if self._asked and may_follow:
+                await self._confirmer.confirm_read(link, deadline=self._deadline)
+        except (errors.NotReady, errors.NotLeader) as unconfirmed:
+            raise errors.NotReady(
+                f"nothing was committed; what the transaction read is not confirmed: {unconfirmed}",
+                code=unconfirmed.code,
+            ) from error
+        finally:
+            if link.usable:
+                try:
+                    seconds = min(_ROLLBACK_SECONDS, max(0.05, self._left()))
+                    await link.execute("ROLLBACK", deadline_seconds=seconds)
+                except errors.DbAccessorError:
+                    self._close()
+
+    def end(self) -> None:
+        """Stop the timer. `Database` calls this when the connection can go to the next user."""
+        self._over = True
+        self._timer.cancel()
+        self._work.release(close=not self._foreign_keys)
+
+
+async def check_references(query: Callable[[str], Awaitable[Rows]]) -> None:
+    """Raise Refused if a row refers to a missing row. With foreign keys off, SQLite itself does not check this."""
+    broken = await query("PRAGMA foreign_key_check")
+    if broken.rows:
+        tables = sorted({f"rows of {row[0]!s} refer to missing rows of {row[2]!s}" for row in broken.rows})
+        raise errors.Refused(f"nothing was committed: {', and '.join(tables)}")
+
+
+def before_commit(error: errors.DbAccessorError, still_seconds: float = 0) -> errors.DbAccessorError:
+    """Return the error to raise if `error` came before COMMIT. `still_seconds`: how long the event loop was blocked."""
+    if still_seconds > _PAUSE_SECONDS:
+        return errors.NotReady(
+            f"nothing was committed: {error}; the event loop of this process stood still for {still_seconds:.1f} s, so"
+            " the leader may have ended the transaction: do long work in asyncio.to_thread",
+            code=error.code,
+        )
+    if isinstance(error, errors.Indefinite):
+        return errors.NotReady(f"nothing was committed: {error}", code=error.code)
+    return error

@@ -1,0 +1,327 @@
+"""Connects to the leader: MemberConnector for the controllers themselves, OutsideConnector for other programs.
+
+All databases of a process share one connector, and so one search for the leader. The search asks all controllers again
+and again, with short pauses: long pauses would make a failover much longer. If each database searched for itself, the
+many questions would slow down the election. The search keeps its connections open, because a new TLS connection costs
+both sides a hundred times as much as an answer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Iterable, Iterator, Mapping
+
+from dbaccessor import errors, timing
+from dbaccessor.client import retry
+from dbaccessor.dqlite.local_node import LocalNode
+from dbaccessor.dqlite.protocol.connection import Connection
+from dbaccessor.dqlite.workarounds import interrupts
+from dbaccessor.network.dial import AddressBook, Caller, Conversation, Dialer, DialError
+from dbaccessor.network.handshake import Answer
+from dbaccessor.network.raft_terms import OwnTerms, RemoteTerms, Terms
+from dbaccessor.network.tls import tls_contexts
+from dbaccessor.state.identity import Epoch, dqlite_id_of
+
+_OWN_SECONDS = 0.2
+_OTHER = "is of another cluster or epoch"
+# The pause between two rounds of questions. It grows, because an election that has taken long may take much longer.
+_PAUSE_SECONDS = 0.02
+_GROWTH = 1.05
+_MAX_PAUSE_SECONDS = 1.0
+# Ask the local node this many times in each pause: it may be the first to know the leader, and asking it is cheap.
+_OWN_TIMES = 5
+# Under TLS, the connections of a search stay open this long. Every slow request begins a search, and a handshake with
+# each controller for each of them would slow the leader down further.
+_LINGER_SECONDS = 2.0
+
+
+class Connector:
+    """Connects to the leader and to other members. Subclasses know which addresses to ask, and which answers count."""
+
+    def __init__(self, dialer: Dialer) -> None:
+        # The raft names of former leaders that have stopped answering. A `Pool` reuses no idle connection to them.
+        self.silent_nodes: set[str] = set()
+        self._dialer = dialer
+        self._searches = 0
+        # The running `_ask` tasks, by the address that they ask. The key "" holds the `_keep_asking` task.
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._conversations: dict[str, Conversation] = {}
+        self._lingering: asyncio.Task[None] | None = None
+        self._problems: dict[str, str] = {}
+        # This future resolves to the leader's raft name as soon as a controller reports one.
+        self._news: asyncio.Future[str]
+
+    def _addresses_to_ask(self) -> Iterable[str]:
+        raise NotImplementedError
+
+    def _objection(self, answer: Answer) -> str | None:
+        """Return why a controller's answer must be ignored, or None if it is acceptable."""
+        raise NotImplementedError
+
+    def _record(self, conversation: Conversation, answer: Answer | None) -> None:
+        """Take note of a question's outcome. `answer` is None if none came, or if it must be ignored."""
+
+    def _is_outdated(self, address: str) -> bool:
+        """Return whether the members no longer list this address. An error names it last."""
+        return False
+
+    async def _ask_own(self) -> str:
+        """Return the raft name of the leader that the local node follows, "" for none."""
+        return ""
+
+    async def to_leader(self, *, deadline: float) -> Connection:
+        """Return a new connection to the leader. Raises NotReady if none is reached by `deadline` (event loop time)."""
+        failed = reason = ""
+        with self._searching():
+            while name := await self._next_leader(deadline):
+                try:
+                    return await self._reach(name, deadline)
+                except (OSError, errors.DbAccessorError) as error:
+                    # The deadline cuts the last attempt short. That must not hide why this leader has refused before.
+                    if name != failed or retry.left(deadline):
+                        failed, reason = name, str(error)
+            raise self._no_leader(reason)
+
+    async def find_leader(self, *, deadline: float) -> str:
+        """Do what `leader_name` does, but raise NotReady with the reasons at the deadline."""
+        with self._searching():
+            if name := await self._next_leader(deadline):
+                return name
+            raise self._no_leader()
+
+    def _no_leader(self, reason: str = "") -> errors.NotReady:
+        if not reason:
+            ranked = sorted((self._is_outdated(address), text) for address, text in self._problems.items() if text)
+            problems = "; ".join(f"no longer listed: {text}" if outdated else text for outdated, text in ranked)
+            reason = "no controller is the leader" + (f" ({problems})" if problems else "")
+        return errors.NotReady(f"no leader could be reached: {reason}")
+
+    async def leader_name(self, *, deadline: float) -> str:
+        """Return the leader's raft name as soon as any controller reports it, or "" if none does by the deadline."""
+        with self._searching():
+            return await self._next_leader(deadline)
+
+    async def _next_leader(self, deadline: float) -> str:
+        """Wait for the next report of a leader. Return "" at the deadline. Call this inside a `_searching` block."""
+        news, asking = self._news, self._tasks[""]
+        await asyncio.wait((news, asking), timeout=retry.left(deadline), return_when=asyncio.FIRST_COMPLETED)
+        if asking.done():
+            asking.result()
+        return news.result() if news.done() else ""
+
+    async def _reach(self, name: str, deadline: float) -> Connection:
+        """Connect to the leader `name`. Give up once another leader is reported, because `name` may never answer."""
+        dialling = asyncio.create_task(self.to_member(name, deadline=deadline))
+        try:
+            while not dialling.done():
+                news = self._news
+                await asyncio.wait((dialling, news), return_when=asyncio.FIRST_COMPLETED)
+                if not dialling.done() and news.result() != name:
+                    raise errors.NotReady(f"{name} is no longer the leader")
+            return dialling.result()
+        except BaseException:
+            if not dialling.cancel() and not dialling.cancelled() and dialling.exception() is None:
+                dialling.result().close()
+            raise
+
+    @contextlib.contextmanager
+    def _searching(self) -> Iterator[None]:
+        self._searches += 1
+        if self._searches == 1:
+            loop = asyncio.get_running_loop()
+            lingering, self._lingering = self._lingering, None
+            if lingering is not None:
+                lingering.cancel()
+            self._news = loop.create_future()
+            self._problems = {"": "no address is known"}
+            self._tasks = {"": loop.create_task(self._keep_asking())}
+        may_linger = self._dialer.keyring is not None
+        try:
+            yield
+        except asyncio.CancelledError:
+            may_linger = False  # The loop may be ending.
+            raise
+        finally:
+            self._searches -= 1
+            if not self._searches:
+                for task in self._tasks.values():
+                    task.cancel()
+                if not may_linger:
+                    self.hang_up()
+                elif self._conversations:
+                    # A task, not a timer, because `asyncio.run` cancels it before the loop closes.
+                    self._lingering = asyncio.ensure_future(asyncio.sleep(_LINGER_SECONDS))
+                    self._lingering.add_done_callback(lambda done: self.hang_up() if done is self._lingering else None)
+
+    def hang_up(self) -> None:
+        """Close what the last search has kept open. The connector can still be used."""
+        if not self._searches:
+            lingering, self._lingering = self._lingering, None
+            if lingering is not None:
+                lingering.cancel()
+            while self._conversations:
+                self._conversations.popitem()[1].close()
+
+    async def _keep_asking(self) -> None:
+        """Ask all controllers again and again, without waiting for the slowest: the old leader may never answer."""
+        loop = asyncio.get_running_loop()
+        due, pause = loop.time(), _PAUSE_SECONDS
+        while True:
+            if name := await self._ask_own():
+                self._notify(name)
+            elif loop.time() >= due:
+                for address in self._addresses_to_ask():
+                    if address not in self._tasks:
+                        self._tasks[address] = loop.create_task(self._ask(address))
+                due = loop.time() + pause
+                pause = min(_GROWTH * pause, _MAX_PAUSE_SECONDS)
+            await asyncio.sleep(pause / _OWN_TIMES)
+
+    async def _ask(self, address: str) -> None:
+        conversation = self._conversations.setdefault(address, Conversation(self._dialer, address, patient=True))
+        self._problems.pop("", None)
+        self._problems.setdefault(address, f"{address} has not answered yet")
+        try:
+            answer = await conversation.ask()
+            objection = self._objection(answer)
+            self._problems[address] = f"controller {answer.controller_id} {objection}" if objection else ""
+            self._record(conversation, None if objection else answer)
+            if answer.leading and not objection:
+                self._notify(answer.name)
+        except DialError as error:
+            self._problems[address] = str(error)
+            self._record(conversation, None)
+        del self._tasks[address]
+
+    def _notify(self, name: str) -> None:
+        news, self._news = self._news, asyncio.get_running_loop().create_future()
+        news.set_result(name)
+
+    @property
+    def identity(self) -> object:
+        """Return the cluster, epoch and ids that this process dials with. If they change, discard older connections."""
+        return self._dialer.caller
+
+    @property
+    def dialer(self) -> Dialer:
+        return self._dialer
+
+    @property
+    def report_lag_seconds(self) -> float:
+        """Return for how long `leader_name` may still name a leader that has fallen silent."""
+        return 0.0
+
+    @property
+    def known_controllers(self) -> int:
+        return len(self._dialer.book.addresses)
+
+    @property
+    def own_name(self) -> str:
+        return self._dialer.caller.name
+
+    async def to_member(self, name: str, *, deadline: float) -> Connection:
+        """Return a new connection to the node with this raft name. Raises DialError or NotReady."""
+        dialled_as, limit_seconds = self._dialer.caller, min(retry.left(deadline), 1.0)
+        token = interrupts.new_token()
+        async with retry.in_time(deadline, f"{name} could not be reached in time"):
+            reader, writer = await self._dialer.open_client(name, token)
+        return Connection(reader, writer, deadline_seconds=limit_seconds, name=name, dialled_as=dialled_as, token=token)
+
+    async def to_terms(self, name: str, *, deadline: float) -> OwnTerms | RemoteTerms:
+        """Return a link that asks for the raft terms of the node `name`. Raises DialError or NotReady."""
+        async with retry.in_time(deadline, f"{name} could not be reached in time"):
+            return RemoteTerms(*await self._dialer.open_stream(name, "terms"))
+
+
+class MemberConnector(Connector):
+    """Connects a controller to the leader. `local` and `terms` return None while the controller's node does not run."""
+
+    def __init__(
+        self, dialer: Dialer, local: Callable[[], LocalNode | None], terms: Callable[[], Terms | None] = lambda: None
+    ) -> None:
+        super().__init__(dialer)
+        self._local = local
+        self._terms = terms
+
+    @property
+    def report_lag_seconds(self) -> float:
+        return self._dialer.timing.election_seconds  # The local node reports whom it follows.
+
+    async def to_terms(self, name: str, *, deadline: float) -> OwnTerms | RemoteTerms:
+        if name != self.own_name:
+            return await super().to_terms(name, deadline=deadline)
+        terms = self._terms()
+        if terms is None or terms.report is None or terms.dqlite_id != dqlite_id_of(name):
+            raise errors.NotReady("the local node's terms are not known")
+        return OwnTerms(terms, self._terms)
+
+    async def _ask_own(self) -> str:
+        local = self._local()
+        probe = await local.probe(_OWN_SECONDS) if local is not None else None
+        return probe.leader if probe is not None else ""
+
+    def _addresses_to_ask(self) -> Iterable[str]:
+        own = self._dialer.caller.controller_id
+        return {address for number, address in self._dialer.book.addresses.items() if number != own}
+
+    def _objection(self, answer: Answer) -> str | None:
+        caller = self._dialer.caller
+        return None if answer.cluster_uuid == caller.cluster_uuid and answer.epoch == caller.epoch else _OTHER
+
+
+class OutsideConnector(Connector):
+    """Connects a program outside the cluster to the leader.
+
+    - `addresses` returns the address for each controller id. It is called before every attempt.
+    - `cluster_uuid` is the cluster to accept. None accepts the cluster of the first leader that answers.
+    - `keyring` holds a certificate of that cluster's authority. None switches TLS off, for loopback addresses only.
+
+    The connector stays with the first cluster that it finds, even if another has the same name, and never returns to an
+    earlier epoch. If two epochs have the same number, it stays in the first, and its errors name the other.
+    """
+
+    def __init__(
+        self,
+        addresses: Callable[[], Mapping[str, str]],
+        port: int = 17666,
+        cluster_uuid: str | None = None,
+        keyring: tls_contexts.Keyring | None = None,
+    ) -> None:
+        super().__init__(Dialer(Caller(), AddressBook(port=port), timing.for_latency()))
+        self._dialer.keyring = keyring
+        self._addresses = addresses
+        self._uuid = cluster_uuid
+        self._epoch: Epoch | None = None
+
+    def _addresses_to_ask(self) -> Iterable[str]:
+        addresses = dict(self._addresses())
+        self._dialer.book = AddressBook(port=self._dialer.book.port, addresses=addresses)
+        return set(addresses.values())
+
+    def _objection(self, answer: Answer) -> str | None:
+        own, found = self._epoch, answer.epoch
+        if found is None:
+            return _OTHER
+        if self._uuid not in (None, answer.cluster_uuid):
+            return f"{_OTHER}: its cluster is named {answer.cluster_uuid}, not {self._uuid}"
+        if objection := self._other_cluster(answer, found):
+            return objection
+        if own is not None and found != own and found.number <= own.number:
+            if found.number < own.number:
+                return _OTHER
+            return (
+                f"is of another cluster: there are two epochs of number {own.number}; this program follows {own.tag},"
+                f" and that controller is in {found.tag}"
+            )
+        if answer.leading:
+            self._uuid, self._epoch = answer.cluster_uuid, found
+            self._dialer.caller = Caller(cluster_uuid=answer.cluster_uuid, epoch=found)
+        return None
+
+    def _other_cluster(self, answer: Answer, epoch: Epoch) -> str | None:
+        """Return why an answer with the right cluster name is not from this program's cluster, None if it is."""
+        own = self._epoch
+        if own is None or epoch.cluster_id == own.cluster_id or epoch.has_new_id:
+            return None
+        return f"is of another cluster: this program follows {own.cluster_id}, and that one is {epoch.cluster_id}"

@@ -1,0 +1,58 @@
+"""Keeps the statements of a transaction and a digest of each outcome, so that it can be replayed. No I/O."""
+
+from __future__ import annotations
+
+import hashlib
+import marshal
+from typing import Any, Final, NamedTuple
+
+from dbaccessor import errors
+from dbaccessor.dqlite.protocol.calls import Call
+from dbaccessor.dqlite.protocol.results import Result, Rowid
+
+MAX_BYTES = 16 << 20
+_ENTRY_BYTES: Final = 300
+# Later versions of the format depend on which objects are shared.
+_MARSHAL_VERSION: Final = 2
+
+Outcome = Result | errors.Refused
+
+
+class Entry(NamedTuple):
+    call: Call
+    digest: bytes
+    rowid: Rowid | None
+
+    def accept(self, replayed: Outcome) -> bool:
+        """Return whether the program would have seen the same. If so, it finds the replay's rowid from now on."""
+        if digest(replayed) != self.digest:
+            return False
+        if self.rowid is None or not isinstance(replayed, Result):
+            return True
+        if not self.rowid.is_read:
+            self.rowid.value = replayed.last_insert_id
+        return self.rowid.value == replayed.last_insert_id
+
+
+class Journal:
+    """`entries` is None once the transaction is too large to keep."""
+
+    def __init__(self) -> None:
+        self.entries: list[Entry] | None = []
+        self._bytes = 0
+
+    def add(self, call: Call, outcome: Outcome) -> None:
+        self._bytes += len(call.request) + _ENTRY_BYTES
+        if self._bytes > MAX_BYTES:
+            self.entries = None
+        if self.entries is not None:
+            self.entries.append(Entry(call, digest(outcome), outcome._rowid if isinstance(outcome, Result) else None))
+
+
+def digest(outcome: Outcome) -> bytes:
+    """Return a digest of all that an outcome tells, except the rowid. Unlike `==`, it tells 1 from 1.0."""
+    if isinstance(outcome, Result):
+        seen: Any = outcome.rows_affected, outcome.returned.columns, outcome.returned.rows
+    else:
+        seen = outcome.code, str(outcome)
+    return hashlib.sha256(marshal.dumps(seen, _MARSHAL_VERSION)).digest()

@@ -1,0 +1,162 @@
+"""Confirms that the node that answered a read was still the leader at that time.
+
+Dqlite reads without asking a quorum. So a leader that was paused and deposed returns old data, until it notices that it
+no longer leads. A write that changes no row has the same problem. Therefore a majority confirms each read: the node
+itself, and enough *other* voters. docs/explanation/consistency.md explains both ways to do this:
+
+- *Beside the read* (`ask_beside`, then `is_confirmed`): while the node lists the voters and then reads, other voters
+  report the newest term that they know. If the node has led in that term or a later one, the read is confirmed. This
+  way needs three voters, and a term in which the node is known to have led.
+- *After the read* (`confirm_read`): the node lists the voters. Other voters report their terms, or name the leader that
+  they follow. Then one more request on the same connection must succeed: it would fail if the node had stepped down
+  since the read. In a transaction, COMMIT is that request (`confirm`).
+
+An answer counts only if the voter was asked after the read had begun. No I/O: `dbaccessor.client.aio.confirm` asks
+the voters on an event loop, and `dbaccessor.client.sync.voters` over blocking sockets.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Generic, NamedTuple, Protocol, TypeVar
+
+from dbaccessor import errors
+from dbaccessor.client.connectors import Connector
+from dbaccessor.dqlite.protocol.calls import Call
+from dbaccessor.dqlite.protocol.exchange import Exchange
+from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.dqlite.protocol.wire import Member, Role
+from dbaccessor.network.raft_terms import TermReport
+
+# How long to wait for the voters' terms after the node has answered.
+BESIDE_SECONDS = 0.05
+# Raft terms can confirm a leader only with at least this many voters. If one of two voters is removed, the other leads
+# alone and needs no acknowledgements, so no other node learns its new term.
+MIN_VOTERS = 3
+
+
+class Poll(Protocol):
+    def begin(self) -> None:
+        """Send the voters their questions."""
+
+
+_P = TypeVar("_P", bound=Poll)
+
+
+class Known(NamedTuple):
+    """What a Confirmer has learned under one `Connector.identity`, as one value that other threads may read."""
+
+    identity: object
+    leader: str
+    term: int  # A term in which the leader has led, 0 for none.
+    voters: frozenset[str]
+
+    def term_for(self, connection: Exchange) -> int:
+        """Return the term by which voters can confirm a read on this connection while it runs, 0 for none."""
+        applies = (self.identity, self.leader) == (connection.dialled_as, connection.name)
+        return self.term if applies and len(self.voters) >= MIN_VOTERS else 0
+
+
+class ReadProof(Generic[_P]):
+    """A driver has the first four methods. `on_round` gets "beside", "after" or "unconfirmed" for each read."""
+
+    def __init__(self, connector: Connector, on_round: Callable[[str], None] = lambda _: None) -> None:
+        self._connector = connector
+        self._on_round = on_round
+
+    def now(self) -> float:
+        raise NotImplementedError
+
+    def ask_beside(self, connection: Exchange) -> _P | None:
+        raise NotImplementedError
+
+    async def collect(self, round_: _P, voters: frozenset[str]) -> set[str]:
+        """Return the voters whose answers confirm the read."""
+        raise NotImplementedError
+
+    async def ask_voters(self, connection: Exchange, members: tuple[Member, ...], deadline: float) -> None:
+        raise NotImplementedError
+
+    def _remember(self, leader: str, voters: frozenset[str]) -> None:
+        """Note a leader that was confirmed."""
+
+    def left(self, deadline: float) -> float:
+        return max(0.0, deadline - self.now())
+
+    async def run(
+        self, connection: Exchange, call: Call, deadline: float, wait_seconds: float, *, in_transaction: bool = False
+    ) -> Result | errors.Refused:
+        """Return the confirmed outcome of a statement. An error like "no such table" can come from stale data too."""
+        beside = self.ask_beside(connection)
+        sent = beside.begin if beside is not None else lambda: None
+        said, members = await connection.answer_as_leader(
+            call, sent, in_transaction=in_transaction, deadline_seconds=self.left(deadline)
+        )
+        if not await self.is_confirmed(beside, connection, members):
+            await self.confirm_read(connection, members, deadline=min(deadline, self.now() + wait_seconds))
+        return said
+
+    async def is_confirmed(self, round_: _P | None, connection: Exchange, members: tuple[Member, ...]) -> bool:
+        """Return whether the round confirms the read that returned `members`. If not, call `confirm_read` next."""
+        confirmed = await self._is_majority(round_, connection, members)
+        if confirmed:
+            self._on_round("beside")
+        return confirmed
+
+    async def _is_majority(self, round_: _P | None, connection: Exchange, members: tuple[Member, ...]) -> bool:
+        voters = voters_among(members)
+        confirmed_by = set() if round_ is None else await self.collect(round_, voters)
+        if not is_majority(connection.name, confirmed_by, members) or connection.dialled_as != self._connector.identity:
+            return False
+        self._remember(connection.name, voters)
+        return True
+
+    async def confirm(
+        self, connection: Exchange, members: tuple[Member, ...] | None = None, *, deadline: float
+    ) -> None:
+        """Wait until enough other voters confirm that the node of `connection` leads. Raises NotReady.
+
+        `members` is the node's member list, fetched after the last read began. If None, this method fetches the list.
+        Any error closes the connection, because the data that was read on it may be stale.
+        """
+        try:
+            if members is None:
+                members = await connection.cluster(deadline_seconds=self.left(deadline))
+            await self.ask_voters(connection, members, deadline)
+        except BaseException:
+            self._on_round("unconfirmed")
+            connection.close()
+            raise
+        self._on_round("after")
+
+    async def confirm_read(
+        self, connection: Exchange, members: tuple[Member, ...] | None = None, *, deadline: float
+    ) -> None:
+        """Do what `confirm` does. Then check that the node still leads. Raises NotReady or NotLeader."""
+        await self.confirm(connection, members, deadline=deadline)
+        try:
+            await connection.still_leads(deadline_seconds=self.left(deadline))
+        except BaseException:
+            connection.close()
+            raise
+
+
+def confirms(report: TermReport, term: int) -> bool:
+    """Return whether a voter's answer confirms a leader that has led in `term` before the read began."""
+    return term > 0 and report.newest <= term
+
+
+def is_majority(leader: str, confirmed_by: set[str], members: tuple[Member, ...]) -> bool:
+    """Return whether a read is confirmed if these nodes have seen no term after one in which `leader` has led."""
+    voters = voters_among(members)
+    needed = voters_needed(voters, leader)
+    return not needed or (len(voters) >= MIN_VOTERS and len(confirmed_by & voters - {leader}) >= needed)
+
+
+def voters_among(members: tuple[Member, ...]) -> frozenset[str]:
+    return frozenset(member.name for member in members if member.role is Role.VOTER)
+
+
+def voters_needed(voters: frozenset[str], leader: str) -> int:
+    """Return how many other voters make a majority with the leader. The leader itself may no longer be a voter."""
+    return len(voters) // 2 + (leader not in voters)

@@ -1,0 +1,58 @@
+"""Connects a program to the cluster of one state directory, and to no other that answers at the same addresses."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
+
+from dbaccessor import errors
+from dbaccessor.client.following_connector import FollowingConnector
+from dbaccessor.epoch import Epoch
+from dbaccessor.network.handshake import Answer
+from dbaccessor.network.tls.tls_contexts import Keyring
+from dbaccessor.state.identity import Identity, controller_of, withdrawal
+from dbaccessor.state.reading import NewerFile, StateReader
+
+
+class DirectoryConnector(FollowingConnector):
+    """Accepts a leader only if its cluster has the directory's id, and has admitted the directory's member.
+
+    The leader must be in the directory's epoch, or in a later one, which the directory's member is bound to join.
+    """
+
+    def __init__(
+        self,
+        directory: Path,
+        addresses: Callable[[], Mapping[str, str]],
+        port: int,
+        cluster: str | None,
+        keyring: Keyring | None,
+    ) -> None:
+        super().__init__(addresses, port, cluster, keyring)
+        self._store = StateReader(directory)
+        self._identity: Identity | None = None
+
+    def _addresses_to_ask(self) -> Iterable[str]:
+        # Keep the last identity while there is none: a member that rejoins under a new Dqlite id stays in its cluster.
+        with contextlib.suppress(OSError, NewerFile):
+            self._identity = self._store.identity() or self._identity
+        return super()._addresses_to_ask()
+
+    def _no_leader(self, reason: str = "") -> errors.NotReady:
+        tentative = None if self._identity is None else self._identity.tentative
+        if not reason and tentative is not None and tentative.objection:
+            reason = "; ".join(withdrawal(tentative.objection))
+        return super()._no_leader(reason)
+
+    def _other_cluster(self, answer: Answer, epoch: Epoch) -> str | None:
+        own, directory = self._identity, self._store.state_dir
+        if own is not None and epoch.cluster_id != (own.superseded or own.epoch).cluster_id:
+            return f"is of another cluster than the data in {directory}"
+        listed = {controller_of(member.name) for member in answer.members}
+        if own is None or (own.state == "joining" and answer.leading and own.controller_id not in listed):
+            return f"is of a cluster that the member in {directory} has not joined"
+        own_epoch = own.superseded or own.epoch
+        if epoch != own_epoch and epoch.number <= own_epoch.number:
+            return f"is in epoch {epoch}, but the data in {directory} is of epoch {own_epoch}"
+        return None

@@ -1,0 +1,85 @@
+"""Connects a program to members whose ids it was not given, or whose addresses have changed since."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.client.connectors import OutsideConnector
+from dbaccessor.network.dial import AddressBook, Conversation
+from dbaccessor.network.handshake import Answer
+from dbaccessor.network.raft_terms import OwnTerms, RemoteTerms
+from dbaccessor.network.tls.tls_contexts import Keyring
+from dbaccessor.state.identity import controller_of
+
+# While a voter cannot be reached, ask the other members for its address this often.
+_REFRESH_SECONDS: Final = 1.0
+
+
+class FollowingConnector(OutsideConnector):
+    """Dials a member where it has last answered, where it is listed, or where another member reaches it.
+
+    A wrong address costs only time: each dial checks the certificate, the cluster and the node's name.
+    """
+
+    def __init__(
+        self, addresses: Callable[[], Mapping[str, str]], port: int, cluster: str | None, keyring: Keyring | None
+    ) -> None:
+        super().__init__(addresses, port, cluster, keyring)
+        self._given: Mapping[str, str] = {}
+        self._answered: dict[str, str] = {}
+        self._told: dict[str, str] = {}
+        self._listed: set[str] = set()  # The addresses in the latest answer that has any.
+        self._failed_at: dict[tuple[str, str], float] = {}
+        self._refreshed_at = -math.inf
+
+    async def to_terms(self, name: str, *, deadline: float) -> OwnTerms | RemoteTerms:
+        member = controller_of(name)
+        address = self._dialer.book.addresses.get(member, "")
+        try:
+            return await super().to_terms(name, deadline=deadline)
+        except (OSError, errors.NotReady):
+            self._failed_at[member, address] = time.monotonic()
+            self._choose()
+            if time.monotonic() - self._refreshed_at >= _REFRESH_SECONDS:
+                self._refreshed_at = time.monotonic()
+                await self.leader_name(deadline=deadline)
+            raise
+
+    def _addresses_to_ask(self) -> Iterable[str]:
+        self._given = dict(self._addresses())
+        self._choose()
+        return {*self._given.values(), *self._dialer.book.addresses.values()}
+
+    def _record(self, conversation: Conversation, answer: Answer | None) -> None:
+        address, now = conversation.address, time.monotonic()
+        self._failed_at |= {(i, a): now for i, a in self._dialer.book.addresses.items() if a == address}
+        if answer is None:
+            if conversation.has_alternative:
+                conversation.look_elsewhere()
+        else:
+            member = answer.controller_id
+            self._failed_at.pop((member, address), None)
+            self._answered = {i: a for i, a in self._answered.items() if a != address} | {member: address}
+            told = {seen.controller_id: seen.address for seen in answer.sightings if seen.process}
+            self._failed_at |= {(i, a): now for i, a in self._told.items() if told.get(i, a) != a}
+            self._told |= told
+            if answer.sightings:
+                self._listed = {address, answer.address, *(seen.address for seen in answer.sightings)}
+        self._choose()
+
+    def _is_outdated(self, address: str) -> bool:
+        is_same = self._dialer.book.is_same
+        return bool(self._listed) and not any(is_same(address, listed) for listed in self._listed)
+
+    def _choose(self) -> None:
+        """Give the dialer one address for each member: the first that has not failed, or else the one due again."""
+        given = {i: a for i, a in self._given.items() if i != a or a not in self._answered.values()}
+        sources = self._answered, given, self._told
+        places = [place for source in sources for place in source.items()]
+        self._failed_at = {place: self._failed_at[place] for place in places if place in self._failed_at}
+        best_first = sorted(places, key=lambda place: self._failed_at.get(place, -math.inf))
+        self._dialer.book = AddressBook(self._dialer.book.port, dict(reversed(best_first)))

@@ -1,0 +1,167 @@
+"""A connection to the copy through Python's sqlite3. A distribution's libdqlite usually has that same SQLite."""
+
+from __future__ import annotations
+
+import functools
+import itertools
+import sqlite3
+from collections.abc import Callable, Generator
+from typing import Any, TypeVar
+
+from dbaccessor import errors
+from dbaccessor.client.local_reads import callbacks, queries
+from dbaccessor.client.local_reads.callbacks import Guard
+from dbaccessor.client.local_reads.queries import PART_ROWS, Part, PartWithInvalidText
+from dbaccessor.sql.statements import Statement
+from dbaccessor.sql.values import Value
+from dbaccessor.support import interruptions
+
+_T = TypeVar("_T")
+
+
+class PythonSqlite(sqlite3.Connection):
+    """`queries.Sqlite` describes the methods."""
+
+    def __init__(self, uri: str, busy_seconds: float, guard: Guard) -> None:
+        self._callbacks = _Callbacks(guard)
+        super().__init__(uri, timeout=busy_seconds, uri=True, check_same_thread=False, isolation_level=None)
+        # It refers to this connection, which must close as soon as it is dropped. So it ends with its query.
+        self._cursor: sqlite3.Cursor | None = None
+        self.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 0)
+        self.set_progress_handler(self._callbacks.progress_handler, callbacks.PROGRESS_STEPS)
+
+    def create_function(self, name: str, narg: int, func: Any, *, deterministic: bool = False) -> None:
+        super().create_function(name, narg, functools.partial(self._callbacks.call, func), deterministic=deterministic)
+
+    def authorize(self) -> None:
+        self.set_authorizer(self._callbacks.authorizer)
+
+    def query(self, sql: str) -> Part:
+        return self._callbacks.around(lambda: self.execute(sql).fetchall())
+
+    def start(self, statement: Statement, values: tuple[Value, ...]) -> tuple[Part, tuple[str, ...]]:
+        cursor = self._callbacks.around(self.execute, statement.sql, statement.as_given(_hide_from_adapters(values)))
+        self._cursor = cursor
+        return self.fetch(), tuple([column[0] for column in cursor.description or ()])
+
+    def fetch(self) -> Part:
+        part = self._callbacks.around(self._read, self._cursor)
+        if len(part) < PART_ROWS:
+            self._cursor = None
+        return part
+
+    def end(self) -> None:
+        cursor = self._cursor
+        self._cursor = None
+        if cursor is not None:
+            cursor.close()
+
+    def close(self) -> None:
+        self.end()
+        super().close()
+
+    def _read(self, cursor: sqlite3.Cursor) -> Part:
+        rows: list[tuple[Any, ...]] = []
+        try:
+            rows.extend(itertools.islice(cursor, PART_ROWS))
+        except sqlite3.OperationalError as error:
+            if not str(error).startswith("Could not decode to UTF-8"):
+                raise
+            rows = PartWithInvalidText(rows)
+            self.text_factory = queries.decode_text  # The cursor is still at that row.
+            try:
+                rows.extend(itertools.islice(cursor, PART_ROWS - len(rows)))
+            finally:
+                self.text_factory = str
+        return rows
+
+
+class _Adapted:
+    """A value that has passed the program's adapters already. sqlite3 binds it as it is."""
+
+    def __init__(self, value: Value) -> None:
+        self.__conform__ = {sqlite3.PrepareProtocol: value}.get
+
+
+def _hide_from_adapters(values: tuple[Value, ...]) -> tuple[Any, ...]:
+    if sqlite3.adapters.keys().isdisjoint(zip(map(type, values), itertools.repeat(sqlite3.PrepareProtocol))):
+        return values
+    return tuple([None if value is None else _Adapted(value) for value in values])
+
+
+class _Callbacks:
+    """They do not refer to their connection. An ended generator raises StopIteration, which ends the query."""
+
+    def __init__(self, guard: Guard) -> None:
+        self._guard = guard
+        self._cause: BaseException | None = None
+        judge = self._judge()
+        next(judge, None)
+        # Unlike `send`, `min` takes several arguments, and no Python code runs between it and the generator. It returns
+        # SQLITE_OK unless another argument gets a lower rank. sqlite3 takes any result that is no number for a denial.
+        self.authorizer: Callable[..., int] = functools.partial(min, sqlite3.SQLITE_OK, key=judge.send)
+        watch = self._watch()
+        next(watch, None)
+        self.progress_handler = watch.__next__
+        self._raise_cause()
+
+    def around(self, method: Callable[..., _T], *arguments: object) -> _T:
+        """Call into sqlite3. If a callback has ended the query, raise its exception."""
+        try:
+            result = method(*arguments)
+        except sqlite3.Error as error:
+            interruptions.pass_on(error)
+            self._raise_cause()
+            if str(error).startswith("user-defined"):
+                # sqlite3 has discarded the exception. The query must at least end, and not go on to the leader.
+                raise errors.Refused(f"{error}, or a signal handler has interrupted it", code=errors.ERROR) from error
+            raise
+        self._raise_cause()
+        return result
+
+    def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        try:
+            self._guard.check_time()
+            try:
+                return function(*arguments)
+            except Exception as error:
+                raise callbacks.failure_of(error, callbacks.FUNCTION_FAILED) from error
+        except BaseException as error:
+            self._cause = error
+            raise
+
+    def _raise_cause(self) -> None:
+        if (cause := self._cause) is not None:
+            self._cause = None
+            raise cause from None
+
+    def _judge(self) -> Generator[int, Any]:
+        """Take SQLITE_OK and the five arguments of the authorizer, one by one, and yield a rank for each."""
+        rank_of_last = 0
+        try:
+            while True:
+                yield rank_of_last
+                action = yield 0
+                first = yield 0
+                second = yield 0
+                yield 0  # Takes the database's name.
+                yield 0  # Takes the name of the view, or None.
+                rank_of_last = 0 if self._guard.authorize(action, first, second) else -1
+        except GeneratorExit:
+            return
+        except BaseException as error:  # noqa: BLE001
+            self._cause = error
+
+    def _watch(self) -> Generator[bool]:
+        """Yield whether to end the query."""
+        try:
+            while True:
+                yield self._cause is not None
+                try:
+                    self._guard.note_progress()
+                except errors.NotReady as error:
+                    self._cause = self._cause or error
+        except GeneratorExit:
+            return
+        except BaseException as error:  # noqa: BLE001
+            self._cause = error

@@ -1,0 +1,78 @@
+"""The session of a DB-API connection whose queries run on the copy, unless they belong to a transaction."""
+
+from __future__ import annotations
+
+import dataclasses
+import math
+import time
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.client.local_reads import levels
+from dbaccessor.client.local_reads.queries import Definitions, OpenResults
+from dbaccessor.client.local_reads.reader import VERBS, LocalReader
+from dbaccessor.client.sync.session import Limits, Session
+from dbaccessor.dqlite.protocol.results import Result, TypedResult
+from dbaccessor.sql import statements, wide_rows
+from dbaccessor.sql.statements import Kind, Statement
+from dbaccessor.sql.values import Value
+
+_PAUSE_SECONDS: Final = 0.002
+_TYPES: Final = dataclasses.replace(statements.read("SELECT ?, 1, 2"), sql=wide_rows.TYPES_QUERY)
+
+
+class LocalSession(Session):
+    def __init__(
+        self, reader: LocalReader, database: str, limits: Limits, stale_seconds: float, *, foreign_keys: bool
+    ) -> None:
+        super().__init__(reader.client, database, limits, foreign_keys=foreign_keys)
+        self.reader = reader
+        self._stale_seconds = stale_seconds
+        self._results = OpenResults()
+        self._left_leader_at = -math.inf  # No later read may see less than the leader has shown.
+
+    def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
+        if statement.kind is Kind.READ and not self.in_transaction:
+            since = max(levels.moment(self._stale_seconds), self._left_leader_at)
+            if (result := self._read_copy(statement, values, since, ())) is not None:
+                return result
+        try:
+            return super().run(statement, values)
+        finally:
+            self._left_leader_at = levels.now()
+
+    def close_results(self) -> None:
+        """End the queries whose rows are not all fetched."""
+        self._results.close()
+
+    def run_here(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result | str:
+        """Run a query that needs the program's own functions, and so waits for the copy. Or return why it cannot."""
+        if statement.verb not in VERBS:
+            return f"{statement.verb} runs on the leader"
+        since = max(levels.moment(self._stale_seconds), self._left_leader_at)
+        deadline = time.monotonic() + self._limits.wait_seconds
+        outdated = self.reader.state
+        while (result := self._read_copy(statement, values, since, definitions)) is None:
+            if (state := self.reader.state).lasting and state is not outdated:
+                return f"reads are not local: {state.reason}"
+            if time.monotonic() >= deadline:
+                reason = state.reason or f"it is behind, or lacks the database {self._database}"
+                raise errors.NotReady(f"this query needs the local copy, which is not ready: {reason}")
+            time.sleep(_PAUSE_SECONDS)
+        return result
+
+    def _read_copy(
+        self, statement: Statement, values: tuple[Value, ...], since: float, definitions: Definitions
+    ) -> Result | None:
+        """sqlite3 does not tell declared types. So the leader does, and the copy must then have the same schema."""
+        types = version = None
+        if statement.wants_types:
+            if self.reader.attachment() is None:
+                return None
+            types, version, _ = super().run(_TYPES, (statement.sql,)).returned.one()
+        seconds = self._limits.statement_seconds
+        rows = self.reader.read(self._database, statement, values, since, seconds, definitions, schema_version=version)
+        if rows is None:
+            return None
+        self._results.add(rows)
+        return TypedResult(None, 0, rows, wide_rows.decode(types)) if statement.wants_types else Result(None, 0, rows)

@@ -1,0 +1,70 @@
+"""Lets the threads of a process take turns with statements that commit by themselves.
+
+The thread whose turn it is commits those of the waiting threads too (`dbaccessor.client.core.group_commit`).
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import Callable
+
+from dbaccessor.client.core.group_commit import Group, Groups, Share
+from dbaccessor.client.core.journal import Outcome
+from dbaccessor.client.core.replay import Failover
+from dbaccessor.client.sync.link import Link, finish
+from dbaccessor.client.sync.wait_queue import Place, WaitQueue
+from dbaccessor.dqlite.protocol.calls import Call
+
+
+class Turns:
+    """For the sessions of one database that have the same settings."""
+
+    def __init__(self) -> None:
+        self._groups = Groups()
+        self._queue = WaitQueue()
+        self._lock = threading.RLock()  # Guards the members of the groups.
+        # The threads of the last group are about to come back. They join while the next one takes the write lock.
+        self._expects_others = False
+
+    def commit(
+        self, call: Call, patience_seconds: float, begin: Callable[[], Failover[Link]], alone: Callable[[], Outcome]
+    ) -> Share | Outcome | None:
+        """Commit the statement in a group, for which `begin` takes the write lock, and return its share.
+
+        If it has the turn and no other statement waits, return `alone()`. Return None if nothing was done.
+        """
+
+        def take_turn(place: Place) -> Share | Outcome | None:
+            with self._lock:
+                share = self._groups.join(call, time.monotonic(), math.inf, place.presence.locked)
+            if share is None:
+                return None
+            group = share.group
+            has_turn = self._queue.wait(place, patience_seconds, group.is_done)
+            with self._lock:
+                is_sent = group.is_sent
+                is_single = len(group.shares) == 1 and not self._expects_others
+                if not is_sent and (is_single or not has_turn):
+                    share.leave()
+            if is_sent:
+                # The thread that commits the group is further ahead, and each of its steps has a deadline.
+                self._queue.wait(place, math.inf, group.is_done)
+            elif not has_turn:
+                return None
+            elif is_single:
+                return alone()
+            else:
+                group.committer = share
+                self._commit(group, begin())
+            return share
+
+        return self._queue.join(take_turn)
+
+    def _commit(self, group: Group, work: Failover[Link]) -> None:
+        with self._lock:
+            group.shares = [share for share in group.shares if share.is_wanted]
+            group.is_sent = True
+            self._expects_others = len(group.shares) > 1
+        finish(self._groups.commit(work, group.shares, time.monotonic()))

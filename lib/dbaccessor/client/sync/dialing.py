@@ -1,0 +1,59 @@
+"""Opens blocking connections to members, as `dbaccessor.network.dial` opens asynchronous ones."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+
+from dbaccessor.network import dial, handshake, lookup
+from dbaccessor.network.dial import Caller, Dialer, DialError
+from dbaccessor.network.handshake import Answer, Hello, Purpose
+from dbaccessor.network.lookup import Endpoint
+from dbaccessor.network.tls.cert_files import BadCredentials
+from dbaccessor.state.identity import controller_of
+
+
+def open_socket(dialer: Dialer, caller: Caller, name: str, purpose: Purpose, token: int = 0) -> socket.socket:
+    """Return a socket to the node `name`, whose controller has accepted `purpose`. Raises DialError."""
+    address = dialer.address_of(name)
+    try:
+        found = lookup.resolve_blocking(address, dialer.book.port, dialer.lookup_seconds, local_only=dialer.local_only)
+        for endpoint in found[:-1]:
+            with contextlib.suppress(OSError, EOFError):
+                return _open(dialer, endpoint, caller.hello(purpose, target=name, token=token))
+        return _open(dialer, found[-1], caller.hello(purpose, target=name, token=token))
+    except (OSError, EOFError, BadCredentials) as error:
+        raise DialError(f"{name} at {address}: {dial.describe(error)}") from error
+
+
+def _open(dialer: Dialer, endpoint: Endpoint, hello: Hello) -> socket.socket:
+    stream = None
+    try:
+        stream = socket.create_connection(endpoint.pair, dialer.timing.connect_seconds)
+        dial.prepare(stream)
+        stream.settimeout(dialer.timing.connect_tls_seconds)  # Also in clear: a program's threads wait for each other.
+        if dialer.keyring is not None:
+            contexts = dialer.keyring.current()
+            stream = contexts.client.wrap_socket(stream)
+            handshake.check_peer(contexts.identify(stream), controller_of(hello.target))
+        stream.sendall(handshake.encode(hello))
+        length = handshake.body_length(read_exactly(stream, handshake.HEADER.size))
+        answer = handshake.decode(Answer, read_exactly(stream, length))
+        if not answer.accepted:
+            raise ConnectionRefusedError(f"it refuses: {answer.reason}")
+    except BaseException:
+        endpoint.avoid()
+        if stream is not None:
+            stream.close()
+        raise
+    return stream
+
+
+def read_exactly(stream: socket.socket, size: int) -> bytes:
+    """Raises EOFError and OSError."""
+    data = b""
+    while len(data) < size:
+        if not (more := stream.recv(size - len(data))):
+            raise EOFError("the connection has ended")
+        data += more
+    return data

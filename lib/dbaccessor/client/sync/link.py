@@ -1,0 +1,160 @@
+"""Carries the requests of `dbaccessor.dqlite.protocol.exchange` over a blocking socket. `finish` runs one.
+
+A link always passes the leader's proxy, which reads the rest of an answer if the link closes in the middle of one.
+"""
+
+from __future__ import annotations
+
+import socket
+import threading
+import time
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar, cast
+
+from dbaccessor.client.aio import pool
+from dbaccessor.client.sync.stream import Disconnected, Stream
+from dbaccessor.dqlite.protocol import calls, wire
+from dbaccessor.dqlite.protocol.connection import SLOW_SECONDS
+from dbaccessor.dqlite.protocol.exchange import Exchange
+from dbaccessor.dqlite.protocol.large_result import Collector
+from dbaccessor.dqlite.protocol.results import Rows, Sink
+
+_CHUNK_BYTES = 64 * 1024
+_DEFAULT_SECONDS = 10.0
+_HEARTBEAT = wire.encode(calls.LEADER)
+
+_T = TypeVar("_T")
+
+
+def finish(work: Coroutine[Any, Any, _T]) -> _T:
+    """Run a coroutine that waits only by blocking, and return its result."""
+    try:
+        work.send(None)
+    except StopIteration as end:
+        return cast(_T, end.value)
+    work.close()
+    raise RuntimeError("a blocking request has waited for an event loop")
+
+
+class Link(Exchange):
+    """One thread at a time sends requests. Another one may call `beat`.
+
+    `find_leader` is called while an answer is slow to come, and returns the present leader's name, "" for none.
+    As in sqlite3, a result may have any size.
+    """
+
+    failures = (Disconnected, wire.ProtocolError)
+
+    def __init__(
+        self, stream: socket.socket, name: str, dialled_as: object, find_leader: Callable[[], str], token: int = 0
+    ) -> None:
+        super().__init__(name, dialled_as, token)
+        self.used_at = time.monotonic()
+        self.has_failed = False  # Whether the node has ended the connection, or has stopped answering.
+        self.is_reserved = False  # It stays set if an exception cuts a request short.
+        self._stream = Stream(stream)
+        self._find_leader = find_leader
+        self._decoder = wire.Decoder()
+        self._beating = threading.RLock()
+        self._unsent = wire.HELLO
+        self._unread_beats = 0
+        self._deadline = 0.0
+        self._received_bytes = 0  # Since the last request.
+
+    def close(self) -> None:
+        """Close the connection. The node rolls an open transaction back."""
+        self.usable = False
+        with self._beating:
+            self._stream.close()
+
+    def beat(self, idle_limit_seconds: float) -> None:
+        """Show the leader that this process runs, unless a request is pending. Never waits for an answer.
+
+        If the link has not been used for longer than the limit, close it instead.
+        """
+        with self._beating:
+            if self.is_reserved or not self.usable:
+                return
+            if time.monotonic() - self.used_at > idle_limit_seconds:
+                self.close()
+                return
+            self.is_reserved = True  # Under gevent, a signal handler can raise here too.
+            try:
+                self._take_what_has_arrived()
+                self._stream.send_at_once(_HEARTBEAT)
+                self._unread_beats += 1
+            except Disconnected:
+                self.has_failed = True
+                self.close()
+            self.is_reserved = False
+
+    async def reserve(self, changes: bool, deadline_seconds: float | None) -> None:
+        with self._beating:
+            if self.is_reserved:  # The answer to an earlier request may still arrive.
+                self.close()
+            self.is_reserved = True
+        if changes and self.usable:
+            # Notice an ended connection before sending. Afterwards, the outcome would be unknown.
+            try:
+                self._take_what_has_arrived()
+            except Disconnected:
+                self.has_failed = True
+                self.close()
+        self._deadline = time.monotonic() + (_DEFAULT_SECONDS if deadline_seconds is None else deadline_seconds)
+
+    def now(self) -> float:
+        return time.monotonic()
+
+    def release(self) -> None:
+        self.used_at = time.monotonic()
+        self.is_reserved = False
+
+    def explain(self, error: Exception) -> str:
+        self.has_failed = True
+        return f"{self.name}: {error}"
+
+    def send(self, data: bytes) -> None:
+        rest = memoryview(self._unsent + data)
+        self._unsent = b""
+        self._received_bytes = 0
+        while rest:
+            sent = self._stream.send(rest[:_CHUNK_BYTES], SLOW_SECONDS)
+            rest = rest[sent:]
+            if not sent:
+                self._check_slow()
+
+    async def receive(self) -> wire.Response:
+        if self.querying:
+            self._check_deadline()
+        while True:
+            if (response := self._decoder.next()) is None:
+                if data := self._stream.receive(_CHUNK_BYTES, SLOW_SECONDS):
+                    self._received_bytes += len(data)
+                    self._decoder.feed(data)
+                else:
+                    self._check_slow()
+            elif self._unread_beats:
+                self._unread_beats -= 1
+            else:
+                return response
+
+    async def read_rows(self, sink: Sink | None = None) -> Rows:
+        collector = Collector()
+        rows = await super().read_rows(sink or (lambda part: collector.add(part, self._received_bytes)))
+        return collector.result(rows.columns)
+
+    def _take_what_has_arrived(self) -> None:
+        while data := self._stream.receive(_CHUNK_BYTES, 0):
+            self._decoder.feed(data)
+
+    def _check_deadline(self) -> None:
+        if time.monotonic() >= self._deadline:
+            self.is_late = True
+            raise Disconnected("no answer in time")
+
+    def _check_slow(self) -> None:
+        self._check_deadline()
+        if (leader := self._find_leader()) == self.name:
+            self.led_at = time.monotonic()
+        elif pool.is_lost(leader, time.monotonic() - self.led_at):
+            raise Disconnected(f"it does not answer, and {leader or 'no member'} leads")

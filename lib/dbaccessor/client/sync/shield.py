@@ -1,0 +1,52 @@
+"""Runs a rare step on a new thread, where no signal handler and no timeout of gevent interrupts it.
+
+Futures, events and `Thread.start` take their locks in Python code. An exception there leaves a lock held, and hangs
+other threads. Name lookups, TLS and asyncio catch OSError, and so would swallow a program's TimeoutError.
+"""
+
+from __future__ import annotations
+
+import _thread
+import sys
+import threading
+from collections.abc import Callable
+from typing import TypeVar
+
+from dbaccessor.support import interruptions
+
+_T = TypeVar("_T")
+
+
+def start(work: Callable[[], None]) -> bool:
+    """Run `work` in the background. Return False if no thread can start, as while the interpreter exits."""
+    if sys.is_finalizing():  # Python 3.11 would start the thread, and never let it run.
+        return False
+    try:
+        _thread.start_new_thread(work, ())
+    except RuntimeError as error:
+        interruptions.pass_on(error)
+        return False
+    return True
+
+
+def run(work: Callable[[], _T]) -> _T:
+    """Return the result of `work`, or raise its error. It needs a deadline: it goes on if the caller is interrupted."""
+    results: list[_T] = []
+    failures: list[BaseException] = []
+    running = threading.Lock()
+
+    def carry_out() -> None:
+        try:
+            results.append(work())
+        except BaseException as error:  # noqa: BLE001
+            failures.append(error)
+        finally:
+            running.release()
+
+    running.acquire()
+    if not start(carry_out):
+        return work()
+    running.acquire()
+    if failures:
+        raise failures.pop()
+    return results[0]

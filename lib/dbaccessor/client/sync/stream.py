@@ -1,0 +1,87 @@
+"""A socket for the program's own threads, whose errors cannot be confused with the program's exceptions.
+
+A socket with a timeout raises TimeoutError, and so do many signal handlers. This one never blocks, and waits in `poll`.
+"""
+
+from __future__ import annotations
+
+import errno
+import select
+import socket
+import ssl
+import time
+
+from dbaccessor.support import interruptions
+
+
+class Disconnected(ConnectionError):
+    """The peer has ended the connection, or has not answered in time."""
+
+
+class Stream:
+    """For one thread at a time. The methods raise Disconnected. After any exception, close the stream."""
+
+    def __init__(self, connected: socket.socket) -> None:
+        connected.setblocking(False)
+        self._socket = connected
+        self._descriptor = connected.fileno()
+        # `poll` does not see the bytes that TLS has decrypted already.
+        self._count_decrypted = getattr(connected, "pending", int)
+        # The program may have restored the default action of SIGPIPE. TLS takes no flags.
+        self._send_flags = 0 if hasattr(connected, "pending") else socket.MSG_NOSIGNAL
+
+    def close(self) -> None:
+        self._socket.close()
+
+    def send(self, data: bytes | memoryview, seconds: float) -> int:
+        """Return how many bytes were sent, 0 if there was no room in time. TLS then needs the same bytes again."""
+        deadline = time.monotonic() + seconds
+        while True:
+            try:
+                if sent := self._socket.send(data, self._send_flags):
+                    return sent
+            except OSError as error:
+                _raise_unless_busy(error)
+            if not self._wait_for(select.POLLOUT, deadline - time.monotonic()):
+                return 0
+
+    def send_at_once(self, data: bytes) -> None:
+        """Send a short message, for which a healthy connection always has room."""
+        if self.send(data, 0) != len(data):
+            raise Disconnected("it does not read")
+
+    def receive(self, max_bytes: int, seconds: float) -> bytes:
+        """Return the next bytes, or none if none arrive in time."""
+        deadline = time.monotonic() + seconds
+        while self._count_decrypted() or self._wait_for(select.POLLIN, deadline - time.monotonic()):
+            try:
+                data = self._socket.recv(max_bytes)
+            except OSError as error:
+                _raise_unless_busy(error)
+                continue
+            if not data:
+                raise Disconnected("the node ended the connection")
+            return data
+        return b""
+
+    def receive_exactly(self, size: int, seconds: float) -> bytes:
+        data = b""
+        while len(data) < size:
+            if not (more := self.receive(size - len(data), seconds)):
+                raise Disconnected("no answer in time")
+            data += more
+        return data
+
+    def _wait_for(self, event: int, seconds: float) -> bool:
+        poll = select.poll()
+        poll.register(self._descriptor, event)
+        return bool(poll.poll(max(0.0, seconds) * 1000))
+
+
+def _raise_unless_busy(error: OSError) -> None:
+    """Return if the socket only asks for another attempt."""
+    interruptions.pass_on(error)
+    if error.errno is None:  # No system call has raised it.
+        raise error
+    if error.errno != errno.EAGAIN and not isinstance(error, ssl.SSLWantReadError | ssl.SSLWantWriteError):
+        raise Disconnected(str(error)) from error

@@ -1,1 +1,0 @@
-"""Bounds the growth of an open transaction and of a database, which libdqlite does not."""

@@ -1,0 +1,128 @@
+"""Asks this controller's own node which leader it follows, and which members its log lists. Needs no quorum."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import socket
+from collections import Counter
+from contextlib import closing
+from dataclasses import dataclass
+
+import msgspec
+
+from dbaccessor import errors
+from dbaccessor.dqlite.protocol import connection as dqlite_connection
+from dbaccessor.dqlite.raft import requests
+
+# If no answer comes for this long, ask again on another connection.
+_ANSWER_SECONDS = 3.0
+# The names of all abstract sockets of a node begin with this.
+_PREFIX = "ha-controller-"
+
+
+class MemberFact(msgspec.Struct, frozen=True, rename="kebab"):
+    """One member, as the raft log of the answering node lists it. `role` is "voter", "stand-by" or "spare"."""
+
+    dqlite_id: int
+    name: str
+    role: str
+
+
+@dataclass(frozen=True)
+class Probe:
+    """The node's answer. `leader` is a raft name, "" for none. A stand-by or a spare always answers ""."""
+
+    leader: str
+    members: tuple[MemberFact, ...]
+
+
+# After a failed start, libdqlite keeps the socket open until this process ends. So each start uses a new socket name.
+_starts: Counter[int] = Counter()
+
+
+def new_bind_address(dqlite_id: int) -> str:
+    """Return the name of the abstract socket for the next start of the node with this id."""
+    _starts[dqlite_id] += 1
+    return bind_address(dqlite_id)
+
+
+def bind_address(dqlite_id: int) -> str:
+    """Return the name of the abstract socket on which the node with this id listens. Only this process can connect."""
+    return f"@{_PREFIX}{dqlite_id}-{_starts[dqlite_id]}"
+
+
+def socket_pair() -> tuple[socket.socket, socket.socket]:
+    """Return two connected sockets. The first has a name, by which a forked child recognises both."""
+    ours, theirs = socket.socketpair()
+    ours.bind(f"\0{_PREFIX}link-{secrets.token_hex(8)}")
+    return ours, theirs
+
+
+def is_own_name(address: bytes | str) -> bool:
+    """Return whether a Unix socket with this address is a node's listener, or comes from `socket_pair`."""
+    return isinstance(address, bytes) and address.startswith(f"\0{_PREFIX}".encode())
+
+
+async def open_socket(dqlite_id: int) -> socket.socket:
+    """Return a new non-blocking connection to the node with this id. Raises OSError."""
+    stream = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    try:
+        stream.setblocking(False)
+        await asyncio.get_running_loop().sock_connect(stream, "\0" + bind_address(dqlite_id)[1:])
+    except BaseException:
+        stream.close()
+        raise
+    return stream
+
+
+class LocalNode:
+    """Asks one node, one question at a time. Keeps its connection open between two questions.
+
+    If a caller gives up, its question stays pending, and the next caller gets the answer. Otherwise each caller would
+    open a new connection to a slow node, which would make the node even slower.
+    """
+
+    def __init__(self, dqlite_id: int) -> None:
+        self.dqlite_id = dqlite_id
+        self._connection: dqlite_connection.Connection | None = None
+        self._question: asyncio.Task[Probe | None] | None = None
+
+    async def probe(self, deadline_seconds: float) -> Probe | None:
+        """Ask the node for its leader and members, sharing any pending request. Return None on timeout or error."""
+        if self._question is None or self._question.done():
+            self._question = asyncio.create_task(self._ask())
+        question = self._question
+        await asyncio.wait((question,), timeout=deadline_seconds)
+        return question.result() if question.done() and not question.cancelled() else None
+
+    async def _ask(self) -> Probe | None:
+        try:
+            if self._connection is None:
+                self._connection = await self.connect(_ANSWER_SECONDS)
+            leader, members = await self._connection.leader_and_members()
+        except (errors.DbAccessorError, OSError, TimeoutError):
+            self._close_connection()
+            return None
+        return Probe(leader[1] if leader else "", tuple(MemberFact(m.dqlite_id, m.name, str(m.role)) for m in members))
+
+    async def connect(self, deadline_seconds: float) -> dqlite_connection.Connection:
+        """Return a new connection to the local node. The caller has to close it."""
+        reader, writer = await asyncio.open_unix_connection("\0" + bind_address(self.dqlite_id)[1:])
+        return dqlite_connection.Connection(reader, writer, deadline_seconds=deadline_seconds)
+
+    async def send_as(self, member: MemberFact, message: bytes) -> None:
+        """Send a raft message to the node, in the name of another member. Raises OSError."""
+        with closing(await open_socket(self.dqlite_id)) as stream:
+            greeting = requests.introduction(member.dqlite_id, member.name)
+            await asyncio.get_running_loop().sock_sendall(stream, greeting + message)
+
+    def close(self) -> None:
+        if self._question is not None:
+            self._question.cancel()
+        self._close_connection()
+
+    def _close_connection(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None

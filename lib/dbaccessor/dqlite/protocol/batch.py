@@ -1,0 +1,151 @@
+"""Sends many small writes in one round trip, for `client.aio.batch_writer` and `client.core.group_commit`."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.dqlite.protocol import one_schema, wire
+from dbaccessor.dqlite.protocol.calls import Call
+from dbaccessor.dqlite.protocol.exchange import Exchange
+from dbaccessor.dqlite.protocol.results import Result, Rows
+from dbaccessor.dqlite.protocol.wire import RequestType
+
+_BEGIN, _COMMIT, _ROLLBACK = (
+    wire.encode(wire.Request(RequestType.EXEC_SQL, (0, sql))) for sql in (one_schema.LOCK_SQL, "COMMIT", "ROLLBACK")
+)
+# The node's function that fails while a deferred foreign key is violated. Otherwise a later statement could hide that.
+CHECK_FUNCTION: Final = "ha_controller_check_deferred"
+# If a statement has ended the transaction, the savepoint begins another, so the next statement cannot commit by itself.
+_GUARD = wire.encode(wire.Request(RequestType.EXEC_SQL, (0, f"SAVEPOINT shared; SELECT 1 WHERE {CHECK_FUNCTION}()")))
+VIOLATED: Final = "FOREIGN KEY constraint failed"
+
+
+async def run_all(link: Exchange, calls: Sequence[Call], seconds: float) -> list[Result | errors.DbAccessorError]:
+    """Run writes in the open transaction, and return each one's outcome. Roll back unless all are a Result.
+
+    Raises Refused if the node is too old. Nothing is committed, except perhaps a statement whose outcome is Indefinite.
+    """
+    outcomes: list[Result | errors.DbAccessorError] = []
+    guards: list[wire.Response] = []
+    async with link.conversation(False, seconds):
+        link.queries_behind = True
+        link.send(b"".join(call.request + _GUARD for call in calls))
+        for call in calls:
+            try:
+                outcomes.append(await link.read_result(call.statement))
+            except errors.DbAccessorError as error:
+                if not link.usable:
+                    raise
+                outcomes.append(error)
+            guards.append(await link.receive())
+        link.queries_behind = False
+    is_violated = is_unguarded = False
+    for at, guard in enumerate(guards):
+        if is_unguarded and isinstance(outcomes[at], Result):
+            outcomes[at] = errors.Indefinite("the statement may have run outside its transaction")
+        if not isinstance(guard, wire.Failure):
+            is_unguarded = False
+        elif CHECK_FUNCTION in guard.message:
+            raise errors.Refused(guard.message, code=guard.code)
+        elif guard.message != VIOLATED:
+            is_unguarded = not isinstance(outcomes[at], Result)
+            outcomes[at] = outcomes[at] if is_unguarded else errors.NotReady(guard.message, code=guard.code)
+        elif not is_violated and isinstance(outcomes[at], Result):  # The later guards report the same violation.
+            outcomes[at], is_violated = errors.ConstraintFailed(VIOLATED), True
+    return outcomes
+
+
+async def commit(
+    channel: Exchange, write: str, ask: str, argument: str, deadline_seconds: float | None
+) -> tuple[Result, Rows]:
+    """Run BEGIN IMMEDIATE, `write`, `ask` and COMMIT in one round trip. Return the results of `write` and `ask`.
+
+    Both statements get `argument` as their parameter. Raises NotReady, NotLeader or Refused if nothing was
+    committed, Indefinite if the batch may have been committed.
+
+    BEGIN and `write` are one request. The node stops a request at its first error, so `write` never runs without a
+    transaction. libdqlite 1.18.1 refuses parameters in such a request, so with that version BEGIN is sent separately.
+    """
+    ask = await channel.vet_batch(write, ask, argument, deadline_seconds)
+    following = wire.encode(wire.Request(RequestType.QUERY_SQL, (0, ask), (argument,))) + _COMMIT
+    async with channel.conversation(True, deadline_seconds):
+        if not channel.begins_apart:
+            begun = wire.Request(RequestType.EXEC_SQL, (0, f"{one_schema.LOCK_SQL}; {write}"), (argument,))
+            try:
+                return await _carry_out(channel, wire.encode(begun) + following)
+            except errors.Refused as error:
+                if error.code != errors.RANGE or not channel.usable:
+                    raise
+        channel.send(_BEGIN)
+        channel.expect(await channel.receive(), wire.Result, changes=False)
+        after = wire.Request(RequestType.EXEC_SQL, (0, write), (argument,))
+        committed = await _carry_out(channel, wire.encode(after) + following)
+        channel.begins_apart = True
+        return committed
+
+
+async def _carry_out(channel: Exchange, requests: bytes) -> tuple[Result, Rows]:
+    channel.send(requests)
+    # The query `ask` is sent, and may run even after the deadline. `querying` makes the channel drain the answer when
+    # it closes. Otherwise the node would keep the write lock for ever.
+    channel.querying = True
+    written = await channel.receive()
+    if isinstance(written, wire.Failure):
+        # `write` failed, so there is nothing to commit. Its error is the outcome. Skip the answers to `ask` and COMMIT.
+        await _pass_over_the_rest(channel)
+        channel.expect(written, wire.Result, changes=True)
+    rows: Rows | errors.DbAccessorError
+    try:
+        rows = await channel.read_rows()
+    except errors.DbAccessorError as error:
+        rows = error
+        if not channel.usable:
+            raise errors.Indefinite(f"the batch may have been committed: {error}", code=error.code) from error
+    ended = await channel.receive()
+    if isinstance(ended, wire.Failure):
+        if ended.code == errors.ERROR:
+            # COMMIT found no transaction. If BEGIN was sent separately, `write` may have run in autocommit mode.
+            channel.close()
+            raise errors.Indefinite(f"the batch may have been committed: {ended.message}", code=ended.code)
+        await _end_open(channel, ended)
+    channel.expect(ended, wire.Result, changes=True)
+    if isinstance(rows, errors.DbAccessorError):
+        raise errors.Indefinite(f"the batch was committed, but its result did not arrive: {rows}") from rows
+    result = channel.expect(written, wire.Result, changes=True)
+    return Result(result.last_insert_id, result.rows_affected), rows
+
+
+async def _pass_over_the_rest(channel: Exchange) -> None:
+    """Read the responses to `ask` and COMMIT after `write` failed. Close the channel if they do not arrive."""
+    try:
+        with contextlib.suppress(errors.DbAccessorError):
+            await channel.read_rows()
+        if not channel.usable:
+            return
+        ended = await channel.receive()
+    except (EOFError, OSError, wire.ProtocolError):
+        channel.close()
+        return
+    # Two responses to COMMIT are expected: success, or "no transaction" if BEGIN failed. After any other response, a
+    # transaction may still be open, so close the connection.
+    if not isinstance(ended, wire.Result) and not (isinstance(ended, wire.Failure) and ended.code == errors.ERROR):
+        channel.close()
+
+
+async def _end_open(channel: Exchange, refusal: wire.Failure) -> None:
+    """Roll back the transaction after a failed COMMIT. Close the channel unless the rollback certainly succeeded."""
+    if refusal.code == errors.TOO_LARGE:
+        return  # The node has rolled back already.
+    if not errors.is_plain(refusal.code):
+        channel.close()  # A checkpoint was in progress, or leadership was lost: the transaction may still be open.
+        return
+    # Here COMMIT has usually failed on a deferred constraint. Roll back and keep the connection, because
+    # `dbaccessor.client.aio.batch_writer` will retry each half of the batch separately.
+    channel.send(_ROLLBACK)
+    with contextlib.suppress(EOFError, OSError, wire.ProtocolError):
+        if isinstance(await channel.receive(), wire.Result):
+            return
+    channel.close()

@@ -1,0 +1,205 @@
+"""Pairs the requests on one connection with their responses. No I/O: a driver carries the bytes.
+
+A passed deadline, a lost connection, an invalid response or any exception of the caller leaves the connection in an
+unknown state. It then closes for good. The caller gets NotReady if the request could not have changed anything, and
+Indefinite if it could.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple, TypeVar
+
+from dbaccessor import errors
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol.calls import LEADER, encode, encode_query
+from dbaccessor.dqlite.protocol.results import NO_COLUMNS, NO_ROWS, Result, Rows, Sink
+from dbaccessor.dqlite.protocol.wire import Value
+from dbaccessor.dqlite.workarounds import interrupts
+from dbaccessor.sql import wide_rows
+from dbaccessor.sql.statements import Kind, Statement
+
+# libdqlite's error for a write with RETURNING that was sent as EXEC_SQL. After this error the connection still holds
+# the write lock, so `expect` closes it.
+_ROWS_YIELDED = "rows yielded"
+
+# A statement that has run this long may be what has ended its leader. A wait for the write lock takes at most 1 s.
+SLOW_STATEMENT_SECONDS = 1.5
+
+_R = TypeVar("_R", bound=wire.Response)
+
+
+class Channel:
+    """Call `send`, `receive`, `expect`, `read_rows` and `read_result` inside a `conversation`."""
+
+    failures: tuple[type[Exception], ...] = (OSError, EOFError, wire.ProtocolError)
+    """What `send` and `receive` raise if the connection fails."""
+
+    def __init__(self) -> None:
+        self.usable = True  # Once it is False, it stays False.
+        self.is_late = False  # Whether a request's deadline has closed the connection.
+        self.querying = False  # Whether the node may still have to send parts of a response.
+        self.queries_behind = False  # Whether queries are sent behind the present request.
+        self.asked_at = 0.0  # When the present request began.
+        self.led_at = 0.0  # The last moment at which the node is known to have led.
+        self._only_reads = False
+
+    # A driver has the next six methods, and may replace the two after them.
+
+    async def reserve(self, changes: bool, deadline_seconds: float | None) -> None:
+        """Wait until no other request is pending, and start the deadline. Close a connection that has ended."""
+        raise NotImplementedError
+
+    def now(self) -> float:
+        raise NotImplementedError
+
+    def release(self) -> None:
+        raise NotImplementedError
+
+    def send(self, data: bytes) -> None:
+        raise NotImplementedError
+
+    async def receive(self) -> wire.Response:
+        """Return the next response. Raises one of `failures`."""
+        raise NotImplementedError
+
+    def close(self) -> None:
+        """Close the connection without waiting. The node rolls an open transaction back."""
+        raise NotImplementedError
+
+    def explain(self, error: Exception) -> str:
+        return str(error) or type(error).__name__
+
+    def check_result_size(self) -> None:
+        """Raise Refused if the rows that have arrived are too many to keep in memory."""
+
+    def conversation(
+        self, changes: bool, deadline_seconds: float | None, *, is_statement: bool = False
+    ) -> _Conversation:
+        """Reserve the connection for one request and its whole response.
+
+        Set `changes` if the request may commit something, and `is_statement` if it runs a caller's SQL.
+        """
+        return _Conversation(self, changes, deadline_seconds, is_statement)
+
+    async def ask(
+        self, request: wire.Request, expected: type[_R], deadline_seconds: float | None, *, changes: bool = False
+    ) -> _R:
+        """Reserve the connection, send one request and return its response. Raises DbAccessorError."""
+        data = encode(request)
+        async with self.conversation(changes, deadline_seconds):
+            self.send(data)
+            return self.expect(await self.receive(), expected, changes=changes)
+
+    def expect(self, response: wire.Response, expected: type[_R], *, changes: bool) -> _R:
+        """Return the response if it is of the `expected` type. Otherwise raises the node's error, or ProtocolError.
+
+        Closes the connection if the error leaves the connection in an unknown state.
+        """
+        if isinstance(response, expected):
+            return response
+        if not isinstance(response, wire.Failure):
+            raise wire.ProtocolError(f"{type(response).__name__} came instead of {expected.__name__}")
+        error = errors.from_failure(response.code, response.message, changes=changes)
+        if errors.spoils_connection(response.code) or _ROWS_YIELDED in response.message:
+            self.close()
+        raise error
+
+    async def read_rows(self, sink: Sink | None = None) -> Rows:
+        """Return all rows of the query that was sent. With `sink`, pass them to it instead, however many they are."""
+        self.querying = True
+        rows: list[tuple[Value, ...]] = []
+        while True:
+            answer = await self.receive()
+            if isinstance(answer, wire.Failure) and answer.message == NO_COLUMNS:
+                self.querying = False
+                return NO_ROWS
+            if isinstance(answer, wire.Failure) and answer.code == errors.INTERRUPT:
+                answer = await self._find_cause(answer)
+            self.querying = isinstance(answer, wire.RowsPart) and not answer.done
+            part = self.expect(answer, wire.RowsPart, changes=False)
+            (sink or rows.extend)(part.rows)
+            if part.done:
+                return Rows(part.columns, tuple(rows))
+            self.led_at = self.now()
+            if not part.rows:
+                # If the column names do not fit into a page, the node repeats this empty part for ever.
+                self.querying = False
+                self.close()
+                raise wide_rows.too_long()
+            if sink is None:
+                try:
+                    self.check_result_size()
+                except errors.Refused:
+                    self.close()
+                    raise
+
+    async def _find_cause(self, failure: wire.Failure) -> wire.Failure:
+        """Return READER_ENDED if the leader has ended this read, or else `failure`. Skips all pending responses."""
+        if self._only_reads:
+            self.send(encode_query(interrupts.ASK_CAUSE, ()) + encode(LEADER))
+            while not isinstance(answer := await self.receive(), wire.Server):
+                if isinstance(answer, wire.Failure) and answer.code == errors.READER_ENDED:
+                    failure = answer
+        return failure
+
+    async def read_result(
+        self, statement: Statement, columns: tuple[str, ...] | None = None, sink: Sink | None = None
+    ) -> Result:
+        rows = NO_ROWS
+        if statement.kind is Kind.READ or statement.returning:
+            try:
+                rows = await self.read_rows(sink)
+            except errors.DbAccessorError:
+                if statement.returning and self.usable:
+                    await self.receive()
+                raise
+        if statement.kind is Kind.READ:
+            return Result(None, 0, rows if columns is None else Rows(columns, rows.rows))
+        return Result.of(statement, self.expect(await self.receive(), wire.Result, changes=False), rows)
+
+    async def ask_rows(self, request: bytes, deadline_seconds: float | None) -> Rows:
+        async with self.conversation(False, deadline_seconds):
+            self.send(request)
+            return await self.read_rows()
+
+
+class _Conversation(NamedTuple):
+    """The context manager of `Channel.conversation`.
+
+    A generator would not do. After an exception within contextlib, the garbage collector would end it much later.
+    """
+
+    link: Channel
+    changes: bool
+    deadline_seconds: float | None
+    is_statement: bool
+
+    async def __aenter__(self) -> None:
+        await self.link.reserve(self.changes, self.deadline_seconds)
+        self.link.asked_at = self.link.led_at = self.link.now()
+        if not self.link.usable:
+            self.link.release()
+            raise errors.NotReady("the connection is closed")
+
+    async def __aexit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        link = self.link
+        is_complete = error is None or (isinstance(error, errors.DbAccessorError) and not link.querying)
+        if not is_complete:
+            link.close()
+        link.release()
+        if isinstance(error, link.failures):
+            raise self._translate(error) from error
+
+    def _translate(self, error: Exception) -> errors.DbAccessorError:
+        if isinstance(error, wire.TooLarge) and not self.changes:
+            return errors.Refused(str(error))
+        kind = errors.Indefinite if self.changes else errors.NotReady
+        # A leader that is frozen or cut off does not say that it leads, so the wait for its successor does not count.
+        ran_seconds = self.link.led_at - self.link.asked_at
+        if self.is_statement and ran_seconds >= SLOW_STATEMENT_SECONDS and not self.link.is_late:
+            return kind(
+                f"{self.link.explain(error)}; the statement had run for {ran_seconds:.0f} s and may have caused this,"
+                " so it is not sent to the next leader: check it before you repeat it",
+                code=errors.NOT_RESENT,
+            )
+        return kind(self.link.explain(error))

@@ -1,0 +1,270 @@
+"""Every request to a node, and the meaning of every answer. No I/O: a driver carries the bytes.
+
+The requests are coroutines that wait only in the driver's methods. The driver for asyncio is
+`dbaccessor.dqlite.protocol.connection`. `dbaccessor.client.sync.link` blocks instead, so there they need no event loop.
+
+Only `dbaccessor.member.leader.change_gate` changes members and roles.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+
+from dbaccessor import errors
+from dbaccessor.dqlite.protocol import one_schema, pipeline, wire
+from dbaccessor.dqlite.protocol.calls import LEADER, MEMBERS, STILL_LEADS, Call, Question, encode, encode_query
+from dbaccessor.dqlite.protocol.channel import Channel
+from dbaccessor.dqlite.protocol.results import Result, Rows, Sink
+from dbaccessor.dqlite.protocol.wire import Member, RequestType, Value
+from dbaccessor.dqlite.workarounds import interrupts
+from dbaccessor.sql import counters, statements, wide_rows
+from dbaccessor.sql.marks import Anchor
+from dbaccessor.sql.parameters import Parameters
+from dbaccessor.sql.statements import Kind, Statement
+from dbaccessor.sql.wide_rows import Width
+
+KEEP_PAGES = wire.Request(RequestType.EXEC_SQL, (0, "PRAGMA cache_spill = OFF"))
+# The protocol does not say whether a transaction is open. But if one is, BEGIN fails with these words.
+PROBE_TRANSACTION = wire.Request(RequestType.EXEC_SQL, (0, "BEGIN"))
+IN_TRANSACTION = "within a transaction"
+
+
+class Exchange(Channel):
+    """One connection to the node `name`. `dialled_as` is the caller's cluster and epoch at the time of connecting.
+
+    `token` is the one in the connection's Hello (`dbaccessor.dqlite.workarounds.interrupts`), or 0.
+    """
+
+    def __init__(self, name: str, dialled_as: object, token: int) -> None:
+        super().__init__()
+        self.name = name
+        self.dialled_as = dialled_as
+        self.begins_apart = False  # libdqlite 1.18.1 refuses parameters in a request with several statements.
+        self.foreign_keys = True
+        self.has_settings = False  # Whether a caller's pragma may have outlasted its transaction.
+        self.anchor: Anchor | None = None  # The newest mark at the time `anchored_at`.
+        self.anchored_at = 0.0
+        self._token = token
+        self._is_enlarged = False
+        self._knows_schema = False  # Whether the schema was refreshed since the transaction began.
+
+    async def prepare(self, database: str, *, writes: bool, deadline_seconds: float) -> None:
+        """Open the database for a client's statements. After any error, the connection is closed."""
+        try:
+            await self.open_database(database, deadline_seconds=deadline_seconds)
+            if writes:
+                await self.allow_partial_rollback(deadline_seconds=deadline_seconds)
+                await self._separate_rowids(deadline_seconds)
+            await self.allow_interrupts(writes=writes, deadline_seconds=deadline_seconds)
+        except BaseException:
+            self.close()
+            raise
+
+    async def _separate_rowids(self, seconds: float) -> None:
+        try:
+            await self.ask_rows(encode_query(counters.SET_ROWID, (0,)), seconds)
+        except errors.Refused as error:
+            if counters.FUNCTION not in str(error):
+                raise
+
+    async def allow_interrupts(self, *, writes: bool = False, deadline_seconds: float | None = None) -> None:
+        """Let the node interrupt a running statement when this connection ends. Without `writes`, never write on it.
+
+        With `writes`, the node also ends a transaction that grows too large. `allow_partial_rollback` would undo that.
+        """
+        if self._token:
+            self._only_reads = not writes
+            with contextlib.suppress(errors.Refused):  # A node of an earlier version lacks the function.
+                await self.ask_rows(encode_query(interrupts.query(writes=writes), (self._token,)), deadline_seconds)
+
+    async def allow_partial_rollback(self, *, deadline_seconds: float | None = None) -> None:
+        """Make it safe to go on after ROLLBACK TO or a failed statement, also on a node without `sqlite_hooks`."""
+        await self.ask(KEEP_PAGES, wire.Result, deadline_seconds)
+
+    async def leader(self, *, deadline_seconds: float | None = None) -> tuple[int, str] | None:
+        """Return the id and name of the leader that this node knows, or None. Only voters know the leader."""
+        answer = await self.ask(LEADER, wire.Server, deadline_seconds)
+        return (answer.dqlite_id, answer.name) if answer.dqlite_id and answer.name else None
+
+    async def cluster(self, *, deadline_seconds: float | None = None) -> tuple[Member, ...]:
+        """Return the members in this node's log. A node that does not lead may be behind."""
+        return (await self.ask(MEMBERS, wire.Members, deadline_seconds)).members
+
+    async def leader_and_members(self) -> tuple[tuple[int, str] | None, tuple[Member, ...]]:
+        async with self.conversation(False, None):
+            self.send(encode(LEADER) + encode(MEMBERS))
+            first, second = await self.receive(), await self.receive()
+            leader = self.expect(first, wire.Server, changes=False)
+            members = self.expect(second, wire.Members, changes=False).members
+            return (leader.dqlite_id, leader.name) if leader.dqlite_id and leader.name else None, members
+
+    async def transfer(self, dqlite_id: int, *, deadline_seconds: float | None = None) -> None:
+        """Hand leadership over to another voter. Only the leader can do this."""
+        await self.ask(wire.Request(RequestType.TRANSFER, (dqlite_id,)), wire.Empty, deadline_seconds, changes=True)
+
+    async def open_database(self, name: str, *, deadline_seconds: float | None = None) -> None:
+        """Open a database, and create it if it is missing. A connection can open only one database.
+
+        Only the leader can do this. With libdqlite 1.18.1, other nodes report success, but refuse the first statement.
+        """
+        if not statements.is_database_name(name):
+            raise errors.Refused(
+                f"{name!r} is no name for a database: up to 128 letters, digits, '.', '_' and '-',"
+                " and no -journal, -shm or -wal at the end"
+            )
+        await self.ask(wire.Request(RequestType.OPEN, (name, 0, "")), wire.Empty, deadline_seconds)
+
+    async def execute(self, sql: str, params: Parameters = (), *, deadline_seconds: float | None = None) -> Result:
+        """Run one statement that yields no rows. Raises Refused, before anything is sent, for any other statement."""
+        statement = statements.read(sql)
+        if statement.kind is Kind.READ or statement.returning:
+            raise errors.Refused(f"{statement.verb} yields rows: run it with query(), not execute()")
+        values = statement.bind(params)
+        locks = statement.sql == "BEGIN IMMEDIATE"
+        request = one_schema.LOCK if locks else Call(statement, values).request
+        if statement.kind is Kind.CONTROL:
+            self._knows_schema = False
+        async with self.conversation(True, deadline_seconds):
+            self.send(request)
+            answer = await self.receive()
+            if isinstance(answer, wire.Failure) and answer.code == errors.ERROR and statement.verb == "COMMIT":
+                answer = await self._find_cause(answer)
+            counts = self.expect(answer, wire.Result, changes=True)
+            self._knows_schema |= locks
+            return Result.of(statement, counts)
+
+    async def run(self, call: Call, *, deadline_seconds: float | None = None) -> Result:
+        """Run a statement in the transaction that `execute` has begun. The rows are in `Result.returned`."""
+        outcome, _ = await self._perform(call, deadline_seconds, in_transaction=True)
+        return pipeline.result_of(outcome)
+
+    async def commit_and_query(
+        self, commit: wire.Request, sql: str, values: tuple[Value, ...], deadline_seconds: float
+    ) -> Rows:
+        """Send a request that commits, and one of our own short queries behind it. Return the query's rows."""
+        data = encode(commit) + encode_query(sql, values)
+        async with self.conversation(True, deadline_seconds, is_statement=True):
+            self.send(data)
+            committed = await self.receive()
+            if isinstance(committed, wire.Failure):
+                await self.receive()
+            self.expect(committed, wire.Result, changes=True)
+            try:
+                return await self.read_rows()
+            except errors.DbAccessorError as error:
+                raise errors.Indefinite(f"the result of a commit did not arrive: {error}", code=error.code) from error
+
+    async def is_in_transaction(self, *, deadline_seconds: float | None = None) -> bool:
+        """Return whether SQLite has kept the transaction after an error. If not, this begins an empty one."""
+        try:
+            await self.ask(PROBE_TRANSACTION, wire.Result, deadline_seconds)
+        except errors.Refused as error:
+            return self.usable and IN_TRANSACTION in str(error)
+        return False
+
+    async def set_foreign_keys(self, wanted: bool, *, deadline_seconds: float | None = None) -> None:
+        """Switch foreign keys on or off. Call this outside a transaction, because SQLite ignores it inside one."""
+        if wanted != self.foreign_keys:
+            request = wire.Request(RequestType.EXEC_SQL, (0, f"PRAGMA foreign_keys = {wanted:d}"))
+            await self.ask(request, wire.Result, deadline_seconds)
+            self.foreign_keys = wanted
+
+    async def reset_settings(self, *, deadline_seconds: float | None = None) -> None:
+        """Undo the pragmas of the connection's last user."""
+        if self.has_settings:
+            await self.ask_rows(encode_query("PRAGMA secure_delete = FAST", ()), deadline_seconds)
+            self.has_settings = False
+
+    async def set_application_id(self, number: int, *, deadline_seconds: float | None = None) -> None:
+        """Write `number` into the application id field of the database's header. SQLite itself ignores this field."""
+        request = wire.Request(RequestType.EXEC_SQL, (0, f"PRAGMA application_id = {number:d}"))
+        await self.ask(request, wire.Result, deadline_seconds, changes=True)
+
+    async def query(self, sql: str, params: Parameters = (), *, deadline_seconds: float | None = None) -> Rows:
+        """Run one statement that only reads. Return its rows once all of them have arrived."""
+        return await self.answer(Question(sql, params), deadline_seconds=deadline_seconds)
+
+    async def answer(self, question: Question, *, deadline_seconds: float | None = None) -> Rows:
+        """Send a prepared question, and return its rows as `query` does."""
+        outcome, _ = await self._perform(question, deadline_seconds)
+        return pipeline.result_of(outcome).returned
+
+    async def stream(self, question: Question, sink: Sink, *, deadline_seconds: float) -> tuple[str, ...]:
+        """Pass the rows to `sink` as they arrive, and return the column names. Until then, the query can fail."""
+        outcome, _ = await self._perform(question, deadline_seconds, sink=sink)
+        return pipeline.result_of(outcome).returned.columns
+
+    async def _perform(
+        self,
+        call: Call,
+        seconds: float | None,
+        *,
+        in_transaction: bool = False,
+        sink: Sink | None = None,
+        sent: Callable[[], None] | None = None,
+    ) -> tuple[Result | errors.DbAccessorError, tuple[Member, ...]]:
+        """Run a statement with the requests of `one_schema` around it. With `sent`, also return the members.
+
+        An error is returned if the connection can go on after it. Any exception closes the connection.
+        """
+        statement = call.statement
+        self.has_settings |= statement.changes_setting
+        await self._enlarge_for(statement, seconds)
+        before: one_schema.Requests = ()
+        after = b""
+        if statement.needs_description and statement.kind is Kind.READ and not in_transaction:
+            before = one_schema.HOLD
+            after = one_schema.RELEASE
+        elif statement.uses_schema and not (in_transaction and self._knows_schema):
+            before = one_schema.REFRESH
+        async with self.conversation(False, seconds, is_statement=True):
+            try:
+                self.queries_behind = statement.kind is Kind.READ or statement.returning
+                answers = await pipeline.run_between(self, before, call, after, sink, sent)
+                self.queries_behind = False
+                self._knows_schema |= bool(before)
+            except BaseException:
+                self.close()
+                raise
+        return answers
+
+    async def _enlarge_for(self, statement: Statement, seconds: float | None) -> None:
+        if statement.width is not Width.FITS and not self._is_enlarged:
+            await self.ask_rows(encode_query(wide_rows.ENLARGE, ()), seconds)
+            self._is_enlarged = True
+
+    async def answer_as_leader(
+        self,
+        question: Call,
+        sent: Callable[[], None],
+        *,
+        in_transaction: bool = False,
+        deadline_seconds: float | None = None,
+    ) -> tuple[Result | errors.Refused, tuple[Member, ...]]:
+        """Return what `run` returns, and the members. Both were read while this node led.
+
+        This takes one round trip. `sent` is called as soon as the requests are sent. If the node refuses the statement,
+        return the Refused error in place of the rows. Raises what `still_leads` raises.
+        """
+        outcome, members = await self._perform(question, deadline_seconds, in_transaction=in_transaction, sent=sent)
+        return outcome if isinstance(outcome, errors.Refused) else pipeline.result_of(outcome), members
+
+    async def still_leads(self, *, deadline_seconds: float | None = None) -> None:
+        """Raise NotReady or NotLeader unless this node has led without a break since `open_database`.
+
+        This is only the node's own view: a node that was paused or cut off may not know yet that another node leads.
+        """
+        await self.ask(STILL_LEADS, wire.Result, deadline_seconds)
+
+    async def vet_batch(self, write: str, ask: str, argument: str, deadline_seconds: float | None) -> str:
+        """Return the text to send for the query `ask`. Raises Refused for what the protocol cannot carry."""
+        encode_query(max(write, ask, key=len), (argument,))
+        statement = statements.read(ask)
+        await self._enlarge_for(statement, deadline_seconds)
+        if not statement.needs_description:
+            return ask
+        async with self.conversation(False, deadline_seconds):
+            self.send(encode_query(wide_rows.QUERY, (ask,)))
+            names = await pipeline.read_description(self)
+        return pipeline.narrow(statement, names)[0]

@@ -1,0 +1,118 @@
+"""Sends one statement with the requests around it that give its result the right columns. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from dbaccessor import errors
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol.calls import MEMBERS, Call, encode_query
+from dbaccessor.dqlite.protocol.channel import Channel
+from dbaccessor.dqlite.protocol.one_schema import Requests
+from dbaccessor.dqlite.protocol.results import Result, Rows, Sink, TypedResult
+from dbaccessor.dqlite.protocol.wire import Member
+from dbaccessor.sql import nul_text, wide_rows
+from dbaccessor.sql.statements import Statement
+from dbaccessor.sql.wide_rows import Width
+
+_MEMBERS = wire.encode(MEMBERS)
+
+
+class _Plan(NamedTuple):
+    """The request for a call. If it renames the columns, `columns` has their real names."""
+
+    request: bytes
+    columns: tuple[str, ...] | None = None
+    declared_types: tuple[str, ...] | None = None
+
+
+async def run_between(
+    channel: Channel, before: Requests, call: Call, after: bytes, sink: Sink | None, sent: Callable[[], None] | None
+) -> tuple[Result | errors.DbAccessorError, tuple[Member, ...]]:
+    """Return the statement's outcome, and with `sent` also the members. Call this inside a conversation.
+
+    The requests `before` must succeed, and so must `after`, which is one request or empty. `sent` is called once the
+    statement is sent.
+    """
+    plan: _Plan | errors.Refused = _Plan(call.request)
+    if call.statement.needs_description:
+        plan = await _plan(channel, before, call)
+        before = ()
+    request = plan.request if isinstance(plan, _Plan) else b""
+    # The node lists the members first, and then runs the query, which fails if the node has stepped down.
+    channel.send((b"" if sent is None else _MEMBERS) + b"".join(before) + request + after)
+    members: tuple[Member, ...] = ()
+    if sent is not None:
+        sent()
+        members = channel.expect(await channel.receive(), wire.Members, changes=False).members
+    await _read_success(channel, before)
+    outcome: Result | errors.DbAccessorError
+    try:
+        outcome = await _read_planned(channel, call.statement, plan, sink) if isinstance(plan, _Plan) else plan
+    except errors.DbAccessorError as error:
+        if channel.querying or not channel.usable:
+            raise
+        outcome = nul_text.explain(error)
+    if after and not isinstance(released := await channel.receive(), wire.Result):
+        result_of(outcome)  # An error that has ended the transaction says more than "no such savepoint".
+        channel.expect(released, wire.Result, changes=False)
+    return outcome, members
+
+
+async def _read_planned(channel: Channel, statement: Statement, plan: _Plan, sink: Sink | None) -> Result:
+    result = await channel.read_result(statement, plan.columns, sink)
+    if plan.declared_types is None:
+        return result
+    return TypedResult(result.last_insert_id, result.rows_affected, result.returned, plan.declared_types)
+
+
+async def _read_success(channel: Channel, requests: Requests) -> None:
+    for _ in requests:
+        channel.expect(await channel.receive(), wire.Result, changes=False)
+
+
+async def _plan(channel: Channel, before: Requests, call: Call) -> _Plan | errors.Refused:
+    """Ask the node for the statement's columns. Return what to send, or why nothing may be sent."""
+    statement = call.statement
+    queries = (wide_rows.QUERY, wide_rows.TYPES_QUERY) if statement.wants_types else (wide_rows.QUERY,)
+    channel.send(b"".join(before) + b"".join(encode_query(query, (statement.sql,)) for query in queries))
+    await _read_success(channel, before)
+    names = await read_description(channel)
+    types = await read_description(channel) if statement.wants_types else None
+    try:
+        sql, columns = narrow(statement, names)
+    except errors.Refused as refusal:
+        return refusal
+    request = call.request if columns is None else encode_query(sql, call.params)
+    return _Plan(request, columns, None if types is None else wide_rows.decode(types.scalar()))
+
+
+async def read_description(channel: Channel) -> Rows | None:
+    """Return the answer to a query of `wide_rows`. None from a node of an earlier version, which lacks that."""
+    try:
+        return await channel.read_rows()
+    except errors.Refused as error:
+        if wide_rows.FUNCTION not in str(error):
+            raise
+        return None
+
+
+def narrow(statement: Statement, names: Rows | None) -> tuple[str, tuple[str, ...] | None]:
+    """Return what `wide_rows.narrow` returns, with a guard against NUL where it is needed. Raises Refused."""
+    if names is None:
+        if statement.width is Width.EXCEEDS:
+            raise wide_rows.too_long()
+        if statement.may_yield_nul:
+            raise nul_text.refusal()
+        return statement.sql, None
+    narrowed = wide_rows.narrow(statement.sql, names.scalar(), is_query=not statement.returning)
+    if statement.may_yield_nul and (columns := wide_rows.decode(names.scalar())):
+        return nul_text.guarded(statement.sql, len(columns)), columns
+    return narrowed
+
+
+def result_of(outcome: Result | errors.DbAccessorError) -> Result:
+    if isinstance(outcome, errors.DbAccessorError):
+        raise outcome
+    return outcome

@@ -1,0 +1,72 @@
+"""The results of a node: what a statement changed, and the rows of a query, which come in parts of 4 KiB."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol.wire import Value
+from dbaccessor.sql.rows import Rows as Rows
+from dbaccessor.sql.statements import Statement
+
+MAX_RESULT_BYTES = 64 << 20
+NO_ROWS = Rows((), ())
+
+# libdqlite 1.18.1 answers a query without columns with this failure message, although it has executed the query.
+NO_COLUMNS = "not an error"
+
+
+@dataclass(slots=True)
+class Rowid:
+    """What a Result keeps for `last_insert_id`. A replay may change the value until the program has read it."""
+
+    value: int | None
+    is_read: bool = field(default=False, compare=False)
+
+
+@dataclass(frozen=True)
+class Result:
+    """What one statement changed.
+
+    `last_insert_id` is the rowid of the last row that the statement inserted, None if it inserted no row. After an
+    upsert (ON CONFLICT DO UPDATE), it is None too, because the row may have been updated: query the id instead.
+    `rows_affected` does not count rows that triggers and foreign keys changed. `returned` has the rows of RETURNING.
+    """
+
+    last_insert_id: int | None
+    rows_affected: int
+    returned: Rows = field(default=NO_ROWS, repr=False)
+
+    @classmethod
+    def of(cls, statement: Statement, answer: wire.Result, returned: Rows = NO_ROWS) -> Result:
+        # The node repeats an earlier row count or insert id if this statement sets none. Discard such stale values.
+        affected = answer.rows_affected if statement.counts_rows else 0
+        return cls(answer.last_insert_id if statement.inserts and affected else None, affected, returned)
+
+    @property
+    def _rowid(self) -> Rowid:
+        rowid: Rowid = self.__dict__["rowid"]
+        return rowid
+
+    def _read_rowid(self) -> int | None:
+        self._rowid.is_read = True
+        return self._rowid.value
+
+    def _keep_rowid(self, value: int | None) -> None:
+        self.__dict__["rowid"] = Rowid(value)
+
+
+# Set afterwards, so that it stays a field of the dataclass.
+Result.last_insert_id = property(Result._read_rowid, Result._keep_rowid)  # type: ignore[assignment]
+
+
+@dataclass(frozen=True)
+class TypedResult(Result):
+    """The result of `Statement.with_types`: it also has the declared type of each column, "" for none."""
+
+    declared_types: tuple[str, ...] = ()
+
+
+# Takes the rows of one part.
+Sink = Callable[[tuple[tuple[Value, ...], ...]], None]

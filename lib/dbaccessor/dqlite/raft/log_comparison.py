@@ -1,0 +1,107 @@
+"""Compares the log of a stopped node with the leader's log. After a disk rollback, they can contradict each other.
+
+Raft relies on a rule: if two logs have an entry with the same index and term, they are equal up to this entry. After a
+disk was rolled back to an old state, this rule may not hold (docs/explanation/epochs.md). libdqlite 1.18.7 then
+aborts, silently stops following, or has different rows from the leader. So we find the last entry that has the same
+index and term in both logs, and compare its checksums.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Iterator
+from pathlib import Path
+
+from dbaccessor.dqlite.raft import disk_log, file_format, membership
+from dbaccessor.dqlite.raft.entries import Entry as Entry
+from dbaccessor.dqlite.raft.file_format import Batch, Listing
+
+# Try this many times to read a log. A read can fail while a running node renames a segment or writes its last entry.
+_ATTEMPTS = 5
+# Up to this many entries at the end of a log may differ from the leader's, and are assumed to be uncommitted. That is
+# enough, because a leader that is cut off appends only one entry for each database with a waiting writer.
+_MAX_UNCOMMITTED = 64
+# Replaces _MAX_UNCOMMITTED if the whole cluster has restarted since the log was written. It is lower, because the
+# leader's disk may have been rolled back: the entries that it lacks were then committed, and must be saved in aside/.
+_MAX_AFTER_A_STOP = 4
+# When a whole cluster restarts, its raft term jumps to a new multiple of this number. Each election then adds one.
+TERMS_OF_A_START = 1 << 16
+
+
+def find(directory: Path, index: int) -> Entry | None:
+    """Return the entry with this index, or the last entry of a shorter log. Return None if only a snapshot has it.
+
+    The node may be running.
+    """
+    for _ in range(_ATTEMPTS):
+        with contextlib.suppress(OSError):
+            if (entry := _find(directory, index)) is not None:
+                return entry
+    return None
+
+
+def _find(directory: Path, index: int) -> Entry | None:
+    begin, term, found = 0, 0, None
+    for place in _entries(directory, Listing.of(directory), index):
+        if place[0] > index:
+            break
+        if place[1] != term:
+            begin, term = place[:2]
+        found = place
+    if found is None:
+        return None
+    position, _, name, batch, offset, size = found
+    with (directory / name).open("rb", buffering=0) as file:
+        content = file_format.checksum(file_format.parts(file.fileno(), offset, offset + size))
+        return Entry(position, term, begin, content) if batch.is_whole(file.fileno()) else None
+
+
+def _entries(directory: Path, listing: Listing, index: int) -> Iterator[tuple[int, int, str, Batch, int, int]]:
+    """Yield index, term, segment, batch, offset and size of each entry. Begin with the segment that has `index`."""
+    position = 1 + listing.snapshot[1]
+    names = [name for _, name in listing.opened]
+    if listing.closed:
+        before = [(first, name) for first, _, name in listing.closed if first <= index]
+        if not before:
+            return
+        position, newest = before[-1]
+        names.insert(0, newest)
+    for name in names:
+        with (directory / name).open("rb", buffering=0) as file:
+            for batch in file_format.batches(file.fileno()):
+                for term, _, size, offset in batch.entries:
+                    yield position, term, name, batch, offset, size
+                    position += 1
+
+
+async def contradiction(directory: Path, name: str, ask: Callable[[int], Awaitable[Entry | None]]) -> str | None:
+    """Return why the stopped node `name` must not follow the present leader, None if it may.
+
+    `ask` returns what `find` returns for the leader's log, or None if the leader's version cannot answer.
+    """
+    last = await asyncio.to_thread(disk_log.last_entry_on_disk, directory)
+    if last is None or not last.index:
+        return None
+    if await asyncio.to_thread(membership.voters, directory) == (name,):
+        return "its log names no other voter, but another node leads"
+    # All entries in a snapshot were committed.
+    committed_term, committed, *_ = Listing.of(directory).snapshot
+    index, limit = last.index, _MAX_UNCOMMITTED
+    while index >= max(committed, last.index - limit, 1):
+        theirs = await ask(index)
+        if theirs is not None and theirs.term // TERMS_OF_A_START != last.term // TERMS_OF_A_START:
+            limit = _MAX_AFTER_A_STOP
+        if theirs is None and index == last.index:
+            return None  # The leader has this entry only in a snapshot, and will send the snapshot.
+        if theirs is None or theirs.index < committed:
+            break
+        own = await asyncio.to_thread(find, directory, theirs.index)
+        if own is None and theirs.index > committed:
+            return None  # The node's own log is unreadable. Let the node start: the library will report why.
+        if own is None or own.term == theirs.term:
+            if theirs.term == committed_term if own is None else own.checksum == theirs.checksum:
+                return None
+            break
+        index = (own if own.term > theirs.term else theirs).begin - 1
+    return "its log contradicts the leader's log, as after a disk was set back to an old state"

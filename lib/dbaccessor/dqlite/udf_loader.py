@@ -1,0 +1,60 @@
+"""The SQL functions that frameworks implement in Python. A program names them, and the member's process loads them."""
+
+from __future__ import annotations
+
+import importlib
+import importlib.util
+import logging
+from typing import Final
+
+from dbaccessor.dqlite.udf_bindings import FUNCTIONS
+from dbaccessor.support import interruptions
+
+log = logging.getLogger(__name__)
+
+# The module that defines each framework's functions when it is imported.
+_MODULES: Final = {"django": "dbaccessor.frameworks.django_functions", "sqlalchemy": "dbaccessor.frameworks.regexp"}
+
+_wanted: set[str] = set()
+_has_own_node = False
+
+
+def want(framework: str) -> None:
+    """Have every member that this program connects to from now on load the framework's functions."""
+    _wanted.add(framework)
+    if _has_own_node:
+        load(framework)
+
+
+def load_for_own_node() -> None:
+    """Give a node in this process the functions that are wanted now or later."""
+    global _has_own_node
+    _has_own_node = True
+    for framework in wanted():
+        load(framework)
+
+
+def define_on(connection: object) -> None:
+    """Give a connection to a local copy the functions that this program wants of its member."""
+    for framework in wanted():
+        load(framework)
+    for define in tuple(FUNCTIONS.for_sqlite3):
+        define(connection)
+
+
+def wanted() -> tuple[str, ...]:
+    return tuple(sorted(_wanted))
+
+
+def installed() -> tuple[str, ...]:
+    """Return the frameworks whose functions this Python can load. SQLAlchemy's need only the standard library."""
+    return ("django", "sqlalchemy") if importlib.util.find_spec("django") else ("sqlalchemy",)
+
+
+def load(framework: str) -> None:
+    """Define the functions on the SQLite connections that this process's node opens from now on. Logs a failure."""
+    try:
+        importlib.import_module(_MODULES[framework])
+    except Exception as error:  # noqa: BLE001  # Queries without these functions still work.
+        interruptions.pass_on(error)
+        log.error("the member lacks the SQL functions of %s: %r; install that in the member's Python", framework, error)

@@ -1,0 +1,172 @@
+"""Copies a member's snapshot and log while its node runs: for a joining node, and for a backup.
+
+libdqlite sends a snapshot, or all entries that a follower lacks, in one message. It refuses messages of more than 500
+MiB. So a joining node first copies the leader's files. Then libdqlite sends only what was written since.
+
+| after the preamble, the sender writes | |
+|---|---|
+| a line with a number | about how many bytes follow |
+| for each file, a line with its size and name, and its bytes | the newest snapshot, then the segments after it |
+| an empty line | the end. Without it, the copy is not complete |
+
+The receiver writes the copy to `dqlite.new/`, verifies it, and renames it to `dqlite/`. The copy includes the
+transactions that commit during the transfer.
+
+Versions: seen with 1.18.7
+Test: tests/functional/dbaccessor/test_joining_by_copy.py
+Remove when: the library sends snapshots and logs in parts, and Dump does not block the node
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import ssl
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from pathlib import Path
+from typing import IO, TypeVar
+
+from dbaccessor.dqlite.raft import file_format, snapshot_file
+from dbaccessor.dqlite.raft.file_format import Listing
+from dbaccessor.support import files
+
+# Copy the files only if they total at least this size, and leave smaller amounts to libdqlite's own replication. That
+# may be too slow for larger amounts, because libdqlite gives up promoting a node to voter after 50 s.
+MIN_BYTES = 64 << 20
+_PART_BYTES = 1 << 20
+_PART_SECONDS = 15.0
+# A running node may rename its segments while we read them. Then we read them again, at most this many times.
+_ATTEMPTS = 20
+
+_T = TypeVar("_T")
+
+
+def copy(directory: Path, into: Path) -> None:
+    """Copy the files of the node that runs in `directory` on this machine. Raises OSError."""
+    for name, _, part in read(directory):
+        with (into / name).open("ab") as file:
+            file.write(part)
+
+
+async def send(write: Callable[[bytes], Awaitable[None]], directory: Path) -> None:
+    """Send the files of the node that runs in `directory`. Raises OSError."""
+    await write(b"%d\n" % _total_bytes(directory))
+    parts, current = read(directory), ""
+    while (found := await asyncio.to_thread(next, parts, None)) is not None:
+        name, size, part = found
+        if name != current:
+            await write(f"{size} {name}\n".encode())
+        await write(part)
+        current = name
+    await write(b"\n")
+
+
+def _total_bytes(directory: Path) -> int:
+    listing = Listing.of(directory)
+    state = snapshot_file.state_bytes(directory / listing.snapshots[0][3]) if listing.snapshots else 0
+    return state + sum((directory / name).stat().st_size for name in _closed_after_snapshot(listing, listing))
+
+
+def _closed_after_snapshot(listing: Listing, earlier: Listing) -> list[str]:
+    """Return the closed segments with entries that are newer than the newest snapshot in `earlier`."""
+    index = earlier.snapshots[0][1] if earlier.snapshots else 0
+    return [name for _, last, name in listing.closed if last > index]
+
+
+def read(directory: Path) -> Iterator[tuple[str, int, bytes]]:
+    """Yield the files of a node in parts: (file name, file size, content). The node may run. Raises OSError."""
+    begin, kept, done = Listing.of(directory), dict[str, IO[bytes]](), 0
+
+    def keep(names: Iterable[str]) -> None:
+        """Open these files now, so that they can be read even if the node deletes them."""
+        for name in names:
+            if name not in kept:
+                kept[name] = stack.enter_context((directory / name).open("rb"))
+
+    with contextlib.ExitStack() as stack:
+        keep(name + suffix for *_, name in begin.snapshots[:1] for suffix in (file_format.META_SUFFIX, ""))
+        while True:
+            listing, opened = _open_segments(directory)
+            keep(_closed_after_snapshot(listing, begin))
+            if done == len(kept):
+                break
+            for name, file in [*kept.items()][done:]:
+                size = os.fstat(file.fileno()).st_size
+                while part := file.read(_PART_BYTES):
+                    yield name, size, part
+                    keep(_closed_after_snapshot(Listing.of(directory), begin))
+                done += 1
+    yield from ((name, len(content), content) for name, content in opened if content)
+
+
+def _open_segments(directory: Path) -> tuple[Listing, list[tuple[str, bytes]]]:
+    """Return a listing of `directory`, and the name and content of each open raft segment in it.
+
+    Entries in open segments carry no index, so a gap in the copy would go unnoticed. To avoid one, read the newest
+    segment first: the node fills them in order, so the older ones are complete by then. Start again after a rename.
+    """
+    for _ in range(_ATTEMPTS):
+        listing = Listing.of(directory)
+        try:
+            found = [(name, (directory / name).read_bytes()) for _, name in reversed(listing.opened)]
+        except FileNotFoundError:
+            continue
+        if Listing.of(directory) == listing:
+            return listing, found[::-1]
+    raise OSError(f"the log in {directory} changes too fast to be copied")
+
+
+async def fetch(
+    reader: asyncio.StreamReader,
+    directory: Path,
+    show: Callable[[int, int], None],
+    *,
+    min_bytes: int = 0,
+    is_temporary: bool = False,
+) -> bool:
+    """Receive a member's files, and write them to `directory`. If there is less data than `min_bytes`, return False.
+
+    `show` gets two numbers: the bytes received, and the bytes expected. Raises OSError if the copy is not complete.
+    A temporary copy is never synced, and need not reach the disk.
+    """
+    done, total = 0, _number(await _read_line(reader))
+    if total < min_bytes:
+        return False
+    while line := await _read_line(reader):
+        size, _, name = line.partition(" ")
+        if not file_format.is_raft_file(name):
+            raise ConnectionError(f"{name!r} is no file of a node's data")
+        with (directory / name).open("xb", buffering=0) as file:
+            for left in range(_number(size), 0, -_PART_BYTES):
+                part = await _in_time(reader.readexactly(min(left, _PART_BYTES)))
+                await asyncio.to_thread(_append, file, part, is_temporary)
+                done += len(part)
+                show(done, max(done, total))
+    return True
+
+
+def _append(file: IO[bytes], part: bytes, is_temporary: bool) -> None:
+    file.write(part)
+    if not is_temporary:
+        files.begin_writing(file.fileno())
+
+
+async def _read_line(reader: asyncio.StreamReader) -> str:
+    return (await _in_time(reader.readuntil(b"\n"))).decode("ascii", "replace").strip()
+
+
+def _number(text: str) -> int:
+    if not text.isdecimal():
+        raise ConnectionError(f"{text!r} is no size")
+    return int(text)
+
+
+async def _in_time(reading: Awaitable[_T]) -> _T:
+    try:
+        async with asyncio.timeout(_PART_SECONDS):
+            return await reading
+    except TimeoutError as error:
+        raise ConnectionResetError(f"nothing came for {_PART_SECONDS:g} s") from error
+    except (EOFError, ssl.SSLError) as error:
+        raise ConnectionResetError("the connection ended before the copy was complete") from error

@@ -1,0 +1,89 @@
+"""Ends a transaction as soon as it outgrows `commit_limit`, before it fills the memory. `sqlite_hooks` calls `Guard`.
+
+libdqlite removes a progress handler before each statement. But SQLite reports a full cache in another way: it spills a
+changed page into the write-ahead log. So we let it spill at the limit, and fail that write. SQLite then rolls the whole
+transaction back. No spilled page ever reaches libdqlite, which could not take it back.
+
+A COMMIT writes to the same file. Its first write gives the file its own methods back, until the COMMIT is over. This
+costs two calls of Python per COMMIT, and none per statement, row or page.
+
+Versions: seen with 1.18.7
+Test: tests/functional/dqlite/test_sqlite_hooks.py
+Remove when: the library limits the size of an open transaction
+"""
+
+from __future__ import annotations
+
+import ctypes
+from collections.abc import Callable
+from ctypes import CFUNCTYPE, PYFUNCTYPE, byref, c_char_p, c_int, c_int64, c_void_p
+from typing import Any, Final
+
+from dbaccessor import errors
+from dbaccessor.dqlite.workarounds import size_limit
+
+_FCNTL_JOURNAL_POINTER: Final = 28
+_DBSTATUS_CACHE_SPILL: Final = 12
+_WRITE: Final = (c_int, c_void_p, c_void_p, c_int, c_int64)
+
+
+class _Methods(ctypes.Structure):
+    """Version 1 of sqlite3_io_methods. SQLite calls no later method on a write-ahead log."""
+
+    _fields_ = (("version", c_int), ("before", c_void_p * 2), ("write", c_void_p), ("after", c_void_p * 9))
+
+
+class Guard:
+    """`declare` returns a function of SQLite, and `is_too_large` judges the transaction of a connection."""
+
+    def __init__(self, declare: Callable[..., Any], is_too_large: Callable[[int], bool]) -> None:
+        self._is_too_large = is_too_large
+        self._exec = declare("exec", c_int, c_char_p, c_void_p, c_void_p, c_void_p)
+        self._file_control = declare("file_control", c_int, c_char_p, c_int, c_void_p)
+        self._db_status = declare("db_status", c_int, c_int, c_void_p, c_void_p, c_int)
+        self._wal_hook = declare("wal_hook", c_void_p, c_void_p, c_void_p)
+        self._on_write = CFUNCTYPE(*_WRITE)(self._write)
+        self._on_committed = CFUNCTYPE(c_int, c_void_p, c_void_p, c_void_p, c_int)(self._intercept)
+        # The address of libdqlite's methods for a log, their xWrite, and our copy of them.
+        self._original = 0
+        self._original_write: Any = None
+        self._methods = _Methods()
+        # The connection of each guarded log. A new log at the same address replaces the entry.
+        self._connections: dict[int, int] = {}
+
+    def attach(self, db: int, limit_bytes: int) -> None:
+        """Guard the connection, which has no open transaction. Without a log, it goes on as before."""
+        log = c_void_p()
+        self._file_control(db, b"main", _FCNTL_JOURNAL_POINTER, byref(log))
+        if not log.value or not (methods := c_void_p.from_address(log.value).value):
+            return
+        if not self._original:
+            self._original = methods
+            self._methods = _Methods.from_buffer_copy(_Methods.from_address(methods))
+            self._original_write = PYFUNCTYPE(*_WRITE)(self._methods.write)
+            self._methods.version, self._methods.write = 1, ctypes.cast(self._on_write, c_void_p)
+        if methods == self._original:
+            self._connections[log.value] = db
+            self._intercept(log.value)
+            # An odd number, because SQLite takes a multiple of 256 for OFF.
+            pages = limit_bytes // size_limit.PAGE_BYTES | 1
+            self._exec(db, b"PRAGMA cache_spill = %d" % pages, None, None, None)
+
+    def take_spills(self, db: int) -> int:
+        """Return and reset the count of spills. Call this before a COMMIT, because temporary tables spill too."""
+        count, highest = c_int(), c_int()
+        self._db_status(db, _DBSTATUS_CACHE_SPILL, byref(count), byref(highest), True)
+        return count.value
+
+    def _intercept(self, log: int, *_: object) -> int:
+        c_void_p.from_address(log).value = ctypes.addressof(self._methods)
+        return 0
+
+    def _write(self, log: int, data: int, size: int, offset: int) -> int:
+        db = self._connections[log]
+        if self.take_spills(db):
+            # After BUSY, SQLite keeps the page and goes on. That is for a limit that has risen since `attach`.
+            return errors.RUNAWAY if self._is_too_large(db) else errors.BUSY
+        c_void_p.from_address(log).value = self._original
+        self._wal_hook(db, self._on_committed, log)
+        return int(self._original_write(log, data, size, offset))

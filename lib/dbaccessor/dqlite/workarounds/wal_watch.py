@@ -1,0 +1,129 @@
+"""Keeps the leader's write-ahead log short, by ending slow reads, handing leadership over or restarting the node.
+
+A checkpoint needs a moment without readers. A slow read may keep it away until the log has `HUGE_FRAMES`. Then that
+read ends with an error of its own, and the leader stays.
+
+While short reads overlap all the time, the log grows too. Then every node needs more memory, and reads take longer
+(docs/contribute/workarounds.md). But a node that stops leading has no more readers, and its log is soon empty. So a
+leader whose log stays long hands leadership to another voter. In a cluster of one or two controllers, often no other
+voter can lead. Then this module restarts the node instead, but only once the log reaches `HUGE_FRAMES`.
+
+A handover needs the other voters to be a majority by themselves. A node that would fail to start again, for example
+because its certificate has expired, is never restarted.
+
+Versions: seen with 1.18.7; before 1.18.2, the length of the log cannot be read
+Test: tests/functional/dbaccessor/test_long_log.py
+Remove when: the library completes a checkpoint although reads overlap
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+
+from dbaccessor import errors
+from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
+from dbaccessor.dqlite.workarounds.wal_length import WalIndexes
+from dbaccessor.support import ticks
+
+log = logging.getLogger(__name__)
+
+_POLL_SECONDS = 0.5
+# Hand over leadership at LONG_FRAMES (32 MiB); failing that, restart at HUGE_FRAMES (128 MiB). libdqlite itself tries
+# to empty the write-ahead log with a checkpoint from 1,000 frames on.
+LONG_FRAMES = 8_000
+HUGE_FRAMES = 32_000
+# Hand over only if a long log has grown in this many checks. libdqlite tries a checkpoint only after a commit, so a log
+# that does not grow says nothing about readers.
+_POLLS = 5
+# A read is slow if it lasts for this many checks while the log is long.
+_SLOW_POLLS = 2
+# The pause after a handover or a restart. Each needs some time to take effect, and must not be repeated before that.
+_PAUSE_SECONDS = 5.0
+_AGAIN_SECONDS = 1.0
+
+
+class WalWatch:
+    """Watches the write-ahead logs of this node. `frames` is the longest one's length, None unless the node leads.
+
+    - `leads` returns None while a running node does not answer.
+    - `hand_over` returns the new leader, "" for none. It and `restart` may raise DbAccessorError or OSError.
+    - `on_relief` gets "reader", "handover" or "restart".
+    """
+
+    def __init__(
+        self,
+        indexes: WalIndexes,
+        leads: Callable[[], bool | None],
+        hand_over: Callable[[], Awaitable[str | None]],
+        restart: Callable[[], Awaitable[None]],
+        on_relief: Callable[[str], None],
+    ) -> None:
+        self.frames: int | None = None
+        self._indexes, self._leads = indexes, leads
+        self._hand_over, self._restart, self._on_relief = hand_over, restart, on_relief
+        self._led = False
+        self._long_looks = 0
+        # The tokens of the reads that were ended since the log became long, each with the log's length at that time.
+        self._ended: dict[int, int] = {}
+        self._not_before = float("-inf")
+        self._trouble = ""
+
+    async def run(self) -> None:
+        while True:
+            await ticks.next_tick(_POLL_SECONDS)
+            await self.poll()
+
+    async def poll(self) -> None:
+        """Check the log's length, and relieve the log if needed. Logs node and cluster errors, without raising."""
+        # Keep the previous `_led` while a running node does not answer: it may only be busy with writes.
+        if (leads := self._leads()) is not None:
+            self._led = leads
+        before = self.frames or 0
+        self.frames = self._indexes.frames() if self._led else None
+        frames = self.frames or 0
+        if frames < LONG_FRAMES:
+            self._long_looks = 0
+            self._ended.clear()
+        elif self._handle_slow_reads(frames, has_grown=frames > before):
+            self._long_looks = 0
+        elif frames > before:
+            self._long_looks += 1
+        now = asyncio.get_running_loop().time()
+        if self._long_looks < _POLLS or now < self._not_before:
+            return
+        try:
+            successor = await self._hand_over()
+            if successor:
+                log.warning(
+                    "the write-ahead log has %d frames, because reads never pause: %s leads now", frames, successor
+                )
+                self._on_relief("handover")
+            elif frames >= HUGE_FRAMES:
+                await self._restart()
+                log.warning("the write-ahead log had %d frames, and no other node can lead: this node restarts", frames)
+                self._on_relief("restart")
+            else:
+                return
+            self._not_before, self._trouble = asyncio.get_running_loop().time() + _PAUSE_SECONDS, ""
+        except (errors.DbAccessorError, OSError) as error:
+            self._not_before = now + _AGAIN_SECONDS
+            if str(error) != self._trouble:  # Log a problem only once: it may last for days.
+                log.warning("the write-ahead log has %d frames, and nothing could be done yet: %s", frames, error)
+            self._trouble = str(error)
+
+    def _handle_slow_reads(self, frames: int, *, has_grown: bool) -> bool:
+        """End the slow reads that make a huge log grow. Return whether slow reads explain the log's length."""
+        slow = [read for read in CONNECTIONS.long_reads(LONG_FRAMES) if read.polls >= _SLOW_POLLS]
+        if frames < HUGE_FRAMES:
+            return bool(slow)
+        blocking = [read for read in slow if read.frames >= HUGE_FRAMES]
+        for read in blocking if has_grown else ():
+            CONNECTIONS.end_read(read.token)
+            if read.token not in self._ended:
+                self._ended[read.token] = frames
+                log.warning("the write-ahead log has %d frames, because of a slow read: that read ends", read.frames)
+                self._on_relief("reader")
+        # If the log has doubled all the same, new reads overlap the ended ones, and only a handover helps.
+        return bool(blocking) and frames < 2 * min(self._ended.values(), default=frames)

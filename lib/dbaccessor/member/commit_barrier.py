@@ -1,0 +1,91 @@
+"""Makes a leader prove that the cluster does not need this node, before this node gives up its data or its id.
+
+A node's claim that it leads proves nothing: a leader that was paused and replaced says so too, with an old log. A
+commit does. If it succeeds while this node is stopped, the leader has every committed entry, and so has a majority of
+the voters without this node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+from collections.abc import Callable
+from pathlib import Path
+
+from dbaccessor import errors
+from dbaccessor.client import retry
+from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.client.connectors import Connector
+from dbaccessor.dqlite.raft import log_comparison, membership
+from dbaccessor.member.cluster_view import ClusterView
+from dbaccessor.member.peer_watch import PeerWatch
+from dbaccessor.member.policy.cluster_identity import OwnCluster
+from dbaccessor.member.proxy import admission
+from dbaccessor.network.dial import Caller, Dialer, RefusedByPeer
+from dbaccessor.state.identity import Identity
+
+
+@dataclasses.dataclass(frozen=True)
+class LeaderProof:
+    """Use this only while the local node is stopped."""
+
+    dialer: Dialer
+    peers: PeerWatch
+    cluster_view: Callable[[], ClusterView]
+    data_dir: Path
+
+    async def require(self, leader: str) -> None:
+        """Raise NotReady unless the node `leader` commits a write now, or an operator has expelled this controller."""
+        answer = next((a for a in self.peers.answers().values() if a.name == leader), None)
+        if answer is None:
+            raise errors.NotReady(f"this node keeps its data, because {leader} does not answer")
+        # Call as a client of the leader's epoch, because this node's own identity may be missing or wrong.
+        client = dataclasses.replace(self.dialer, caller=Caller(answer.cluster_uuid, answer.epoch))
+        try:
+            await require(Connector(client), leader, self.dialer.timing.hold_seconds)
+        except errors.NotReady as error:
+            refusal, me = error.__cause__, self.dialer.caller.controller_id
+            if not (isinstance(refusal, RefusedByPeer) and admission.is_expelled(me, refusal.answer)):
+                raise
+
+    async def log_problem(self, identity: Identity) -> str | None:
+        """Return why the node must not start with its log, or None. Raises NotReady or DialError if it cannot tell."""
+        leader, directory = self.cluster_view().leader_answer, self.data_dir
+        if leader is not None and (address := self.dialer.book.addresses.get(leader.controller_id)) is not None:
+
+            async def ask(index: int) -> log_comparison.Entry | None:
+                return (await self.dialer.ask(address, index)).entry
+
+            if not await log_comparison.contradiction(directory, identity.name, ask):
+                return None
+            # A leader that was replaced has an old log. After the proof its log is current, so compare once more.
+            await self.require(leader.name)
+            return await log_comparison.contradiction(directory, identity.name, ask)
+        hold_seconds, peers = self.dialer.timing.hold_seconds, self.peers.peers(OwnCluster(identity.cluster_uuid))
+        unclear = [p.controller_id for p in peers if not p.answers and (p.silent_seconds or 0.0) < hold_seconds]
+        if unclear and await asyncio.to_thread(membership.voters, directory) == (identity.name,):
+            # The node's log lists it as the only voter, so it would lead at once. But if its disk was rolled back, the
+            # cluster may have other voters by now, and they may have a leader.
+            raise errors.NotReady(f"this node can lead alone, but controller {', '.join(unclear)} has not answered yet")
+        return None
+
+
+async def require(connector: Connector, leader: str, limit_seconds: float) -> None:
+    """Let the node `leader` commit a write that changes no row. Call this only while the local node is stopped.
+
+    Raises NotReady unless the write was committed in time.
+    """
+    deadline = asyncio.get_running_loop().time() + limit_seconds
+
+    async def commit() -> None:
+        async with await connector.to_member(leader, deadline=deadline) as connection:
+            await connection.open_database(CONTROLLER, deadline_seconds=retry.left(deadline))
+            # SQLite writes the header's page even if the field has this value already.
+            await connection.set_application_id(0, deadline_seconds=retry.left(deadline))
+
+    try:
+        await retry.until_done(commit, deadline, lambda: False)
+    except (errors.DbAccessorError, OSError) as error:
+        raise errors.NotReady(
+            f"this node keeps its data, because {leader} has not committed a write without it: {error}"
+        ) from error

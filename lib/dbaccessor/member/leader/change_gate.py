@@ -1,0 +1,95 @@
+"""Sends every change of members or roles to the local node, and only when raft allows it. No other module can.
+
+A leader may change the members only after it has committed an entry of its own term. Otherwise an earlier leader may
+hold another change that this leader never saw, and the two lists of members can have majorities with no common member.
+libdqlite does not check this (`membershipCanChangeConfiguration`). So each change takes three steps:
+
+1. The proxy stops forwarding the node's vote requests. The node can still lose its leadership, but cannot win another
+   term. A connection would not show that: it stays open, and a change needs no open database.
+2. The node runs an empty statement. A new leader first appends a barrier entry, and runs no statement before it has
+   applied that entry. The statement takes no lock and changes no page.
+3. The node gets the change. Only its answer ends step 1, because a request can wait in the socket for any time. A
+   promotion that waits for its member to catch up fails when the leader steps down, so it stays within the term too.
+
+The only voter of a cluster needs no votes and appends no barrier entry. It is part of every majority, also after one
+change. tests/support/memberchanges.pml is a model of these steps.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable
+from contextlib import closing
+
+from dbaccessor import errors
+from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol.connection import Connection, Member, Role
+from dbaccessor.dqlite.protocol.wire import Request, RequestType
+
+_ANSWER_SECONDS = 5.0
+
+
+class ChangeGate:
+    """`connect` returns a new connection to the local node, whose deadline limits the wait for the term's first commit.
+
+    Each change raises NotReady, NotLeader or Refused if nothing was changed, and Indefinite if that is unknown.
+    """
+
+    def __init__(self, connect: Callable[[], Awaitable[Connection]]) -> None:
+        self._connect = connect
+        self._proving = False
+        # Waits for the answer to the latest change, also after the caller has given up. Ends when the node stops.
+        self._answer: asyncio.Task[wire.Empty] | None = None
+
+    def is_changing(self) -> bool:
+        """Return whether a change is under way. If so, no vote request may leave the node. Any thread may call this."""
+        return self._proving or (self._answer is not None and not self._answer.done())
+
+    async def members(self) -> tuple[Member, ...]:
+        """Return the members once the node has committed their latest change. Raises NotReady or NotLeader."""
+        self._require_no_change()
+        await self._await_own_commit()
+        with closing(await self._connect()) as connection:
+            return await connection.cluster()
+
+    async def add(self, dqlite_id: int, name: str) -> None:
+        """Add a node to the cluster, as a spare."""
+        await self._change(Request(RequestType.ADD, (dqlite_id, name)))
+
+    async def assign(self, dqlite_id: int, role: Role) -> None:
+        await self._change(Request(RequestType.ASSIGN, (dqlite_id, int(role))))
+
+    async def remove(self, dqlite_id: int) -> None:
+        await self._change(Request(RequestType.REMOVE, (dqlite_id,)))
+
+    async def _change(self, request: Request) -> None:
+        self._require_no_change()
+        self._proving = True
+        try:
+            await self._await_own_commit()
+            # Use a connection without a database: libdqlite never closes that database if it stops during a change.
+            connection = await self._connect()
+            answer = self._answer = asyncio.create_task(connection.ask(request, wire.Empty, math.inf, changes=True))
+            answer.add_done_callback(lambda _: connection.close())
+            # Read the error here: if no caller waits any more, asyncio would log a warning.
+            answer.add_done_callback(lambda done: done.cancelled() or done.exception())
+        finally:
+            self._proving = False
+        await asyncio.wait({answer}, timeout=_ANSWER_SECONDS)
+        if not answer.done():
+            raise errors.Indefinite(f"the change of members was not committed within {_ANSWER_SECONDS:g} s")
+        answer.result()
+
+    def _require_no_change(self) -> None:
+        if self.is_changing():
+            raise errors.NotReady("an earlier change of members is not committed yet")
+
+    async def _await_own_commit(self) -> None:
+        with closing(await self._connect()) as connection:
+            try:
+                await connection.open_database(CONTROLLER)
+                await connection.still_leads()
+            except (errors.NotReady, errors.Refused) as error:  # 1.18.1 gives a failed barrier the code of a refusal.
+                raise errors.NotReady(f"the leader has not committed an entry of its term yet: {error}") from error

@@ -1,0 +1,33 @@
+"""Decides whether a member may start after a reboot, before any hook of the charm has run. Pure.
+
+An operator may remove members by force while their machines are off, and another member then goes on alone. When the
+removed members boot, Juju runs no hook on them, and they must not form a quorum on their old data. So before the first
+hook, a member starts only if all other members answer. docs/explanation/epochs.md has the whole rule.
+"""
+
+from __future__ import annotations
+
+from dbaccessor.member.policy import remedies
+from dbaccessor.member.policy.actions import Wait
+from dbaccessor.member.policy.situation import View
+from dbaccessor.state.identity import Identity, controller_of
+from dbaccessor.support import natural_order
+
+
+def wait(view: View, identity: Identity) -> Wait | None:
+    """Return a Wait that names the members that have not answered, or None if the node may start."""
+    if view.may_start:
+        return None
+    # `last_members` can be empty, because a spare's log lists no members. Then use the members this node remembers.
+    members = {controller_of(name) for name in view.last_members or view.members} - {identity.controller_id}
+    confirming = {p.controller_id for p in view.peers if p.holds_data and p.epoch == identity.epoch}
+    missing = natural_order.sort(members - confirming)
+    if not missing:
+        return None
+    strange = {p.controller_id for p in view.peers if p.answers}
+    named = ", ".join(f"{i} (answers without data of this epoch)" if i in strange else i for i in missing)
+    return Wait(
+        "start",
+        f"after the reboot, this node waits for Juju's start hook, or for an answer of controller {named}",
+        f"start the machines of these controllers; if they are gone for good, use {remedies.of(view.conf).recover}",
+    )

@@ -1,0 +1,62 @@
+"""Decides what a controller does with a data directory that is a copy, while the others have no leader. Pure.
+
+A copy may lack the newest writes. So a node on a copy does not vote: a quorum of such nodes could elect a leader that
+lacks committed writes. Nor does it begin a new epoch while two members still have their original directories, because
+those two could elect a leader in the old epoch. docs/explanation/epochs.md has the whole rule.
+
+`dbaccessor.state.store` detects copies, but not a whole disk that was rolled back to a snapshot.
+`dbaccessor.dqlite.raft.log_comparison` handles that case.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from dbaccessor.conf import ControllerConf
+from dbaccessor.dqlite.raft.disk_log import NO_ENTRY, LastEntry
+from dbaccessor.member.policy import cluster_identity, remedies, witnesses
+from dbaccessor.member.policy.actions import PutAside, Reconfigure, Wait
+from dbaccessor.member.policy.situation import View
+from dbaccessor.state.identity import Identity, controller_of
+from dbaccessor.support import natural_order
+
+COPY: Final = "the data directory is a copy or incomplete, and may lack the newest writes"
+
+
+def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | Reconfigure | Wait:
+    own, recover = view.disk.last, remedies.of(conf).recover
+    logs = [p for p in view.peers if p.holds_data and p.epoch == identity.epoch and not p.empty]
+    for peer in logs:
+        if peer.running and peer.last >= own > NO_ENTRY:
+            return PutAside(f"{COPY}; controller {peer.controller_id} has all that is in the copy")
+    others = tuple(name for name in view.members if controller_of(name) != identity.controller_id)
+    wanted = {*map(controller_of, others), *conf.others, *conf.db_unresolved}
+    if strangers := view.strangers - wanted - set(conf.departed):
+        reason = f"{COPY}; the configuration may be old too, because it does not name controller {_list(strangers)}"
+        return Wait("data", reason, remedies.of(conf).newer_conf)
+    if silent := wanted - {p.controller_id for p in view.peers if p.answers}:
+        remedy = f"start controller {_list(silent)}; if that is impossible, use {recover}"
+        return Wait("data", f"{COPY}; no answer from controller {_list(silent)}", remedy)
+    if doubt := witnesses.doubt(view, wanted):
+        remedy = f"mount its disk or put its data back, and restart it; if that is impossible, use {recover}"
+        return cluster_identity.notice(view) or Wait("data", f"{COPY}; {doubt}", remedy)
+    if not own.index or not all(p.last.index for p in logs):
+        remedy = f"if this stays, use {recover}"
+        return Wait("data", f"{COPY}; the members are finding out which of them has the newest log", remedy)
+    originals = [p.controller_id for p in logs if not p.copied]
+    _, newest = max([(own, identity.controller_id), *((p.last, p.controller_id) for p in logs)])
+    if len(originals) > 1 or newest != identity.controller_id:
+        leading = _list(originals) if len(originals) > 1 else newest
+        return Wait("data", f"{COPY}; controller {leading} goes on first", f"see {remedies.of(conf).status} there")
+    reported = LastEntry(conf.db_last_term, conf.db_last_index)
+    if conf.db_epoch == identity.epoch.number and reported > own:
+        reason = f"{COPY}; the newest log ends at {own}, and the charm was told of {reported}"
+        return Wait("data", reason, f"find a newer copy; if there is none, use {recover}")
+    reason = f"the data directory is a copy or incomplete, and no member has a newer log ({own})"
+    # The copy of a single member has no witness. Its original may have grown into a cluster since, and must survive.
+    return Reconfigure(others, reason, new_id=not others and not conf.application)
+
+
+def _list(controller_ids: Iterable[str]) -> str:
+    return ", ".join(natural_order.sort(controller_ids))

@@ -1,0 +1,311 @@
+"""What the worker does next, given the configuration, the disk, the local node and the peers. Pure.
+
+`decide` is the whole policy of the dbaccessor worker. It maps one frozen `View` to one frozen `Action`, and reads no
+file, clock or socket. In a situation that it does not understand, it returns a Wait, never a Reconfigure.
+
+Three rules outrank all others:
+
+1. *Bootstrap*: a controller founds the cluster only if controller.conf names it as the founder, nothing shows that the
+   cluster exists already, and the controller has no identity and no data.
+2. *Reconfigure*: a node without a leader makes itself the only member (`single_member`) if three checks, the
+   *witnesses*, pass: the configuration names no other controller that could have data; every other member has been
+   silent for `hold_seconds`; nothing shows that this node's log is out of date. There is one exception: if one of two
+   voters answers but can never vote again, the other voter also goes on alone. `witnesses` says when an empty disk
+   counts.
+3. A node starts only on data that certainly belongs to this controller, cluster and epoch. Other data is put aside,
+   but data that this cluster may need only after a leader has proved that it does not (`member.commit_barrier`).
+"""
+
+from __future__ import annotations
+
+import dataclasses
+
+from dbaccessor.conf import ControllerConf
+from dbaccessor.dqlite import quorum
+from dbaccessor.member.policy import (
+    after_reboot,
+    cluster_identity,
+    copied_data,
+    epochs,
+    remedies,
+    single_member,
+    tentative_epoch,
+)
+from dbaccessor.member.policy.actions import (
+    Action,
+    Bootstrap,
+    Forget,
+    Inquire,
+    Join,
+    PutAside,
+    Serve,
+    Start,
+    Supersede,
+    Wait,
+)
+from dbaccessor.member.policy.situation import Peer, Running, View
+from dbaccessor.state.identity import Identity
+
+
+def decide(view: View) -> Action:
+    """Return what to do now. There is an Action for every View."""
+    conf = view.conf
+    if conf is None:
+        if view.running is not None:
+            return Serve("keeps serving; there is no readable controller configuration file")
+        reason = view.conf_problem or "there is no controller configuration file yet"
+        return Wait("bind-address", reason, "the charm writes it, see juju status; without a charm, ownconf.write does")
+    identity = view.disk.identity
+    if identity is not None:
+        if identity.state == "left" and identity.controller_id == conf.controller_id and _same_cluster(identity, conf):
+            # Check this first: the checks below could discard the "left" identity, and the controller would rejoin.
+            return Wait("left", f"{identity.name} left the cluster for good", remedies.of(conf).after_leaving)
+        verdict = _whose_data(view, conf, identity)
+        if verdict is not None:
+            return verdict
+    elif view.disk.has_files:
+        reason = "data without an identity file: its owner is unknown"
+        return _put_aside_once_led(view, reason, None) if conf.bootstrapped or view.holders else PutAside(reason)
+    if view.running is not None and identity is not None:
+        return _running(view, conf, identity, view.running)
+    if identity is not None:
+        return _stopped(view, conf, identity)
+    return _nothing_here(view, conf)
+
+
+def restart_problem(view: View) -> str | None:
+    """Return why this node would not start again on its data if it were stopped now; None if it would start.
+
+    In many situations, `decide` lets a running node continue, but would not start a stopped one.
+    """
+    action = decide(dataclasses.replace(view, running=None))
+    identity, conf = view.disk.identity, view.conf
+    if identity is None or conf is None or not isinstance(action, Start | Join):
+        return action.reason
+    later = epochs.later_epoch(conf, identity)
+    if later and len(_led_by_another(view, identity)) < quorum.quorum(len(view.members)):
+        # This node's epoch is outdated, so it may start again only if the others keep a leader while it is stopped.
+        return f"{later}, and the others may have no leader without this one's vote"
+    return None
+
+
+def _whose_data(view: View, conf: ControllerConf, identity: Identity) -> Action | None:
+    """Return what to do if the data on disk is not of this controller, cluster and epoch (rule 3), else None."""
+    disk = view.disk
+    if identity.superseded is None and (newer := epochs.newer_epoch(view, identity)):
+        reason = f"epoch {newer} exists; this node's data is of epoch {identity.epoch} and must not be used any more"
+        return Supersede(newer, reason)
+    if identity.superseded is not None:
+        return PutAside(f"data of epoch {identity.epoch} was superseded by epoch {identity.superseded}")
+    if view.running is not None:
+        if identity.controller_id != conf.controller_id:
+            # This controller.conf was written for another controller, so it lists this node as one of its peers. No
+            # decision can be based on it.
+            return Wait(
+                "configuration",
+                f"the configuration is controller {conf.controller_id}'s, this node is controller"
+                f" {identity.controller_id}'s",
+                f"write controller {identity.controller_id}'s; {remedies.of(conf).conf}",
+            )
+        if not _same_cluster(identity, conf):
+            return Wait(
+                "configuration",
+                f"the configuration names cluster {conf.cluster_uuid}, but this node is a member of"
+                f" {identity.cluster_uuid}",
+                f"if the configuration is right, restart {remedies.of(conf).process}: it then moves its data to aside/",
+            )
+        return None
+    if not _same_cluster(identity, conf):
+        return PutAside(f"data of cluster {identity.cluster_uuid}; the configuration says {conf.cluster_uuid}")
+    if not disk.has_files:
+        return _data_is_gone(view, conf, identity)
+    if identity.controller_id != conf.controller_id:
+        reason = f"data of controller {identity.controller_id}; this is controller {conf.controller_id}"
+        return PutAside(reason) if identity.state == "left" else _put_aside_once_led(view, reason, identity)
+    if disk.marked_id not in (None, identity.dqlite_id):
+        reason = f"the data directory belongs to Dqlite id {disk.marked_id}, the identity says {identity.dqlite_id}"
+        return _put_aside_once_led(view, reason, identity)
+    return None
+
+
+def _put_aside_once_led(view: View, reason: str, identity: Identity | None) -> PutAside | Wait:
+    """Decide about data on which this node cannot start, but which may hold the cluster's newest writes."""
+    for peer in _leaders(view):
+        if identity is None or peer.epoch == identity.epoch:
+            return PutAside(reason, peer.name)
+    remedy = f"start the other members, or put the right files back; if both are impossible, use {_recover(view)}"
+    return Wait("data", f"{reason}; it stays in place until the others have a leader", remedy)
+
+
+def _data_is_gone(view: View, conf: ControllerConf, identity: Identity) -> Forget | Wait:
+    """Keep the identity until the cluster works without it: the data may return, as when a disk is mounted late."""
+    gone = f"the data of {identity.name} is gone"
+    if leaders := _leaders(view):
+        return Forget(f"{gone}; this controller joins under a new id", leaders[0].name)
+    if not conf.others:
+        return _last_one_without_data(conf, held=True)
+    remedy = f"put the data back, or start one of the others; if all have put their data aside, use {_recover(view)}"
+    return Wait("data", f"{gone}, and the others have no leader", remedy)
+
+
+def _recover(view: View) -> str:
+    return remedies.of(view.conf).recover
+
+
+def _leaders(view: View) -> list[Peer]:
+    return [peer for peer in view.holders if peer.leader and peer.leader == peer.name]
+
+
+def _last_one_without_data(conf: ControllerConf, *, held: bool) -> Wait:
+    return Wait(
+        "data",
+        f"cluster {conf.cluster_uuid} exists, but its data is not on this controller, the last one",
+        f"put the data back, or use {remedies.of(conf).recover}{'' if held else remedies.of(conf).found}",
+    )
+
+
+def _same_cluster(identity: Identity, conf: ControllerConf) -> bool:
+    """Return whether the configuration names the identity's cluster, or no cluster."""
+    return conf.cluster_uuid in ("", identity.cluster_uuid)
+
+
+def _stopped(view: View, conf: ControllerConf, identity: Identity) -> Action:
+    if conf.own_address is None:
+        return Wait("bind-address", *remedies.no_address(conf))
+    if identity.tentative is not None:
+        objection = identity.tentative.objection
+        return tentative_epoch.withdrawn(objection) if objection else Inquire(tentative_epoch.ASKING)
+    if not view.peers_asked:
+        return Wait("peers", "asking the other members whether a newer epoch exists")
+    if mixed := cluster_identity.start_problem(view, conf, identity):
+        return mixed
+    if restoring := tentative_epoch.wait_for_restored(view, identity):
+        return restoring
+    damaged = f"the node cannot start on its data: {view.disk.damage}" if view.disk.damage else ""
+    if (damaged or view.disk.copied) and (led := _led_by_another(view, identity)):
+        return PutAside(f"{damaged or copied_data.COPY}; the others have a leader", led[0].leader)
+    if damaged:
+        return Wait("data", damaged, f"start the other members; if they are gone, use {_recover(view)} --salvage")
+    if identity.state == "joining":
+        joining = _join(view, conf, resuming=True)
+        if isinstance(joining, Join):
+            return joining
+        # Start anyway: this node may be a voter already, and the others may need its vote to elect a leader.
+        reason = f"starts, to complete its joining later: {joining.reason}"
+    else:
+        reason = f"starts on the data of {identity.name}, epoch {identity.epoch}"
+    # Do not start if a later epoch exists: this node's vote could help the old epoch's voters to elect a leader on
+    # abandoned data. If they have a leader already, the vote changes nothing, so this node may start.
+    if (later := epochs.later_epoch(conf, identity)) and not _led_by_another(view, identity):
+        return Wait("epoch", later, f"start a controller of that epoch; if none is left, go on with {_recover(view)}")
+    wait = after_reboot.wait(view, identity)
+    if wait is None and view.disk.copied:
+        return epochs.rival_notice(view, identity) or copied_data.decide(view, conf, identity)
+    return wait or Start(reason)
+
+
+def _led_by_another(view: View, identity: Identity) -> list[Peer]:
+    """Return the peers in this node's epoch that follow a leader other than this node.
+
+    A peer that still names this node as its leader does not count: it has not yet noticed that this node has stopped.
+    """
+    return [p for p in view.holders if p.leader not in ("", identity.name) and p.epoch == identity.epoch]
+
+
+def _nothing_here(view: View, conf: ControllerConf) -> Action:
+    """Decide for a controller that has neither identity nor data."""
+    me = conf.controller_id
+    if conf.own_address is None:
+        return Wait("bind-address", *remedies.no_address(conf))
+    if not conf.cluster_uuid or not conf.bootstrap_controller:
+        return Wait("cluster-uuid", "the charm's leader has not committed yet which cluster this is and who founds it")
+    if not view.peers_asked:
+        return Wait("peers", "asking the other controllers whether the cluster exists")
+    held = conf.cluster_uuid in view.disk.held
+    if conf.bootstrap_controller == me and not conf.bootstrapped and not held and not view.holders:
+        return Bootstrap(f"the configuration names controller {me} to found cluster {conf.cluster_uuid}")
+    if not conf.others:
+        if conf.bootstrapped or held:
+            return _last_one_without_data(conf, held=held)
+        if conf.bootstrap_controller != me:
+            return Wait(
+                "join", f"controller {conf.bootstrap_controller} is to found the cluster and has no address yet"
+            )
+    return _join(view, conf, resuming=False)
+
+
+def _join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
+    holders = [p for p in view.holders if p.superseded is None]
+    members = holders if resuming else cluster_identity.to_join(conf, holders)
+    if isinstance(members, Wait):
+        return members
+    if not members:
+        if mixed := cluster_identity.notice(view):
+            return mixed
+        if distrusted := ", ".join(p.controller_id for p in view.peers if p.distrusted):
+            reason = f"this controller reaches controller {distrusted}, but a certificate is refused"
+            return Wait("join", reason, remedies.of(conf).trust)
+        silent = ", ".join(p.controller_id for p in view.peers if not p.answers)
+        if conf.cluster_uuid in view.disk.held and not resuming:
+            remedy = (
+                f"start one of the others; if all have put their data aside, use {_recover(view)} with those folders"
+            )
+        elif conf.bootstrapped:
+            remedy = f"start one of the others{'' if resuming else remedies.of(conf).found}"
+        else:
+            remedy = "the founding controller must run; see its status"
+        told = f" (no answer from {silent})" if silent else ""
+        return Wait("join", f"no member of cluster {conf.cluster_uuid} answers yet{told}", remedy)
+    newest = max((p.epoch for p in members if p.epoch is not None), key=lambda e: e.number, default=None)
+    rivals = [p for p in members if epochs.rival_of(newest, p.epoch)]
+    if rivals:
+        return Wait(
+            "epoch",
+            f"the members are in rival epochs, {newest} and {rivals[0].epoch}",
+            f"decide which data counts, with {_recover(view)}",
+        )
+    for peer in members:
+        if peer.leader and peer.epoch is not None and peer.epoch == newest:
+            verb = "resumes joining" if resuming else "joins"
+            return Join(peer.leader, f"{verb} cluster {conf.cluster_uuid} through its leader {peer.leader}")
+    names = ", ".join(p.controller_id for p in members)
+    remedy = "revive the other members" + ("" if conf.application else "; if this member had data, mount its disk")
+    return Wait("join", f"no leader among the members that answer: controller {names}", remedy)
+
+
+def _running(view: View, conf: ControllerConf, identity: Identity, running: Running) -> Action:
+    if identity.state == "joining":
+        return _join(view, conf, resuming=True)
+    if running.removed_by:
+        if conf.controller_id in conf.departed or conf.own_address is None:
+            return Wait("removed", f"{identity.name} was removed from the cluster", remedies.of(conf).after_removal)
+        named = f"the configuration still names controller {conf.controller_id}"
+        return PutAside(f"{identity.name} was removed from the cluster; {named}", running.removed_by)
+    if running.out_of_reach and (led := _led_by_another(view, identity)):
+        leader = led[0].leader
+        return Join(leader, f"{identity.name} is so far behind that it copies the data of {leader}", anew=True)
+    if (running.leader or running.silent_seconds < view.hold_seconds) and (split := _split(view, conf, identity)):
+        return Serve(split.reason, split, is_split=True)
+    if running.leader:
+        notice = epochs.rival_notice(view, identity) or cluster_identity.notice(view)
+        if notice is None and (later := epochs.later_epoch(conf, identity)):
+            remedy = f"before all controllers are stopped at one time, decide which data counts, with {_recover(view)}"
+            notice = Wait("epoch", later, remedy)
+        return Serve(f"{identity.name} is a member; the leader is {running.leader}", notice)
+    if running.silent_seconds < view.hold_seconds:
+        # A node that does not answer may just be busy: a snapshot of 1,000 databases blocks libdqlite for two seconds.
+        return Serve(single_member.ELECTION if running.answers else "this controller's node is busy, and answers later")
+    if not running.answers:
+        remedy = f"if this stays, see the log and restart {remedies.of(conf).process}"
+        return Wait("node", "this controller's node does not answer", remedy)
+    return single_member.go_on_alone(view, conf, identity, running)
+
+
+def _split(view: View, conf: ControllerConf, identity: Identity) -> Wait | None:
+    """Return a Wait if the listed members have two histories. The charm reports that in the unit's status instead."""
+    if conf.application:
+        return None
+    if rival := epochs.rival_notice(view, identity) or epochs.silent_rival_notice(view, identity):
+        return rival
+    is_foreign_led = any(view.peer(member).leader for member in view.foreign)
+    return cluster_identity.start_problem(view, conf, identity) if is_foreign_led else None

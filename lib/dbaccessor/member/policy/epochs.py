@@ -1,0 +1,50 @@
+"""Compares the epochs of the controllers. An epoch supersedes every epoch with a lower number."""
+
+from __future__ import annotations
+
+from dbaccessor import timing
+from dbaccessor.conf import ControllerConf
+from dbaccessor.member.policy import remedies
+from dbaccessor.member.policy.actions import Wait
+from dbaccessor.member.policy.situation import View
+from dbaccessor.state.identity import Epoch, Identity
+
+
+def newer_epoch(view: View, identity: Identity) -> Epoch | None:
+    """Return the newest epoch that any controller has reported, or None if it is not newer than this node's."""
+    heard = [e for p in view.peers if p.answers and p.same_cluster for e in (p.epoch, p.superseded)]
+    heard.append(view.heard_epoch)
+    newer = [e for e in heard if e is not None and e.number > identity.epoch.number]
+    return max(newer, key=lambda e: e.number, default=None)
+
+
+def later_epoch(conf: ControllerConf, identity: Identity) -> str | None:
+    """Return a sentence that names both epochs if controller.conf has a later epoch than this node, else None."""
+    if conf.db_epoch <= identity.epoch.number:
+        return None
+    return f"epoch {conf.db_epoch} was begun elsewhere, this node's data is of epoch {identity.epoch.number}"
+
+
+def rival_of(one: Epoch | None, other: Epoch | None) -> bool:
+    """Return whether the epochs are rivals: they have the same number, but different tags, so neither is newer."""
+    return one is not None and other is not None and one.number == other.number and one.tag != other.tag
+
+
+def rival_notice(view: View, identity: Identity) -> Wait | None:
+    """Return a Wait if any peer is in a rival epoch: the cluster has split, and an operator must pick one part."""
+    for peer in view.holders:
+        if rival_of(identity.epoch, peer.epoch):
+            return Wait(
+                "epoch",
+                f"controller {peer.controller_id} and this one are in rival epochs {peer.epoch} and {identity.epoch}",
+                f"decide which data counts, with {remedies.of(view.conf).recover}",
+            )
+    return None
+
+
+def silent_rival_notice(view: View, identity: Identity) -> Wait | None:
+    """Return a Wait if a peer was in a rival epoch a moment ago. A few missed answers do not end a split."""
+    for peer in view.peers:
+        if rival_of(identity.epoch, peer.last_epoch) and (peer.silent_seconds or 0) < timing.ABSENT_SECONDS:
+            return Wait("epoch", *remedies.split(view.conf, [peer.controller_id]))
+    return None

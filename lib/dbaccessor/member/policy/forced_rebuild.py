@@ -1,0 +1,131 @@
+"""Decides whether an operator may make one node the only member, although the configuration names others. Pure.
+
+This is for a cluster that has lost its quorum and has several controllers left (docs/how-to/recover.md).
+`force` skips two checks: whether a later epoch was begun elsewhere, and whether the silent voters could be a quorum.
+The operator then guarantees that the silent controllers are off.
+"""
+
+from __future__ import annotations
+
+from dbaccessor.dqlite import quorum
+from dbaccessor.member.policy import remedies
+from dbaccessor.member.policy.actions import Reconfigure
+from dbaccessor.member.policy.epochs import later_epoch, newer_epoch, rival_notice
+from dbaccessor.member.policy.situation import Running, View
+from dbaccessor.state.identity import Identity, controller_of
+from dbaccessor.support import natural_order
+
+
+def plan(view: View, voters: frozenset[str], *, force: bool) -> Reconfigure | str:
+    """Return the action, or one sentence that says why not and what to do instead.
+
+    `voters` are the raft names of the voters in this node's own log.
+    """
+    identity, running, told = view.disk.identity, view.running, remedies.of(view.conf)
+    if identity is None or identity.state != "member" or identity.superseded is not None:
+        return "this node is no member of a cluster: choose one that is"
+    if running is None or not running.answers:
+        return f"the node of this controller does not run; {told.status} says why, {told.recover} works without it"
+    if running.leader:
+        return f"the cluster has a quorum: the leader is {running.leader}"
+    if running.silent_seconds < view.hold_seconds:
+        return f"no leader for {running.silent_seconds:.1f} s only; ask again after {view.hold_seconds:g} s"
+    later = "" if view.conf is None else later_epoch(view.conf, identity)
+    refusal = (
+        _other_epoch_or_leader(view, identity)
+        or _no_voter(running.role, identity, voters)
+        or _is_behind(view, identity, running)
+        or _voters_suffice(view, identity, voters)
+    )
+    if not refusal and later and not force:
+        refusal = (
+            f"{later}: what was written there would be given up. Start a controller of that epoch, or compare the"
+            f" members' data with {told.recover}; if you know that none is left, do it with {told.force}"
+        )
+    if refusal := refusal or ("" if force else _silent_majority(view, identity, voters)):
+        return refusal
+    others = tuple(n for n in view.members if controller_of(n) != identity.controller_id)
+    word = "by force, on the operator's word that the silent controllers are off" if force else "on the operator's word"
+    gives_up = f"{later}, and what was written there is given up" if later else ""
+    return Reconfigure(others, f"rebuild-cluster {word}", gives_up)
+
+
+def _other_epoch_or_leader(view: View, identity: Identity) -> str | None:
+    for peer in view.holders:
+        if peer.leader:
+            follows = f"controller {peer.controller_id} follows {peer.leader}"
+            return f"the cluster has a quorum: {follows}; mend the path to it"
+    if newer := newer_epoch(view, identity):
+        # Refuse, because a rebuild here could begin an epoch with the same number as `newer`. The worker is about to
+        # put this node's data aside anyway.
+        data = f"this node's data, of epoch {identity.epoch}"
+        return f"epoch {newer} exists: {data}, is put aside now, and the node joins it"
+    rival = rival_notice(view, identity)
+    return None if rival is None else f"{rival.reason}: {rival.remedy}"
+
+
+def _no_voter(role: str, identity: Identity, voters: frozenset[str]) -> str | None:
+    if role != "voter":
+        return f"this node is a {role or 'node of unknown role'}: choose one that was a voter"
+    # Check the log as well as `role`: if the log does not list this node as a voter, its list of voters may be stale.
+    return None if identity.name in voters else "this node's own log names it no voter: choose one that was a voter"
+
+
+def _is_behind(view: View, identity: Identity, running: Running) -> str | None:
+    """Return a refusal if any member may have a newer log, even if its node is stopped."""
+    told = remedies.of(view.conf)
+    same_epoch = [p for p in view.holders if p.epoch == identity.epoch and p.superseded is None]
+    for peer in same_epoch:
+        if peer.last.index or peer.empty:
+            continue
+        if peer.running:
+            return f"controller {peer.controller_id} has not told yet where its log ends; ask again in a few seconds"
+        return (
+            f"controller {peer.controller_id} has data of this cluster, its node does not run, and it has not told"
+            f" where its log ends: ask again in a few seconds; if this stays, get that node to run ({told.status} there"
+            " says why not), or, to give up the writes that only it has, stop"
+            f" {told.process} there and do it with {told.force}"
+        )
+    newest = max(same_epoch, key=lambda p: (p.last, p.running), default=None)
+    if newest is None or newest.last <= running.last:
+        return None
+    sentence = f"controller {newest.controller_id} has a newer log ({newest.last}; here {running.last})"
+    if newest.running:
+        return f"{sentence}: run it on controller {newest.controller_id}"
+    return (
+        f"{sentence}, and its node does not run: get that node to run ({told.status} there says why not), or use"
+        f" {told.recover} with its directory"
+    )
+
+
+def _voters_suffice(view: View, identity: Identity, voters: frozenset[str]) -> str | None:
+    """Return a refusal if the voters that answer are a quorum: they can elect a leader by themselves."""
+    alive = {p.controller_id for p in view.holders if p.running and p.epoch == identity.epoch}
+    answering = [v for v in voters if v == identity.name or controller_of(v) in alive]
+    if len(answering) < quorum.quorum(len(voters)):
+        return None
+    return f"{len(answering)} of {len(voters)} voters answer, which is a quorum: they elect a leader by themselves"
+
+
+def _silent_majority(view: View, identity: Identity, voters: frozenset[str]) -> str | None:
+    """Return a refusal if the silent voters could be a quorum without the others.
+
+    The quorum is computed for one voter fewer than `voters`, because a leader among the silent voters may have demoted
+    a voter (even this node) without this node's knowledge. So in a cluster of two voters, one silent voter is enough
+    for a refusal.
+    """
+    departed = view.conf.departed if view.conf is not None else ()
+    others = {controller_of(v) for v in voters} - {identity.controller_id, *departed}
+    silent = natural_order.sort(i for i in others if not view.peer(i).answers)
+    if not silent or len(silent) < quorum.quorum(len(voters) - 1):
+        return None
+    told = remedies.of(view.conf)
+    if len(silent) == 1:
+        return (
+            f"controller {silent[0]} does not answer, and may have gone on alone: revive it, or, if you know that it is"
+            f" off, do it with {told.force}"
+        )
+    return (
+        f"controllers {', '.join(silent)} do not answer, and together they would be a quorum: revive one of them, or,"
+        f" if you know that all of them are off, do it with {told.force}"
+    )

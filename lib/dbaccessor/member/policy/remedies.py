@@ -1,0 +1,200 @@
+"""The texts that tell an operator which controllers do not answer, and how to fix a problem. Pure.
+
+There are three sets of remedies, and `of` chooses one by the writer of controller.conf. `UNIT` is for units of the
+charm, and names what to do with Juju and hactl. `SERVICE` is for programs that call `ownconf.write`, and names
+functions of `dbaccessor`. `MEMBER` is for `dbaccessor.connect` and `serve`, and names only their arguments and the
+command `dbaccessor`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from dbaccessor.conf import ControllerConf
+from dbaccessor.support import natural_order
+
+_ABSENT: Final = {
+    "restart": "is restarting",
+    "hold": "is stopped on purpose",
+    "stop": "does not answer: it was shut down, and may be restarting",
+}
+
+_COMPARE_AUTHORITIES: Final = "on both machines, compare the clock, and the authorities in ca.pem"
+
+# What replaces each command of `dbaccessor` under the charm.
+JUJU_COMMANDS: Final = {
+    "add-member": "juju add-unit",
+    "remove-member": "juju remove-unit",
+    "replace-member": "juju remove-unit --force, and then juju add-unit",
+    "rebuild": "juju run UNIT rebuild-cluster",
+}
+
+
+@dataclass(frozen=True)
+class Remedies:
+    """Phrases for advice to operators. `process` names what to stop and start, `status` the command for details."""
+
+    process: str
+    status: str
+    conf: str
+    address: str
+    newer_conf: str
+    after_leaving: str
+    after_removal: str
+    gone: str
+    gone_with_quorum: str
+    rebuild: str
+    force: str
+    recover: str
+    grow: str
+    spread: str
+    trust: str
+    found: str  # Added to another remedy if this controller has never had data of the cluster.
+
+    def revive(self, silent: Iterable[str], *, has_quorum: bool) -> str:
+        return f"revive controller {', '.join(silent)}, or {self.gone_with_quorum if has_quorum else self.gone}"
+
+
+UNIT: Final = Remedies(
+    process="controllerd",
+    status="hactl status",
+    conf="see juju status",
+    address="see the unit's status: if it is blocked, it names the binding to give",
+    newer_conf="wait for the charm to publish a newer one",
+    after_leaving="remove this unit",
+    after_removal="remove this unit's service",
+    gone="remove the units that are gone for good",
+    gone_with_quorum="remove the units that are gone for good",
+    rebuild="choose the unit to go on with and use its action rebuild-cluster",
+    force="force=true",
+    recover="hactl recover",
+    grow="add units until there are three",
+    spread="use three zones",
+    trust=_COMPARE_AUTHORITIES,
+    found="; if no data is left, add a unit and remove the old ones: the new unit starts a new cluster",
+)
+SERVICE: Final = Remedies(
+    process="the process",
+    status="DbAccessor.status()",
+    conf="see ownconf.write",
+    address="name its address: ownconf.write",
+    newer_conf="if no other controller is left, call DbAccessor.rebuild, or use dbaccessor recover",
+    after_leaving="end this process; with an empty state directory it may join again",
+    after_removal="end this process for good",
+    gone="list the lost controllers as departed",
+    gone_with_quorum="list the lost controllers as departed",
+    rebuild="choose the controller to go on with and call DbAccessor.rebuild there",
+    force="force=True",
+    recover="dbaccessor recover",
+    grow="add members until there are three",
+    spread="use three failure domains",
+    trust=_COMPARE_AUTHORITIES,
+    found="; if this cluster has never existed, delete the founder's controller.conf and start it again, with"
+    " found=True if it calls ownconf.write",
+)
+MEMBER: Final = Remedies(
+    process="the member",
+    status="dbaccessor status",
+    conf="start the member with its own address and directory",
+    address="list its address in `members`",
+    newer_conf="if no other member is left, use dbaccessor rebuild or dbaccessor recover",
+    after_leaving="stop this member; with an empty state directory it may join again",
+    after_removal="stop it for good; or run dbaccessor add-member on another member, and take it out of `departed`",
+    gone="switch the lost machines off, and go on without them: dbaccessor rebuild",
+    gone_with_quorum="use dbaccessor replace-member or remove-member for a machine that is gone for good",
+    rebuild="choose the member to go on with, and run dbaccessor rebuild there",
+    force="--force",
+    recover="dbaccessor recover",
+    grow="add members until there are three: dbaccessor add-member",
+    spread="use three failure domains",
+    trust="give both members the same authority.json as `secret`, and compare their clocks",
+    found="; a new cluster begins when all members run with the same `members`, `cluster` and `secret`, and the one"
+    " with the lowest id was started with an empty directory",
+)
+
+
+def silence(
+    conf: ControllerConf | None, silent: Collection[str], absences: Mapping[str, str] = {}, *, has_quorum: bool = True
+) -> tuple[str, str]:
+    """Return what is wrong if these controllers do not answer, and the remedy, "" if there is none.
+
+    A controller whose unit is being removed cannot be revived, so it is named only if no other controller is silent.
+    """
+    leaving = (*conf.departed, *conf.leaving) if conf is not None else ()
+    staying = natural_order.sort(i for i in silent if i not in leaving)
+    if missing := [i for i in staying if not absences.get(i)]:
+        verb = "does" if len(missing) == 1 else "do"
+        return f"controller {', '.join(missing)} {verb} not answer", of(conf).revive(missing, has_quorum=has_quorum)
+    if staying:
+        units = conf.units if conf is not None else {}
+        held = " ".join(units.get(i, "UNIT") for i in staying if absences[i] == "hold")
+        problem = "; ".join(f"controller {i} {_ABSENT.get(absences[i], _ABSENT['stop'])}" for i in staying)
+        return problem, f"to start it: juju run {held} start-service" if held else ""
+    verb = "is" if len(silent) == 1 else "are"
+    return f"controller {', '.join(natural_order.sort(silent))} {verb} being removed", ""
+
+
+def no_quorum(
+    conf: ControllerConf | None, silent: Collection[str], members: Collection[str], absences: Mapping[str, str] = {}
+) -> tuple[str, str]:
+    """Return a problem and its remedy, for a cluster that has no quorum because `silent` controllers do not answer.
+
+    A silent controller that is not in `members` has not joined yet, so it is reported as starting, not as failed.
+    """
+    if not silent:
+        return "no quorum, though every controller that was not removed answers", of(conf).rebuild
+    if lost := [i for i in silent if i in members]:
+        reason, remedy = silence(conf, lost, absences, has_quorum=False)
+        return f"no quorum: {reason}", remedy
+    verb = "has" if len(silent) == 1 else "have"
+    return f"no quorum until controller {', '.join(natural_order.sort(silent))} {verb} started", ""
+
+
+def split(conf: ControllerConf | None, rivals: Sequence[str]) -> tuple[str, str]:
+    """Return the problem and the remedy if these controllers are in a rival epoch."""
+    verb = "is" if len(rivals) == 1 else "are"
+    problem = f"the cluster has split: controller {', '.join(rivals)} {verb} in a rival epoch"
+    return problem, f"stop the writers, and decide which data counts, with {of(conf).recover}"
+
+
+def critical_domains(conf: ControllerConf | None, domains: Sequence[str]) -> str | None:
+    """Return the advice for a cluster that loses its quorum with any one of these failure domains; None for none."""
+    return f"losing zone {' or '.join(domains)} stops writes: {of(conf).spread}" if domains else None
+
+
+def awaited(conf: ControllerConf | None, members: Collection[str]) -> str | None:
+    """Return the advice for a member of `connect` or `serve` that lists more than these members; None for none."""
+    if conf is None or of(conf) is not MEMBER or not (missing := conf.db_bind_addresses.keys() - {*members}):
+        return None
+    named = ", ".join(natural_order.sort(missing))
+    if len(missing) > 1:
+        problem = f"members {named} are listed, but have not joined"
+        return f"{problem}: if they run, see their status; otherwise start them, or use dbaccessor remove-member"
+    problem = f"member {named} is listed, but has not joined"
+    return f"{problem}: if it runs, see its status; otherwise start it, or use dbaccessor remove-member"
+
+
+def instead_of(command: str, conf: ControllerConf) -> str | None:
+    """Return what to do in place of one of `JUJU_COMMANDS`, None if that command works for this member."""
+    if conf.application:
+        return f"Juju manages these members, so use {JUJU_COMMANDS[command]}"
+    if conf.changes is not None:
+        return None
+    return "upgrade the program if it calls connect; otherwise have it call " + (
+        "DbAccessor.rebuild" if command == "rebuild" else "ownconf.write with the new list, on every member"
+    )
+
+
+def no_address(conf: ControllerConf) -> tuple[str, str]:
+    me = conf.controller_id
+    if me in conf.departed:
+        return f"controller {me} was removed from the cluster", of(conf).after_removal
+    return f"the configuration (generation {conf.generation}) gives controller {me} no address", of(conf).address
+
+
+def of(conf: ControllerConf | None) -> Remedies:
+    if conf is None or conf.application:
+        return UNIT
+    return SERVICE if conf.changes is None else MEMBER

@@ -1,0 +1,183 @@
+"""Decides whether a node that has lost its leader makes itself the only member (rule 2 of `policy.decide`). Pure."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dbaccessor.conf import ControllerConf
+from dbaccessor.dqlite.raft.disk_log import NO_ENTRY, LastEntry
+from dbaccessor.member.policy import cluster_identity, epochs, remedies, witnesses
+from dbaccessor.member.policy.actions import Reconfigure, Wait
+from dbaccessor.member.policy.situation import Peer, Running, View
+from dbaccessor.state.identity import Identity, controller_of
+from dbaccessor.support import natural_order
+
+ELECTION: Final = "no leader; an election may be under way"
+# Wait this many times `hold_seconds` for an election before raft counts as stuck. After a partition, several can fail.
+_ELECTION_HOLDS = 4
+
+
+def go_on_alone(view: View, conf: ControllerConf, identity: Identity, running: Running) -> Reconfigure | Wait:
+    """Return Reconfigure if this node may become the only member, or else a Wait with the first reason why not.
+
+    The reason never includes a duration, because every change of its text triggers a charm hook
+    (`member.policy.headline`).
+    """
+    others = tuple(n for n in view.members if controller_of(n) != identity.controller_id)
+    if reason := _why_only_this_node_votes(view, conf, identity, running):
+        return Reconfigure(others, f"no leader; {reason}")
+    missing = (
+        _leader_or_rival(view, identity)
+        or _election(view, identity, running)
+        or _configuration_names_others(view, conf)
+        or _members_not_silent(view, others)
+        or _log_may_be_old(conf, identity, running)
+    )
+    if missing is not None:
+        return missing
+    if not others:
+        remedy = f"see the log and restart {remedies.of(conf).process}"
+        return Wait("leader", "no leader, though this node is the only member", remedy)
+    reason = f"generation {conf.generation} names only this controller; {', '.join(others)} silent for the hold time"
+    return Reconfigure(others, f"no leader; {reason}")
+
+
+def _why_only_this_node_votes(view: View, conf: ControllerConf, identity: Identity, running: Running) -> str | None:
+    """If there are two voters and the other one can never vote again, return why. Return None in all other cases.
+
+    docs/explanation/failover.md describes the two cases, and says why no write is lost.
+    """
+    other = view.peer(controller_of(running.co_voter))
+    if conf.own_address is None or _leader_or_rival(view, identity) or _behind(conf, identity, running):
+        return None
+    if witnesses.has_no_entries(other, view):
+        reason = f"controller {other.controller_id} no longer has the data of {running.co_voter}, the other voter"
+    elif other.name == running.co_voter and other.votes is False and other.running and _is_older(other, view):
+        reason = f"{running.co_voter} does not know that it is a voter, and its log is older than this node's"
+    else:
+        return None
+    thirds = {controller_of(name) for name in view.members} - {conf.controller_id, other.controller_id}
+    harmless = all(
+        witnesses.has_no_entries(p, view) or _is_older(p, view) or _is_gone(p, view) for p in map(view.peer, thirds)
+    )
+    return reason if harmless else None
+
+
+def _is_older(peer: Peer, view: View) -> bool:
+    """Return whether `peer` answers, is in this node's epoch, and has an older log than this node."""
+    identity, running = view.disk.identity, view.running
+    same_epoch = peer.answers and peer.same_cluster and identity is not None and peer.epoch == identity.epoch
+    return same_epoch and peer.superseded is None and running is not None and NO_ENTRY < peer.last < running.last
+
+
+def _is_gone(peer: Peer, view: View) -> bool:
+    """Return whether `peer` was removed for good and is silent.
+
+    Silence alone is not enough: the peer might still be running, as a cluster of its own.
+    """
+    departed = view.conf is not None and peer.controller_id in view.conf.departed
+    return departed and not peer.answers and (peer.silent_seconds or 0.0) >= view.hold_seconds
+
+
+def _leader_or_rival(view: View, identity: Identity) -> Wait | None:
+    """Return a Wait if any peer follows a leader, or is in a rival epoch."""
+    for peer in view.holders:
+        if peer.leader:
+            return Wait("leader", f"no leader here, but controller {peer.controller_id} follows {peer.leader}")
+    return epochs.rival_notice(view, identity)
+
+
+def _election(view: View, identity: Identity, running: Running) -> Wait | None:
+    """Return a Wait if the nodes of all members run in this node's epoch, so that they can soon elect a leader."""
+    others = {controller_of(name) for name in view.members} - {identity.controller_id}
+    run = {peer.controller_id for peer in view.holders if peer.running and peer.epoch == identity.epoch}
+    soon = running.silent_seconds < _ELECTION_HOLDS * view.hold_seconds
+    return Wait("leader", ELECTION) if soon and others and others <= run else None
+
+
+def _configuration_names_others(view: View, conf: ControllerConf) -> Wait | None:
+    """Return a Wait unless controller.conf shows that no other controller can hold data (witness 1 in `decide`).
+
+    The file must give this controller an address, be newer than the last join, and name no peer that may have data.
+    """
+    if conf.own_address is None:
+        remedy = remedies.no_address(conf)[1]
+        return Wait("leader", "no leader, and the configuration gives this controller no address", remedy)
+    named = {*conf.others, *conf.db_unresolved, *_not_known_to_have_left(view, conf)} - {conf.controller_id}
+    if not all(witnesses.has_no_entries(view.peer(i), view) for i in named):
+        if mixed := cluster_identity.notice(view):
+            return mixed
+        # The message also lists silent peers that are missing from the configuration, unless they have departed.
+        asked = named | {p.controller_id for p in view.peers} - set(conf.departed)
+        silent = [i for i in asked if not view.peer(i).answers]
+        if not silent and (doubt := witnesses.doubt(view, named)):
+            return Wait("leader", f"no quorum: {doubt}", witnesses.REMEDY)
+        members, absences = [controller_of(name) for name in view.members], {i: view.peer(i).absence for i in silent}
+        return Wait("leader", *remedies.no_quorum(conf, silent, members, absences))
+    # Require a configuration newer than the last join, or it might omit the controller that joined. Accept the same
+    # generation if the configuration names all controllers that joined in it: they have no data, as checked above.
+    names_all = bool(view.recorded_by) and set(view.recorded_by) <= conf.others.keys()
+    if conf.generation < (view.recorded_generation if names_all else view.recorded_generation + 1):
+        return Wait(
+            "leader",
+            f"no leader; the configuration (generation {conf.generation}) is not newer than the last join"
+            f" (generation {view.recorded_generation})",
+            remedies.of(conf).newer_conf,
+        )
+    return None
+
+
+def _not_known_to_have_left(view: View, conf: ControllerConf) -> set[str]:
+    """Return the members that count although the file of `connect` or `serve` may omit them.
+
+    `members` need not name a member that a command has added. So a file that was made anew proves no removal.
+    """
+    return set() if conf.changes is None else set(map(controller_of, view.members)) - set(conf.departed)
+
+
+def _members_not_silent(view: View, others: tuple[str, ...]) -> Wait | None:
+    """Return a Wait if any other member, past or present, may still serve this cluster (witness 2 in `decide`).
+
+    A member does not serve if it has been silent for the hold time, has no data of this cluster, or gave up its epoch.
+    """
+    for name in others:
+        peer = view.peer(controller_of(name))
+        if peer.answers and not witnesses.shows_no_entries(peer) and peer.superseded is None:
+            return Wait(
+                "leader",
+                f"no leader; controller {peer.controller_id} is removed but still answers with data of this cluster",
+                f"stop {remedies.of(view.conf).process} on controller {peer.controller_id}",
+            )
+        if not peer.answers and peer.silent_seconds is None:
+            remedy = f"if this stays, use {remedies.of(view.conf).recover}"
+            return Wait("leader", f"no leader; member {name} could not be asked yet", remedy)
+        if not peer.answers and (peer.silent_seconds or 0.0) < view.hold_seconds:
+            return Wait("leader", f"no leader; member {name} has not been silent for long enough")
+    return None
+
+
+def _log_may_be_old(conf: ControllerConf, identity: Identity, running: Running) -> Wait | None:
+    """Return a Wait if anything suggests that this node's log is not the newest (witness 3 in `decide`)."""
+    behind = _behind(conf, identity, running)
+    remedy = f"compare the members' data with {remedies.of(conf).recover}"
+    return Wait("leader", f"no leader; {behind}", remedy) if behind else None
+
+
+def _behind(conf: ControllerConf, identity: Identity, running: Running) -> str | None:
+    """Return a reason to doubt that this node's log is the newest, or None if there is none."""
+    if running.role != "voter":
+        return f"this node is a {running.role or 'node of unknown role'}, whose log may be old or empty"
+    if 0 < conf.db_epoch < identity.epoch.number:
+        return None  # `conf` describes the log of an earlier epoch, which cannot be ahead of this epoch's log.
+    if later := epochs.later_epoch(conf, identity):
+        return later  # The logs cannot be compared, because raft's terms restart in each epoch.
+    own, newest = running.last, LastEntry(conf.db_last_term, conf.db_last_index)
+    # This node must be in `db_voters`, unless its log is newer than that report: then it was promoted afterwards.
+    if conf.db_voters and conf.controller_id not in conf.db_voters and not (newest.term and own > newest):
+        return f"the newest known voters were {', '.join(natural_order.sort(conf.db_voters))}, not this controller"
+    # Every voter has entries, so NO_ENTRY means here that a newer libdqlite wrote the log in an unknown format.
+    if own == NO_ENTRY:
+        return "the end of this node's log is not known"
+    if conf.db_voters and not newest.term:
+        return "the end of the newest log is not known"
+    return f"this node's log ends at {own}, the newest known one at {newest}" if own < newest else None

@@ -1,0 +1,129 @@
+"""The input of `member.policy.decide`: configuration, disk, local node and peers, as frozen values."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from dbaccessor.conf import ControllerConf
+from dbaccessor.dqlite.raft.disk_log import NO_ENTRY, LastEntry
+from dbaccessor.state.identity import Epoch, Identity
+
+
+@dataclass(frozen=True)
+class Disk:
+    """What the state directory contains.
+
+    - `marked_id`: the Dqlite id for which the data directory was created
+    - `copied`: the data directory is not the one that was created for this identity, or has lost its marker
+    - `last`: where the log of the stopped node ends; unknown until the node has been stopped for `View.hold_seconds`
+    - `damage`: why libdqlite refused to start on the data, or what is missing in a copy
+    - `held`: the clusters of which this controller once had data
+    """
+
+    identity: Identity | None = None
+    marked_id: int | None = None
+    has_files: bool = False
+    copied: bool = False
+    last: LastEntry = NO_ENTRY
+    damage: str = ""
+    held: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class Running:
+    """The local node, if it runs.
+
+    - `answers`: it has just reported its leader and its members
+    - `silent_seconds`: for how long it has reported no leader, without a break
+    - `last`: where its log ends; known once the node has had no leader for `View.hold_seconds`
+    - `removed_by`: the leader that has been reporting for `View.hold_seconds` that this node is not a member, or ""
+    - `co_voter`: the raft name of the other voter if this node's log names two voters, this node included; else ""
+    - `out_of_reach`: the node lacks more of the leader's data than libdqlite can send
+    """
+
+    role: str = ""
+    leader: str = ""
+    silent_seconds: float = 0.0
+    last: LastEntry = NO_ENTRY
+    answers: bool = True
+    removed_by: str = ""
+    co_voter: str = ""
+    out_of_reach: bool = False
+
+
+@dataclass(frozen=True)
+class Peer:
+    """What is known about another controller.
+
+    - `silent_seconds`: for how long it has been unreachable without a break. None if it was never asked
+    - `holds_data`: None while it does not answer
+    - `last`: where its log ends, whether its node runs or not; unknown (index 0) while it has a leader
+    - `empty`: its node has no vote and no log entries: it is a spare, or the leader has not added it yet
+    - `name`: its node's raft name
+    - `votes`: whether it is a voter according to its own log; None if the log does not say
+    - `copied`: its data directory is a copy, so its node does not start in this epoch
+    - `gave_up_data`: it has no identity, and its disk records that it gave up its data of this cluster
+    - `absence`: what it announced before it went silent (`dbaccessor.status.Absence`). This only words the status
+    - `distrusted`: it runs, but one of the two refuses the other's certificate. This too only words the status
+    - `last_epoch`: its epoch of this cluster before it went silent; None if it has provably stopped
+    - `tentative_epoch`: the epoch that it wants to announce, after a restore
+    """
+
+    controller_id: str
+    answers: bool = False
+    silent_seconds: float | None = None
+    holds_data: bool | None = None
+    same_cluster: bool = False
+    leader: str = ""
+    epoch: Epoch | None = None
+    superseded: Epoch | None = None
+    running: bool = False
+    last: LastEntry = NO_ENTRY
+    empty: bool = False
+    name: str = ""
+    votes: bool | None = None
+    copied: bool = False
+    gave_up_data: bool = False
+    absence: str = ""
+    distrusted: bool = False
+    last_epoch: Epoch | None = None
+    tentative_epoch: Epoch | None = None
+
+
+@dataclass(frozen=True)
+class View:
+    conf: ControllerConf | None
+    # What is wrong with the configuration file. This matters only if there has never been a good file.
+    conf_problem: str | None = None
+    disk: Disk = field(default_factory=Disk)
+    running: Running | None = None
+    peers: tuple[Peer, ...] = ()
+    # The raft names of all members of this epoch that this node has ever known, itself included.
+    members: tuple[str, ...] = ()
+    # The controllers that have connected to this node and are in the same epoch, but that this node does not know.
+    strangers: frozenset[str] = frozenset()
+    # The listed controllers whose last answer, however old, showed the data of another cluster with the same name.
+    foreign: frozenset[str] = frozenset()
+    # The controllers that were added to the list while this node had data, and have not answered since.
+    unheard: frozenset[str] = frozenset()
+    # The newest epoch of this cluster that any controller has reported, if it is newer than this node's.
+    heard_epoch: Epoch | None = None
+    # The highest generation of the configuration that another member recorded when it joined.
+    recorded_generation: int = 0
+    recorded_by: tuple[str, ...] = ()  # The controllers that recorded `recorded_generation`, () if unknown.
+    peers_asked: bool = True  # Whether this process has asked every known member at least once.
+    # False after a reboot, until a charm hook has run or the node has started (see `after_reboot`).
+    may_start: bool = True
+    # The raft names of all members, from the leader's list or, if no leader answers, from the stopped node's log.
+    # Used only while `may_start` is False.
+    last_members: tuple[str, ...] = ()
+    hold_seconds: float = 2.5
+
+    def peer(self, controller_id: str) -> Peer:
+        """Return what is known of a controller. If it was never asked, return a Peer that does not answer."""
+        return next((p for p in self.peers if p.controller_id == controller_id), Peer(controller_id))
+
+    @property
+    def holders(self) -> list[Peer]:
+        """Return the peers that answer and hold data of this cluster."""
+        return [p for p in self.peers if p.answers and p.same_cluster and p.holds_data]

@@ -1,0 +1,127 @@
+"""Decides whether a member may announce the epoch that a restore, an import or a recovery has given it. Pure.
+
+Every member that hears of the epoch gives up its data. So the epoch is *tentative* until the member has asked the
+others again at its start: the member names it only in a field that supersedes nothing, and its node does not run.
+
+Of two such members that reach each other, at most one announces its epoch. Each listens before it asks, so at least one
+sees the other. That one either gives way for good, or waits until the other has given way.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from dbaccessor.member.policy import cluster_identity, epochs
+from dbaccessor.member.policy.actions import PutAside, Supersede, Wait
+from dbaccessor.member.policy.situation import View
+from dbaccessor.state.identity import KEEP_OTHERS, Epoch, Identity, withdrawal
+from dbaccessor.support import natural_order
+
+TOPIC = "restore"
+ASKING = "asks the other members whether they still serve, before the restored data replaces theirs"
+
+
+@dataclass(frozen=True)
+class Other:
+    """A member that has answered with data of a cluster of this name. `backup` is as in its Identity."""
+
+    controller_id: str
+    epoch: Epoch
+    is_tentative: bool = False
+    is_foreign: bool = False
+    has_leader: bool = False
+    backup: str = ""
+
+
+@dataclass(frozen=True)
+class Announce:
+    reason: str = "no other member objects to the restored data"
+
+
+@dataclass(frozen=True)
+class Withdraw:
+    """Never announce the epoch. If the member merely waited, the others' next election would cost them their data."""
+
+    reason: str
+
+
+Verdict = Announce | Withdraw | PutAside | Supersede | Wait
+
+
+def judge(identity: Identity, others: Sequence[Other], doubt: str | None) -> Verdict:
+    """Return what becomes of the tentative epoch. `doubt` names a member that may serve, but has not answered."""
+    if yielding := _give_way(identity, others):
+        return yielding
+    if any(other.is_foreign and other.has_leader for other in others):
+        # Other imports wait for the serving member too. Naming one of them would hide which member has live writes.
+        others = [other for other in others if not (other.is_foreign and other.is_tentative)]
+    if objection := _objection(identity, others):
+        return Withdraw(objection)
+    for other in others:
+        if other.is_tentative:
+            reason = f"controller {other.controller_id} was restored too, and has not given way yet"
+            return Wait(TOPIC, reason, "if this stays, see its status")
+        if other.is_foreign and other.has_leader:
+            reason = f"controller {other.controller_id} already serves another cluster with the same name"
+            return Wait("cluster", reason, f"{KEEP_OTHERS}; or correct the list of members")
+        if other.is_foreign:
+            return cluster_identity.beside_foreign([other.controller_id])
+    if doubt is not None:
+        return Wait(TOPIC, doubt, "repair that, or repeat the restore or recovery with --force")
+    return Announce()
+
+
+def withdrawn(objection: str) -> Wait:
+    return Wait(TOPIC, *withdrawal(objection))
+
+
+def wait_for_restored(view: View, identity: Identity) -> Wait | None:
+    """Return a Wait if a restored member was started before every other node, and is still asking.
+
+    A silent machine delays it by ten seconds. If the others elected a leader meanwhile, it would have to withdraw.
+    """
+    if any(peer.running for peer in view.holders):
+        return None
+    for peer in view.holders:
+        epoch = peer.tentative_epoch
+        if epoch is not None and epoch.cluster_id == identity.epoch.cluster_id and epoch.number > identity.epoch.number:
+            reason = f"controller {peer.controller_id} has restored data, and still asks the other members"
+            return Wait(TOPIC, reason, "if this stays, see its status; to keep this member's data, stop that one")
+    return None
+
+
+def _give_way(identity: Identity, others: Sequence[Other]) -> PutAside | Supersede | None:
+    for other in others:
+        if not (other.is_tentative or other.is_foreign) and other.epoch.number > identity.epoch.number:
+            return Supersede(other.epoch, f"epoch {other.epoch} exists; the restored data is of {identity.epoch}")
+        # This loses no write: the node has never run on its data, and the other member began with the same.
+        is_same_backup = bool(identity.backup) and other.backup == identity.backup
+        if is_same_backup and (_goes_first(other, identity) or _serves_since_first_restore(other, identity)):
+            return PutAside(f"controller {other.controller_id} was restored from the same backup, and goes first")
+    return None
+
+
+def _serves_since_first_restore(other: Other, identity: Identity) -> bool:
+    """Return whether the other member serves, and is behind in number only because this one was restored repeatedly."""
+    first_number = None if identity.tentative is None else identity.tentative.first_number
+    return other.has_leader and first_number is not None and other.epoch.number >= first_number
+
+
+def _objection(identity: Identity, others: Sequence[Other]) -> str | None:
+    is_forced = identity.tentative is not None and identity.tentative.is_forced
+    for other in others:
+        if other.is_foreign and not other.is_tentative:
+            continue
+        if _goes_first(other, identity):
+            return f"controller {other.controller_id} has begun epoch {other.epoch} with other data"
+        if other.has_leader and not is_forced:
+            return f"controller {other.controller_id} still served in epoch {other.epoch} when this member started"
+    return None
+
+
+def _goes_first(other: Other, identity: Identity) -> bool:
+    """The higher epoch number goes first, then the epoch that is announced, and then the lower controller id."""
+    if not epochs.rival_of(identity.epoch, other.epoch):
+        return other.epoch.number > identity.epoch.number
+    return not other.is_tentative or natural_order.key(other.controller_id) < natural_order.key(identity.controller_id)

@@ -1,0 +1,1 @@
+"""The member's listening socket: admits callers, and copies Dqlite's bytes between the network and the node."""

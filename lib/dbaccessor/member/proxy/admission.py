@@ -1,0 +1,98 @@
+"""Decides whether to serve another controller, from its Hello and its certificate. Does no I/O.
+
+With TLS, the handshake has already refused every caller without a valid certificate
+(`dbaccessor.network.tls.tls_contexts`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+from dbaccessor.network.handshake import PURPOSES, Answer, Hello, newer_epoch
+from dbaccessor.network.tls.tls_contexts import Peer
+from dbaccessor.state.identity import controller_of
+
+_DEPARTED = "has departed for good"
+_RETIRED = "the authority that signed the certificate of"
+
+
+class Refusal(NamedTuple):
+    """Says why a caller is refused: in one word for the metrics, and in a sentence."""
+
+    label: str
+    reason: str
+
+
+def refusal(hello: Hello, own: Answer, peer: Peer | None = None, departed: Collection[str] = ()) -> Refusal | None:
+    """Return why the local node must not serve `hello`, or None if it may. `own` is the node's present Answer.
+
+    `peer` is the identity in the caller's certificate, None without TLS. With the purpose "identity", only a Hello that
+    contradicts the certificate is refused: nodes of different clusters or epochs must be able to ask each other, to
+    discover that they differ.
+    """
+    if peer is not None and (reason := _false_claim(hello, peer)) is not None:
+        return Refusal("identity", reason)
+    if hello.purpose not in PURPOSES:
+        return Refusal("purpose", "this version does not serve that purpose")
+    if hello.purpose == "identity":
+        return None
+    if hello.process in own.barred:
+        return Refusal("identity", f"another process runs controller {hello.controller_id}")
+    if hello.purpose == "raft" and not 0 < hello.dqlite_id < 1 << 64:
+        return Refusal("identity", "only nodes may use raft, and the caller does not say which node it is")
+    if not own.cluster_uuid or hello.cluster_uuid != own.cluster_uuid:
+        ours, theirs = own.cluster_uuid or "(none)", hello.cluster_uuid or "(none)"
+        return Refusal("cluster", f"this is a node of cluster {ours}, not of {theirs}")
+    if own.superseded is not None:
+        return Refusal("superseded", f"this node's data was superseded by epoch {own.superseded}")
+    if hello.epoch is None or own.epoch is None or hello.epoch != own.epoch:
+        return Refusal("epoch", f"this node is in epoch {own.epoch}, the caller in {hello.epoch}")
+    if hello.target and hello.target != own.name:
+        return Refusal("name", f"this node is {own.name}, not {hello.target}")
+    if not own.running:
+        return Refusal("not-running", "this node's database is not running")
+    return None if peer is None else departure(hello, own, peer, departed)
+
+
+def departure(hello: Hello, own: Answer, peer: Peer, departed: Collection[str]) -> Refusal | None:
+    """Return a Refusal if the caller is a controller that has left for good, or None if it may connect.
+
+    A controller has left for good if controller.conf lists it as departed, or if its certificate's authority was
+    replaced. But it may connect as long as raft lists it as a member, because the quorum that removes it may need its
+    vote. The certificate proves the controller id, but not the Dqlite id in the Hello. So raft must list a member with
+    both ids.
+    """
+    if not peer.retired and peer.controller_id not in departed:
+        return None
+    member = any(m.dqlite_id == hello.dqlite_id and controller_of(m.name) == peer.controller_id for m in own.members)
+    joins = hello.request is not None and hello.request.operation == "join"
+    if member and not joins:
+        return None
+    if peer.controller_id in departed:
+        return Refusal("lost", f"controller {peer.controller_id} {_DEPARTED}")
+    return Refusal("lost", f"{_RETIRED} {peer} was replaced")
+
+
+def is_expelled(controller_id: str, answer: Answer) -> bool:
+    """Return whether `answer` is a leader's refusal of a controller that has left for good, and is no member."""
+    left = answer.reason.endswith(_DEPARTED) or answer.reason.startswith(_RETIRED)
+    return left and answer.leading and all(controller_of(m.name) != controller_id for m in answer.members)
+
+
+def is_credible(hello: Hello, own: Answer, peer: Peer) -> bool:
+    """Return whether to believe the Hello.
+
+    It must agree with the certificate. If the certificate's authority was replaced, it must not name a newer epoch.
+    """
+    return _false_claim(hello, peer) is None and not (peer.retired and newer_epoch(own.epoch, hello.epoch))
+
+
+def _false_claim(hello: Hello, peer: Peer) -> str | None:
+    if hello.controller_id and hello.controller_id != peer.controller_id:
+        return f"the caller says that it is controller {hello.controller_id}, but its certificate is that of {peer}"
+    if hello.purpose in ("raft", "copy", "membership") and not hello.controller_id:
+        return f"only controllers may use {hello.purpose}, and the caller does not say which controller it is"
+    if hello.request is not None and hello.request.controller_id != peer.controller_id:
+        return f"the caller asks for controller {hello.request.controller_id}, but its certificate is that of {peer}"
+    return None

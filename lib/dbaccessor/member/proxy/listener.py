@@ -1,0 +1,122 @@
+"""Opens the listening socket on this controller's address. If that fails, says what is wrong with the address."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import socket
+from collections.abc import Iterable
+
+from dbaccessor import errors
+from dbaccessor.network import lookup
+from dbaccessor.network.lookup import family
+from dbaccessor.support.text import host_port
+
+# A member notices within this time that its own name has another IP address.
+_OWN_NAME_SECONDS = 1.0
+_USE_LISTEN = "the member retries by itself; correct the name, or set `listen` to 0.0.0.0"
+
+
+class CannotListen(OSError):
+    """This machine has lost the address, or cannot listen on it. `remedy` says what to do."""
+
+    def __init__(self, ip: str, port: int, error: OSError) -> None:
+        self.cause = error.strerror or str(error)
+        if error.errno == errno.EADDRNOTAVAIL:
+            super().__init__(f"the address {ip} is not on this machine")
+            self.remedy = "give this machine the address again; a new address is used once the configuration names it"
+        else:
+            super().__init__(f"cannot listen on {ip} port {port}: {self.cause}")
+            self.remedy = "check this machine's addresses, and what uses this port; the controller retries by itself"
+
+
+class UnusableName(CannotListen):
+    """The name to listen on leads to no address that the other members could reach. DNS may yet change that."""
+
+    def __init__(self, cause: str, remedy: str) -> None:
+        OSError.__init__(self, f"this member cannot listen: {cause}")
+        self.cause, self.remedy = cause, remedy
+
+
+def own_ips(address: str, *, local_only: bool) -> list[str]:
+    """Return the IP addresses to listen on for this HOST:PORT, without waiting for DNS. Raises UnusableName."""
+    place = host_port.parse(address)
+    if not place.is_name:
+        return [place.host]
+    try:
+        found = sorted(each.ip for each in lookup.recent(address, 0, _OWN_NAME_SECONDS, local_only=local_only))
+    except lookup.NeedsTls as error:
+        raise UnusableName(str(error), "give the members a secret") from error
+    except lookup.Unresolved as error:
+        raise UnusableName(str(error), _USE_LISTEN) from error
+    if not (own := [ip for ip in found if _is_own(ip)]):
+        raise UnusableName(f"{place.host} resolves to {', '.join(found)}, which is not on this machine", _USE_LISTEN)
+    return own
+
+
+def check_reachable(address: str, ips: Iterable[str], others: Iterable[str]) -> None:
+    """Raise UnusableName if only this member's name is loopback. Debian's /etc/hosts says so of the machine's name."""
+    place, elsewhere = host_port.parse(address), []
+    if not place.is_name or not all(host_port.HostPort(ip).is_loopback for ip in ips):
+        return
+    for other in others:
+        with contextlib.suppress(lookup.Unresolved):
+            elsewhere += [not _is_own(each.ip) for each in lookup.recent(other, 0, _OWN_NAME_SECONDS, local_only=False)]
+    if elsewhere and all(elsewhere):
+        cause = f"{place.host} resolves to a loopback address here, but the other members are on other machines"
+        raise UnusableName(cause, "correct /etc/hosts, or set `listen` to 0.0.0.0")
+
+
+async def try_out(address: str, *, local_only: bool) -> None:
+    """Raise CannotListen if this HOST:PORT is taken, or is an IP address of another machine.
+
+    A name that does not lead to this machine yet is no error. The member waits for it, and its status says so.
+    Raises Refused if the name needs TLS.
+    """
+    port = host_port.split(address, 0)[1]
+    try:
+        await lookup.resolve(address, port, _OWN_NAME_SECONDS, local_only=local_only)
+        ips = own_ips(address, local_only=local_only)
+    except lookup.NeedsTls as error:
+        raise errors.Refused(f"{error}: give the members a `secret`") from error
+    except (lookup.Unresolved, UnusableName):
+        return
+    for ip in ips[:-1]:
+        with contextlib.suppress(CannotListen):
+            open_listener(ip, port).close()
+            return
+    open_listener(ips[-1], port).close()
+
+
+def open_listener(ip: str, port: int) -> socket.socket:
+    """Return a non-blocking socket that listens on this address. Raises CannotListen."""
+    listener = socket.socket(family(ip), socket.SOCK_STREAM)
+    try:
+        listener.setblocking(False)
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if listener.family == socket.AF_INET6:
+            listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, not host_port.HostPort(ip).is_wildcard)
+        listener.bind((ip, port))
+        listener.listen(128)
+    except OSError as error:
+        listener.close()
+        raise CannotListen(ip, port, error) from error
+    return listener
+
+
+def check_address(ip: str, port: int) -> None:
+    """Raise CannotListen if this machine does not have the address any more. Sends no packet."""
+    with socket.socket(family(ip), socket.SOCK_DGRAM) as probe:
+        try:
+            probe.bind((ip, 0))
+        except OSError as error:
+            if error.errno == errno.EADDRNOTAVAIL:
+                raise CannotListen(ip, port, error) from error
+
+
+def _is_own(ip: str) -> bool:
+    try:
+        check_address(ip, 0)
+    except OSError:  # Also if the machine has no IPv6.
+        return False
+    return True

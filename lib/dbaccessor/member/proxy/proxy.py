@@ -1,0 +1,375 @@
+"""Listens on the address from controller.conf, and copies the bytes of other controllers to the local Dqlite node.
+
+The node itself listens on an abstract Unix socket, which other machines cannot reach. So other controllers connect to
+this proxy, which first checks their certificate and their preamble (`dbaccessor.network.handshake`). If the IP address
+changes, the proxy replaces only its listener, and the node keeps running.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import logging
+import math
+import socket
+import time
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from dbaccessor.dqlite import local_node
+from dbaccessor.dqlite.local_node import LocalNode
+from dbaccessor.dqlite.protocol.unanswered import PendingResponses
+from dbaccessor.dqlite.raft import log_comparison
+from dbaccessor.dqlite.workarounds import data_copy, interrupts, raft_aliases
+from dbaccessor.dqlite.workarounds.old_entries import OldEntries
+from dbaccessor.member.proxy import admission, fast_election, listener
+from dbaccessor.member.proxy.admission import Refusal
+from dbaccessor.member.proxy.fast_election import Succession
+from dbaccessor.member.proxy.proxy_thread import ProxyThread
+from dbaccessor.member.proxy.pump import Filter, Pump
+from dbaccessor.member.proxy.revocation import Accepted, Admitted
+from dbaccessor.network import handshake, peer_user
+from dbaccessor.network.dial import prepare
+from dbaccessor.network.handshake import CLIENT_PURPOSES, Answer, Hello, MembershipRequest, Outcome
+from dbaccessor.network.raft_terms import Listener, TermReport, Terms, TermServer
+from dbaccessor.network.tls import tls_contexts
+from dbaccessor.network.tls.cert_files import BadCredentials
+from dbaccessor.network.tls_stream import Stream, accept
+
+log = logging.getLogger(__name__)
+
+# Limit for the TLS handshake and the preamble together.
+_PREAMBLE_SECONDS = 2.0
+# A connection with the purpose "identity" stays open for further questions. Close it if none comes for this long.
+_QUESTION_SECONDS = 15.0
+_PROBE_SECONDS = 0.2
+# Members hold a few connections to each other. A connection beyond this limit is closed at once, not queued.
+_MAX_CONNECTIONS = 512
+# At most this many connections may be for clients (`CLIENT_PURPOSES`). The rest are for controllers.
+_MAX_CLIENTS = 384
+# At most this many connections may still be in the TLS handshake or the preamble. If one more arrives, close the
+# oldest: a controller finishes these steps at once, so the oldest caller is probably not a controller.
+_MAX_STRANGERS = 64
+# If the node reads nothing for this long, close the raft connection instead of delivering the messages that wait. Most
+# of them are duplicates, because the leader repeats unacknowledged entries at every heartbeat. The node would need
+# seconds to read them. Meanwhile a new voter could not vote, because the entry that makes it a voter comes last.
+_STALE_SECONDS = 0.5
+_LOG_SECONDS = 60.0
+
+
+class Proxy:
+    """Listens on the IP addresses of one host, and serves the connections that pass the preamble.
+
+    - `on_request` carries out a membership request.
+    - `on_hello` gets each Hello that agrees with the caller's certificate.
+    - `terms` returns the local node's raft terms, or None while the node is stopped. `data_dir` is its data directory.
+    - `on_refused` gets one word for each connection that is refused or cut off, on the proxy's thread.
+    - `succession` starts an election as soon as the leader is gone. Without it, raft waits for its election timeout.
+
+    `Presence` replaces these attributes, each as a whole:
+    - `facts`: what this node answers about itself
+    - `departed`: the ids of controllers that left for good
+    - `keyring`: the certificates; None switches TLS off
+    - `is_changing`: returns whether the node is changing the members
+    """
+
+    def __init__(
+        self,
+        on_request: Callable[[MembershipRequest], Awaitable[Outcome]],
+        on_hello: Callable[[Hello], None],
+        *,
+        terms: Callable[[], Terms | None] = lambda: None,
+        data_dir: Path = Path(),
+        on_refused: Callable[[str], None] = lambda _: None,
+        succession: Succession | None = None,
+    ) -> None:
+        self.facts = Answer(accepted=True)
+        self.departed: frozenset[str] = frozenset()
+        self.keyring: tls_contexts.Keyring | None = None
+        self.is_changing: Callable[[], bool] = lambda: True
+        self.listening: tuple[str, int] | None = None
+        self._terms, self._data_dir, self._succession = terms, data_dir, succession
+        self._on_refused = on_refused
+        self._on_request = on_request
+        self._on_hello = on_hello
+        self.thread = ProxyThread()
+        self._accepting: dict[tuple[str, int], asyncio.Task[None]] = {}
+        # The tasks of connections that have not passed the preamble, oldest first.
+        self._strangers: dict[asyncio.Task[None], None] = {}
+        self.admitted = Admitted(lambda: self._current_facts(), lambda: self.departed, self._count_and_log)
+        self.thread.background += [self.admitted.watch, self.admitted.watch_writers]
+        # Asks the local node for its leader. `_current_facts` replaces this object when a node with another id runs.
+        self._local = LocalNode(0)
+        self._told: dict[tuple[str, str], float] = {}
+
+    def start(self) -> None:
+        self.thread.start()
+
+    async def listen(self, ip: str, port: int, *more_ips: str) -> None:
+        """Listen on these addresses instead of the previous ones. If all fail, raise CannotListen and keep those.
+
+        If the proxy already listens on this address, only check that the machine still has the address. If the machine
+        has lost it, raise CannotListen, but keep the listener: the address may return.
+        """
+        if self.listening != (ip, port) or more_ips or len(self._accepting) > 1:
+            await self.thread.call(self._listen([(each, port) for each in (ip, *more_ips)]))
+        else:
+            listener.check_address(ip, port)
+
+    async def stop_listening(self) -> None:
+        """Close the listener. Established connections stay open."""
+        await self.thread.call(self._stop_listening())
+
+    async def drop_connections(self) -> None:
+        """Close every connection that passes this proxy, incoming and outgoing."""
+        await self.thread.call(self.thread.drop_connections())
+
+    async def stop(self) -> None:
+        if self.thread.runs:
+            await self.stop_listening()
+            await self.drop_connections()
+            self.thread.loop.call_soon_threadsafe(self._local.close)
+            await self.thread.stop()
+
+    # Everything below runs on the proxy's own thread.
+
+    async def _listen(self, wanted: list[tuple[str, int]]) -> None:
+        problems = []
+        for place in (each for each in wanted if each not in self._accepting):
+            try:
+                self._begin_accepting(place)
+            except listener.CannotListen as error:
+                problems.append(error)
+        if len(problems) == len(wanted):
+            raise problems[0]
+        await self._stop_accepting(self._accepting.keys() - set(wanted))
+        self.listening = next(each for each in wanted if each in self._accepting)
+
+    def _begin_accepting(self, place: tuple[str, int]) -> None:
+        opened = listener.open_listener(*place)
+        self._accepting[place] = self.thread.loop.create_task(self._accept(opened))
+        self._accepting[place].add_done_callback(lambda _: opened.close())
+
+    async def _stop_listening(self) -> None:
+        self.listening = None
+        await self._stop_accepting(set(self._accepting))
+
+    async def _stop_accepting(self, places: set[tuple[str, int]]) -> None:
+        tasks = [self._accepting.pop(place) for place in places]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _accept(self, opened: socket.socket) -> None:
+        while True:
+            # While connections are queued, `accept` does not yield to the event loop. So yield here. Otherwise, during
+            # a flood of new connections, the proxy would not serve the existing ones.
+            await asyncio.sleep(0)
+            try:
+                connection, (ip, *_) = await accept(opened)
+            except OSError as error:
+                # The caller has closed the connection, or this process has no free file descriptor. Try again.
+                self._count_and_log("unknown caller", "not-accepted", f"a connection could not be accepted: {error}")
+                await asyncio.sleep(0.05)
+                continue
+            if len(self.thread.serving) >= _MAX_CONNECTIONS:
+                connection.close()
+                self._count_and_log(ip, "full", f"more than {_MAX_CONNECTIONS} connections; one more was refused")
+                continue
+            if len(self._strangers) >= _MAX_STRANGERS:
+                longest = next(iter(self._strangers))
+                # Cancellation takes effect later. Remove the task now, or the next connection would evict it again.
+                del self._strangers[longest]
+                longest.cancel()
+            stream = Stream(connection)
+            task = self.thread.own(self._serve_guarded(stream, ip), stream.close)
+            self._strangers[task] = None
+            task.add_done_callback(lambda done: self._strangers.pop(done, None))
+
+    async def _serve_guarded(self, stream: Stream, ip: str) -> None:
+        """Serve one incoming connection until it ends. Logs errors and never raises."""
+        try:
+            await self._serve(stream, ip)
+        except BadCredentials as error:
+            self._count_and_log(ip, "no-certificate", f"this controller has no certificate to show: {error}")
+        except TimeoutError:
+            self._count_and_log(ip, "silent", f"sent no complete preamble within {_PREAMBLE_SECONDS:g} s")
+        except (OSError, EOFError) as error:
+            log.debug("a connection from %s ended: %r", ip, error)
+        except asyncio.CancelledError:
+            pass  # Closed on purpose. The proxy owns this task, so the cancellation need not propagate.
+        except Exception:
+            log.exception("a connection from %s failed in an unexpected way", ip)
+
+    async def _serve(self, stream: Stream, ip: str) -> None:
+        prepare(stream.socket)
+        async with asyncio.timeout(_PREAMBLE_SECONDS):
+            peer = await self._greet(stream, ip)
+            hello = await self._next_hello(stream, ip)
+        self._strangers.pop(_this_task(), None)
+        while True:
+            guest = Accepted(ip, hello, peer)
+            accepted, dqlite_id = await self._answer(stream, guest)
+            if not accepted:
+                # A graceful close may take a second. Let `_accept` evict this connection meanwhile, if it needs room.
+                self._strangers[_this_task()] = None
+                await stream.close_gracefully()
+                return
+            if hello.purpose != "identity":
+                break
+            if not hello.controller_id and len(self.thread.serving) > _MAX_CLIENTS:
+                return  # Close this non-member's connection to leave room for raft. The caller can reconnect.
+            try:
+                async with asyncio.timeout(_QUESTION_SECONDS):
+                    hello = await self._next_hello(stream, ip)
+            except TimeoutError:
+                return
+        if hello.purpose == "membership":
+            outcome = Outcome(False, "the membership request is missing")
+            if hello.request is not None:
+                outcome = await self._on_request(hello.request)
+            await stream.write(handshake.encode(outcome))
+            await stream.close_gracefully()
+            return
+        if hello.purpose in ("terms", "read-index"):
+            if (terms := self._terms_of(dqlite_id)) is not None:
+                encode = None if hello.purpose == "terms" else functools.partial(self._encode_read_index, terms)
+                await TermServer(stream, terms, self._terms, encode).run()
+            return
+        if hello.purpose == "copy":
+            await data_copy.send(stream.write, self._data_dir)
+            await stream.close_gracefully()
+            return
+        inner = await local_node.open_socket(dqlite_id)
+        terms, hearing, arriving, stale_seconds = None, None, None, math.inf
+        if hello.purpose == "raft":
+            # Get the terms only after `inner` is open. Otherwise they could be from an earlier run of the node.
+            if (terms := self._terms_of(dqlite_id)) is None:
+                inner.close()
+                return
+            hearing = Listener(terms, hello.dqlite_id)
+            arriving = self._mending(terms, hearing)
+            stale_seconds = _STALE_SECONDS
+        owed = PendingResponses(self.thread.loop.time) if hello.purpose == "client" else None
+        guest.pump = Pump(stream, inner, node=True, stale_seconds=stale_seconds, owed=owed, arriving=arriving)
+        if hearing is not None:
+            hearing.is_taken = guest.pump.is_taken
+        try:
+            await guest.pump.run()
+        finally:
+            interrupts.abandon(hello.token, self.thread.loop)
+        if terms is not None and hearing is not None and hearing.end() and self._succession is not None:
+            await self._succession.arrange(terms)
+
+    def _encode_read_index(self, terms: Terms, report: TermReport) -> bytes:
+        return terms.indexes.report(report.newest, self.is_changing).encode()
+
+    def _mending(self, terms: Terms, hearing: Listener) -> Filter:
+        """Return the filter of one raft connection. `hearing` reads each message before the workarounds change it."""
+        old = OldEntries(self._data_dir, lambda: terms.following.offered > 0)
+        return lambda data: old.without(raft_aliases.rewrite(hearing(data)))
+
+    def _terms_of(self, dqlite_id: int) -> Terms | None:
+        """Return the raft terms of the local node. None if it is stopping, or no longer has this Dqlite id."""
+        terms = self._terms()
+        return terms if terms is not None and terms.dqlite_id == dqlite_id else None
+
+    async def _greet(self, stream: Stream, ip: str) -> tls_contexts.Peer | None:
+        """Do the TLS handshake, and return the caller's identity. Raises OSError.
+
+        If TLS is off, check the caller's user instead, and return None.
+        """
+        if self.keyring is None:
+            if await stream.first_byte() and not peer_user.is_trusted(stream.socket):
+                await self._refuse_user(stream, ip)
+            return None
+        contexts = self.keyring.current()
+        try:
+            if await stream.first_byte() not in (handshake.HANDSHAKE, b""):
+                await stream.write(handshake.encode(Answer(accepted=False, reason="this controller requires TLS")))
+                raise ConnectionRefusedError("it does not speak TLS")
+            await stream.secure(contexts.server, server_side=True)
+        except OSError as error:
+            self._count_and_log(ip, "tls", f"refused: {tls_contexts.explain(error)}")
+            await stream.close_gracefully()
+            raise
+        return contexts.identify(stream.socket)
+
+    async def _refuse_user(self, stream: Stream, ip: str) -> None:
+        if (user := peer_user.user_of(stream.socket)) is not None:
+            self._count_and_log(ip, "user", f"refused user {user}: {peer_user.REFUSAL}")
+        await stream.write(handshake.encode(Answer(accepted=False, reason=peer_user.REFUSAL)))
+        await stream.close_gracefully()
+        raise ConnectionRefusedError("it is another user")
+
+    async def _next_hello(self, stream: Stream, ip: str) -> Hello:
+        try:
+            header = await stream.read_exactly(handshake.HEADER.size)
+            return handshake.decode(Hello, await stream.read_exactly(handshake.body_length(header)))
+        except handshake.BadFrame as error:
+            self._count_and_log(ip, "preamble", f"refused: {error}")
+            await stream.close_gracefully()
+            raise
+
+    async def _answer(self, stream: Stream, guest: Accepted) -> tuple[bool, int]:
+        """Answer the guest's Hello. Return whether it was accepted, and this node's Dqlite id."""
+        own, hello, peer = await self._current_facts(), guest.hello, guest.peer
+        own = msgspec.structs.replace(own, barred=self.facts.barred)  # A process may have been barred meanwhile.
+        refusal = admission.refusal(hello, own, peer, self.departed)
+        if refusal is None and hello.purpose in CLIENT_PURPOSES and self.admitted.count_clients() >= _MAX_CLIENTS:
+            refusal = Refusal("crowded", f"this node has {_MAX_CLIENTS} clients, and takes no more of them")
+        if refusal is None and hello.purpose not in ("identity", "membership"):
+            self.admitted.add(_this_task(), guest)
+        if peer is None or admission.is_credible(hello, own, peer):
+            # A certificate whose authority was replaced may be stolen. Its owner must not move or remove a member.
+            is_retired = peer is not None and peer.retired
+            self._on_hello(msgspec.structs.replace(hello, address="", changes=None) if is_retired else hello)
+        if hello.entry and own.running:
+            entry = await asyncio.to_thread(log_comparison.find, self._data_dir, hello.entry)
+            own = msgspec.structs.replace(own, entry=entry)
+        reason = "" if refusal is None else refusal.reason
+        await stream.write(handshake.encode(msgspec.structs.replace(own, accepted=refusal is None, reason=reason)))
+        if refusal is not None:
+            caller = f"controller {hello.controller_id or '?'} ({hello.purpose})"
+            self._count_and_log(guest.ip, refusal.label, f"refused {caller}: {reason}")
+        return refusal is None, own.dqlite_id
+
+    def _count_and_log(self, ip: str, label: str, sentence: str) -> None:
+        """Count `label` in the metrics. Log each `sentence` at most once a minute per `ip`, to spare the disk."""
+        self._on_refused(label)
+        now = time.monotonic()
+        if now - self._told.get((ip, sentence), float("-inf")) < _LOG_SECONDS:
+            return
+        if len(self._told) >= _MAX_CONNECTIONS:
+            self._told.clear()
+        self._told[ip, sentence] = now
+        log.info("%s: %s", ip, sentence)
+
+    async def _current_facts(self) -> Answer:
+        """Return `facts`, with the leader and the members that the local node reports at this moment."""
+        facts = self.facts
+        if not facts.running:
+            return facts
+        if self._local.dqlite_id != facts.dqlite_id:
+            self._local.close()
+            self._local = LocalNode(facts.dqlite_id)
+        probe = await self._local.probe(_PROBE_SECONDS)
+        if probe is None:
+            return facts
+        terms = self._terms_of(facts.dqlite_id) if self._succession is not None else None
+        return msgspec.structs.replace(
+            facts,
+            leader=probe.leader or facts.leader,
+            leading=bool(probe.leader) and probe.leader == facts.name,
+            members=probe.members,
+            log_end_without_leader=fast_election.log_end(terms) if terms is not None else None,
+        )
+
+
+def _this_task() -> asyncio.Task[Any]:
+    task = asyncio.current_task()
+    assert task is not None
+    return task

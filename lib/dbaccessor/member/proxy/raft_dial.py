@@ -1,0 +1,154 @@
+"""Opens connections to other nodes for raft, and closes them if the other side is silent.
+
+Dqlite calls `connect`, and cannot speak TLS. So it gets one end of a socket pair, and the proxy's thread copies the
+bytes between the other end and the network.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import socket
+import threading
+import time
+from collections.abc import Callable
+from typing import Final
+
+from dbaccessor.dqlite import local_node
+from dbaccessor.dqlite.raft import protocol
+from dbaccessor.dqlite.raft.protocol import Message, UnknownMessage
+from dbaccessor.dqlite.workarounds import raft_aliases
+from dbaccessor.dqlite.workarounds.dead_links import DeadLinks
+from dbaccessor.dqlite.workarounds.raft_repeats import Repeats
+from dbaccessor.member.proxy.proxy_thread import ProxyThread
+from dbaccessor.member.proxy.pump import Pump
+from dbaccessor.network import dial, handshake
+from dbaccessor.network.dial import Dialer, DialError, RefusedByPeer
+from dbaccessor.network.tls.cert_files import BadCredentials
+from dbaccessor.network.tls_stream import Stream
+from dbaccessor.state.identity import controller_of
+
+# The pause between connection attempts to a peer that was still reachable a moment ago.
+_PERSIST_PAUSE_SECONDS: Final = 0.05
+# The pause between attempts while the peer answers but its node is still starting, which takes seconds with many
+# databases. If we gave up, libdqlite would wait a second before it retries, and leave that node without a leader.
+_STARTING_PAUSE_SECONDS: Final = 0.1
+# Drop a leader's repeats of a large message for this fraction of the longest election timeout. That equals half of the
+# shortest election timeout, so the follower still hears from its leader in time.
+_REPEAT_PAUSE: Final = 1 / 4
+
+
+class RaftDialer:
+    """Opens raft connections with the addresses, identity and certificates of `dialer`. Create before `thread` runs.
+
+    `watch` is called for each new connection. Its result gets each message that the node sends on it, on that thread.
+    `stored` returns the last index that the node with a Dqlite id has acknowledged, or 0. `on_unparsed` is told when
+    a connection ends because the node has sent an unknown message.
+    """
+
+    def __init__(
+        self,
+        dialer: Dialer,
+        thread: ProxyThread,
+        watch: Callable[[], Callable[[Message], None]],
+        stored: Callable[[int], int] = lambda _: 0,
+        on_unparsed: Callable[[UnknownMessage], None] = lambda _: None,
+    ) -> None:
+        self._on_unparsed = on_unparsed
+        self._stored = stored
+        self.dialer = dialer
+        self._watch = watch
+        self._thread = thread
+        self._closing = threading.Event()
+        self.dead_links = DeadLinks()
+        # The process at the other end of each open connection. Only the proxy's thread may use this.
+        self.processes: dict[asyncio.Task[None], str] = {}
+        thread.background.append(self.dead_links.watch)
+
+    def stop(self) -> None:
+        """Until `go_on` is called, let `connect` fail after its first failed attempt, without a retry."""
+        self._closing.set()
+
+    def go_on(self) -> None:
+        self._closing.clear()
+
+    def connect(self, name: str) -> int:
+        """Return a connected, blocking file descriptor to the node `name`. Raises DialError.
+
+        Blocks, so call it on a thread without an event loop. A failed attempt is repeated if the peer was reached a
+        moment ago, or if its node is starting. libdqlite itself would retry only after a second, which is longer than
+        the shortest election timeout.
+        """
+        dialer = self.dialer
+        started = time.monotonic()
+        while True:
+            try:
+                return self._connect_once(name)
+            except DialError as error:
+                if isinstance(error, RefusedByPeer):
+                    worthwhile = dialer.caller.awaits(name, error.answer)
+                    limit_seconds, pause_seconds = dialer.timing.starting_seconds, _STARTING_PAUSE_SECONDS
+                else:
+                    worthwhile = dialer.seen_seconds_ago(controller_of(name)) < dialer.timing.seen_seconds
+                    limit_seconds, pause_seconds = dialer.timing.persist_seconds, _PERSIST_PAUSE_SECONDS
+                if not worthwhile or time.monotonic() - started > limit_seconds or self._closing.wait(pause_seconds):
+                    raise
+
+    def _connect_once(self, name: str) -> int:
+        book = self.dialer.book
+        address = book.addresses.get(controller_of(name))
+        if address is None:
+            raise DialError(f"no address is known for controller {controller_of(name)}")
+        try:
+            limit_seconds = 2 * self.dialer.connect_seconds
+            return self._thread.wait_for(self._open(name, address), limit_seconds).detach()
+        except (OSError, EOFError, BadCredentials) as error:
+            if isinstance(error, DialError):
+                raise
+            raise DialError(f"{name} at {book.describe(address)}: {dial.describe(error)}") from error
+
+    async def _open(self, name: str, address: str) -> socket.socket:
+        """Return a blocking socket that leads to the node `name`. Runs on the proxy's thread."""
+        dialer, peer, on_message = self.dialer, None, self._watch()
+        contexts = dialer.keyring.current() if dialer.keyring is not None else None
+        connected, endpoint = await dialer.connect(address, dialer.timing.reach_seconds)
+        stream = Stream(connected)
+        try:
+            async with asyncio.timeout(dialer.connect_seconds):
+                if contexts is not None:
+                    await stream.secure(contexts.client, server_side=False)
+                    peer = contexts.identify(stream.socket)
+                    handshake.check_peer(peer, controller_of(name))
+                await stream.write(dialer.encode(dialer.caller.hello("raft", target=name)))
+                header = await stream.read_exactly(handshake.HEADER.size)
+                answer = handshake.decode(handshake.Answer, await stream.read_exactly(handshake.body_length(header)))
+            dialer.check_user(stream.socket, answer)
+            dialer.note(answer, peer)
+            if not answer.accepted:
+                raise RefusedByPeer(f"{name} at {dialer.book.describe(address)} refuses: {answer.reason}", answer)
+        except BaseException:
+            endpoint.avoid()
+            stream.close()
+            raise
+        dialer.saw(controller_of(name))
+        ours, theirs = local_node.socket_pair()
+        repeats = Repeats(
+            _REPEAT_PAUSE * dialer.timing.election_seconds,
+            dialer.timing.lag_seconds,
+            on_message=on_message,
+            stored=lambda: self._stored(answer.dqlite_id),
+        )
+        # The other controller's proxy sets the aliases too, unless it runs an earlier version, as during a refresh.
+        pump = Pump(stream, ours, node=False, passing=functools.partial(self._guard, repeats))
+        task = self._thread.own(pump.run(), pump.close)
+        self.processes[task] = answer.process
+        task.add_done_callback(self.processes.pop)
+        self.dead_links.add(stream.socket, task.cancel)
+        return theirs
+
+    def _guard(self, repeats: Repeats, data: memoryview) -> memoryview:
+        try:
+            return protocol.join(raft_aliases.rewrite(repeats.without(data)))
+        except UnknownMessage as error:
+            self._on_unparsed(error)
+            raise

@@ -1,0 +1,128 @@
+"""Closes connections that the proxy has accepted, if the caller has lost its right to them or blocks others.
+
+| caller | why its connection is closed |
+|---|---|
+| a controller that was removed after it connected | it is no longer allowed to connect |
+| a client that does not read its answer | the read lock of its query blocks every checkpoint of the node |
+| a client that is frozen while it has a write lock | another client waits for the lock |
+| a client that sends nothing for long | it may have an open transaction, which blocks every checkpoint |
+
+TCP does not notice that a client is frozen, because the client's kernel still answers. So during a transaction, the
+client's event loop sends something several times a second (`dbaccessor.client.aio.transaction`). After a client was
+frozen, it can connect again. docs/contribute/workarounds.md says what a missing checkpoint costs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+
+from dbaccessor.member.proxy import admission
+from dbaccessor.member.proxy.pump import Pump
+from dbaccessor.network import local_writers
+from dbaccessor.network.handshake import CLIENT_PURPOSES, Answer, Hello
+from dbaccessor.network.tls import tls_contexts
+from dbaccessor.support import ticks
+
+POLL_SECONDS = 1.0
+# Close a connection if its client has read nothing of an answer for this long. By default, our own clients give up a
+# whole request after the same time.
+STUCK_SECONDS = 10.0
+# Our own clients close an unused connection after 5 s (`dbaccessor.client.aio.pool`), and end a transaction after 10 s
+# by default. So a client that is silent for this long with no request pending is frozen, cut off or busy: disconnect
+# it.
+IDLE_CLIENT_SECONDS = 15.0
+# A client loses its write lock if it is silent for FROZEN_SECONDS while another client has waited for _WAIT_SECONDS.
+# These checks run every WRITERS_POLL_SECONDS. So a frozen client delays others by less than a second.
+WRITERS_POLL_SECONDS = 0.25
+FROZEN_SECONDS = 0.6
+_WAIT_SECONDS = 0.2
+
+
+@dataclass(eq=False)
+class Accepted:
+    """An accepted connection. `peer` is None without TLS. `pump` is set only if the connection leads to the node."""
+
+    ip: str
+    hello: Hello
+    peer: tls_contexts.Peer | None
+    pump: Pump | None = None
+
+
+@dataclass(eq=False)
+class Admitted:
+    """The accepted connections with the purpose "raft", "client", "terms" or "copy", keyed by their serving tasks.
+
+    `facts` returns the local node's present Answer. `departed` returns the ids of controllers that left for good. For
+    each connection that is closed, `count_and_log` gets the address, the reason in one word, and a sentence. `stretch`
+    is greater than 1 on a slow network: it multiplies the time for which a client with a write lock may be silent.
+    """
+
+    facts: Callable[[], Awaitable[Answer]]
+    departed: Callable[[], frozenset[str]]
+    count_and_log: Callable[[str, str, str], None]
+    guests: dict[asyncio.Task[None], Accepted] = field(default_factory=dict)
+    stretch: float = 1.0
+
+    def add(self, task: asyncio.Task[None], guest: Accepted) -> None:
+        self.guests[task] = guest
+        task.add_done_callback(lambda done: self.guests.pop(done, None))
+
+    def count_clients(self) -> int:
+        return sum(guest.hello.purpose in CLIENT_PURPOSES for guest in self.guests.values())
+
+    async def watch(self) -> None:
+        """Close the connections of departed controllers, and of stuck or idle clients. Runs until cancelled."""
+        while True:
+            await ticks.next_tick(POLL_SECONDS)
+            for task, guest in list(self.guests.items()):
+                if guest.hello.purpose != "client" or guest.pump is None:
+                    continue
+                if guest.pump.stuck_seconds >= STUCK_SECONDS:
+                    self._end(task, guest, "stuck", f"it has read nothing of a response for {STUCK_SECONDS:g} s")
+                elif guest.pump.idle_seconds() >= IDLE_CLIENT_SECONDS:
+                    reason = f"no request was pending, and none came for {IDLE_CLIENT_SECONDS:g} s"
+                    self._end(task, guest, "idle", reason)
+            peers = [guest.peer for guest in self.guests.values() if guest.peer is not None]
+            if any(peer.retired or peer.controller_id in self.departed() for peer in peers):
+                await self._close_departed()
+
+    async def watch_writers(self) -> None:
+        """Close the connection of a frozen client if another client waits for its write lock. Runs until cancelled."""
+        while True:
+            await ticks.next_tick(WRITERS_POLL_SECONDS)
+            self._end_frozen_writers(FROZEN_SECONDS * self.stretch)
+
+    def _end_frozen_writers(self, limit_seconds: float) -> None:
+        clients = [(t, g, g.pump, g.pump.owed) for t, g in self.guests.items() if g.pump and g.pump.owed]
+        own = list(local_writers.writers)
+        others_wait = any(owed.lock_wait_seconds >= _WAIT_SECONDS for *_, owed in clients)
+        if others_wait or any(w.descriptor is None and w.silent_seconds >= _WAIT_SECONDS for w in own):
+            for task, guest, pump, owed in clients:
+                if owed.holds_lock and max(pump.stuck_seconds, owed.idle_seconds) >= limit_seconds:
+                    reason = f"others wait to write, and it was silent for {limit_seconds:g} s in its transaction"
+                    self._end(task, guest, "frozen", reason)
+        # End this process's writer only if a client waits. Our other writers share its blocked event loop anyway.
+        if others_wait:
+            for writer in own:
+                if writer.descriptor is not None and writer.silent_seconds >= limit_seconds:
+                    writer.end()
+                    reason = f"its event loop was blocked for {limit_seconds:g} s in a transaction, and others wait"
+                    self.count_and_log("this process", "frozen", f"ended a transaction: {reason} to write")
+
+    async def _close_departed(self) -> None:
+        own = await self.facts()
+        if not own.members:
+            return  # The members are not known: the local node does not answer, or is a spare.
+        for task, guest in list(self.guests.items()):
+            if guest.peer is None:
+                continue
+            refusal = admission.departure(guest.hello, own, guest.peer, self.departed())
+            if refusal is not None:
+                self._end(task, guest, refusal.label, refusal.reason)
+
+    def _end(self, task: asyncio.Task[None], guest: Accepted, label: str, reason: str) -> None:
+        who = guest.peer if guest.peer is not None else f"controller {guest.hello.controller_id or '?'}"
+        self.count_and_log(guest.ip, label, f"ended a connection of {who} ({guest.hello.purpose}): {reason}")
+        task.cancel()

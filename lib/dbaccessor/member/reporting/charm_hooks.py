@@ -1,0 +1,190 @@
+"""Asks the charm to run a hook when controllerd has news for the charm.
+
+There are three kinds of news: the unit has to publish a new db-state in its databag; `juju status` or related
+applications are out of date; or controllerd may need a newer list of the controllers. Juju has no event for any of
+these. `notify` limits how often hooks run. A lost request does no harm, because the next one has the same effect.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import time
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+
+import msgspec
+
+from dbaccessor.conf import ControllerConf
+from dbaccessor.dqlite.protocol.connection import Member, Role
+from dbaccessor.dqlite.raft import disk_log
+from dbaccessor.dqlite.raft.disk_log import NO_ENTRY
+from dbaccessor.member.cluster_view import ClusterView
+from dbaccessor.member.policy import headline
+from dbaccessor.member.records import MemberRecords
+from dbaccessor.member.roster import Roster
+from dbaccessor.state.disk_health import Disk
+from dbaccessor.state.identity import DbState, Identity, controller_of
+from dbaccessor.state.store import Store
+from dbaccessor.status import Headline, Line, Status
+from dbaccessor.support import natural_order, ticks
+
+log = logging.getLogger(__name__)
+
+_POLL_SECONDS = 0.5
+# Wait this long before reading the log: the node may report a change before it is on disk. A slow disk may need longer.
+_WRITTEN_SECONDS = 0.1
+_FIRST_PAUSE_SECONDS = 3.0
+_MAX_PAUSE_SECONDS = 300.0
+# The longest pause between hook requests in urgent cases: there is no leader, so writes fail; or a unit is leaving.
+_MAX_PAUSE_IN_NEED_SECONDS = 8.0
+# Request a hook only after `juju status` has been out of date for this long. An election takes less time.
+_LASTING_SECONDS = 1.0
+# After a request, a hook updates `juju status` within this time. If not, the request was lost.
+_HOOK_SECONDS = 15.0
+
+
+class Shown(msgspec.Struct, frozen=True):
+    """What a hook has shown in `juju status`. A line is None if it is unknown, or if another unit shows it."""
+
+    controller: Line | None = None
+    cluster: Line | None = None
+    clients: str | None = None  # A digest of what the hook has told related applications, "" if nothing yet.
+
+
+@dataclass(kw_only=True)
+class CharmHooks:
+    """Watches for changes that the charm has to act on, and then calls `notify`, which requests a hook."""
+
+    store: Store
+    disk: Disk
+    roster: Roster
+    records: MemberRecords
+    cluster_view: Callable[[], ClusterView]
+    status: Callable[[], Status]
+    notify: Callable[[], None]
+    has_charm: bool = True  # Without a charm, only db-state.json is kept, from which a lost identity is restored.
+
+    def __post_init__(self) -> None:
+        self._pause = _FIRST_PAUSE_SECONDS
+        self._due: float | None = None
+        self._hook_due = 0.0
+        self._differs_since = math.inf
+        self._shown = Shown()
+        # A digest of what related applications should know now. The API server sets this.
+        self.present_clients: str | None = None
+
+    @property
+    def db_state(self) -> DbState | None:
+        """Return what the charm has to publish about this node, None while the node is no member."""
+        return self.store.db_state() if self.cluster_view().identity is not None else None
+
+    @property
+    def clients(self) -> str | None:
+        """Return the digest of what the last hook told related applications, None if there are none."""
+        return self._shown.clients
+
+    def end(self) -> None:
+        """Request no more hooks: they would delay the last hooks of a removed unit. Any thread may call this."""
+        self.notify = lambda: None
+
+    async def run(self) -> None:
+        while True:
+            await ticks.next_tick(_POLL_SECONDS)
+            cluster_view = self.cluster_view()
+            identity = cluster_view.identity
+            if identity is not None and cluster_view.leader and self.records.announced:
+                try:
+                    await self.update(identity, cluster_view)
+                except OSError as error:
+                    log.log(logging.DEBUG if self.disk.problem else logging.WARNING, "db-state: %s", error)
+            if self.has_charm:
+                self.compare(headline.of(self.status()))
+                self.ask_for_a_newer_map(self.roster.conf, cluster_view)
+
+    async def update(self, identity: Identity, cluster_view: ClusterView) -> None:
+        """Save a new db-state if the role or the voters have changed, with a log index at or after that change."""
+        before = self.store.db_state()
+        fresh = db_state(identity, cluster_view.members, before, cluster_view.roles.left_behind)
+        if fresh is None or fresh == before:
+            return
+        await asyncio.sleep(_WRITTEN_SECONDS)
+        if self.cluster_view().identity != identity:
+            return
+        last = disk_log.last_entry_on_disk(self.store.data_dir) or NO_ENTRY
+        fresh = msgspec.structs.replace(fresh, last_index=last.index, last_term=last.term)
+        self.store.save_db_state(fresh)
+        log.info("new db-state: role %s, voters %s, index %d", fresh.role, ", ".join(fresh.voters), last.index)
+        self.notify()
+
+    def has_shown(self, shown: Shown) -> None:
+        """Record what a hook shows now. Any thread may call this."""
+        # Allow the next hook request at once. The exception is a hook that changed nothing although related
+        # applications are out of date: another hook right now would do no better.
+        if shown != self._shown or shown.clients in (None, self.present_clients):
+            self._hook_due = 0.0
+        self._shown = shown
+
+    def compare(self, present: Headline) -> None:
+        """Request a hook if the last hook's results have been out of date for some time. Call this regularly."""
+        now = time.monotonic()
+        shown, clients = self._shown, self.present_clients
+        told = None in (shown.clients, clients) or shown.clients == clients
+        agrees = told and shown.controller == present.controller and shown.cluster in (None, present.cluster)
+        self._differs_since = math.inf if agrees else min(self._differs_since, now)
+        if now - self._differs_since >= _LASTING_SECONDS and now >= self._hook_due:
+            again = now - self._differs_since >= _HOOK_SECONDS
+            log.log(logging.DEBUG if again else logging.INFO, "%s", present.controller.text)
+            self._hook_due = now + _HOOK_SECONDS
+            self.notify()
+
+    def ask_for_a_newer_map(self, conf: ControllerConf | None, cluster_view: ClusterView) -> None:
+        """Request hooks while a controller does not answer, or while this one finds no leader of an existing cluster.
+
+        The operator may have removed the unit of the silent controller. Juju still lists this unit for a minute after
+        `remove-unit --force`, and runs no hook on the other units when it is finally gone. So only a requested hook can
+        notice that. The pauses between requests grow, so a machine that is merely down causes few hooks.
+        """
+        now, why = time.monotonic(), "" if cluster_view.leader else "no leader"
+        if conf is None or not (cluster_view.leader or conf.bootstrapped):
+            why = ""  # The first controller is still founding the cluster.
+        elif silent := set(conf.others) - set(cluster_view.answers):
+            why = f"no answer from controller {', '.join(natural_order.sort(silent))}"
+        if not why:
+            self._pause, self._due = _FIRST_PAUSE_SECONDS, None
+            return
+        patient = cluster_view.leader and not (conf and conf.leaving)
+        longest = _MAX_PAUSE_SECONDS if patient else _MAX_PAUSE_IN_NEED_SECONDS
+        self._due = now + self._pause if self._due is None else min(self._due, now + longest)
+        if now < self._due:
+            return
+        first = self._pause == _FIRST_PAUSE_SECONDS
+        log.log(logging.INFO if first else logging.DEBUG, "%s: asking the charm for a newer configuration", why)
+        self._pause = min(2 * self._pause, longest)
+        self._due = now + self._pause
+        self.notify()
+
+
+def db_state(
+    identity: Identity, members: tuple[Member, ...], before: DbState | None, left_behind: Collection[int] = ()
+) -> DbState | None:
+    """Return what the charm publishes about this node, with `last_index` left at 0. Return None for a non-member.
+
+    If nothing but the log index has changed, return `before`. Every hook raises the index, so publishing each new index
+    would cause an endless chain of hooks. A voter in `left_behind` is omitted, although it keeps its vote: the report
+    then forbids it to go on alone with its old log.
+    """
+    own = next((m for m in members if m.dqlite_id == identity.dqlite_id), None)
+    if own is None or identity.state != "member":
+        return None
+    voters = (m for m in members if m.role == Role.VOTER and m.dqlite_id not in left_behind)
+    new = DbState(
+        cluster_uuid=identity.cluster_uuid,
+        epoch=identity.epoch,
+        controller_id=identity.controller_id,
+        role=str(own.role),
+        voters=tuple(sorted(controller_of(m.name) for m in voters)),
+        last_index=0,
+    )
+    return before if before is not None and new.same_cluster_shape(before) else new

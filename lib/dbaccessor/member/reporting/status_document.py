@@ -1,0 +1,191 @@
+"""Builds what the worker reports: the status document and the engine report.
+
+docs/reference/control-socket.md describes the status document, which `hactl`, the charm and the tests read. The engine
+report uses Juju's names where Juju has one (docs/reference/control-socket.md).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+
+from dbaccessor.conf import ControllerConf
+from dbaccessor.dqlite import quorum
+from dbaccessor.dqlite.protocol.connection import Role
+from dbaccessor.dqlite.workarounds.wal_watch import WalWatch
+from dbaccessor.member.cluster_view import ClusterView
+from dbaccessor.member.node_manager import OwnNode
+from dbaccessor.member.policy import remedies
+from dbaccessor.member.roster import Roster
+from dbaccessor.member.waits import StatusRecord
+from dbaccessor.network.dial import AddressBook, Dialer
+from dbaccessor.state.disk_health import Disk
+from dbaccessor.state.identity import Identity, Known, controller_of
+from dbaccessor.status import NOT_HA, Cluster, Conf, Health, Status, Wait, Workers, without_node_ids
+from dbaccessor.status import Member as ShownMember
+from dbaccessor.support import natural_order
+from dbaccessor.support.text import host_port
+
+
+@dataclass(frozen=True, kw_only=True)
+class StatusDocument:
+    roster: Roster
+    dialer: Dialer
+    own: OwnNode
+    disk: Disk
+    wal: WalWatch
+    status_record: StatusRecord
+    cluster_view: Callable[[], ClusterView]
+    workers: Callable[[], Workers] = Workers
+
+    def build(self) -> Status:
+        """Return the worker's part of the status document. Call this on the worker's loop."""
+        conf, status_record, view = self.roster.conf, self.status_record.section(), self.cluster_view()
+        expiry = self.dialer.keyring.expiry() if self.dialer.keyring is not None else None
+        section = None
+        if view.identity is not None:
+            verdict = _verdict(view, view.identity, conf, status_record.waits, running=self.own.running)
+            units = conf.units if conf is not None else {}
+            section = _section(view, view.identity, verdict, self.dialer.book, self.roster.known.dropped, units)
+        in_force = Conf(problem=self.roster.conf_problem)
+        if conf is not None:
+            in_force = Conf(
+                generation=conf.generation,
+                problem=self.roster.conf_problem,
+                db_bind_addresses=conf.db_bind_addresses,
+                db_unresolved=list(conf.db_unresolved),
+                departed=list(conf.departed),
+            )
+        return msgspec.structs.replace(
+            status_record,
+            controller_id=conf.controller_id if conf is not None else "",
+            log_frames=self.wal.frames,
+            disk_free_bytes=self.disk.free_bytes,
+            certificate_expiry=expiry.isoformat() if expiry is not None else None,
+            conf=in_force,
+            cluster=section,
+            workers=self.workers(),
+        )
+
+
+def _verdict(
+    view: ClusterView,
+    identity: Identity,
+    conf: ControllerConf | None,
+    waits: Iterable[Wait],
+    *,
+    running: bool,
+) -> tuple[Health, str, str]:
+    """Return the cluster's health, its problem, and the advice."""
+    members, ailing = sorted(view.members, key=lambda m: natural_order.key(m.name)), view.ailing
+    absent = [m for m in members if m.dqlite_id not in view.alive]
+    if not running:
+        return "down", "", "the database node of this controller does not run"
+    if identity.state == "joining":
+        return "degraded", "", ""
+    if not view.leader:
+        if wait := next((w for w in waits if w.remedy or w.for_ == "leader"), None):
+            return "no-quorum", wait.reason, wait.remedy
+        if absent and not quorum.has_quorum(members, view.alive):
+            missing = [controller_of(m.name) for m in absent]
+            return "no-quorum", *remedies.no_quorum(conf, missing, missing, view.absences)
+        return "no-quorum", "", ""  # With a quorum, an election needs no help.
+    if rivals := natural_order.sort(view.rivals):
+        return "degraded", *remedies.split(conf, rivals)
+    if wait := next((w for w in waits if w.for_ == "cluster"), None):
+        return "degraded", wait.reason, wait.remedy
+    ailments = [f"controller {controller_of(m.name)}: {ailing[m.dqlite_id]}" for m in members if m.dqlite_id in ailing]
+    if silent := [controller_of(m.name) for m in absent if m.dqlite_id not in ailing]:
+        problem, remedy = remedies.silence(conf, silent, view.absences)
+        return "degraded", problem, "; ".join(filter(None, [remedy, *ailments]))
+    if ailments:
+        return "degraded", "", "; ".join(ailments)
+    for member in members:
+        if problem := view.running[member.dqlite_id].workers.problem or "":
+            return "degraded", f"controller {controller_of(member.name)}: {problem}", "see `hactl engine` there"
+    if off_target := quorum.off_target(members):
+        return "degraded", "", f"the roles are still changing: {without_node_ids(view.roles.pending) or off_target}"
+    for member in members:
+        if problem := view.running[member.dqlite_id].workers.job_problem or "":
+            return "degraded", problem, "see `hactl jobs`"
+    if awaited := remedies.awaited(conf, {controller_of(m.name) for m in members}):
+        return "healthy", "", awaited if len(members) > 2 else f"{NOT_HA}; {awaited}"
+    if len(members) <= 2:
+        return "healthy", "", f"{NOT_HA}; {remedies.of(conf).grow}"
+    return "healthy", "", remedies.critical_domains(conf, quorum.critical_domains(members, view.domains)) or ""
+
+
+def _section(
+    view: ClusterView,
+    identity: Identity,
+    verdict: tuple[Health, str, str],
+    book: AddressBook,
+    dropped: Iterable[Known],
+    units: Mapping[str, str],
+) -> Cluster:
+    members = sorted(view.members, key=lambda m: natural_order.key(m.name))
+    health, problem, advice = verdict
+    leader, ailing, ids, addresses = view.leader, view.ailing, view.alive, book.addresses
+    lags, last = dict(view.roles.lags), {a.dqlite_id: a for a in view.last_answers.values()} | view.running
+    may_lose = quorum.may_lose(members, ids - ailing.keys()) if leader else 0
+    return Cluster(
+        uuid=identity.cluster_uuid,
+        id=identity.epoch.cluster_id,
+        epoch=identity.epoch,
+        leader=controller_of(leader) if leader else None,
+        health=health,
+        ha=bool(leader) and may_lose > 0,
+        may_lose=may_lose,
+        problem=problem,
+        advice=advice,
+        dropped=natural_order.sort({controller_of(known.name) for known in dropped}),
+        log_ended_at=identity.log_ended_at,
+        members=[
+            ShownMember(
+                controller_id=controller_of(m.name),
+                dqlite_id=m.dqlite_id,
+                name=m.name,
+                address=host_port.with_port(addresses.get(controller_of(m.name), ""), book.port),
+                role=str(m.role),
+                leader=m.name == leader,
+                answers=m.dqlite_id in ids,
+                here=m.dqlite_id == identity.dqlite_id,
+                failure_domain=last[m.dqlite_id].failure_domain if m.dqlite_id in last else "",
+                version=last[m.dqlite_id].version if m.dqlite_id in last else "",
+                unit=units.get(controller_of(m.name), ""),
+                lag=lags.get(m.dqlite_id),
+                absence="" if m.dqlite_id in ids else view.absences.get(controller_of(m.name), ""),
+                problem=ailing.get(m.dqlite_id, ""),
+            )
+            for m in members
+        ],
+    )
+
+
+def engine_report(status: Status, databases: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the worker's part of an engine report: a summary of the status, and a section for each database."""
+    section = status.cluster or Cluster()
+    members = section.members
+    leader = next((m for m in members if m.leader), None)
+    own = next((m for m in members if m.here), None)
+    return {
+        "leader": leader.address if leader is not None else "",
+        "leader-id": str(leader.dqlite_id) if leader is not None else "",
+        "leader-role": leader.role if leader is not None else "",
+        "leader-changes": status.leader_changes,
+        "state": status.state,
+        "reason": status.reason,
+        "role": own.role if own is not None else "",
+        "members": {str(role): sum(m.role == str(role) for m in members) for role in Role},
+        # As in `ha_controller_db_quorum_margin`: -1 if the quorum is lost, 0 if the cluster cannot lose another voter.
+        "quorum-margin": section.may_lose if section.leader is not None else -1,
+        "ready-seconds": status.ready_seconds,
+        "last-handover": msgspec.to_builtins(status.last_handover),
+        "log-frames": status.log_frames,
+        "epoch": msgspec.to_builtins(section.epoch) if status.cluster else None,
+        "generation": status.conf.generation,
+        "databases": dict(databases),
+    }

@@ -1,0 +1,219 @@
+"""The first frame of every connection between controllers: who calls which node, in which cluster and epoch, and why.
+
+A frame is the four bytes `HAC1`, a 32-bit little-endian length, and that many bytes of JSON. For every purpose, the
+caller first sends a Hello and gets an Answer. Even an Answer that refuses contains the identity and the epoch of its
+sender, so both sides learn about each other. Dqlite's own bytes come only after the Answer. TLS protects the whole
+connection (`dbaccessor.network.tls.tls_contexts`). The controller id in the Hello must be the one in the caller's
+certificate.
+
+| purpose | what follows the answer |
+|---|---|
+| identity | another Hello, or nothing. Every controller may ask, even if it is no longer a member |
+| raft, client | Dqlite's wire protocol, if the cluster UUID, the epoch and the dialled name agree |
+| terms | questions of one byte, and an answer to each (`dbaccessor.network.raft_terms`), under the same conditions |
+| read-index | the same, with the answers of `dbaccessor.dqlite.raft.read_index` |
+| copy | the node's snapshot and log (`dbaccessor.dqlite.workarounds.data_copy`), under the same conditions |
+| membership | one Outcome, when the MembershipRequest in the Hello is done |
+
+Any other purpose is refused (`dbaccessor.member.proxy.admission`). So a newer version must still work if an older
+version refuses a new purpose.
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import Final, Literal, TypeVar, get_args
+
+import msgspec
+
+from dbaccessor.conf import Changes
+from dbaccessor.dqlite.local_node import MemberFact
+from dbaccessor.dqlite.raft.entries import Entry, LastEntry
+from dbaccessor.network.tls.tls_contexts import Peer
+from dbaccessor.state.identity import Epoch
+from dbaccessor.status import Workers
+from dbaccessor.support import decoding
+
+MAGIC = b"HAC1"
+HEADER = struct.Struct("<4sI")
+# The first byte of a TLS connection.
+HANDSHAKE = b"\x16"
+# The largest frame accepted, in bytes. Ours stay below it: with a hundred members, an Answer has about 10 kB.
+MAX_FRAME = 256 * 1024
+
+Purpose = Literal["identity", "raft", "client", "terms", "read-index", "copy", "membership"]
+PURPOSES: Final = frozenset(get_args(Purpose))
+CLIENT_PURPOSES: Final = ("client", "terms", "read-index")
+
+
+class BadFrame(ConnectionError):
+    """The other side does not speak this protocol."""
+
+
+class WrongPeer(ConnectionError):
+    """The other side's certificate names another controller than the expected one."""
+
+
+class MembershipRequest(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
+    """A node's request to the leader's worker: to become a member ("join"), or to stop being one ("leave")."""
+
+    operation: Literal["join", "leave"]
+    controller_id: str
+    dqlite_id: int
+    name: str
+    address: str = ""
+    generation: int = 0
+
+
+class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
+    """The caller's message. `target` is the raft name of the node to reach, "" if the caller does not know it yet.
+
+    A caller of another version may send a `purpose` that this version does not know. `entry` is the index of the log
+    entry that the Answer must describe, or 0. `token` names a client's connection, so that the proxy can interrupt its
+    query when the connection ends (`dbaccessor.dqlite.workarounds.interrupts`). `absence` announces that the caller
+    is about to stop (`dbaccessor.status.Absence`). The remaining fields are as in an Answer.
+    """
+
+    purpose: str
+    cluster_uuid: str = ""
+    epoch: Epoch | None = None
+    controller_id: str = ""
+    dqlite_id: int = 0
+    target: str = ""
+    request: MembershipRequest | None = None
+    entry: int = 0
+    token: int = 0
+    absence: str = ""
+    address: str = ""
+    process: str = ""
+    dropped: tuple[str, ...] = ()
+    changes: Changes | None = None
+
+
+class RolesReport(msgspec.Struct, frozen=True, rename="kebab"):
+    """What only the leader knows. `RoleManager` and `HealthWatch` in `dbaccessor.dqlite.roles` describe it."""
+
+    lagging: frozenset[int] = frozenset()
+    pending: str = ""
+    left_behind: frozenset[int] = frozenset()
+    lags: tuple[tuple[int, int], ...] = ()
+    refusing: frozenset[int] = frozenset()
+
+
+class Sighting(msgspec.Struct, frozen=True, rename="kebab"):
+    """The address at which a controller looks for another member, and the process that answers there, "" for none."""
+
+    controller_id: str
+    address: str
+    process: str = ""
+
+
+class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
+    """The reply to a Hello: the identity of the answering controller, and the state of its node.
+
+    - `leader`: the raft name of the leader that the node is in touch with, "" for none. A voter learns this name from
+      raft. A stand-by or a spare learns it from the Answer of the leader itself.
+    - `members`: the members that the node's own log lists. A spare has no log, so its list is empty.
+    - `ailing`: what keeps a running node from its work, such as a full disk; "" for nothing.
+    - `retiring`: true if the node is about to stop or to leave. The leader then gives its vote to another member.
+    - `roles`: None from an earlier version, which leaves the roles to libdqlite.
+    - `last_term`, `last_index`: where the node's log ends. Both are 0 at first. They are set when the node has been
+      stopped, or has had no leader, for the hold time (`Timing.hold_seconds`). If the log of a stopped node cannot be
+      read completely, they stay 0.
+    - `empty`: true if, after the hold time, the node has no log entry and no vote, like a spare.
+    - `copied`: true if the data directory is a copy. Its node does not start in this epoch, so it does not vote.
+    - `gave_up_data`: true if the controller has no identity, and its disk records that it had data of this cluster.
+    - `dropped`: the raft names that this epoch has left behind, and that may not know it yet.
+    - `log_end_without_leader`: where a running node's log ends, if it has lost touch with its leader; else None.
+    - `address`: the address by which the controller knows itself; "" from an earlier version.
+    - `process`, `sightings`, `barred`: the random token of this process, the members that it lists, and the
+      processes that it refuses (`dbaccessor.member.address_watch`).
+    - `changes`: the members that commands have added or removed; None if the controller does not follow commands.
+    - `entry`: the entry that the Hello asks for (`dbaccessor.dqlite.raft.log_comparison`).
+    - `tentative_epoch`: the epoch that the controller wants to announce (`dbaccessor.member.policy.tentative_epoch`).
+    - `backup`: the digest of the backup from which the controller has begun its epoch, or "".
+    - `had_leader`: true if the node has had a leader within the last ten seconds.
+    """
+
+    accepted: bool
+    reason: str = ""
+    controller_id: str = ""
+    cluster_uuid: str = ""
+    epoch: Epoch | None = None
+    dqlite_id: int = 0
+    name: str = ""
+    holds_data: bool = False
+    running: bool = False
+    leading: bool = False
+    leader: str = ""
+    superseded: Epoch | None = None
+    generation: int = 0
+    members: tuple[MemberFact, ...] = ()
+    last_term: int = 0
+    last_index: int = 0
+    empty: bool = False
+    ailing: str = ""
+    retiring: bool = False
+    failure_domain: str = ""
+    roles: RolesReport | None = None
+    copied: bool = False
+    gave_up_data: bool = False
+    dropped: tuple[str, ...] = ()
+    version: str = ""
+    workers: Workers = Workers()
+    # In the JSON, this field is still called "bereft-at", because earlier versions know only that name.
+    log_end_without_leader: LastEntry | None = msgspec.field(default=None, name="bereft-at")
+    entry: Entry | None = None
+    changes: Changes | None = None
+    address: str = ""
+    process: str = ""
+    sightings: tuple[Sighting, ...] = ()
+    barred: tuple[str, ...] = ()
+    tentative_epoch: Epoch | None = None
+    backup: str = ""
+    had_leader: bool = False
+
+
+class Outcome(msgspec.Struct, frozen=True):
+    """The result of a membership request. If `done` is false, the request can safely be repeated."""
+
+    done: bool
+    reason: str
+
+
+_T = TypeVar("_T", Hello, Answer, Outcome)
+
+
+def encode(frame: Hello | Answer | Outcome) -> bytes:
+    body = msgspec.json.encode(frame)
+    return HEADER.pack(MAGIC, len(body)) + body
+
+
+def body_length(header: bytes) -> int:
+    """Return the length of the body that follows this header. Raises BadFrame."""
+    magic, length = HEADER.unpack(header)
+    if magic[:1] == HANDSHAKE:
+        raise BadFrame("the other side speaks TLS, but TLS is off here")
+    if magic != MAGIC:
+        raise BadFrame("the other side does not speak the preamble of this program")
+    if length > MAX_FRAME:
+        raise BadFrame(f"a preamble of {length} bytes is too long")
+    return int(length)
+
+
+def decode(kind: type[_T], body: bytes) -> _T:
+    """Parse the JSON body of a frame as a `kind`. Raises BadFrame."""
+    try:
+        return decoding.from_json(body, kind)
+    except msgspec.DecodeError as error:
+        raise BadFrame(f"the preamble cannot be read: {error}") from error
+
+
+def check_peer(peer: Peer, controller_id: str) -> None:
+    if peer.controller_id != controller_id:
+        raise WrongPeer(f"it shows the certificate of {peer}, but controller {controller_id} was expected")
+
+
+def newer_epoch(own: Epoch | None, other: Epoch | None) -> bool:
+    """Return whether `other` has a higher number than `own`. Two epochs with the same number have no order."""
+    return own is not None and other is not None and other.number > own.number

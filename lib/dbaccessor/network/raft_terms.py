@@ -1,0 +1,326 @@
+"""An upper limit for the raft term of the local node, found without asking the node.
+
+All raft messages from other nodes pass the proxy, which reads them. The limit is the newest term in these messages and
+in the files that the node had when it started. In a later term, the node has acknowledged nothing, and has committed
+nothing that needs another node's acknowledgement. libdqlite itself does not report its term. To confirm a read,
+`dbaccessor.client.aio.confirm` uses this limit instead of asking the voter's node, which saves two of three thread
+wake-ups.
+
+Another process asks for the limit over a connection with the purpose "terms". Each byte from the client is a question.
+Each answer is the three numbers of a TermReport, as little-endian 64-bit integers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import ssl
+import struct
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final, NamedTuple, cast
+
+from dbaccessor.dqlite.raft.following import Following
+from dbaccessor.dqlite.raft.progress import Progress
+from dbaccessor.dqlite.raft.protocol import LogEnd, Message, Pieces, Traffic, UnknownMessage
+from dbaccessor.dqlite.raft.read_index import Indexes
+from dbaccessor.network.tls_stream import NOT_NOW, Stream, forget_failure
+from dbaccessor.support import transports
+
+log = logging.getLogger(__name__)
+
+ANSWER: Final = struct.Struct("<3Q")
+QUESTION = b"?"
+# Read at most this many questions at once. There are never more, because a client waits for each answer.
+_MAX_QUESTIONS = 64
+# The status shows a message that could not be parsed for this long.
+_UNPARSED_SECONDS = 60.0
+
+
+class TermReport(NamedTuple):
+    """What a node knows about raft's terms. The node has acknowledged nothing in a term later than `newest`.
+
+    `led` is the newest term in which a leader has sent the node a message. `leader` is this leader's Dqlite id, or 0.
+    """
+
+    newest: int
+    leader: int = 0
+    led: int = 0
+
+
+class Terms:
+    """What raft's messages to one node say about terms. Create a new object before each start of the node.
+
+    The proxy's thread updates this object, and any thread may read `report`. `report` is None until `begin` is called.
+    If the node's files or its incoming messages cannot be parsed, it is None for good.
+    """
+
+    def __init__(self, dqlite_id: int) -> None:
+        self.dqlite_id = dqlite_id
+        self.report: TermReport | None = None
+        self._heard: TermReport | None = TermReport(0)
+        self._begun = False
+        self._followed_in = 0  # The newest term in which another node has followed this one.
+        # Whether the node lacks so much of a leader's log that libdqlite cannot send the missing part.
+        self.out_of_reach = False
+        # The newest term in which another node has asked for this node's vote.
+        self.asked_in = 0
+        # How many messages leaders have sent to the node.
+        self.spoken = 0
+        # The connection on which the leader of the newest term sent its last message. Only the proxy's thread uses it.
+        self.leading: Listener | None = None
+        self.progress = Progress()
+        self.following = Following()
+        self.indexes = Indexes()
+        self._on_report: Callable[[TermReport | None], None] = lambda _: None
+        self._lock = threading.Lock()
+        self._unparsed: str | None = None
+        self._unparsed_at = 0.0
+
+    def begin(self, stored: int | None) -> None:
+        """Make `report` available. `stored` is the newest term in the node's files at its start, None if unknown."""
+        with self._lock:
+            self._begun = True
+            if stored is None or self._heard is None:
+                self._heard = None
+            else:
+                self._heard = self._heard._replace(newest=max(stored, self._heard.newest))
+            self._publish()
+        if stored is None:
+            log.warning("the node's files do not show its raft term; reads that ask this node need three round trips")
+
+    def end(self) -> None:
+        """Make `report` None for good."""
+        with self._lock:
+            self._heard = None
+            self._publish()
+
+    @property
+    def unparsed(self) -> str | None:
+        """Return why a raft connection from or to the node was ended lately, None if every message was parsed."""
+        return self._unparsed if time.monotonic() - self._unparsed_at < _UNPARSED_SECONDS else None
+
+    def record_unparsed(self, error: UnknownMessage) -> None:
+        problem = f"this controller cannot parse raft messages, and ends their connections: {error}"
+        if self.unparsed is None:  # The sender connects again at once, so most of these errors are repeats.
+            log.error("%s", problem)
+        self._unparsed = problem
+        self._unparsed_at = time.monotonic()
+
+    def watch(self, on_report: Callable[[TermReport | None], None]) -> None:
+        """Pass `report` to this function instead of the last one: now, and before the node learns of each change."""
+        with self._lock:
+            self._on_report = on_report
+            on_report(self.report)
+
+    def _publish(self) -> None:
+        self.report = self._heard
+        self._on_report(self.report)
+
+    def _record_term(self, sender: int, term: int, leads: bool) -> None:
+        report = self._heard
+        if report is None or (term <= report.newest and not (leads and term > report.led)):
+            return
+        with self._lock:
+            if (report := self._heard) is not None:
+                led = (sender, term) if leads and term > report.led else (report.leader, report.led)
+                self._heard = TermReport(max(term, report.newest), *led)
+                if self._begun:
+                    self._publish()
+
+    def _record_follower(self, term: int) -> None:
+        if term > self._followed_in:
+            self._followed_in = term
+            log.info("others follow this node in term %d", term)
+
+    def _record_candidate(self, term: int) -> None:
+        self.asked_in = max(self.asked_in, term)
+
+
+class Listener:
+    """Reads the bytes of one raft connection from `sender` before the node does. Use it on the proxy's thread."""
+
+    def __init__(self, terms: Terms, sender: int) -> None:
+        self.ended = False
+        # The monotonic time at which data last arrived. If that is too long ago, `member.proxy.fast_election` sets
+        # `silent`.
+        self.heard_at = 0.0
+        self.silent = False
+        # Returns whether the node has read all that this object was given.
+        self.is_taken: Callable[[], bool] = lambda: False
+        self._sender = sender
+        self._terms = terms
+        self._traffic = Traffic(self._record_message, self._record_stored, terms._record_candidate, self._record_any)
+
+    @property
+    def log_end(self) -> LogEnd | None:
+        return self._traffic.log_end
+
+    def __call__(self, data: memoryview) -> Pieces:
+        self.heard_at = time.monotonic()
+        self.silent = False
+        try:
+            return self._traffic.feed(data)
+        except UnknownMessage as error:
+            # The sender may be a later version, whose earlier messages were misread. So the records are void.
+            self._terms.end()
+            self._terms.record_unparsed(error)
+            raise
+
+    def end(self) -> bool:
+        """Record that the connection has ended. Return whether it was the connection from the node's leader."""
+        self.ended = True
+        return self._terms.leading is self
+
+    def _record_any(self, message: Message) -> None:
+        self._terms.following.record_received(message)
+        self._terms.progress.record_received(self._sender, message)
+        self._terms.indexes.record_received(self._sender, message, self.is_taken)
+
+    def _record_stored(self, term: int, last_index: int) -> None:
+        self._terms._record_follower(term)
+        self._terms.progress.record_stored(self._sender, last_index)
+
+    def _record_message(self, term: int, leads: bool) -> None:
+        terms = self._terms
+        terms._record_term(self._sender, term, leads)
+        terms.spoken += leads
+        terms.out_of_reach = terms.out_of_reach or self._traffic.too_large
+        # Ignore a deposed leader, which may still send messages.
+        if leads and terms._heard is not None and term == terms._heard.led:
+            terms.leading = self
+
+
+@dataclass(eq=False)
+class TermServer:
+    """Answers one client's questions about `terms`, on the proxy's loop. Ends when the node stops or restarts.
+
+    `encode` makes another answer than the TermReport.
+    """
+
+    stream: Stream
+    terms: Terms
+    current: Callable[[], Terms | None]
+    encode: Callable[[TermReport], bytes] | None = None
+
+    def __post_init__(self) -> None:
+        self._over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    async def run(self) -> None:
+        """Answer until the connection ends or the terms are no longer known. Then close the connection."""
+        loop, fd = asyncio.get_running_loop(), self.stream.socket.fileno()
+        loop.add_reader(fd, self._answer)
+        try:
+            self._answer()  # `add_reader` does not fire for a question that the TLS layer has already buffered.
+            await self._over
+        finally:
+            loop.remove_reader(fd)
+            self.stream.close()
+
+    def _answer(self) -> None:
+        if self._over.done():
+            return
+        stream = self.stream.socket
+        try:
+            questions = stream.recv(_MAX_QUESTIONS)
+        except NOT_NOW:
+            return
+        except OSError:
+            forget_failure()
+            questions = b""
+        if not self._send_answers(len(questions)):
+            self._over.set_result(None)
+        elif isinstance(stream, ssl.SSLSocket) and stream.pending():
+            # `add_reader` does not fire for questions buffered by TLS. Schedule them, so that raft's messages go first.
+            asyncio.get_running_loop().call_soon(self._answer)
+
+    def _send_answers(self, times: int) -> bool:
+        """Answer this many questions. Return whether the connection may stay open."""
+        report = self.terms.report
+        if not times or report is None or self.current() is not self.terms:
+            return False
+        answers = (ANSWER.pack(*report) if self.encode is None else self.encode(report)) * times
+        try:
+            # If the answers do not fit into the socket's buffer, the client has stopped reading: disconnect it.
+            return self.stream.socket.send(answers) == len(answers)
+        except OSError:
+            forget_failure()
+            return False
+
+
+class RemoteTerms(asyncio.BufferedProtocol):
+    """Asks another controller's TermServer, one question at a time, over a connection that has passed the preamble."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._writer = writer  # Keep it, because a deleted StreamWriter closes its transport.
+        self._transport = cast(asyncio.Transport, writer.transport)
+        # One byte more than an answer has, so that a surplus byte is noticed.
+        self._buffer = memoryview(bytearray(ANSWER.size + 1))
+        self._filled = 0
+        self._on_answer: Callable[[TermReport | None], None] | None = None
+        self._late: asyncio.TimerHandle | None = None
+        self._transport.set_protocol(self)
+        if reader.at_eof():
+            self.close()
+
+    def ask(self, on_answer: Callable[[TermReport | None], None], *, deadline_seconds: float) -> bool:
+        """Send a question, and return whether it was sent. The event loop then calls `on_answer` once with the answer.
+
+        If no answer comes in time, `on_answer` gets None, and the connection is closed. No question is sent if the
+        connection is closed or another question is pending.
+        """
+        if self._on_answer is not None or self._transport.is_closing():
+            return False
+        self._on_answer = on_answer
+        self._late = asyncio.get_running_loop().call_later(deadline_seconds, self.close)
+        self._transport.write(QUESTION)
+        return True
+
+    def close(self) -> None:
+        transports.abort(self._transport)
+        self._deliver(None)
+
+    # The methods that asyncio calls.
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return self._buffer[self._filled :]
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self._filled += nbytes
+        if self._filled < ANSWER.size:
+            return
+        if self._on_answer is None or self._filled > ANSWER.size:
+            self.close()
+            return
+        self._filled = 0
+        self._deliver(TermReport(*ANSWER.unpack_from(self._buffer)))
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.close()
+
+    def _deliver(self, report: TermReport | None) -> None:
+        if self._late is not None:
+            self._late.cancel()
+        on_answer, self._on_answer = self._on_answer, None
+        if on_answer is not None:
+            on_answer(report)
+
+
+@dataclass(frozen=True)
+class OwnTerms:
+    """Reports the terms of the node in this process, like RemoteTerms. `ask` calls `on_answer` before it returns."""
+
+    terms: Terms
+    current: Callable[[], Terms | None]
+
+    def ask(self, on_answer: Callable[[TermReport | None], None], *, deadline_seconds: float) -> bool:
+        report = self.terms.report
+        if report is None or self.current() is not self.terms:
+            return False
+        on_answer(report)
+        return True
+
+    def close(self) -> None:
+        """Do nothing: there is no connection."""

@@ -1,0 +1,166 @@
+"""Defines the files in `<state dir>/tls/`, and checks whether they fit together.
+
+| file | what it holds |
+|---|---|
+| ca.pem | the trusted authorities: one, or several while a new one replaces an old one |
+| cert.pem | this controller's certificate, then its *chain* |
+| key.pem | the certificate's private key, which never leaves the machine |
+| retired.pem | authorities that were replaced and are no longer trusted (optional) |
+| api.pem | a certificate for the API from an outside authority, with its chain and its key (optional) |
+
+When a new authority replaces an old one, the old one signs a certificate for the new one. These certificates are the
+chain. With it, a controller that trusts only the old authority can verify certificates of the new one.
+
+If an authority in retired.pem has signed a controller's certificate, this controller can still connect, but only to ask
+for the cluster's epoch.
+
+A URI in each certificate names the controller that owns it. The authority sets this URI itself. A URI in
+the request does not count. The code that signs and the code that checks both take the URI's form from this module.
+"""
+
+from __future__ import annotations
+
+import datetime
+import re
+import ssl
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any
+from urllib.parse import quote, unquote
+
+from dbaccessor.network.tls import openssl
+from dbaccessor.support.text import pem
+
+DIRECTORY = "tls"
+CA = "ca.pem"
+CERTIFICATE = "cert.pem"
+KEY = "key.pem"
+RETIRED = "retired.pem"
+FILES = (CA, CERTIFICATE, KEY, RETIRED)
+API = "api.pem"
+
+# The host name in every controller's certificate. Juju's clients expect this name at every address.
+API_SERVER = "juju-apiserver"
+
+_CONTROLLER = "urn:ha-controller:controller:"
+_BLOCK = re.compile(r"-----BEGIN CERTIFICATE-----[^-]*(?:-----END CERTIFICATE-----)?")
+_MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
+# OpenSSL's numbers for a wrong signature, a self-signed certificate and an unknown issuer.
+_NOT_SIGNED = (2, 7, 18, 20, 21)
+
+
+class BadCredentials(Exception):
+    """The files cannot be used. The message names the file and the problem, and `remedy` says what helps."""
+
+    def __init__(self, message: str, remedy: str) -> None:
+        super().__init__(message)
+        self.remedy = remedy
+
+
+@dataclass(frozen=True)
+class Credentials:
+    """The content of a consistent set of TLS files, as PEM. `pem` holds certificate, chain and key, for OpenSSL."""
+
+    controller_id: str
+    begins: datetime.datetime
+    ends: datetime.datetime
+    authorities: tuple[str, ...]
+    retired: tuple[str, ...]
+    pem: bytes
+
+    def at(self, moment: datetime.datetime) -> None:
+        """Raise BadCredentials if the certificate is not valid at `moment`, which must have a time zone."""
+        if moment < self.begins:
+            problem = f"{CERTIFICATE} is not valid before {self.begins:%Y-%m-%d %H:%M} UTC"
+            raise BadCredentials(problem, "set this machine's clock")
+        if moment > self.ends:
+            # Only the clock's date: each change of this text is logged, and restarts the wait in the status.
+            clock = f"the clock here shows {moment:%Y-%m-%d}"
+            problem = f"{CERTIFICATE} expired at {self.ends:%Y-%m-%d %H:%M} UTC, and {clock}"
+            raise BadCredentials(problem, f"if that date is wrong, set this machine's clock; otherwise {_ASK_AGAIN}")
+
+    def holds(self, moment: datetime.datetime) -> bool:
+        return self.begins <= moment <= self.ends
+
+
+_ASK_AGAIN = (
+    "a new certificate is needed: the charm's leader signs one in its next hook; without a charm,"
+    " python -m dbaccessor.authority does"
+)
+
+
+def uri(controller_id: str) -> str:
+    """Return the URI that names this controller in its certificate."""
+    return _CONTROLLER + quote(controller_id, safe="")
+
+
+def controller_of(fields: Mapping[str, Any]) -> str:
+    """Return the controller id in a result of `getpeercert`, "" for a program that is no controller."""
+    return controller_named(name for kind, name in fields.get("subjectAltName", ()) if kind == "URI")
+
+
+def controller_named(uris: Iterable[str]) -> str:
+    """Return the controller id in the URIs of a certificate, "" unless there is exactly one."""
+    found = [n for n in uris if n.startswith(_CONTROLLER)]
+    return unquote(found[0].removeprefix(_CONTROLLER)) if len(found) == 1 else ""
+
+
+def check(files: Mapping[str, bytes], controller_id: str | None) -> Credentials:
+    """Return the credentials in `files` (name -> content). Raises BadCredentials.
+
+    If `controller_id` is None, every certificate of a trusted authority is accepted.
+    """
+    for name in (CERTIFICATE, CA, KEY):
+        if not files.get(name, b"").strip():
+            when = " when its leader has signed" if name != KEY else ""
+            remedy = f"the charm writes it{when}; without a charm, python -m dbaccessor.authority does"
+            raise BadCredentials(f"{name} is not there yet", remedy)
+    authorities, retired = _read(files, CA), _read(files, RETIRED)
+    own, *chain = _read(files, CERTIFICATE) or (None,)
+    if own is None or not authorities:
+        raise BadCredentials(f"{CA if own else CERTIFICATE} holds no certificate", _ASK_AGAIN)
+    fields = _describe(own, files[KEY], authorities)
+    named = controller_of(fields)
+    if controller_id is not None and named != controller_id:
+        whose = f"of controller {named}" if named else "of no controller"
+        raise BadCredentials(f"{CERTIFICATE} is {whose}, and this is controller {controller_id}", _ASK_AGAIN)
+    shown = "".join((own, *chain)).encode() + files[KEY]
+    return Credentials(named, _moment(fields["notBefore"]), _moment(fields["notAfter"]), authorities, retired, shown)
+
+
+def _describe(certificate: str, key: bytes, authorities: Iterable[str]) -> dict[str, Any]:
+    try:
+        return openssl.describe(certificate.encode() + key, "".join(authorities))
+    except ssl.SSLCertVerificationError as error:
+        if error.verify_code in _NOT_SIGNED:
+            problem = f"{CERTIFICATE} is not signed by an authority in {CA}"
+        else:
+            problem = f"{CERTIFICATE} cannot be used: {error.verify_message}"
+    except ssl.SSLError as error:
+        if error.reason in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
+            problem = f"{CERTIFICATE} is for another key than {KEY}"
+        elif "PEM" in str(error):  # The certificate has passed `_read`, so the unreadable block is the key.
+            problem = f"{KEY} holds no private key"
+        else:
+            problem = f"{CERTIFICATE} cannot be used: {error.reason}"
+    except ValueError:
+        problem = f"{CERTIFICATE} has a name that cannot be read"
+    raise BadCredentials(problem, _ASK_AGAIN)
+
+
+def _moment(text: str) -> datetime.datetime:
+    """Parse "Jan  5 09:34:43 2018 GMT". `ssl.cert_time_to_seconds` would import modules in the middle of a query."""
+    month, day, clock, year, *_ = text.split()
+    date = datetime.date(int(year), _MONTHS.index(month) + 1, int(day))
+    return datetime.datetime.combine(date, datetime.time.fromisoformat(clock), datetime.UTC)
+
+
+def _read(files: Mapping[str, bytes], name: str) -> tuple[str, ...]:
+    blocks = tuple(pem.clean(block) for block in _BLOCK.findall(files.get(name, b"").decode(errors="replace")))
+    for number, block in enumerate(blocks, 1):
+        try:
+            openssl.check_syntax(block)
+            ssl.PEM_cert_to_DER_cert(block)
+        except (ssl.SSLError, ValueError) as error:
+            raise BadCredentials(f"{name} cannot be read: its certificate {number} is damaged", _ASK_AGAIN) from error
+    return blocks

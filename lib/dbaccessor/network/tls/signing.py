@@ -1,0 +1,264 @@
+"""Creates keys, certificate requests and certificates, for the charm's leader and `dbaccessor.authority`.
+
+docs/explanation/security.md says how long certificates are valid, and why.
+
+Loading the cryptography package takes a third of the time of a short hook. So the charm imports this module only if it
+has to create or read a certificate, which is rare.
+"""
+
+from __future__ import annotations
+
+import datetime
+import hashlib
+import ipaddress
+import re
+import secrets
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import TypeVar
+
+from cryptography import exceptions, x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes, PrivateKeyTypes
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from dbaccessor.network.tls import cert_files
+
+LEAF_LIFETIME = datetime.timedelta(days=365)
+LEAF_RENEWAL = datetime.timedelta(days=120)  # Renew a certificate this long before its end.
+AUTHORITY_LIFETIME = datetime.timedelta(days=3650)
+AUTHORITY_RENEWAL = 2 * LEAF_LIFETIME
+_BACKDATED = datetime.timedelta(days=1)
+# RFC 2606 reserves this domain: no host has a name there.
+_NOWHERE = "invalid"
+_Extension = TypeVar("_Extension", bound=x509.ExtensionType)
+_HOST = re.compile(r"[\w+.-]+://([^/:]+)")
+
+
+class BadRequest(ValueError):
+    """A certificate request that cannot be signed. The message is one sentence."""
+
+
+class BadClock(Exception):
+    """This machine's clock must be wrong, so nothing was signed."""
+
+
+@dataclass(frozen=True)
+class Authority:
+    """The cluster's own certificate authority, as the charm's secret stores it.
+
+    `chain` has one certificate for each authority that replaced an earlier one, signed by the earlier one. With this
+    chain, a controller that trusts only an earlier authority can verify today's certificates.
+    """
+
+    key: str
+    certificate: str
+    chain: tuple[str, ...] = ()
+
+    @property
+    def id(self) -> str:
+        return digest(self.certificate)
+
+    def dump(self) -> dict[str, str]:
+        return {"key": self.key, "certificate": self.certificate, "chain": "".join(self.chain) or "-"}
+
+    @classmethod
+    def parse(cls, content: dict[str, str]) -> Authority:
+        """Return the authority in a secret's content. Raises KeyError or ValueError."""
+        chain = certificates(content["chain"].encode())
+        own = certificates(content["certificate"].encode())
+        if len(own) != 1 or not content["key"]:
+            raise ValueError("a key and one certificate are expected")
+        return cls(content["key"], pem(own[0]), tuple(map(pem, chain)))
+
+
+def _name(text: str) -> x509.Name:
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text)])
+
+
+# The subject of each leaf certificate. Clients ignore it and check the alternative names instead. It has no dot, so an
+# outside authority does not take it for a host name whose ownership must be verified.
+_NAME = _name("ha-controller")
+REQUEST = x509.CertificateSigningRequestBuilder().subject_name(_NAME)
+
+
+def digest(text: str) -> str:
+    """Return a short hash that identifies a certificate or a request. The hash is not secret."""
+    return hashlib.sha256(text.encode()).hexdigest()[:16]
+
+
+def new_key() -> str:
+    return key_pem(ec.generate_private_key(ec.SECP256R1()))
+
+
+def request(key: str) -> str:
+    """Return a certificate request for this key. It does not name the controller: `sign` adds that id."""
+    return pem(REQUEST.sign(_load_key(key), hashes.SHA256()))
+
+
+def found(now: datetime.datetime, before: str = "") -> Authority:
+    """Return a new self-signed authority. `before` is the certificate of the authority that it replaces, if any.
+
+    The new certificate is backdated to the start of `before`, so that controllers whose clocks are days slow accept it.
+    """
+    begins = x509.load_pem_x509_certificate(before.encode()).not_valid_before_utc if before else now - _BACKDATED
+    key = ec.generate_private_key(ec.SECP256R1())
+    # Two authorities need different names, or a verifier would confuse them.
+    name = _name(f"HA Controller authority {secrets.token_hex(8)}")
+    own = _builder(name, key.public_key(), begins, now + AUTHORITY_LIFETIME).sign(key, hashes.SHA256())
+    return Authority(key_pem(key), pem(own))
+
+
+def succeed(old: Authority, now: datetime.datetime, max_chain: int) -> Authority:
+    """Return the authority that replaces `old`, with a `chain` of at most `max_chain` certificates."""
+    new = found(now, old.certificate)
+    signer = x509.load_pem_x509_certificate(old.certificate.encode())
+    own = x509.load_pem_x509_certificate(new.certificate.encode())
+    public = own.public_key()
+    assert isinstance(public, ec.EllipticCurvePublicKey)
+    begins, ends = signer.not_valid_before_utc, signer.not_valid_after_utc
+    link = _builder(own.subject, public, begins, ends, signer).sign(_load_key(old.key), hashes.SHA256())
+    return Authority(new.key, new.certificate, (pem(link), *old.chain)[:max_chain])
+
+
+def sign(authority: Authority, request_text: str, controller_id: str, now: datetime.datetime) -> str:
+    """Return a certificate for the key of this request and for this controller. Raises BadRequest or BadClock.
+
+    If `controller_id` is "", the certificate is for a program that uses the databases, but is no member.
+    """
+    issuer = x509.load_pem_x509_certificate(authority.certificate.encode())
+    if now < issuer.not_valid_before_utc:
+        raise BadClock(f"the clock here shows {now:%Y-%m-%d %H:%M} UTC, before the authority was made: set the clock")
+    try:
+        asked = x509.load_pem_x509_csr(request_text.encode())
+        key = asked.public_key()
+        good = asked.is_signature_valid
+    except (ValueError, TypeError, exceptions.UnsupportedAlgorithm) as error:
+        raise BadRequest(f"the certificate request of controller {controller_id} cannot be read") from error
+    if not good or not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
+        raise BadRequest(f"the certificate request of controller {controller_id} is not signed by a key of P-256")
+    purposes = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
+    # Controllers identify each other by the URI. Juju's own clients know no controller ids, and expect this host name.
+    owner = [x509.UniformResourceIdentifier(cert_files.uri(controller_id)), x509.DNSName(cert_files.API_SERVER)]
+    extensions = (purposes, x509.SubjectAlternativeName(owner)) if controller_id else (purposes,)
+    until = min(now + LEAF_LIFETIME, issuer.not_valid_after_utc)
+    builder = _builder(_NAME, key, issuer.not_valid_before_utc, until, issuer, extensions, authority=False)
+    return pem(builder.sign(_load_key(authority.key), hashes.SHA256()))
+
+
+def extension(certificate: x509.Certificate, kind: type[_Extension]) -> _Extension | None:
+    try:
+        return certificate.extensions.get_extension_for_class(kind).value
+    except x509.ExtensionNotFound:
+        return None
+
+
+def certificates(text: bytes) -> tuple[x509.Certificate, ...]:
+    """Return the certificates in a PEM text, in their order. Raises ValueError."""
+    return tuple(x509.load_pem_x509_certificates(text)) if b"-----BEGIN CERTIFICATE-----" in text else ()
+
+
+def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
+    try:
+        certificate.verify_directly_issued_by(authority)
+    except (ValueError, TypeError, exceptions.InvalidSignature):
+        return False
+    return True
+
+
+def link_to(authority: Authority, root: x509.Certificate, leaf: x509.Certificate, *between: x509.Certificate) -> str:
+    """Return a certificate for the outside authority `root`, signed by the cluster's authority.
+
+    With this link, a client that knows only the cluster's authority accepts `leaf`, the API's certificate from `root`.
+    The link is valid only for servers with the names in `leaf`, so `root` cannot sign for a member of the cluster.
+    Verifiers apply this limit to the authorities `between` too, so the link also permits their names.
+    """
+    signer = x509.load_pem_x509_certificate(authority.certificate.encode())
+    until = min(leaf.not_valid_after_utc, signer.not_valid_after_utc)
+    purposes = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
+    begins = signer.not_valid_before_utc
+    key_id = extension(root, x509.SubjectKeyIdentifier)
+    builder = _builder(root.subject, root.public_key(), begins, until, signer, [purposes], key_id=key_id)
+    return pem(
+        builder.add_extension(_only(leaf, *between), critical=True).sign(_load_key(authority.key), hashes.SHA256())
+    )
+
+
+def _only(*certificates: x509.Certificate) -> x509.NameConstraints:
+    """Return a constraint that permits only the names in these certificates, and no name of another kind."""
+    names = [name for one in certificates for name in extension(one, x509.SubjectAlternativeName) or ()]
+    mails = [str(a.value) for one in certificates for a in one.subject.get_attributes_for_oid(NameOID.EMAIL_ADDRESS)]
+    mails += [name.value for name in names if isinstance(name, x509.RFC822Name)]
+    hosts = [x509.IPAddress(ipaddress.ip_network(name.value)) for name in names if isinstance(name, x509.IPAddress)]
+    dns = [name.value.removeprefix("*.") for name in names if isinstance(name, x509.DNSName)]
+    uris = [_HOST.match(name.value) for name in names if isinstance(name, x509.UniformResourceIdentifier)]
+    # A kind without a real name gets a reserved domain, which forbids all others. The URIs that name controllers have
+    # no host (`cert_files.uri`), so they never pass. Agents and clients expect `API_SERVER` from the cluster alone.
+    domains = [x509.DNSName(name) for name in _real(name for name in dns if name.lower() != cert_files.API_SERVER)]
+    others: list[x509.GeneralName] = [x509.UniformResourceIdentifier(host) for host in _real(u[1] for u in uris if u)]
+    others += map(x509.RFC822Name, _real(mails))
+    everywhere = [x509.IPAddress(ipaddress.ip_network(net)) for net in ("0.0.0.0/0", "::/0")]
+    return x509.NameConstraints([*hosts, *domains, *others], None if hosts else everywhere)
+
+
+def _real(names: Iterable[str]) -> list[str]:
+    """An empty name would permit everything."""
+    return [name for name in names if re.fullmatch(r"\w[\w.+-]*(@[\w.-]+)?", name, re.ASCII)] or [_NOWHERE]
+
+
+def ends(certificate: str) -> datetime.datetime:
+    return x509.load_pem_x509_certificate(certificate.encode()).not_valid_after_utc
+
+
+def _builder(
+    name: x509.Name,
+    key: CertificatePublicKeyTypes,
+    begins: datetime.datetime,
+    ends: datetime.datetime,
+    signer: x509.Certificate | None = None,
+    extensions: Iterable[x509.ExtensionType] = (),
+    *,
+    authority: bool = True,
+    key_id: x509.SubjectKeyIdentifier | None = None,
+) -> x509.CertificateBuilder:
+    """Return a certificate that is ready to be signed: by `signer`, or by its own key."""
+    purposes = {"digital_signature": not authority, "key_cert_sign": authority, "crl_sign": authority}
+    unused = {"content_commitment", "key_encipherment", "data_encipherment"}
+    unused |= {"key_agreement", "encipher_only", "decipher_only"}
+    usage = x509.KeyUsage(**dict.fromkeys(unused, False), **purposes)
+    builder = (
+        x509.CertificateBuilder()
+        .subject_name(name)
+        .issuer_name(signer.subject if signer else name)
+        .public_key(key)
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(begins)
+        .not_valid_after(ends)
+        .add_extension(x509.BasicConstraints(ca=authority, path_length=None), critical=True)
+        .add_extension(usage, critical=True)
+        .add_extension(key_id or x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
+    )
+    if signer is not None:
+        signer_id = signer.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+        extensions = (x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(signer_id), *extensions)
+    for extension in extensions:
+        builder = builder.add_extension(extension, critical=False)
+    return builder
+
+
+def _load_key(pem: str) -> ec.EllipticCurvePrivateKey:
+    key = serialization.load_pem_private_key(pem.encode(), None)
+    if not isinstance(key, ec.EllipticCurvePrivateKey):
+        raise ValueError("not a key of an elliptic curve")
+    return key
+
+
+def key_pem(key: PrivateKeyTypes) -> str:
+    return key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    ).decode()
+
+
+def pem(public: x509.Certificate | x509.CertificateSigningRequest) -> str:
+    return public.public_bytes(serialization.Encoding.PEM).decode()

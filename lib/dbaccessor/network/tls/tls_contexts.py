@@ -1,0 +1,213 @@
+"""Makes the TLS contexts for controllers' connections. They refuse peers without a valid certificate of the cluster.
+
+Both sides show a certificate. OpenSSL checks the chain up to a trusted authority. `Contexts.identify` then returns the
+controller that owns the peer's certificate. `dbaccessor.member.proxy.proxy` and `dbaccessor.network.dial` check that
+this is the right controller. Replaced files apply to new connections only.
+
+Before Python 3.13, no public method returns the verified chain, so `_verified_chain` uses the private `_sslobj`.
+"""
+
+from __future__ import annotations
+
+import datetime
+import errno
+import functools
+import logging
+import os
+import ssl
+import stat
+import threading
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from dbaccessor.network.tls import cert_files, openssl
+from dbaccessor.network.tls.cert_files import BadCredentials, Credentials
+from dbaccessor.support import files
+from dbaccessor.support.text import pem, reader
+
+log = logging.getLogger(__name__)
+
+_DER = 2  # _ssl.ENCODING_DER
+
+# OpenSSL's names for the alerts that the other side sends before it disconnects, and their meaning.
+_ALERTS = {
+    "TLSV1_ALERT_UNKNOWN_CA": "it does not trust the authority of this controller's certificate",
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "it says that this controller's certificate has expired: compare the clocks",
+    "SSLV3_ALERT_BAD_CERTIFICATE": "it does not accept this controller's certificate",
+    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "it does not accept this controller's certificate",
+    "TLSV13_ALERT_CERTIFICATE_REQUIRED": "it requires a certificate",
+    "TLSV1_ALERT_PROTOCOL_VERSION": "it speaks another version of TLS",
+    "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it shows no certificate",
+}
+# OpenSSL's numbers for errors in the other side's certificate.
+_FAULTS = {9: "its certificate is not valid yet: compare the clocks", 10: "its certificate has expired"}
+
+
+@dataclass(frozen=True)
+class Peer:
+    """The owner of the other side's certificate, "" for a program that is no controller.
+
+    `retired`: the certificate's authority was replaced. Such a certificate identifies its owner, but permits nothing.
+    """
+
+    controller_id: str
+    retired: bool = False
+
+    def __str__(self) -> str:
+        return f"controller {self.controller_id}" if self.controller_id else "a client"
+
+
+@dataclass(frozen=True)
+class Contexts:
+    credentials: Credentials
+    server: ssl.SSLContext
+    client: ssl.SSLContext
+    _trusted: frozenset[bytes]
+
+    def identify(self, connection: Any) -> Peer:
+        """Return the owner of the certificate that the finished handshake has verified."""
+        chain = _verified_chain(connection)
+        try:
+            owner = cert_files.controller_of(connection.getpeercert())
+        except UnicodeDecodeError:
+            owner = ""
+        return Peer(owner, retired=chain[-1] not in self._trusted)
+
+
+class Keyring:
+    """Makes the contexts from the files of one folder, and makes them again when the files change. Thread-safe.
+
+    The certificate must name `controller_id`. For a program that is no controller, `controller_id` is None. Such a
+    program may use any certificate of the cluster, and refuses peers with certificates of retired authorities.
+    """
+
+    def __init__(
+        self, directory: Path, controller_id: str | None = None, *, now: Callable[[], datetime.datetime] | None = None
+    ) -> None:
+        self.directory = directory
+        self.controller_id = controller_id
+        self._now = now or (lambda: datetime.datetime.now(datetime.UTC))
+        self._lock = threading.Lock()
+        self._contexts: Contexts | None = None
+        self._bad: BadCredentials | None = None
+        self._refused: tuple[object, str, str] = (None, "", "")
+        self._signature: tuple[tuple[int, ...], ...] = ()
+
+    def current(self) -> Contexts:
+        """Return the contexts for a new connection. Raises BadCredentials.
+
+        If the present files cannot be used, the last good ones stay in use until they expire.
+        """
+        with self._lock:
+            self._reload()
+            if self._contexts is None:
+                assert self._bad is not None
+                raise self._bad
+            self._contexts.credentials.at(self._now())
+            return self._contexts
+
+    def problem(self) -> BadCredentials | None:
+        """Return what is wrong with the current files, even if the last good ones are still in use."""
+        try:
+            self.current()
+        except BadCredentials as error:
+            return error
+        return self._bad
+
+    def expiry(self) -> datetime.datetime | None:
+        """Return when the certificate in force expires, or has expired. None without a certificate."""
+        contexts = self._contexts
+        return None if contexts is None else contexts.credentials.ends
+
+    def _reload(self) -> None:
+        """Load the files if they have changed or were last rejected: a certificate may have become valid since."""
+        signature = tuple(files.stamp(path) for path in _paths(self.directory))
+        if signature == self._signature and self._bad is None:
+            return
+        try:
+            credentials = self._check(self._read())
+            fresh = _contexts(credentials, also_retired=self.controller_id is not None)
+            if self._contexts is not None and self._contexts.credentials.holds(self._now()):
+                fresh.credentials.at(self._now())
+        except BadCredentials as error:
+            if str(error) != str(self._bad):
+                level = logging.WARNING if self._contexts is not None else logging.INFO
+                log.log(level, "%s: %s", self.directory, error)
+            self._bad = error
+        else:
+            log.info("certificate of %s, valid until %s", Peer(credentials.controller_id), credentials.ends.isoformat())
+            self._contexts, self._bad = fresh, None
+        # `signature` was taken before the reading. If the files were replaced since, the next call reads them again.
+        self._signature = signature
+
+    def _check(self, contents: dict[str, bytes]) -> Credentials:
+        """Remember the last refusal, because a check takes milliseconds, and each connection asks again."""
+        refused, problem, remedy = self._refused
+        if refused == (contents, self.controller_id):
+            raise BadCredentials(problem, remedy)
+        try:
+            return cert_files.check(contents, self.controller_id)
+        except BadCredentials as error:
+            self._refused = (contents, self.controller_id), str(error), error.remedy
+            raise
+
+    def _read(self) -> dict[str, bytes]:
+        found = {}
+        for name in cert_files.FILES:
+            path = self.directory / name
+            try:
+                with path.open("rb") as file:
+                    if name == cert_files.KEY and stat.S_IMODE(os.fstat(file.fileno()).st_mode) & 0o077:
+                        raise BadCredentials(f"{path} may be read by others than its owner", f"chmod 600 {path}")
+                    found[name] = pem.clean(reader.decode(file.read(reader.MAX_BYTES + 1), str(path))).encode()
+            except FileNotFoundError:
+                continue
+            except reader.Unreadable as error:
+                raise BadCredentials(str(error), "replace the file") from None
+            except OSError as error:
+                problem = f"{path} cannot be read: {error.strerror}"
+                raise BadCredentials(problem, "see the folder's owner and modes") from error
+        return found
+
+
+@functools.lru_cache
+def _paths(directory: Path) -> tuple[Path, ...]:
+    return tuple(directory / name for name in cert_files.FILES)
+
+
+def explain(error: OSError | EOFError) -> str:
+    """Say in a few words why a handshake, or the first exchange after it, failed."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return _FAULTS.get(error.verify_code, f"its certificate is not of a trusted authority ({error.verify_message})")
+    gone = isinstance(error, ssl.SSLEOFError | EOFError | ConnectionResetError | BrokenPipeError)
+    # The ssl module raises ENOTCONN if the connection was reset before the handshake began.
+    if gone or (isinstance(error, OSError) and error.errno == errno.ENOTCONN):
+        return "it closed the connection during the handshake"
+    if isinstance(error, ssl.SSLError):
+        reason = error.reason or ""
+        return _ALERTS.get(reason, f"it does not speak TLS 1.3 ({reason.replace('_', ' ').lower() or error})")
+    return str(error) or type(error).__name__
+
+
+def _contexts(credentials: Credentials, *, also_retired: bool) -> Contexts:
+    trusted = frozenset(ssl.PEM_cert_to_DER_cert(c) for c in credentials.authorities)
+    # Controllers of a retired authority must get through the handshake, to learn that their epoch has ended.
+    known = (*credentials.authorities, *(credentials.retired if also_retired else ()))
+    anchors = "".join(known)
+    try:
+        server, client = (openssl.verifying(p, anchors) for p in (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT))
+        openssl.load_chain(server, credentials.pem)
+        openssl.load_chain(client, credentials.pem)
+    except ssl.SSLError as error:
+        raise BadCredentials(f"{cert_files.CERTIFICATE} cannot be used: {error.reason}", "replace the files") from error
+    server.num_tickets = 0  # Disable session resumption, because a resumed session skips the certificate checks.
+    return Contexts(credentials, server, client, trusted)
+
+
+def _verified_chain(connection: Any) -> list[bytes]:
+    """Return the chain from the peer's certificate to the authority, as DER."""
+    if hasattr(connection, "get_verified_chain"):  # Python 3.13
+        return list(connection.get_verified_chain())
+    return [c.public_bytes(_DER) for c in connection._sslobj.get_verified_chain()]

@@ -1,0 +1,1 @@
+"""SQL text and values: tokens, the checks of a statement, rows, and the tables that this package adds."""

@@ -1,0 +1,28 @@
+"""Keeps `last_insert_rowid()` and `changes()` of one caller from the next caller on the same pooled connection.
+
+Once a client has called FUNCTION on a connection, the node sets its rowid to 0 at the end of each transaction, and
+between the statements of a shared commit. That costs no request, and also covers triggers, and the rowid that the node
+reports after an insert into a WITHOUT ROWID table. A node before 0.5.0 lacks the function.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Sequence
+from typing import Final
+
+from dbaccessor.sql.internal_tables import MARKS
+from dbaccessor.sql.tokens import Token
+
+ROWID: Final = "LAST_INSERT_ROWID"
+CHANGES: Final = "CHANGES"
+# Sets the connection's last_insert_rowid() to its argument.
+FUNCTION: Final = "ha_controller_set_rowid"
+SET_ROWID: Final = f"SELECT {FUNCTION}(?) WHERE last_insert_rowid() = 0"
+CLEAR_CHANGES: Final = f"DELETE FROM {MARKS} WHERE 0"
+
+
+def called_by(tokens: Sequence[Token]) -> frozenset[str]:
+    """Return those of ROWID and CHANGES that the statement calls."""
+    names = frozenset(name.text.upper() for name, after in itertools.pairwise(tokens) if after.text == "(")
+    return names & {ROWID, CHANGES}

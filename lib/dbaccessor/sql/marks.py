@@ -1,0 +1,75 @@
+"""The table in which each write transaction leaves a mark, and the SQL for it. No I/O.
+
+A mark is a random id, which the transaction inserts just before its COMMIT. It names an *anchor*: a committed mark that
+the client has read before. The insert fails if the anchor is gone, or if the id is there already. Old marks are deleted
+in order, so an id outlives its anchor, and can be committed only once (docs/explanation/consistency.md).
+"""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from dbaccessor.sql.internal_tables import MARKS
+
+KEPT = 10_000
+# Delete this many at once, because each deletion writes one more page.
+_SURPLUS: Final = 500
+
+# Without a rowid, an insert leaves last_insert_rowid() as it is. `changed` is NULL for a transaction that is void.
+_CREATE: Final = (
+    f"CREATE TABLE IF NOT EXISTS {MARKS} (mark_number INTEGER PRIMARY KEY, mark_id INTEGER NOT NULL, changed INTEGER,"
+    " inserted INTEGER) WITHOUT ROWID"
+)
+NEWEST: Final = (
+    f"SELECT mark_number, mark_id, (SELECT min(mark_number) FROM {MARKS}) FROM {MARKS} ORDER BY 1 DESC LIMIT 1"
+)
+# Yields the anchor's row and the mark's row, as far as they exist.
+FIND: Final = (
+    f"SELECT mark_id, changed, inserted FROM {MARKS} WHERE mark_number >= ?1"
+    " AND (mark_id = ?3 OR mark_number = ?1 AND mark_id = ?2)"
+)
+
+
+class Anchor(NamedTuple):
+    """A row of NEWEST."""
+
+    number: int
+    id: int
+    oldest: int
+
+
+def _new_id() -> int:
+    return int.from_bytes(os.urandom(8)) >> 1
+
+
+def first() -> str:
+    """Return the statements that create the table, and a mark that can be an anchor."""
+    return f"{_CREATE}; INSERT OR IGNORE INTO {MARKS} VALUES (1, {_new_id()}, NULL, NULL)"
+
+
+@dataclass(frozen=True)
+class Mark:
+    anchor: Anchor
+    id: int = field(default_factory=_new_id)
+
+    @property
+    def key(self) -> tuple[int, int, int]:
+        """The values for FIND."""
+        return self.anchor.number, self.anchor.id, self.id
+
+    def insert(self, *, void: bool = False) -> str:
+        """Return the statements that insert the mark, with the counts of the statement before them."""
+        number, anchor_id, oldest = self.anchor
+        is_anchored = f"max(mark_number = {number} AND mark_id = {anchor_id})"
+        is_free = f"{is_anchored} AND NOT max(mark_id = {self.id})"
+        counts = "NULL, NULL" if void else "changes(), last_insert_rowid()"
+        # INSERT … SELECT would open a savepoint. A full-text index then writes its pages, which overwrites changes().
+        sql = (
+            f"INSERT INTO {MARKS} VALUES ((SELECT max(mark_number) + 1 FROM {MARKS}),"
+            f" (SELECT iif({is_free}, {self.id}, NULL) FROM {MARKS} WHERE mark_number >= {number}), {counts})"
+        )
+        if number - oldest > KEPT + _SURPLUS:
+            sql += f"; DELETE FROM {MARKS} WHERE mark_number < {number - KEPT}"
+        return sql

@@ -1,0 +1,83 @@
+"""Splits the input of `hactl sql` and `dbaccessor sql` into statements, line by line and in linear time."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from dbaccessor.sql.tokens import StatementEnd
+from dbaccessor.support.text.reader import Unreadable
+
+_TOKEN: Final = re.compile(r"--.*|/\*|[\w$]+|\S", re.DOTALL)
+_CLOSING: Final = {"/*": "*/", "'": "'", '"': '"', "`": "`", "[": "]"}
+
+
+def statements(lines: Iterable[str], max_characters: int) -> Iterator[str]:
+    """Yield the statements and dot-commands. The last statement needs no semicolon. Raises Unreadable."""
+    return (text for _, text in numbered(lines, max_characters))
+
+
+def numbered(lines: Iterable[str], max_characters: int) -> Iterator[tuple[int, str]]:
+    """Do what `statements` does, and yield each with the number of its first line."""
+    splitter = Splitter(max_characters)
+    for line in lines:
+        for text in splitter.feed(line):
+            yield splitter.first_line, text
+    if splitter.pending:
+        yield splitter.first_line, splitter.pending
+
+
+class Splitter:
+    """Keeps the incomplete statement between two lines. Comments between statements are dropped."""
+
+    def __init__(self, max_characters: int) -> None:
+        self.first_line = 0
+        """Where the statement begins that is pending, or was just yielded."""
+        self._line = 0
+        self._max_characters = max_characters
+        self._end = StatementEnd()
+        self._parts: list[str] = []
+        self._length = 0
+        self._closing = ""  # What ends the quote or comment that is open.
+
+    @property
+    def pending(self) -> str:
+        return "".join(self._parts).strip()
+
+    def feed(self, line: str) -> Iterator[str]:
+        """Yield each statement that this line completes. A dot-command is a line that begins with a dot."""
+        self._line += 1
+        if not self._end.is_pending and not self._closing and line.lstrip().startswith("."):
+            self.first_line = self._line
+            yield line.strip()
+            return
+        start = 0
+        for token in self._tokens(line):
+            was_pending = self._end.is_pending
+            if not was_pending:
+                start, self.first_line = token.start(), self._line
+            if self._end.is_reached_by(token[0]) and was_pending:
+                self._keep(line[start : token.end()])
+                text, self._parts, self._length = self.pending, [], 0
+                yield text
+        if self._end.is_pending:
+            # Within quotes, a CR is data. Elsewhere it ends a line, and so must end a comment.
+            is_data = self._closing or not line.endswith(("\r", "\r\n"))
+            self._keep(line[start:] if is_data else line[start:].rstrip("\r\n") + "\n")
+
+    def _tokens(self, line: str) -> Iterator[re.Match[str]]:
+        position = 0
+        while (position := line.find(self._closing, position)) >= 0:
+            position, self._closing = position + len(self._closing), ""
+            if (token := _TOKEN.search(line, position)) is None:
+                return
+            position, self._closing = token.end(), _CLOSING.get(token[0], "")
+            if not token[0].startswith(("--", "/*")):
+                yield token
+
+    def _keep(self, text: str) -> None:
+        self._parts.append(text)
+        self._length += len(text)
+        if self._length > self._max_characters:
+            raise Unreadable(f"a statement has more than {self._max_characters} characters: look for an open quote")

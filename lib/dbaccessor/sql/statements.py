@@ -1,0 +1,328 @@
+"""Checks every SQL statement and database name before it is sent, because some would end the node's process.
+
+docs/reference/database.md lists what is refused, and docs/contribute/workarounds.md says why.
+
+An INSERT with RETURNING in an Exec request fails, and the node then aborts at the next write (`vfsMainFileShmLock`) or
+at the disconnect (`vfsMainFileClose`). SQLite runs `PRAGMA delete_database` while it compiles it, even with EXPLAIN.
+"""
+
+from __future__ import annotations
+
+import enum
+import functools
+import itertools
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.dqlite.protocol import one_schema
+from dbaccessor.dqlite.workarounds import interrupts
+from dbaccessor.sql import column_types, counters, internal_tables, nul_text, parameters, wide_rows
+from dbaccessor.sql.parameters import Parameters
+from dbaccessor.sql.tokens import Token, split, split_script, target
+from dbaccessor.sql.values import Value
+from dbaccessor.sql.wide_rows import Width
+
+# The allowed database names. "" and ":memory:" would end the node's process; "X-wal" and "X-journal" would open X.
+_DATABASE: Final = re.compile(r"(?!.*-(?:journal|shm|wal)$)[A-Za-z0-9][A-Za-z0-9._-]{0,127}", re.IGNORECASE)
+MAX_SQL_BYTES = 1_000_000  # The lowest SQLITE_MAX_SQL_LENGTH that SQLite has had as its default.
+# SQLite compiles a chain of common table expressions by recursion, without a limit, and overflows the node's stack.
+MAX_COMMON_TABLES: Final = 2000
+# Their subqueries deepen that recursion, whose time grows with the square. This bounds the sum of their depths.
+MAX_SUBQUERY_LEVELS: Final = 4000
+# FTS5 evaluates a chain of NOT by recursion. SQLite 3.40 has no limit for it, and overflows the node's stack.
+MAX_NEGATIONS: Final = 50_000
+_NEGATION: Final = re.compile(r"\bNOT\b")
+NO_VACUUM: Final = "VACUUM is not possible: it would replicate the whole database at once. Free pages are used again"
+# Programs repeat their statements, and each layer reads one again. The cache of longer ones is bounded by size.
+MAX_SHORT_CHARACTERS: Final = 2000
+_MAX_LONG_CHARACTERS: Final = 2 << 20
+
+
+class Kind(enum.Enum):
+    READ = "read"  # Yields rows and changes nothing.
+    WRITE = "write"  # Yields no rows, unless it has RETURNING.
+    SAVEPOINT = "savepoint"  # SAVEPOINT, RELEASE or ROLLBACK TO.
+    CONTROL = "control"  # Begins or ends a transaction: only the transaction API sends it.
+
+
+@dataclass(frozen=True)
+class Statement:
+    verb: str
+    kind: Kind
+    sql: str
+    """The text to send."""
+    parameters: tuple[str | None, ...] = field(kw_only=True)
+    inserts: bool = field(kw_only=True)
+    """True if all rows that the statement affects are new. False for an upsert, which can also update old rows."""
+    returning: bool = field(kw_only=True)
+    temporary: bool = field(kw_only=True)
+    """True if the statement may create something that lasts as long as its connection."""
+    width: Width = field(kw_only=True)
+    searches: bool = field(kw_only=True)
+    """True if the statement has MATCH, so that any of its texts may be a full-text query."""
+    uses_schema: bool = field(kw_only=True)
+    may_yield_nul: bool = field(kw_only=True)
+    """True for a query that must run as `nul_text.guarded`."""
+    called_counters: frozenset[str] = field(kw_only=True)
+    wants_types: bool = field(default=False, kw_only=True)
+
+    @property
+    def counts_rows(self) -> bool:
+        """Return whether the node counts the rows that this statement changes. If not, it reports a stale count."""
+        return self.verb in _COUNTED
+
+    @functools.cached_property
+    def changes_setting(self) -> bool:
+        """Return whether this is a pragma that counts as a query, but leaves a value on its connection."""
+        return self.verb == "PRAGMA" and any(token.is_word(*_SETTINGS) for token in split(self.sql)[:-1])
+
+    @functools.cached_property
+    def with_types(self) -> Statement:
+        """Return the same statement, for which a leader of 0.4.0 or later gives a `TypedResult`."""
+        if not self.returning and self.verb not in ("SELECT", "VALUES"):
+            return replace(self)
+        return replace(self, wants_types=True, width=Width.EXCEEDS if self.width is Width.EXCEEDS else Width.UNKNOWN)
+
+    @functools.cached_property
+    def needs_description(self) -> bool:
+        """Return whether the node must be asked for the result's columns before the statement is sent."""
+        return self.width in (Width.UNKNOWN, Width.EXCEEDS) or self.may_yield_nul
+
+    @functools.cached_property
+    def embeddable(self) -> bool:
+        """Return whether this changes rows, yields none, and can stand between other statements in one request."""
+        return self.counts_rows and not self.returning and not re.search(r";|--|/\*", self.sql)
+
+    def bind(self, params: Parameters) -> tuple[Value, ...]:
+        values = parameters.bind(self.parameters, params)
+        if self.searches:
+            _check_negations((self.sql, *values))
+        return values
+
+    def as_given(self, values: Sequence[Value]) -> Parameters:
+        """Return the result of `bind` in a form that `bind` takes again."""
+        if not any(self.parameters):
+            return values
+        return {name[1:]: value for name, value in zip(self.parameters, values, strict=False) if name}
+
+
+_KINDS: Final = {
+    **dict.fromkeys(("SELECT", "VALUES", "EXPLAIN", "PRAGMA"), Kind.READ),
+    **dict.fromkeys(("INSERT", "REPLACE", "UPDATE", "DELETE", "CREATE", "ALTER", "DROP"), Kind.WRITE),
+    **dict.fromkeys(("REINDEX", "ANALYZE", "VACUUM"), Kind.WRITE),
+    **dict.fromkeys(("SAVEPOINT", "RELEASE"), Kind.SAVEPOINT),
+    **dict.fromkeys(("BEGIN", "COMMIT", "END", "ROLLBACK"), Kind.CONTROL),
+}
+_COUNTED = frozenset({"INSERT", "REPLACE", "UPDATE", "DELETE"})
+# These pragmas affect only the present transaction or connection.
+_SETTINGS: Final = ("DEFER_FOREIGN_KEYS", "SECURE_DELETE")
+# The only pragmas that are accepted. Other pragmas can change how a node stores data or takes locks. A pragma of the
+# first set may have a value or the name of a table, a pragma of the second set may not.
+_PRAGMAS_OF_A_NAME = frozenset(
+    {"FOREIGN_KEY_CHECK", "FOREIGN_KEY_LIST", "INDEX_INFO", "INDEX_LIST", "INDEX_XINFO", "INTEGRITY_CHECK"}
+    | {"QUICK_CHECK", "TABLE_INFO", "TABLE_LIST", "TABLE_XINFO"}
+    | set(_SETTINGS)
+)
+_PRAGMAS_ALONE = frozenset(
+    {"APPLICATION_ID", "COMPILE_OPTIONS", "DATABASE_LIST", "ENCODING", "FOREIGN_KEYS", "FREELIST_COUNT"}
+    | {"PAGE_COUNT", "PAGE_SIZE", "SCHEMA_VERSION", "USER_VERSION"}
+)
+# Pragmas that list what SQLite supports.
+_LISTS = frozenset({"COLLATION_LIST", "FUNCTION_LIST", "MODULE_LIST", "PRAGMA_LIST"})
+# The first two set a number in the database's header, which SQLite itself never reads. The third lasts as long as the
+# connection, which is therefore closed after the transaction. SQLite limits the depth of triggers.
+_PRAGMAS_THAT_WRITE = frozenset({"APPLICATION_ID", "USER_VERSION", "RECURSIVE_TRIGGERS"})
+# The tables of all other pragmas, in any build of SQLite up to 3.53. A query of such a table runs the pragma.
+_PRAGMA_TABLE: Final = re.compile(
+    """pragma_(activate_extensions|analysis_limit|auto_vacuum|automatic_index|busy_timeout|cache_size|cache_spill
+    |case_sensitive_like|cell_size_check|checkpoint_fullfsync|count_changes|data_store_directory|data_version
+    |default_cache_size|delete_database|empty_result_callbacks|full_column_names|fullfsync|hard_heap_limit
+    |ignore_check_constraints|incremental_vacuum|journal_mode|journal_size_limit|legacy_alter_table|legacy_file_format
+    |lock_proxy_file|lock_status|locking_mode|max_page_count|mmap_size|optimize|parser_trace|query_only
+    |read_uncommitted|recursive_triggers|reverse_unordered_selects|short_column_names|shrink_memory|soft_heap_limit
+    |sql_trace|stats|synchronous|temp_store|temp_store_directory|threads|trusted_schema|vdbe_[a-z]+
+    |wal_autocheckpoint|wal_checkpoint|writable_schema)""",
+    re.IGNORECASE | re.VERBOSE,
+)
+_OWN_FUNCTIONS: Final = (interrupts.FUNCTION, interrupts.WRITER_FUNCTION, wide_rows.FUNCTION, counters.FUNCTION)
+# FTS3's optimize() writes, and fts3_tokenizer() takes an address in the node's memory.
+_FUNCTIONS: Final = frozenset(map(str.upper, ("optimize", "fts3_tokenizer", *_OWN_FUNCTIONS)))
+_AFTER_WITH = frozenset({"SELECT", "VALUES", "INSERT", "REPLACE", "UPDATE", "DELETE"})
+
+
+def is_database_name(name: str) -> bool:
+    return _DATABASE.fullmatch(name) is not None
+
+
+def read(sql: str) -> Statement:
+    """Check the statement, and return its description. Raises Refused with the reason."""
+    return _read_short(sql) if len(sql) <= MAX_SHORT_CHARACTERS else _read_long(sql)
+
+
+def check(sql: str, params: Parameters = ()) -> Statement:
+    """Do what `read` does, and check the values too."""
+    statement = read(sql)
+    statement.bind(params)
+    return statement
+
+
+def read_script(text: str) -> list[str]:
+    """Check all statements of a script, and return them without the BEGIN and COMMIT around them. Raises Refused."""
+    script = list(split_script(text))
+    verbs = []
+    for number, sql in enumerate(script, 1):
+        try:
+            verbs.append(check(sql).verb)
+        except errors.Refused as error:
+            raise errors.Refused(f"statement {number}: {error}") from error
+    return script[1:-1] if verbs[:1] == ["BEGIN"] and verbs[-1] in ("COMMIT", "END") else script
+
+
+def fails_in_part(sql: str) -> bool:
+    """Return whether this (checked) statement keeps its earlier changes if one of the later rows fails (OR FAIL)."""
+    words = [token.text for token in split(sql) if token.kind == "word"]
+    return ("OR", "FAIL") in itertools.pairwise(words)
+
+
+def dropped_table(sql: str) -> str | None:
+    """Return the name of the table that this (checked) statement drops, None for any other statement."""
+    tokens = split(sql)
+    if len(tokens) < 3 or [token.text for token in tokens[:2]] != ["DROP", "TABLE"]:
+        return None
+    return target(sql, "DROP")[1]
+
+
+def _read(sql: str) -> Statement:
+    if problem := parameters.text_problem(sql):
+        raise errors.Refused(f"the statement {problem}")
+    if len(sql.encode()) > MAX_SQL_BYTES:
+        raise errors.Refused(f"the statement is longer than {MAX_SQL_BYTES} bytes")
+    if sql.endswith("/*"):
+        sql += " "  # Otherwise SQLite sees two operators, and the node a second statement.
+    tokens = split(sql)
+    words = [token for token in tokens if token.kind == "word"]
+    if not words:
+        raise errors.Refused("the statement is empty")
+    if tokens[0].kind != "word":
+        raise errors.Refused(f"a statement begins with a verb such as SELECT, not with {tokens[0].text}")
+    verb = _verb(words)
+    if verb not in _KINDS:
+        raise errors.Refused(f"{verb} is not a statement that can be sent")
+    kind = _KINDS[verb]
+    if verb == "PRAGMA":
+        kind = _check_pragma(tokens)
+    if verb == "ROLLBACK" and any(word.text == "TO" for word in words):
+        kind = Kind.SAVEPOINT
+    if verb == "EXPLAIN" and re.match("EXPLAIN (QUERY PLAN )?PRAGMA", " ".join(word.text for word in words[:4])):
+        raise errors.Refused("EXPLAIN PRAGMA is not possible: SQLite executes many pragmas while it compiles them")
+    _check_hidden_writes(tokens)
+    may_yield_nul = verb != "EXPLAIN" and nul_text.may_yield(tokens)
+    if may_yield_nul and verb not in ("SELECT", "VALUES"):
+        raise nul_text.refusal()
+    internal_tables.check_statement(sql, tokens)
+    _check_common_tables(tokens)
+    returning = verb in _COUNTED and any(word.text == "RETURNING" for word in words)
+    updates = any(a.text == "DO" and b.text == "UPDATE" for a, b in itertools.pairwise(words))
+    has_columns = returning or verb in ("SELECT", "VALUES")
+    return Statement(
+        verb,
+        kind,
+        column_types.rewrite(sql, tokens) if verb in ("CREATE", "ALTER") else sql,
+        parameters=parameters.find(tokens),
+        inserts=verb in ("INSERT", "REPLACE") and not updates,
+        returning=returning,
+        temporary=_is_temporary(verb, tokens),
+        width=wide_rows.estimate(sql, "RETURNING" if returning else verb, tokens) if has_columns else Width.FITS,
+        searches=any(word.text == "MATCH" for word in words),
+        uses_schema=one_schema.is_needed(verb, tokens),
+        may_yield_nul=may_yield_nul,
+        called_counters=counters.called_by(tokens),
+    )
+
+
+_read_short = functools.lru_cache(maxsize=256)(_read)
+_long: dict[str, Statement] = {}
+
+
+def _read_long(sql: str) -> Statement:
+    # Without a lock, which a fork could leave locked. Each call on the dictionary is atomic.
+    if (statement := _long.get(sql)) is None:
+        statement = _long[sql] = _read(sql)
+        kept = list(_long)
+        surplus = sum(map(len, kept)) - _MAX_LONG_CHARACTERS
+        for oldest in kept:
+            if surplus <= 0:
+                break
+            surplus -= len(oldest)
+            _long.pop(oldest, None)
+    return statement
+
+
+def _verb(words: Sequence[Token]) -> str:
+    """Return the first word. If it is WITH, return the first later word in _AFTER_WITH that is outside parentheses."""
+    first = words[0].text
+    if first != "WITH":
+        return first
+    for word in words[1:]:
+        if word.depth == 0 and word.text in _AFTER_WITH:
+            return word.text
+    raise errors.Refused("the statement begins with WITH, but no SELECT, INSERT, UPDATE or other verb follows")
+
+
+def _is_temporary(verb: str, tokens: Sequence[Token]) -> bool:
+    if verb != "CREATE":
+        return verb == "PRAGMA" and any(token.is_word("RECURSIVE_TRIGGERS") for token in tokens)
+    names = [token.text.upper() for token in tokens]
+    return bool({"TEMP", "TEMPORARY"} & {*names[1:2]}) or ("TEMP", ".") in itertools.pairwise(names)
+
+
+def _check_pragma(tokens: Sequence[Token]) -> Kind:
+    rest = tokens[3:] if len(tokens) > 2 and (tokens[2].kind, tokens[2].text) == ("other", ".") else tokens[1:]
+    name = rest[0].text if rest and rest[0].kind == "word" else "without a plain name"
+    if name in _PRAGMAS_OF_A_NAME or (name in _PRAGMAS_ALONE | _LISTS and len(rest) == 1):
+        return Kind.READ
+    if name in _PRAGMAS_THAT_WRITE and len(rest) > 1:
+        return Kind.WRITE
+    raise errors.Refused(f"PRAGMA {name.lower()} is not possible here, or not with a value")
+
+
+def _check_hidden_writes(tokens: Sequence[Token]) -> None:
+    """Refuse tables and functions that write inside a SELECT: the node would not replicate such a write."""
+    for token, after in itertools.zip_longest(tokens, tokens[1:]):
+        if token.kind not in ("word", "quoted"):
+            continue
+        if _PRAGMA_TABLE.fullmatch(token.text) or (
+            token.text.upper() in _FUNCTIONS and after is not None and after.text == "("
+        ):
+            raise errors.Refused(f"{token.text.lower()} is not possible here; if it is only text, give it as a value")
+
+
+def _check_negations(values: Sequence[Value]) -> None:
+    count = max(len(_NEGATION.findall(value)) for value in values if isinstance(value, str))
+    if count > MAX_NEGATIONS:
+        raise errors.Refused(
+            f"the search has NOT {count} times, and at most {MAX_NEGATIONS} are possible; write a NOT (b OR c)"
+        )
+
+
+def _check_common_tables(tokens: Sequence[Token]) -> None:
+    depths: list[int] = []  # For each common table expression, the parentheses around its deepest SELECT.
+    for before, token in itertools.pairwise(tokens):
+        if token.text == "(" and before.is_word("AS", "MATERIALIZED"):
+            depths.append(0)
+        elif depths and token.is_word("SELECT"):
+            depths[-1] = max(depths[-1], token.depth)
+    remedy = "store partial results in a temporary table"
+    if len(depths) > MAX_COMMON_TABLES:
+        raise errors.Refused(
+            f"the statement has {len(depths)} common table expressions, and at most {MAX_COMMON_TABLES} are possible;"
+            f" {remedy}"
+        )
+    if sum(depths) > MAX_SUBQUERY_LEVELS:
+        raise errors.Refused(
+            f"the statement's common table expressions have {sum(depths)} levels of subqueries together, and at most"
+            f" {MAX_SUBQUERY_LEVELS} are possible; {remedy}"
+        )

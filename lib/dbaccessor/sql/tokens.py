@@ -1,0 +1,150 @@
+"""Splits SQL into tokens, as SQLite does, for `dbaccessor.sql.statements`."""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from dbaccessor import errors
+
+# The part of SQLite's token grammar that matters here. A quote inside quotes is doubled. An unterminated comment ends
+# with the text; an unterminated quote is an error. Every non-ASCII character is part of a name, except that a byte
+# order mark before a token is whitespace. A vertical tab is whitespace only after other whitespace. A word may follow a
+# hexadecimal number without a space. Non-ASCII is a negated class, because its range takes milliseconds to compile.
+_TOKEN: Final = re.compile(
+    r"""
+      (?P<space>   [\ \t\r\n\f][\ \t\r\n\f\v]* | \ufeff | --[^\n]* | /\*.*?(?:\*/|\Z) )
+    | (?P<quoted>  '(?:[^']++|'')*+' | "(?:[^"]++|"")*+" | `(?:[^`]++|``)*+` | \[[^\]]*\] )
+    | (?P<open>    ['"`\[].* )
+    | (?P<number>  0[xX][0-9A-Fa-f]+ | (?:[0-9]|\.[0-9])(?:[A-Za-z0-9_.$]++|[^\0-\x7f])*+ )
+    | (?P<word>    (?:[A-Za-z_]|[^\0-\x7f])(?:[A-Za-z0-9_$]++|[^\0-\x7f])*+ )
+    | (?P<named>   [:@\#$](?:[A-Za-z0-9_$]|[^\0-\x7f]|::)*\(? )
+    | (?P<mark>    \?[0-9]* )
+    | (?P<end>     ; )
+    | (?P<other>   . )
+    """,
+    re.VERBOSE | re.DOTALL,
+)
+_TRIGGER: Final = re.compile("(EXPLAIN )?CREATE (TEMP |TEMPORARY )?TRIGGER( |$)")
+# Programs look for the second sentence, which is sqlite3's.
+_SEVERAL: Final = "several statements in one text. You can only execute one statement at a time, or a script"
+
+
+@dataclass(frozen=True)
+class Token:
+    kind: str
+    text: str
+    """A word in ASCII is in capitals here, a quoted name is without its quotes, and any other token is unchanged."""
+    depth: int
+    """How many parentheses are open around the token."""
+    start: int
+    end: int
+
+    def is_word(self, *words: str) -> bool:
+        return self.kind == "word" and self.text in words
+
+
+def split(sql: str) -> list[Token]:
+    """Return the tokens of the only statement in `sql`, without space, comments and semicolons."""
+    tokens: list[Token] = []
+    depth = 0
+    ended = False
+    for match, ends in _scan(sql):
+        kind, text = match.lastgroup or "", match[0]
+        if kind == "end":
+            ended = ends
+            continue
+        if ended:
+            raise errors.Refused(_SEVERAL)
+        if kind == "open":
+            raise errors.Refused(f"the statement ends inside {text[0]} quotes")
+        if kind == "word" and text.isascii():
+            text = text.upper()  # Only ASCII: upper() would turn the name "ſelect", with a long s, into SELECT.
+        elif kind == "quoted":
+            text = text[1:-1]
+        depth += (text == "(") - (text == ")") if kind == "other" else 0
+        tokens.append(Token(kind, text, depth, match.start(), match.end()))
+    return tokens
+
+
+def target(sql: str, verb: str) -> tuple[str, str]:
+    """Return the schema and the name of the table or view that a statement changes, alters or drops. "" means none."""
+    rest = list(itertools.dropwhile(lambda token: token.depth or not token.is_word(verb), split(sql)))[1:]
+    if rest and rest[0].is_word("OR"):
+        del rest[:2]
+    if verb != "UPDATE" and (verb == "CREATE" or not rest or not rest.pop(0).is_word("INTO", "FROM", "TABLE", "VIEW")):
+        return "", ""
+    if len(rest) > 2 and rest[0].is_word("IF") and rest[1].is_word("EXISTS"):
+        del rest[:2]
+    if len(rest) > 2 and (rest[1].kind, rest[1].text) == ("other", "."):
+        return _name(sql, rest[0]), _name(sql, rest[2])
+    return "", _name(sql, rest[0]) if rest else ""
+
+
+def _name(sql: str, token: Token) -> str:
+    if token.kind != "quoted":
+        return sql[token.start : token.end]
+    quote = sql[token.start]  # Undo the doubling of quotes inside the name. Brackets have no such escape.
+    return token.text if quote == "[" else token.text.replace(quote * 2, quote)
+
+
+def split_script(text: str) -> Iterator[str]:
+    """Yield the statements without their semicolons. A semicolon in quotes, a comment or a trigger does not end one."""
+    start, is_empty = 0, True
+    for match, ends in _scan(text):
+        if not ends:
+            is_empty = False
+            continue
+        if not is_empty:
+            yield text[start : match.start()].strip()
+        start, is_empty = match.end(), True
+    if not is_empty:
+        yield text[start:].strip()
+
+
+def _scan(text: str) -> Iterator[tuple[re.Match[str], bool]]:
+    """Yield each token that is not space, and whether it is a semicolon that ends a statement."""
+    end = StatementEnd()
+    for match in _TOKEN.finditer(text):
+        if match.lastgroup != "space":
+            yield match, end.is_reached_by(match[0])
+
+
+class StatementEnd:
+    """Finds the semicolons that end a statement. Pass it every token that is not space or a comment."""
+
+    def __init__(self) -> None:
+        self._head: list[str] = []
+        self._last = ("", "")
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether a statement has begun, and has not ended."""
+        return bool(self._head)
+
+    def is_reached_by(self, token: str) -> bool:
+        token = token[:16].upper() if token.isascii() else "?"  # Only keywords matter here.
+        # A trigger's own statements end with semicolons too. Only "; END ;" ends the trigger.
+        ends = token == ";" and (self._last == (";", "END") or not _TRIGGER.match(" ".join(self._head)))
+        if ends:
+            self._head.clear()
+        elif len(self._head) < 4:
+            self._head.append(token)
+        self._last = self._last[1], token
+        return ends
+
+
+def quoted(name: str) -> str:
+    return '"' + name.replace('"', '""') + '"'
+
+
+def comments(text: str) -> tuple[str, ...]:
+    return tuple(m[0] for m in _TOKEN.finditer(text) if m.lastgroup == "space" and m[0].startswith(("--", "/*")))
+
+
+def without_comments(sql: str) -> str:
+    """Return the tokens of this statement with one space between them, without comments and line breaks."""
+    return " ".join(m[0] for m in _TOKEN.finditer(sql) if m.lastgroup != "space")

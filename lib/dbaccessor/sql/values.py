@@ -1,0 +1,154 @@
+"""Encodes and decodes SQLite's values for Dqlite's protocol: little-endian, and padded to words of 8 bytes.
+
+The functions named `…_at` return the value at an offset, and the offset behind it, or raise ProtocolError if the body
+is too short.
+"""
+
+from __future__ import annotations
+
+import functools
+import struct
+from collections.abc import Callable, Sequence
+from typing import Any, Final, TypeVar
+
+Value = int | float | str | bytes | None
+Parameters = Sequence[Value]
+
+_T = TypeVar("_T")
+_Reader = Callable[[bytes, int], tuple[_T, int]]
+
+WORD: Final = 8
+_U64: Final = struct.Struct("<Q")
+_I64: Final = struct.Struct("<q")
+_F64: Final = struct.Struct("<d")
+
+
+class ProtocolError(ValueError):
+    """The bytes are not a valid message, or a value cannot be encoded in this protocol."""
+
+
+class InvalidText(bytes):
+    """A text that is not UTF-8. SQLite accepts any bytes as text."""
+
+
+def encode_u64(value: int) -> bytes:
+    if not 0 <= value < 2**64:
+        raise ProtocolError(f"{value} does not fit into 64 bits")
+    return _U64.pack(value)
+
+
+def encode_text(text: str) -> bytes:
+    """Return the text with a NUL at its end, padded to a word. Raises ProtocolError if the text itself contains NUL."""
+    try:
+        data = text.encode()
+    except UnicodeEncodeError as error:
+        raise ProtocolError(f"text is not valid Unicode: {error.reason}") from error
+    if b"\0" in data:
+        raise ProtocolError("text contains NUL, and the node would cut it there")
+    return data + bytes(WORD - len(data) % WORD)
+
+
+def encode_parameters(values: Parameters, schema: int) -> bytes:
+    """Encode a statement's parameters: their count, their types, then their values. `schema` 0 allows at most 255."""
+    codes = bytearray(struct.pack("<I", len(values)) if schema else bytes([len(values)]))
+    data = bytearray()
+    for value in values:
+        code, encoded = _encode_value(value)
+        codes.append(code)
+        data += encoded
+    return bytes(codes) + bytes(-len(codes) % WORD) + bytes(data)
+
+
+_INTEGER, _FLOAT, _TEXT_CODE, _BLOB, _NULL, _UNIXTIME, _ISO8601, _BOOLEAN = 1, 2, 3, 4, 5, 9, 10, 11
+
+
+def _encode_value(value: Value) -> tuple[int, bytes]:
+    """Return the type's code and the bytes of a value that `dbaccessor.sql.statements` has checked."""
+    match value:
+        case str():
+            return _TEXT_CODE, encode_text(value)
+        case int():
+            return _INTEGER, _I64.pack(value)
+        case float():
+            return _FLOAT, _F64.pack(value)
+        case bytes():
+            return _BLOB, _U64.pack(len(value)) + value + bytes(-len(value) % WORD)
+        case None:
+            return _NULL, bytes(WORD)
+
+
+def within(body: bytes, end: int) -> int:
+    """Check that `body` has at least `end` bytes, and return `end`. Raises ProtocolError."""
+    if end > len(body):
+        raise _too_short(body, end)
+    return end
+
+
+def _too_short(body: bytes, end: int) -> ProtocolError:
+    return ProtocolError(f"a response ends {end - len(body)} bytes too early")
+
+
+def _number_reader(layout: struct.Struct) -> _Reader[Any]:
+    unpack = layout.unpack_from
+
+    def number_at(body: bytes, offset: int) -> tuple[Any, int]:
+        try:
+            return unpack(body, offset)[0], offset + WORD
+        except struct.error:
+            raise _too_short(body, offset + WORD) from None
+
+    return number_at
+
+
+u64_at: Final[_Reader[int]] = _number_reader(_U64)
+i64_at: Final[_Reader[int]] = _number_reader(_I64)
+_f64_at: Final[_Reader[float]] = _number_reader(_F64)
+
+
+def text_at(body: bytes, offset: int) -> tuple[str, int]:
+    end = body.find(b"\0", offset)
+    if end < 0:
+        raise ProtocolError("a text in a response does not end")
+    return body[offset:end].decode("utf-8", "replace"), within(body, offset + (end - offset) // WORD * WORD + WORD)
+
+
+def _stored_text_at(body: bytes, offset: int) -> tuple[str | InvalidText, int]:
+    text, end = text_at(body, offset)
+    if "\ufffd" in text and (data := body[offset:end].partition(b"\0")[0]) != text.encode():
+        return InvalidText(data), end
+    return text, end
+
+
+def _blob_at(body: bytes, offset: int) -> tuple[bytes, int]:
+    size, start = u64_at(body, offset)
+    if size > len(body) - start:
+        raise ProtocolError(f"a blob of {size} bytes does not fit into {len(body) - start}")
+    return body[start : start + size], within(body, start + size + -size % WORD)
+
+
+def _boolean_at(body: bytes, offset: int) -> tuple[bool, int]:
+    value, end = u64_at(body, offset)
+    return bool(value), end
+
+
+_READERS: Final[dict[int, _Reader[Value]]] = {
+    _INTEGER: i64_at,
+    _FLOAT: _f64_at,
+    _TEXT_CODE: _stored_text_at,
+    _BLOB: _blob_at,
+    _NULL: lambda body, offset: (None, within(body, offset + WORD)),
+    _UNIXTIME: i64_at,
+    _ISO8601: _stored_text_at,
+    _BOOLEAN: _boolean_at,
+}
+
+
+# Most rows of a result have the same types.
+@functools.lru_cache(maxsize=256)
+def readers(codes: bytes, count: int) -> tuple[_Reader[Value], ...]:
+    """Return the function that reads each value of a row. `codes` has four bits for each. Raises ProtocolError."""
+    within(codes, (count + 1) // 2)
+    try:
+        return tuple(_READERS[codes[column // 2] >> column % 2 * 4 & 0xF] for column in range(count))
+    except KeyError as error:
+        raise ProtocolError(f"a value of the unknown type {error}") from None

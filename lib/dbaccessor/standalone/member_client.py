@@ -1,0 +1,37 @@
+"""Talks to a member's process without being its user. Health checks load this module, so it imports little."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+from collections.abc import Generator, Iterator
+from pathlib import Path
+from typing import Final
+
+from dbaccessor.standalone import messages, sockets
+from dbaccessor.standalone.messages import Ask, Message, State
+
+_ASK_SECONDS: Final = 3.0
+
+
+def ask(state_dir: Path) -> State | None:
+    """Return the member's state, None if no member's process answers."""
+    with contextlib.closing(tell(state_dir, Ask(), _ASK_SECONDS)) as answers:
+        return next((answer for answer in answers if isinstance(answer, State)), None)
+
+
+def tell(state_dir: Path, message: Message, seconds: float) -> Generator[Message | None]:
+    """Send a message without being a user, and yield the answers until the member is gone, or silent for so long."""
+    with socket.socket(socket.AF_UNIX) as stream, contextlib.suppress(OSError):
+        if sockets.connect(state_dir, stream):
+            stream.settimeout(seconds)
+            stream.sendall(messages.encode(message), socket.MSG_NOSIGNAL)
+            yield from receive(stream)
+
+
+def receive(stream: socket.socket) -> Iterator[Message | None]:
+    rest = b""
+    with contextlib.suppress(OSError):
+        while data := stream.recv(64 * 1024):
+            *lines, rest = (rest + data).split(b"\n")
+            yield from map(messages.decode, lines)

@@ -1,0 +1,92 @@
+"""What a member's process and its users say to each other, as one line of JSON for each message.
+
+The two may be of different versions. So a reader skips unknown messages and keys.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Literal, cast
+
+import msgspec
+
+from dbaccessor import errors
+from dbaccessor.status import Status, without_node_ids
+from dbaccessor.support import decoding
+
+# What the member does if no other user is left. `yield` is `linger`, after the member has given leadership away.
+Afterwards = Literal["stop", "linger", "yield"]
+
+
+class Hello(msgspec.Struct, frozen=True, tag=True):
+    """Makes the sender a user. It is sent again when `functions` has grown."""
+
+    settings: dict[str, Any]
+    code: str  # The version and the place of the sender's `dbaccessor`.
+    functions: tuple[str, ...] = ()
+    wants_debug: bool = False
+
+    def asks_the_same(self, other: Hello) -> bool:
+        return (self.settings, self.code) == (other.settings, other.code)
+
+
+class Goodbye(msgspec.Struct, frozen=True, tag=True):
+    """The member closes the connection when it has done what `afterwards` says. The sender need not be a user."""
+
+    afterwards: Afterwards
+
+
+class Replace(msgspec.Struct, frozen=True, tag=True):
+    """`dbaccessor serve` wants the directory. The member stops, although it has users."""
+
+
+class Ask(msgspec.Struct, frozen=True, tag=True):
+    """Asks for one State, without becoming a user."""
+
+
+class State(msgspec.Struct, frozen=True, tag=True):
+    listens: bool = False  # No other program has the member's port.
+    is_ready: bool = False
+    waits_for: str = ""
+    functions: tuple[str, ...] = ()
+
+    @classmethod
+    def of(cls, status: Status) -> State:
+        waits = "; ".join(f"{wait.reason} ({wait.remedy})" if wait.remedy else wait.reason for wait in status.waits)
+        waits, cluster = without_node_ids(waits), status.cluster
+        if status.state == "serving" and cluster is not None and cluster.health in ("healthy", "degraded"):
+            return cls(listens=True, is_ready=True, waits_for=waits)
+        return cls(listens=True, waits_for=waits or (cluster and cluster.problem) or status.reason or status.state)
+
+
+class Log(msgspec.Struct, frozen=True, tag=True):
+    name: str
+    level: int
+    text: str
+
+
+class Ending(msgspec.Struct, frozen=True, tag=True):
+    """The member's process is about to exit. After a failure, `error` names a class of `dbaccessor.errors`."""
+
+    error: str = ""
+    text: str = ""
+
+    def failure(self) -> errors.DbAccessorError | None:
+        kinds = {kind.__name__: kind for kind in (errors.LibraryTooOld, errors.NotReady)}
+        return kinds.get(self.error, errors.Refused)(self.text) if self.error else None
+
+
+Message = Hello | Goodbye | Replace | Ask | State | Log | Ending
+
+
+def encode(message: Message) -> bytes:
+    # Unlike msgspec, json can encode a file name that is not UTF-8.
+    return json.dumps(msgspec.to_builtins(message)).encode() + b"\n"
+
+
+def decode(line: bytes) -> Message | None:
+    try:
+        message: Message = decoding.convert(json.loads(line), cast(Any, Message))
+    except (ValueError, msgspec.ValidationError):
+        return None
+    return message

@@ -1,0 +1,118 @@
+"""Decides whether a member founds the cluster, when no operator says so.
+
+An empty disk proves nothing, because a member that has lost its disk looks like a new one. So only the member with the
+lowest id ever founds, and only after every other member has answered that it belongs to no cluster either.
+
+A member that lists only itself has no member to ask, but commands may have added some. So it listens for their calls.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from pathlib import Path
+
+from dbaccessor import timing
+from dbaccessor.conf import Changes
+from dbaccessor.member.policy import remedies
+from dbaccessor.member.proxy import listener
+from dbaccessor.member.proxy.proxy import Proxy
+from dbaccessor.network.dial import AddressBook, Caller, Conversation, Dialer, DialError, Distrusted
+from dbaccessor.network.handshake import Answer, Hello, MembershipRequest, Outcome
+from dbaccessor.standalone.settings import Settings
+from dbaccessor.state.store import Store
+from dbaccessor.support import natural_order
+from dbaccessor.support.text import host_port
+
+_PAUSE_SECONDS = 0.1
+# A running member calls each listed address once in a round.
+_LISTEN_ROUNDS = 2
+
+
+async def may_found(settings: Settings, state_dir: Path, on_wait: Callable[[str], None]) -> bool:
+    """Return whether this member founds the cluster. Waits until that is certain, and tells `on_wait` for what."""
+    members, store = dict(settings.members), Store(state_dir)
+    has_data = store.identity() is not None or (store.data_dir.is_dir() and any(store.data_dir.iterdir()))
+    if has_data or natural_order.sort(members)[0] != settings.listed_id:
+        return False
+    del members[settings.listed_id]
+    dialer = Dialer(Caller(), AddressBook(settings.port), timing.for_latency(settings.network_latency_ms))
+    dialer.keyring = settings.keyring
+    while True:
+        answers = await asyncio.gather(*(_ask(dialer, member, address) for member, address in members.items()))
+        if any(isinstance(answer, Answer) and _knows_a_cluster(answer) for answer in answers):
+            return False
+        if not (problems := [answer for answer in answers if isinstance(answer, str)]):
+            return True
+        on_wait(f"this member has no data, and founds the cluster only when all others answer: {'; '.join(problems)}")
+        await asyncio.sleep(_PAUSE_SECONDS)
+
+
+def _knows_a_cluster(answer: Answer) -> bool:
+    """A member without data may have heard of members that commands have added, and that this one does not list."""
+    return bool(answer.cluster_uuid or answer.holds_data or (answer.changes and answer.changes.members))
+
+
+async def hear_cluster(settings: Settings, on_wait: Callable[[str], None]) -> Changes | None:
+    """Return the changes of a cluster that calls, and counts this member. None if this member may found one after all.
+
+    Without a secret, all members are on one machine, and have no disks of their own to lose. That start is not delayed.
+    """
+    if len(settings.members) > 1 or settings.secret is None:
+        return None
+    loop, own_id, heard = asyncio.get_running_loop(), settings.own_id, asyncio.Queue[Changes]()
+
+    def on_hello(hello: Hello) -> None:
+        if hello.controller_id and hello.changes is not None and _counts(hello, settings, own_id):
+            loop.call_soon_threadsafe(heard.put_nowait, hello.changes)
+
+    proxy, times = Proxy(_refuse, on_hello), timing.for_latency(settings.network_latency_ms)
+    proxy.keyring = settings.keyring
+    proxy.start()
+    try:
+        await _listen(proxy, settings.listen_address, on_wait)
+        on_wait("this member has no data, and listens for an existing cluster before it founds one")
+        with contextlib.suppress(TimeoutError):
+            return await asyncio.wait_for(heard.get(), _LISTEN_ROUNDS * (times.watch_seconds + times.ask_seconds))
+        return None
+    finally:
+        await proxy.stop()
+
+
+def _counts(hello: Hello, settings: Settings, own_id: str) -> bool:
+    """Return whether the caller's cluster has this member's name, and a member with its id or address."""
+    if hello.cluster_uuid != settings.cluster or hello.changes is None:
+        return False
+    book, members = AddressBook(settings.port), hello.changes.members.items()
+    return any(not c.removed and (i == own_id or book.is_same(c.address, settings.address or "")) for i, c in members)
+
+
+async def _listen(proxy: Proxy, address: str, on_wait: Callable[[str], None]) -> None:
+    while True:
+        try:
+            first, *more = listener.own_ips(address, local_only=False)
+            return await proxy.listen(first, host_port.split(address, 0)[1], *more)
+        except listener.CannotListen as error:
+            on_wait(f"{error} ({error.remedy})")
+        await asyncio.sleep(_PAUSE_SECONDS)
+
+
+async def _refuse(_: MembershipRequest) -> Outcome:
+    return Outcome(False, "this member is in no cluster")
+
+
+async def _ask(dialer: Dialer, member: str, address: str) -> Answer | str:
+    """Return the member's answer, or why there is none."""
+    try:
+        with contextlib.closing(Conversation(dialer, address)) as conversation:
+            answer = await conversation.ask()
+    except Distrusted as error:
+        return f"{error} ({remedies.MEMBER.trust})"
+    except DialError as error:
+        return str(error)
+    # A member that is listed without an id may have brought one along from an earlier address.
+    if answer.controller_id == member or (member == address and dialer.book.is_same(answer.address, address)):
+        return answer
+    conversation.look_elsewhere()
+    return f"{address} does not answer as member {member}, but as {answer.controller_id or 'none'}"

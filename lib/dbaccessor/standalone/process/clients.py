@@ -1,0 +1,170 @@
+"""The member's side of its users' connections: it tells them its state and its log, and decides when to stop.
+
+A member that a program has started runs with that program's arguments and code. It stops when no user is left, or when
+all that are left ask for others. They then start their own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import collections
+import contextlib
+import logging
+import math
+import os
+import socket
+import struct
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from dbaccessor.dqlite import udf_loader
+from dbaccessor.standalone import messages
+from dbaccessor.standalone.messages import Afterwards, Ask, Ending, Goodbye, Hello, Log, Message, Replace, State
+
+# How long a member waits for the worker that replaces its last user.
+LINGER_SECONDS: Final = 10.0
+_MAX_UNREAD_BYTES: Final = 1 << 20
+_MAX_KEPT_LOGS: Final = 100
+_CREDENTIALS: Final = struct.Struct("iII")
+
+
+class Users:
+    """Runs on the member's loop. `own` is the Hello that the member was started for, None under `dbaccessor serve`."""
+
+    def __init__(
+        self, own: Hello | None, state: Callable[[], State], give_leadership_away: Callable[[], Awaitable[None]]
+    ) -> None:
+        self.must_stop = asyncio.Event()
+        self.changed = asyncio.Event()
+        """Set when a user has come or gone."""
+        self._own = own
+        self._state = state
+        self._give_leadership_away = give_leadership_away
+        self._loop = asyncio.get_running_loop()
+        self._hellos: dict[asyncio.StreamWriter, Hello] = {}  # The oldest user is first.
+        self._told: dict[asyncio.StreamWriter, State] = {}
+        self._connected: set[asyncio.StreamWriter] = set()
+        self._functions: set[str] = set()
+        self._kept_logs: collections.deque[Log] = collections.deque(maxlen=_MAX_KEPT_LOGS)
+        self._stop_at = math.inf
+
+    @property
+    def is_unused(self) -> bool:
+        return self._stop_at < math.inf
+
+    @property
+    def is_settled(self) -> bool:
+        """Return whether the member is needed, and no user waits for it to become ready."""
+        return not self.is_unused and all(self._told.get(writer, State()).is_ready for writer in self._hellos)
+
+    async def load(self, frameworks: tuple[str, ...]) -> None:
+        for framework in frameworks:
+            if framework not in self._functions:
+                await asyncio.to_thread(udf_loader.load, framework)
+                self._functions.add(framework)
+
+    async def serve(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, hello: Hello | None = None
+    ) -> None:
+        """Follow one connection. If the member stops, leave the connection open, so that its end shows the exit."""
+        self._connected.add(writer)
+        afterwards: Afterwards = "linger"
+        with contextlib.suppress(OSError, ValueError):
+            if hello is not None:
+                await self._admit(writer, hello)
+            while line := await reader.readline():
+                match messages.decode(line):
+                    case Hello() as hello:
+                        await self._admit(writer, hello)
+                    case Goodbye(afterwards):
+                        break
+                    case Replace() if self._own is not None:
+                        self.must_stop.set()
+                    case Ask():
+                        _send(writer, self._present_state())
+        self._hellos.pop(writer, None)
+        self._told.pop(writer, None)
+        self._review()
+        if self.is_unused and afterwards == "stop":
+            self.must_stop.set()
+        elif self.is_unused and afterwards == "yield":
+            await self._give_leadership_away()
+        if not self.must_stop.is_set():
+            self._connected.remove(writer)
+            writer.close()
+
+    def make_room(self, _: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Stop at once if unused, because the caller is a member of another directory that needs this one's port."""
+        found = writer.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+        if self.is_unused and _CREDENTIALS.unpack(found)[1] in (0, os.geteuid()):
+            self.must_stop.set()
+        writer.close()
+
+    def tick(self) -> None:
+        """Tell each user what has changed, and stop if the last user has been gone for long enough."""
+        if self._loop.time() >= self._stop_at:
+            self.must_stop.set()
+        if self._hellos and not self.must_stop.is_set():
+            state = self._present_state()
+            for writer in self._hellos:
+                if self._told.get(writer) != state and _send(writer, state):
+                    self._told[writer] = state
+
+    def log(self, entry: Log) -> None:
+        """Send the entry to one user, so that a server's log has it once. Without a user, keep it for the next."""
+        writers = self._hellos or (self._connected if self.must_stop.is_set() else ())
+        if not any(_send(writer, entry) for writer in writers) and entry.level >= logging.WARNING:
+            self._kept_logs.append(entry)
+
+    def end(self, ending: Ending) -> None:
+        """Announce the exit. A failure is news only to the users whose arguments the member had."""
+        for writer in self._connected:
+            hello = self._hellos.get(writer)
+            is_meant = hello is not None and self._own is not None and hello.asks_the_same(self._own)
+            _send(writer, ending if is_meant else Ending())
+
+    async def _admit(self, writer: asyncio.StreamWriter, hello: Hello) -> None:
+        self._hellos[writer] = hello
+        self._review()
+        if hello.wants_debug:
+            logging.getLogger("dbaccessor").setLevel(logging.DEBUG)
+        while self._kept_logs:
+            _send(writer, self._kept_logs.popleft())
+        await self.load(hello.functions)
+        self.tick()
+
+    def _review(self) -> None:
+        self.changed.set()
+        if self._own is None:
+            return
+        if not self._hellos:
+            self._stop_at = min(self._stop_at, self._loop.time() + LINGER_SECONDS)
+            return
+        self._stop_at = math.inf
+        if not any(map(self._own.asks_the_same, self._hellos.values())):
+            self.must_stop.set()
+
+    def _present_state(self) -> State:
+        state = self._state()
+        return State(state.listens, state.is_ready, state.waits_for, tuple(sorted(self._functions)))
+
+
+class LogSender(logging.Handler):
+    """Passes the records of all threads to `users`."""
+
+    def __init__(self, users: Users) -> None:
+        super().__init__()
+        self._users = users
+        self._loop = asyncio.get_running_loop()
+
+    def emit(self, record: logging.LogRecord) -> None:
+        with contextlib.suppress(Exception):
+            self._loop.call_soon_threadsafe(self._users.log, Log(record.name, record.levelno, self.format(record)))
+
+
+def _send(writer: asyncio.StreamWriter, message: Message) -> bool:
+    """Never waits: a frozen user must not hold the member up."""
+    if writer.is_closing() or writer.transport.get_write_buffer_size() > _MAX_UNREAD_BYTES:
+        return False
+    writer.write(messages.encode(message))
+    return True

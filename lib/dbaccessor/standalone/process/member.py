@@ -1,0 +1,248 @@
+"""The member's process: it runs the node of one state directory until its users or SIGTERM tell it to stop."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import signal
+import socket
+import threading
+from collections.abc import Callable, Collection, Coroutine
+from pathlib import Path
+from typing import NoReturn
+
+from dbaccessor import authority, errors, process
+from dbaccessor.accessor import DbAccessor
+from dbaccessor.conf import BadConf, Changes
+from dbaccessor.dqlite import native
+from dbaccessor.member import watchdog
+from dbaccessor.member.proxy import listener
+from dbaccessor.standalone import messages, sockets
+from dbaccessor.standalone.messages import Ending, Hello, State
+from dbaccessor.standalone.process import bootstrap, member_conf, membership_service
+from dbaccessor.standalone.process.clients import LogSender, Users
+from dbaccessor.standalone.process.replica_lifecycle import CopyingAccessor
+from dbaccessor.standalone.settings import Settings, unpack
+from dbaccessor.state.store import Store
+from dbaccessor.support import ticks
+from dbaccessor.support.text import host_port
+
+log = logging.getLogger(__name__)
+
+_TICK_SECONDS = 0.1
+# Once a member is ready, its users need its state only for the text of an error.
+_SETTLED_SECONDS = 2.0
+# A killed process may release its lock a moment before its port.
+_PORT_SECONDS = 2.0
+_PORT_REMEDY = "give an address of this machine, and a `port` that no other cluster or program uses there"
+_RENEWAL_SECONDS = 24 * 3600.0
+_STOP_SECONDS = 40.0
+# A first user that is frozen, as in a debugger, must not keep the directory from the other programs.
+_HELLO_SECONDS = 5.0
+
+
+def run_for_users(
+    state_dir: Path, lock: contextlib.ExitStack, users_socket: socket.socket | None, first_user: socket.socket
+) -> NoReturn:
+    """Run the member that the first user asks for, and then end this process."""
+
+    async def run() -> NoReturn:
+        reader, writer = await asyncio.open_unix_connection(sock=first_user)
+        hello = None
+        with contextlib.suppress(TimeoutError):
+            hello = messages.decode(await asyncio.wait_for(reader.readline(), _HELLO_SECONDS))
+        if not isinstance(hello, Hello):
+            os._exit(1)
+        member = Member(unpack(hello.settings), state_dir, hello)
+        await member.run(lock, users_socket, hello.functions, lambda: member.users.serve(reader, writer, hello))
+
+    logging.getLogger("dbaccessor").setLevel(logging.INFO)
+    asyncio.run(run())
+
+
+class Member:
+    """`own` is the first user's Hello, None under `dbaccessor serve`. Create this object on the event loop."""
+
+    def __init__(self, settings: Settings, state_dir: Path, own: Hello | None) -> None:
+        self.users = Users(own, self.state, self._give_leadership_away)
+        self.also_waits_for = ""
+        """If set, the member is not ready even if its node serves."""
+        self._settings = settings
+        self._state_dir = state_dir
+        self._is_for_users = own is not None
+        self._wait = "the member starts"
+        self._listens = self.has_served = False
+        self._accessor: DbAccessor | None = None
+        self._lock_file = (state_dir / sockets.LOCK).stat()
+        # The abstract socket on which an unused member is asked to give its port up.
+        self._port_socket = f"\0dbaccessor/{os.geteuid()}/{settings.listen_address}"[:100]
+
+    def state(self) -> State:
+        if self.users.must_stop.is_set():
+            return State(self._listens, waits_for="the member stops")
+        try:
+            status = self._accessor.describe() if self._accessor else None
+        except errors.NotReady:
+            status = None
+        if status is None:
+            return State(self._listens, waits_for=self._wait or "the member starts")
+        state = State.of(status)
+        return State(listens=True, waits_for=self.also_waits_for) if state.is_ready and self.also_waits_for else state
+
+    async def run(
+        self,
+        lock: contextlib.ExitStack,
+        users_socket: socket.socket | None,
+        functions: tuple[str, ...],
+        beside: Callable[[], Coroutine[None, None, None]],
+    ) -> NoReturn:
+        """Run the node and `beside`. Then end this process: with 0 after a handover, with 1 after a failure."""
+        loop, ending = asyncio.get_running_loop(), Ending()
+        for number in (signal.SIGTERM, signal.SIGINT):
+            loop.add_signal_handler(number, self.users.must_stop.set)
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
+        logging.getLogger().addHandler(LogSender(self.users))
+        try:
+            async with asyncio.TaskGroup() as group:
+                # The first user is known before another one is, and before the node can fail.
+                others = [group.create_task(beside()), group.create_task(self._answer(users_socket))]
+                node = group.create_task(self._run_node(functions))
+                await self.users.must_stop.wait()
+                self._exit_if_moved()
+                threading.Timer(_STOP_SECONDS, os._exit, (1,)).start()
+                node.cancel()
+                await asyncio.wait({node})
+                for task in others:
+                    task.cancel()
+        except Exception as error:  # noqa: BLE001
+            ending = self._report(errors.unwrap_group(error))
+        await asyncio.sleep(0)  # Let the last lines of the log pass.
+        self.users.end(ending)
+        if not ending.error:  # After a failure, the node may still run. The lock then ends with the process.
+            lock.close()
+        logging.shutdown()
+        os._exit(bool(ending.error))  # An ordinary exit would wait for a thread that is stuck in libdqlite.
+
+    def _report(self, error: BaseException) -> Ending:
+        is_foreseen = isinstance(error, errors.DbAccessorError | BadConf | authority.NotDone | OSError)
+        if self.has_served or not is_foreseen:
+            log.critical("the member in %s fails", self._state_dir, exc_info=error)
+            ending = Ending("NotReady" if self.has_served else "Refused", f"the member has failed: {error!r}")
+        elif isinstance(error, errors.DbAccessorError):
+            ending = Ending(type(error).__name__, str(error))
+        else:
+            ending = Ending("Refused", f"the member cannot start: {error}")
+        if not self._is_for_users:
+            log.error("%s", ending.text)
+        return ending
+
+    async def _answer(self, users_socket: socket.socket | None) -> None:
+        servers = [] if users_socket is None else [await asyncio.start_unix_server(self.users.serve, sock=users_socket)]
+        while True:
+            self._exit_if_moved()
+            self.users.changed.clear()
+            self.users.tick()
+            if self.users.is_unused and len(servers) == 1:
+                with contextlib.suppress(OSError):
+                    servers.append(await asyncio.start_unix_server(self.users.make_room, self._port_socket))
+            await ticks.next_tick(_SETTLED_SECONDS if self.users.is_settled else _TICK_SECONDS, self.users.changed)
+
+    def _exit_if_moved(self) -> None:
+        """Exit if the last program has gone, and the directory was deleted or moved.
+
+        An orderly stop would write files, perhaps into a new directory of the same name.
+        """
+        if self.users.is_unused:
+            with contextlib.suppress(OSError):
+                if os.path.samestat(self._lock_file, (self._state_dir / sockets.LOCK).stat()):
+                    return
+            os._exit(0)
+
+    async def _run_node(self, functions: tuple[str, ...]) -> None:
+        native.load()
+        os.chdir("/")  # The program's directory may be a mount, or a release that is about to be deleted.
+        await self.users.load(functions)
+        await self._check_port()
+        self._sign()
+        self._listens = True
+        found = await bootstrap.may_found(self._settings, self._state_dir, self._record_wait)
+        heard = await bootstrap.hear_cluster(self._settings, self._record_wait) if found else None
+        member_conf.write(self._settings, self._state_dir, found=found and heard is None, news=heard)
+        self._wait = ""
+        process.prepare()
+        watchdog.enable()
+        while True:
+            renamed = await self._run_until_renamed()
+            if Store(self._state_dir).is_blank():
+                log.info("the cluster knows %s as member %s", renamed.address, renamed.listed_id)
+                self._settings = renamed
+                self._sign()
+                member_conf.write(self._settings, self._state_dir, found=False)
+
+    async def _run_until_renamed(self) -> Settings:
+        """Run the node. Return only if it has no data, and the leader has another id for its address.
+
+        That is a member that has moved, and then lost its disk. It joins with a new Dqlite id, so with no vote.
+        """
+        self._accessor = accessor = CopyingAccessor(self._state_dir, self._settings.local_reads)
+        async with asyncio.TaskGroup() as group:
+            commands = membership_service.run(accessor, self._state_dir, self._settings.departed, self._save)
+            tasks = [group.create_task(part) for part in (commands, accessor.keep_copy(), self._serve(accessor))]
+            while not self.has_served:
+                await asyncio.sleep(_TICK_SECONDS)
+                real = accessor._worker.id_in_cluster if accessor._worker is not None else None
+                if real and (renamed := self._settings.with_own_id(real)) and Store(self._state_dir).is_blank():
+                    for task in tasks:
+                        task.cancel()
+                    return renamed
+        raise AssertionError("the node runs until it is cancelled")
+
+    def _save(self, changes: Changes, nodeless: Collection[str]) -> None:
+        member_conf.write(self._settings, self._state_dir, found=False, news=changes, nodeless=nodeless)
+
+    async def _serve(self, accessor: DbAccessor) -> None:
+        async with accessor:
+            self.has_served = True
+            while True:
+                await asyncio.sleep(_RENEWAL_SECONDS)
+                try:
+                    self._sign()
+                except (authority.NotDone, OSError) as error:
+                    log.error("this member's certificate was not renewed: %s", error)
+
+    async def _check_port(self) -> None:
+        """Raise Refused if the member cannot listen."""
+        address, port = host_port.split(self._settings.listen_address, 0)
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + _PORT_SECONDS
+        while True:
+            try:
+                await listener.try_out(self._settings.listen_address, local_only=self._settings.secret is None)
+                break
+            except listener.CannotListen as error:
+                self._wait = f"the member in {self._state_dir} cannot listen on {address} port {port}: {error.cause}"
+                if loop.time() >= deadline:
+                    raise errors.Refused(f"{self._wait}; {_PORT_REMEDY}") from error
+            with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as stream:
+                stream.setblocking(False)
+                stream.connect(self._port_socket)
+            await asyncio.sleep(_TICK_SECONDS)
+        self._wait = ""
+
+    async def _give_leadership_away(self) -> None:
+        if self._accessor is not None:
+            try:
+                await self._accessor.give_leadership_away()
+            except (errors.DbAccessorError, OSError) as error:
+                log.info("leadership was not handed over: %s", error)
+
+    def _sign(self) -> None:
+        if self._settings.secret is not None:
+            authority.sign(self._settings.secret, self._settings.own_id, self._state_dir)
+
+    def _record_wait(self, reason: str) -> None:
+        if reason != self._wait:
+            log.info("%s", reason)
+        self._wait = reason

@@ -1,0 +1,289 @@
+"""Carries out the commands on a running member, and keeps its controller.conf up to date with those run elsewhere.
+
+A transaction on one row of the database puts the commands in order. The members then tell each other all changes, in
+every question and answer for their identity. The database alone would not do: a member that was down may not know the
+leader's address, a removed member may not read, and a restore takes rows back.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Collection
+from pathlib import Path
+from typing import Final, Protocol
+
+import msgspec
+
+from dbaccessor import errors
+from dbaccessor.accessor import DbAccessor
+from dbaccessor.client.aio.database import Transaction
+from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.conf import BadConf, Changes, ControllerConf
+from dbaccessor.dqlite.protocol.wire import Role
+from dbaccessor.epoch import Epoch
+from dbaccessor.member.cluster_view import ClusterView
+from dbaccessor.member.worker import Worker
+from dbaccessor.network.dial import DialError, Distrusted
+from dbaccessor.standalone import command_socket
+from dbaccessor.standalone.command_socket import Request
+from dbaccessor.standalone.process import membership_plan
+from dbaccessor.standalone.process.membership_plan import Facts, Plan
+from dbaccessor.state.identity import controller_of
+from dbaccessor.state.reading import NewerFile
+from dbaccessor.state.store import Store
+from dbaccessor.support import decoding, natural_order, ticks
+from dbaccessor.support.text import host_port
+
+log = logging.getLogger(__name__)
+
+_TICK_SECONDS: Final = 0.25
+_PAUSE_SECONDS: Final = 0.1
+_ROW_SECONDS: Final = 2.0
+_LEADER_SECONDS: Final = 5.0
+_DECIDE_SECONDS: Final = 20.0
+_EFFECT_SECONDS: Final = 30.0
+_AFTER_REBUILD: Final = (
+    "the others rejoin when they reach this member; for one that is gone, use replace-member or remove-member"
+)
+_READ: Final = "SELECT value FROM controller_config WHERE \"key\" = 'member-changes'"
+_WRITE: Final = (
+    "INSERT INTO controller_config (\"key\", value) VALUES ('member-changes', ?)"
+    ' ON CONFLICT ("key") DO UPDATE SET value = excluded.value'
+)
+
+
+class _Row(msgspec.Struct, frozen=True):
+    """The row counts only in its epoch. One from a backup may remove a member that the operator has listed since."""
+
+    epoch: Epoch
+    changes: Changes
+
+
+class Save(Protocol):
+    def __call__(self, changes: Changes, nodeless: Collection[str]) -> None:
+        """Write controller.conf with these changes. `nodeless` are the kept ids that the leader has no node of."""
+
+
+async def run(accessor: DbAccessor, state_dir: Path, departed: Collection[str], save: Save) -> None:
+    """Run until cancelled. Begin before the accessor serves, because its node may need the changes to get that far.
+
+    `departed` is the member's argument.
+    """
+    while (worker := accessor._worker) is None:  # noqa: ASYNC110
+        await asyncio.sleep(_PAUSE_SECONDS)
+    await _Service(worker, state_dir, departed, save).run()
+
+
+class _Service:
+    def __init__(self, worker: Worker, state_dir: Path, departed: Collection[str], save: Save) -> None:
+        self._worker = worker
+        self._state_dir = state_dir
+        self._departed = frozenset(departed)
+        self._save = save
+        self._loop = asyncio.get_running_loop()
+        # Everything that this process has learned. It is ahead of the configuration in force, or equal to it.
+        self._known = Changes()
+        self._problem = ""
+
+    async def run(self) -> None:
+        async with contextlib.AsyncExitStack() as stack, asyncio.TaskGroup() as group:
+            try:
+                await stack.enter_async_context(command_socket.serving(self._state_dir, self._carry_out))
+            except OSError as error:  # A full disk must not keep the member from starting.
+                log.warning("the commands for members will not work in %s: %s", self._state_dir, error)
+            group.create_task(self._watch_row())
+            while True:
+                self._learn()
+                await ticks.next_tick(_TICK_SECONDS)
+
+    async def _watch_row(self) -> None:
+        """On the leader, pick up a change whose member died between its commit and telling the others."""
+        while True:
+            await ticks.next_tick(_ROW_SECONDS)
+            if self._worker.state == "serving" and self._worker.view.leading:
+                with contextlib.suppress(errors.DbAccessorError, OSError):
+                    self._learn(self._from_row((await self._worker.databases.database(CONTROLLER).read(_READ)).rows))
+
+    def _from_row(self, rows: Collection[Collection[object]]) -> Changes:
+        for (value,) in rows:
+            with contextlib.suppress(msgspec.DecodeError):
+                row, identity = decoding.from_json(str(value), _Row), self._worker.identity
+                if identity is not None and row.epoch == identity.epoch:
+                    return row.changes
+        return Changes()
+
+    def _learn(self, *more: Changes) -> bool:
+        """Save what the other members have told, and `more`. Return whether all of it is in force already."""
+        conf, identity = self._worker.conf, self._worker.identity
+        if conf is None or conf.changes is None:
+            return False
+        presence = self._worker.presence
+        # A removed member has no say, unless raft lists it: the cluster may have been recovered from its data.
+        out = set(conf.departed) - {controller_of(member.name) for member in self._worker.view.members}
+        heard = [told for sender, told in presence.heard.copy().items() if sender not in out]
+        if identity is not None:
+            cluster_id = (identity.superseded or identity.epoch).cluster_id
+        elif len(ids := {told.cluster_id for told in heard}) == 1:
+            cluster_id = ids.pop()  # A member without data needs the changes to find the leader.
+        else:
+            return False
+        self._known = Changes.of_cluster(cluster_id, [conf.changes, self._known, *heard, *more])
+        is_in_force, nodeless = self._known.members == conf.changes.members, self._nodeless(conf)
+        if is_in_force and not nodeless:
+            return True
+        try:
+            self._save(self._known, nodeless)
+            self._worker.nudge()
+            self._problem = ""
+        except (BadConf, NewerFile, OSError) as error:
+            if str(error) != self._problem:
+                log.error("a change of members cannot be saved: %s", error)
+            self._problem = str(error)
+        return is_in_force
+
+    def _nodeless(self, conf: ControllerConf) -> set[str]:
+        if not conf.kept or self._worker.state != "serving":
+            return set()
+        view = self._worker.view
+        if not view.members or not (view.leading or view.leader_answer is not None):
+            return set()
+        remembered = {known.controller_id for known in Store(self._state_dir).members().known}
+        return (conf.others.keys() & conf.kept) - remembered - {controller_of(member.name) for member in view.members}
+
+    async def _carry_out(self, request: Request) -> str:
+        if request.command == "rebuild":
+            outcome = await self._worker.commands.rebuild(request.force)
+            if not outcome.done:
+                raise errors.Refused(outcome.reason)
+            return f"{outcome.reason}\n{_AFTER_REBUILD}"
+        if request.address or request.command == "add-member":
+            request = await self._check_newcomer(request)
+        plan = await self._decide_in_turn(request)
+        log.info("%s: %s", request.command, dict(plan.changes) or "nothing changes")
+        return await self._await_effect(plan)
+
+    async def _decide_in_turn(self, request: Request) -> Plan:
+        deadline = self._loop.time() + _DECIDE_SECONDS
+        while True:
+            try:
+                return await self._decide(request)
+            except membership_plan.NotYet:
+                if self._loop.time() >= deadline:
+                    raise
+            await asyncio.sleep(_PAUSE_SECONDS)
+
+    async def _check_newcomer(self, request: Request) -> Request:
+        """Return the request with the address in its stored form, and with the id of the member that answers there."""
+        presence = self._worker.presence
+        try:
+            place = host_port.parse(request.address)
+        except host_port.BadAddress as error:
+            raise errors.Refused(str(error)) from error
+        if place.is_wildcard:
+            raise errors.Refused(f"{place} names no machine: give the address at which the others reach the new one")
+        request = msgspec.structs.replace(request, address=str(place))
+        if presence.dialer.keyring is None and place.is_remote:
+            return request  # Send nothing unencrypted. `membership_plan` refuses this.
+        try:
+            answer = await presence.dialer.ask(request.address)
+        except Distrusted as error:
+            raise errors.Refused(f"{error}: correct the address, or give that member this `secret`") from error
+        except DialError:
+            return request
+        if request.new_id not in ("", answer.controller_id):
+            raise errors.Refused(f"{place} answers as member {answer.controller_id}: correct the id or the address")
+        if answer.holds_data and not presence.cluster.includes(answer.cluster_uuid, answer.epoch, answer.name):
+            raise errors.Refused(
+                f"{place} has the data of another cluster: correct the address, or start that member with an empty"
+                " directory and this cluster's `members`"
+            )
+        if answer.changes is None:
+            raise errors.Refused(f"{place} would not learn of changes: run connect or serve of 0.4.0 or later there")
+        return msgspec.structs.replace(request, new_id=answer.controller_id)
+
+    async def _decide(self, request: Request) -> Plan:
+        """Commit the change, and save it here. Raises Refused, NotReady and Indefinite."""
+        view = await self._await_leader()
+
+        async def decide(tx: Transaction) -> tuple[Plan, Changes]:
+            if not self._learn(self._from_row((await tx.query(_READ)).rows)):
+                raise membership_plan.NotYet(self._problem or "another change of members is under way: repeat this")
+            facts = self._facts(view)
+            plan = membership_plan.plan(request, facts)
+            if not plan.changes or view.identity is None:
+                return plan, facts.changes
+            changes = Changes(facts.changes.cluster_id, membership_plan.whole_list(plan, facts))
+            await tx.execute(_WRITE, (msgspec.json.encode(_Row(view.identity.epoch, changes)).decode(),))
+            return plan, changes
+
+        plan, changes = await self._worker.databases.database(CONTROLLER).run(decide)
+        self._learn(changes)
+        return plan
+
+    async def _await_leader(self) -> ClusterView:
+        """Return a view in which every member has just been asked. Raises NotReady."""
+        deadline = self._loop.time() + _LEADER_SECONDS
+        while not (view := await self._worker.survey()).leader or self._worker.state != "serving":
+            if self._loop.time() >= deadline:
+                waits = (f"{w.reason} ({w.remedy})" for w in self._worker.status().waits if w.remedy)
+                reason = "; ".join(waits) or "see dbaccessor status"
+                raise errors.NotReady(f"nothing was changed, because this member has no leader: {reason}")
+            await asyncio.sleep(_PAUSE_SECONDS)
+        return view
+
+    def _facts(self, view: ClusterView) -> Facts:
+        ids = {member.dqlite_id: controller_of(member.name) for member in view.members}
+        learned = Store(self._state_dir).members()
+        return Facts(
+            conf=self._conf,
+            changes=self._known,
+            epoch=view.identity.epoch.number if view.identity is not None else 0,
+            nodes=frozenset(ids.values()),
+            voters=frozenset(ids[member.dqlite_id] for member in view.members if member.role is Role.VOTER),
+            answering=frozenset(ids[i] for i in ids.keys() & view.alive),
+            sound=frozenset(ids[i] for i in ids.keys() & view.alive - view.ailing.keys()),
+            earlier=frozenset(i for i, a in view.last_answers.items() if a.changes is None and i in ids.values()),
+            remembered=frozenset(known.controller_id for known in learned.known),
+            departed=self._departed,
+            aliases=learned.aliases,
+        )
+
+    @property
+    def _conf(self) -> ControllerConf:
+        assert self._worker.conf is not None
+        return self._worker.conf
+
+    async def _await_effect(self, plan: Plan) -> str:
+        """Wait until the running members know the change, and the old node is gone. Return what to do next."""
+        deadline = self._loop.time() + _EFFECT_SECONDS
+        while True:
+            view = await self._worker.survey()
+            nodes = {controller_of(member.name) for member in view.members}
+            told = {i: a.changes for i, a in view.answers.items() if i in nodes and a.changes is not None}
+            behind = [i for i, changes in told.items() if not changes.includes(plan.changes)]
+            is_led = view.leading or view.leader_answer is not None
+            if self._learn() and is_led and not behind and plan.goes not in nodes:
+                return "\n".join(_report(plan, self._conf, view))
+            if self._loop.time() >= deadline:
+                keep = f"keep member {plan.goes} running until dbaccessor status no longer lists it"
+                remedy = keep if plan.goes in nodes else f"see the log of member {', '.join(behind) or 'here'}"
+                raise errors.Indefinite(f"the change is recorded, and goes on, but has not ended yet: {remedy}")
+            await asyncio.sleep(_PAUSE_SECONDS)
+
+
+def _report(plan: Plan, conf: ControllerConf, view: ClusterView) -> list[str]:
+    lines = [f"member {plan.goes} is removed: stop it for good"] if plan.goes else []
+    running = {controller_of(member.name) for member in view.members if member.dqlite_id in view.alive}
+    if plan.comes in running:
+        lines.append(f"{plan.comes} is a member")
+    elif plan.comes in view.answers:
+        lines.append(f"member {plan.comes} joins now: dbaccessor status shows when it has caught up")
+    elif plan.comes:
+        listed = conf.db_bind_addresses
+        members = ",".join(i if i == listed[i] else f"{i}={listed[i]}" for i in natural_order.sort(listed))
+        lines.append(f"member {plan.comes} may join: start it with an empty directory, and with the members {members}")
+    elif len(view.members) < 3:
+        lines.append("the cluster has fewer than three members, so the loss of one stops writes")
+    return [*lines, "correct `members` on every machine, without a restart: a member that has lost its disk needs it"]

@@ -1,0 +1,89 @@
+"""Starts and stops the keeper as the member's node and its cluster change, and says whether reads are local."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import platform
+import shutil
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from dbaccessor.accessor import DbAccessor
+from dbaccessor.client.core.leader_check import MIN_VOTERS
+from dbaccessor.client.local_reads import shared_state
+from dbaccessor.dqlite.protocol.wire import Member, Role
+from dbaccessor.member.replica.applier import BUILDING, CopyKeeper
+from dbaccessor.status import Cluster, LocalReads, Status
+from dbaccessor.support import ticks
+
+OFF: Final = "`local_reads` is off"
+_WITHOUT_READ_INDEX: Final = ("0.1.", "0.2.", "0.3.")
+_LOOK_SECONDS: Final = 1.0
+_STOP_SECONDS: Final = 5.0
+
+
+def lasting_obstacle(is_wanted: bool, members: Sequence[Member], own_id: int | None) -> str | None:
+    """Return why this member keeps no copy, until its arguments or the members change."""
+    if not is_wanted:
+        return OFF
+    if platform.machine() != "x86_64":
+        return f"they are not proven on the processor {platform.machine()}"
+    if 0 < (voters := sum(member.role is Role.VOTER for member in members)) < MIN_VOTERS:
+        return f"they need {MIN_VOTERS} voters, and the cluster has {voters}"
+    if any(member.dqlite_id == own_id and member.role is Role.SPARE for member in members):
+        return "this member is a spare, which has no data"
+    return None
+
+
+class CopyingAccessor(DbAccessor):
+    """The accessor of a member's process. Run `keep_copy` beside its block."""
+
+    def __init__(self, state_dir: Path, is_wanted: bool) -> None:
+        super().__init__(state_dir, ready_seconds=math.inf)
+        self._is_wanted = is_wanted
+        self._keeper: CopyKeeper | None = None
+
+    def describe(self) -> Status:
+        status = super().describe()
+        return msgspec.structs.replace(status, local_reads=self._describe_reads(status.cluster))
+
+    async def keep_copy(self) -> None:
+        """Run until cancelled."""
+        await asyncio.to_thread(shutil.rmtree, self._state_dir / shared_state.FOLDER, ignore_errors=True)
+        try:
+            while self._is_wanted:
+                node = self._worker.running_node() if self._worker is not None else None
+                if node is not None and self._obstacle():
+                    node = None
+                if self._keeper is not None and (node is None or self._keeper.terms is not node[1]):
+                    await self._stop_keeper()
+                elif self._keeper is None and node is not None:
+                    self._keeper = CopyKeeper(self._state_dir, *node)
+                else:
+                    await ticks.next_tick(_LOOK_SECONDS)
+        finally:
+            await self._stop_keeper()
+
+    def _obstacle(self) -> str | None:
+        identity = self._running.identity
+        return lasting_obstacle(self._is_wanted, self._running.members, identity.dqlite_id if identity else None)
+
+    def _describe_reads(self, cluster: Cluster | None) -> LocalReads:
+        if obstacle := self._obstacle():
+            return LocalReads(False, obstacle, lasting=True)
+        if self._running.running_node() is None:
+            return LocalReads(False, "the node does not run")
+        if cluster is None or cluster.leader is None:
+            return LocalReads(False, "no leader is known")
+        if any(member.leader and member.version.startswith(_WITHOUT_READ_INDEX) for member in cluster.members):
+            return LocalReads(False, "the leader runs a version before 0.4.0")
+        reason = BUILDING if self._keeper is None else self._keeper.reason
+        return LocalReads(not reason, reason)
+
+    async def _stop_keeper(self) -> None:
+        if self._keeper is not None and await asyncio.to_thread(self._keeper.stop, _STOP_SECONDS):
+            self._keeper = None

@@ -1,0 +1,124 @@
+"""The clusters that this process uses, each with one client and at most one member, until the process exits."""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import os
+import threading
+import time
+from dataclasses import dataclass, field
+
+from dbaccessor import errors
+from dbaccessor.client.local_reads.reader import LocalReader
+from dbaccessor.client.sync.client import Client
+from dbaccessor.standalone.messages import Afterwards
+from dbaccessor.standalone.program import creation, shutdown_policy
+from dbaccessor.standalone.program.supervisor import Keeper
+from dbaccessor.standalone.settings import Settings, check_database
+
+_PAUSE_SECONDS = 0.05
+
+
+class Cluster:
+    def __init__(self, settings: Settings) -> None:
+        connector = settings.connector()
+        self.settings = settings
+        self.keeper = keeper = Keeper(settings, settings.directory) if settings.directory and settings.address else None
+        self.client = Client(connector, lambda: keeper.trouble if keeper else "")
+        directory = settings.directory if settings.local_reads else None
+        self.reader = None if directory is None else LocalReader(directory, self.client)
+        self._created: set[str] = set()
+
+    def prepare(self, database: str, wait_seconds: float) -> None:
+        """For a member, wait until the cluster serves, and create the database if it is missing.
+
+        This waits only the first time. Raises NotReady with the reasons, Refused and LibraryTooOld.
+        """
+        check_database(database)
+        deadline = time.monotonic() + wait_seconds
+        while (keeper := self.keeper) is not None:
+            is_prepared = keeper.is_prepared()
+            if database in self._created and not keeper.lacks_functions():
+                return
+            if (failure := keeper.failure) is not None and not self._created:
+                self.close("stop")
+                raise failure
+            try:
+                self.client.require_open()
+                if not is_prepared:
+                    raise errors.NotReady("the member does not listen yet")
+                self._create(database, min(deadline, time.monotonic() + creation.ATTEMPT_SECONDS))
+            except creation.PASSING as error:
+                if time.monotonic() + _PAUSE_SECONDS >= deadline:
+                    reason = keeper.waits_for() or error
+                    raise errors.NotReady(f"the cluster does not serve after {wait_seconds:g} s: {reason}") from error
+                time.sleep(_PAUSE_SECONDS)
+            else:
+                self._created.add(database)
+
+    def delete(self, database: str) -> None:
+        self._created.discard(database)
+        self.client.call(lambda: self.client.databases.delete(database))
+
+    def close(self, afterwards: Afterwards) -> None:
+        """Close the client, and leave the member. The client's connections can no longer be used."""
+        own = _own()
+        with own.lock:
+            if own.clusters.get(self.settings) is not self:
+                return
+            del own.clusters[self.settings]
+        self.client.close()
+        if self.reader is not None:
+            self.reader.close()
+        if self.keeper is not None:
+            self.keeper.leave(afterwards)
+
+    def _create(self, database: str, deadline: float) -> None:
+        client, members = self.client, self.settings.count_members()
+        client.call(lambda: creation.attempt(client.connector, client.databases, database, members, deadline))
+
+
+@dataclass
+class _Process:
+    # The lock is made at the first use, and so after gevent has patched a forked worker.
+    lock: threading.Lock = field(default_factory=lambda: threading.Lock())
+    clusters: dict[Settings, Cluster] = field(default_factory=dict)
+
+
+# By pid. A forked child keeps its parent's objects, because closing them would disturb the parent.
+_processes: dict[int, _Process] = {}
+
+
+def _own() -> _Process:
+    return _processes.get(os.getpid()) or _processes.setdefault(os.getpid(), _Process())
+
+
+def get(settings: Settings) -> Cluster:
+    """Return this process's Cluster for these settings. The first call starts it. Raises Refused."""
+    own = _own()
+    with own.lock:
+        if settings not in own.clusters:
+            if settings.address and any(s.address and s.directory == settings.directory for s in own.clusters):
+                raise errors.Refused(
+                    f"this process runs a member in {settings.directory} already, with other arguments"
+                )
+            own.clusters[settings] = Cluster(settings)
+        return own.clusters[settings]
+
+
+def close_all() -> None:
+    """Close this process's connections, and stop its members. Return when they have released their directories.
+
+    A member runs on if another process uses it, or if `dbaccessor serve` runs it.
+    """
+    _close_all("stop")
+
+
+def _close_all(afterwards: Afterwards) -> None:
+    for cluster in list(_own().clusters.values()):
+        with contextlib.suppress(errors.DbAccessorError):
+            cluster.close(afterwards)
+
+
+atexit.register(lambda: _close_all(shutdown_policy.afterwards()))

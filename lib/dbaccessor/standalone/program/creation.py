@@ -1,0 +1,46 @@
+"""Creates a member's database, once the cluster is safe enough for it."""
+
+from __future__ import annotations
+
+import logging
+
+from dbaccessor import errors
+from dbaccessor.client import retry
+from dbaccessor.client.aio.namespaces import CONTROLLER, Databases
+from dbaccessor.client.connectors import OutsideConnector
+from dbaccessor.dqlite import quorum
+from dbaccessor.dqlite.protocol.wire import Role
+
+log = logging.getLogger(__name__)
+
+ATTEMPT_SECONDS = 2.0
+# The errors after which another attempt may succeed.
+PASSING = (*errors.LATER, errors.Indefinite)
+
+
+async def attempt(connector: OutsideConnector, databases: Databases, name: str, members: int, deadline: float) -> None:
+    """Create or complete the database. `members` is how many the cluster is to have. Raises PASSING or Refused."""
+    try:
+        listed = await databases.names(deadline_seconds=retry.left(deadline))
+    except errors.Refused as error:
+        raise errors.NotReady(f"the cluster is still being founded: {error}") from error
+    if name in listed:
+        if name != CONTROLLER:
+            await _finish(databases, name, deadline)
+        return
+    # Until then, the loss of the founder's disk would lose acknowledged writes, and no other member would know.
+    async with await connector.to_leader(deadline=deadline) as leader:
+        voters = sum(member.role is Role.VOTER for member in await leader.cluster())
+    if voters < (wanted := quorum.targets(members).voters):
+        raise errors.NotReady(f"{voters} of {wanted} voters have joined")
+    await databases.create(name, deadline_seconds=retry.left(deadline))
+
+
+async def _finish(databases: Databases, name: str, deadline: float) -> None:
+    try:
+        await databases.finish_creation(name, deadline_seconds=retry.left(deadline))
+    except errors.Refused as error:
+        if isinstance(error, PASSING):
+            raise
+        # For example, the database is full. Only a program that can open it is able to repair that.
+        log.warning("the creation of the database %s cannot be completed: %s", name, error)

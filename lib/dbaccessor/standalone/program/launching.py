@@ -1,0 +1,94 @@
+"""Starts a member's process from a program, without the program's descriptors, signals and preloaded libraries."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import socket
+import subprocess
+import sys
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import Final
+
+from dbaccessor import errors
+from dbaccessor.embedded import launcher
+from dbaccessor.standalone.settings import Settings
+
+_LAUNCH_SECONDS: Final = 30.0
+_MAX_CRASH_BYTES: Final = 2000
+# The other variables that begin with PYTHON tune or instrument the program, and are not meant for the member.
+_KEPT: Final = (
+    "PYTHONHOME",
+    "PYTHONUSERBASE",
+    "PYTHONNOUSERSITE",
+    "PYTHONPLATLIBDIR",
+    "PYTHONTZPATH",
+    "PYTHONUTF8",
+    "PYTHONDONTWRITEBYTECODE",
+    "PYTHONPYCACHEPREFIX",
+)
+
+
+def launch(
+    settings: Settings, state_dir: Path, connection: socket.socket, no_fork: AbstractContextManager[object]
+) -> int | None:
+    """Start a member with `connection` to its first user. Return its pid, or None if another one has the directory.
+
+    `no_fork` keeps other threads from forking while a child would inherit the launcher's pipes. Raises Refused.
+    """
+    command = [interpreter(), "-P", launcher.__file__, str(state_dir)]
+    try:
+        with no_fork:
+            process = subprocess.Popen(
+                command,
+                stdin=connection.fileno(),
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                env=_environment(settings),
+                start_new_session=True,  # Ctrl-C and signals to the program's process group do not reach the member.
+            )
+        with process:
+            try:
+                pid, problem = process.communicate(timeout=_LAUNCH_SECONDS)
+            finally:
+                process.kill()
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise errors.Refused(f"the member cannot start: {error}") from error
+    try:
+        return int(pid.split()[-1]) or None  # A .pth file may have printed something before.
+    except (IndexError, ValueError):
+        reason = problem.decode(errors="replace").strip() or f"{command[0]} has ended with status {process.returncode}"
+        raise errors.Refused(f"the member cannot start: {reason}") from None
+
+
+def last_words(state_dir: Path) -> str:
+    """Return the end of what the latest member has written to stderr."""
+    with contextlib.suppress(OSError), (state_dir / launcher.CRASH_FILE).open("rb") as file:
+        file.seek(max(0, file.seek(0, os.SEEK_END) - _MAX_CRASH_BYTES))
+        return file.read().decode(errors="replace").partition("\nExtension modules:")[0].strip()
+    return ""
+
+
+def interpreter() -> str:
+    """Return this program's Python. Under uWSGI and mod_wsgi, `sys.executable` is the server, or another Python."""
+    name = f"python{sys.version_info.major}.{sys.version_info.minor}"
+    folders = (Path(sys.exec_prefix, "bin"), Path(sys.base_exec_prefix, "bin"))
+    candidates = [folder / file for folder in folders for file in (name + sys.abiflags, name)]
+    if Path(sys.executable or "").name.startswith("python") and not getattr(sys, "frozen", False):
+        candidates.append(Path(sys.executable))
+    for candidate in candidates:
+        if os.access(candidate, os.X_OK):
+            return str(candidate)
+    raise errors.Refused(f"the member cannot start: there is no {candidates[0]}; run `dbaccessor serve` instead")
+
+
+def _environment(settings: Settings) -> dict[str, str]:
+    kept = {
+        name: value
+        for name, value in os.environ.items()
+        if name != "LD_PRELOAD" and (not name.startswith("PYTHON") or name in _KEPT)
+    }
+    search_path = [str(entry) for entry in sys.path if entry]
+    return {**kept, launcher.VARIABLE: json.dumps([search_path, [str(settings.secret)] if settings.secret else []])}

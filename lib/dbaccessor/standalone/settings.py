@@ -1,0 +1,313 @@
+"""The arguments of `dbaccessor.connect` that say where the cluster is, checked."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+from ipaddress import IPv4Address, IPv6Address
+from pathlib import Path
+from typing import Any, TypedDict, Unpack
+
+import msgspec
+
+from dbaccessor import conf, errors, timing
+from dbaccessor.client.connectors import OutsideConnector
+from dbaccessor.client.directory_connector import DirectoryConnector
+from dbaccessor.client.following_connector import FollowingConnector
+from dbaccessor.network.tls import cert_files
+from dbaccessor.network.tls.tls_contexts import Keyring
+from dbaccessor.standalone import member_ids
+from dbaccessor.state import known_addresses
+from dbaccessor.state.reading import NewerFile, StateReader
+from dbaccessor.support import decoding
+from dbaccessor.support.text import host_port, pem
+
+Location = str | os.PathLike[str]
+# Addresses, or an address for each id. Text has commas between the entries, and an entry may be ID=ADDRESS.
+Members = str | Iterable[str] | Mapping[str, str] | None
+
+DEFAULT_CLUSTER = "embedded"
+_SWITCH = ("false", "true", "0", "1", "off", "on")
+_MAKE_SECRET = "make one with `python -m dbaccessor.authority found DIR`, and copy DIR/authority.json to every member"
+_MAKE_CLIENT = "make a client's files with `python -m dbaccessor.authority client`"
+
+
+class Options(TypedDict, total=False):
+    """docs/reference/database.md describes them."""
+
+    secret: Location | None
+    tls: Location | None
+    listen: str | None
+    port: int | str | None
+    cluster: str | None
+    departed: str | Iterable[str] | None
+    failure_domain: str | None
+    network_latency_ms: int | str | None
+    local_reads: bool | str | None
+    max_value_mib: int | str | None
+
+
+@dataclass(frozen=True)
+class Settings:
+    """`address` is None for a client. A client on a member's machine has only `directory`.
+
+    `members` has pairs of id and address. Where the caller gave no id, the address stands in for it.
+    """
+
+    directory: Path | None
+    address: str | None
+    members: tuple[tuple[str, str], ...]
+    secret: Path | None = None
+    tls: Path | None = None
+    port: int = 17666
+    cluster: str | None = None
+    departed: tuple[str, ...] = ()
+    failure_domain: str = ""
+    network_latency_ms: int = timing.LATENCY_DEFAULT_MS
+    listen: str | None = None
+    local_reads: bool = True
+    max_value_mib: int | None = None
+
+    @property
+    def listed_id(self) -> str:
+        return next(member for member, address in self.members if address == self.address)
+
+    @property
+    def own_id(self) -> str:
+        """Return the id that the caller gave, or else the one that the directory has stored, or else the address."""
+        assert self.directory is not None
+        return member_ids.own(self.directory, self.listed_id, dict(self.members))
+
+    @property
+    def listen_address(self) -> str:
+        assert self.address is not None
+        return conf.listen_address(self.address, self.listen, self.port)
+
+    @property
+    def keyring(self) -> Keyring | None:
+        folder = self.directory / cert_files.DIRECTORY if self.directory and self.secret else self.tls
+        return None if folder is None else Keyring(folder)
+
+    def count_members(self) -> int:
+        """Return how many of `members` have not been removed by a command."""
+        if self.directory is None or (written := member_ids.written_conf(self.directory)) is None:
+            return len(self.members)
+        # `departed` has the real id of a member that `members` lists by a later address.
+        return min(len(dict(self.members).keys() - set(written.departed)), len(written.db_bind_addresses))
+
+    def connector(self) -> OutsideConnector:
+        """Return a new connector to the cluster. Raises Refused."""
+        if self.directory is None:
+            return FollowingConnector(lambda: dict(self.members), self.port, self.cluster, self.keyring)
+        if self.members:
+            listed = dict(self.members) | ({self.listed_id: _from_here(self.listen_address)} if self.listen else {})
+            return DirectoryConnector(self.directory, lambda: listed, self.port, self.cluster, self.keyring)
+        reader = conf.ConfReader(self.directory / conf.FILE_NAME)
+        reader.read()
+        if (first := reader.conf) is None:
+            raise errors.Refused(reader.problem or _no_member(self.directory))
+
+        store = StateReader(self.directory)
+
+        def addresses() -> Mapping[str, str]:
+            reader.read()
+            now = reader.conf or first
+            with contextlib.suppress(OSError, NewerFile):
+                now = known_addresses.apply(now, store.members())
+            own = {now.controller_id: _from_here(now.listen_address)} if now.listen and now.listen_address else {}
+            return now.db_bind_addresses | own
+
+        keyring = None if first.tls == "off" else Keyring(self.directory / cert_files.DIRECTORY)
+        if first.application and first.cluster_uuid:  # The charm's name for a cluster is random.
+            return OutsideConnector(addresses, first.dqlite_port, first.cluster_uuid, keyring)
+        return DirectoryConnector(self.directory, addresses, first.dqlite_port, first.cluster_uuid or None, keyring)
+
+    def with_own_id(self, own_id: str) -> Settings | None:
+        """Return these settings with an id for this member. None if `members` gives it one, or has that id already."""
+        if self.listed_id != self.address or own_id in dict(self.members):
+            return None
+        return replace(self, members=tuple(sorted((own_id if a == self.address else i, a) for i, a in self.members)))
+
+
+def parse(directory: Location | None, address: str | None, members: Members, **options: Unpack[Options]) -> Settings:
+    """Raises Refused with the remedy, and TypeError for an unknown option. None stands for an option's default."""
+    if unknown := options.keys() - Options.__optional_keys__:
+        raise TypeError(f"unknown option {min(unknown)!r}")
+    port = _number("port", options.get("port"), Settings.port, 65535)
+    own = None if address is None else _member_address("address", address)
+    addresses = _addresses(members, port) or ({own: own} if own else {})
+    if own is not None:  # The list may spell the common port out, or leave it away.
+        own = next((a for a in addresses.values() if host_port.split(a, port) == host_port.split(own, port)), own)
+    cluster, listen = _text("cluster", options.get("cluster")), options.get("listen")
+    value_mib = _number("max_value_mib", options.get("max_value_mib"), 0, conf.MAX_VALUE_MIB, conf.MIN_VALUE_MIB)
+    settings = Settings(
+        _directory(directory),
+        own,
+        tuple(sorted(addresses.items())),
+        secret=_private_path("secret", options.get("secret"), _MAKE_SECRET),
+        tls=_private_path("tls", options.get("tls"), _MAKE_CLIENT, must_exist=False),
+        port=port,
+        cluster=cluster or (DEFAULT_CLUSTER if own else None),
+        departed=tuple(_entries("departed", options.get("departed"))),
+        failure_domain=_text("failure_domain", options.get("failure_domain")),
+        network_latency_ms=_number(
+            "network_latency_ms", options.get("network_latency_ms"), Settings.network_latency_ms, 10_000
+        ),
+        listen=None if listen in (None, "") else str(_address("listen", listen)),
+        local_reads=_switch("local_reads", options.get("local_reads"), Settings.local_reads),
+        max_value_mib=value_mib or None,
+    )
+    if problem := _problem(settings):
+        raise errors.Refused(problem)
+    return settings
+
+
+def pack(settings: Settings) -> dict[str, Any]:
+    return dict(json.loads(json.dumps(msgspec.to_builtins(settings, enc_hook=str))))
+
+
+def unpack(packed: dict[str, Any]) -> Settings:
+    return decoding.convert(packed, Settings, dec_hook=lambda _, text: Path(text))
+
+
+def check_database(given: object) -> None:
+    """Raise Refused unless the argument `database` is text. sqlite3 takes a path there."""
+    if not isinstance(given, str):
+        raise errors.Refused(
+            f'`database` takes a name such as "main", not {type(given).__name__}: the data\'s path goes in `directory`'
+        )
+
+
+def _no_member(directory: Path) -> str:
+    call = f"dbaccessor.connect({str(directory)!r}, address='127.0.0.1')"
+    return f"no member has run in {directory}: start a cluster of one with {call}, or add `members` for several"
+
+
+def _from_here(listen_address: str) -> str:
+    """Return where a program on the member's machine reaches it. Its public address may not work from behind NAT."""
+    place = host_port.parse(listen_address)
+    return str(place._replace(host="127.0.0.1")) if place.is_wildcard else listen_address
+
+
+def _problem(settings: Settings) -> str | None:
+    addresses = [address for _, address in settings.members]
+    places = [*addresses, *filter(None, [settings.listen])]
+    remote = next((place for place in places if host_port.parse(place).is_remote), None)
+    if settings.directory is not None and os.path.isfile(settings.directory):  # noqa: PTH113  # It never raises.
+        return f"`directory` takes a folder, but {settings.directory} is a file: `dbaccessor import` loads SQLite files"
+    if settings.address is None:
+        if (settings.directory is None) == (not addresses):
+            return "give directory, address and members for a member; for a client, only directory or only members"
+        if settings.listen is not None:
+            return "only a member listens: give directory and address too, or no `listen`"
+        if settings.secret is not None:
+            return f"only a member takes the secret: {_MAKE_CLIENT}"
+        return (
+            f"{remote} is on another machine, so give tls, the folder of a client"
+            if remote and not settings.tls
+            else None
+        )
+    if settings.directory is None:
+        return "a member needs a directory for its data"
+    if settings.address not in addresses:
+        return f"this member's address {settings.address} is not among the members ({', '.join(addresses)})"
+    if settings.tls is not None:
+        return "a member takes secret, not tls: it makes its own certificate"
+    if remote and settings.secret is None:
+        return f"{remote} is not a loopback address, so the members need TLS and a secret: {_MAKE_SECRET}"
+    return None
+
+
+def _addresses(members: Members, port: int) -> dict[str, str]:
+    if isinstance(members, Mapping):
+        pairs: list[tuple[str, object]] = [(str(member), address) for member, address in members.items()]
+    else:
+        pairs = [(member.strip(), a) for member, _, a in (e.rpartition("=") for e in _entries("members", members))]
+    addresses: dict[str, str] = {}
+    owners: dict[tuple[str, int], str] = {}
+    for given_id, given in pairs:
+        address = _member_address("members", given)
+        member = given_id or address
+        if addresses.setdefault(member, address) != address:
+            raise errors.Refused(f"`members` has two addresses for {member}: give each member an id of its own")
+        if (owner := owners.setdefault(host_port.split(address, port), member)) != member:
+            raise errors.Refused(f"members {owner} and {member} both have {address}: give each its own host or port")
+    return addresses
+
+
+def _entries(argument: str, given: object) -> list[str]:
+    entries = () if given is None else given.split(",") if isinstance(given, str) else given
+    if not isinstance(entries, Iterable) or isinstance(entries, bytes | bytearray):
+        raise errors.Refused(f"`{argument}` takes a list, or text with commas, not {type(given).__name__}")
+    return [text for entry in entries if (text := _text(argument, entry).strip())]
+
+
+def _text(argument: str, given: object) -> str:
+    if given is not None and not isinstance(given, str | int | IPv4Address | IPv6Address):
+        raise errors.Refused(f"`{argument}` takes text, not {type(given).__name__}")
+    return "" if given is None else str(given)
+
+
+def _number(argument: str, given: object, default: int, highest: int, lowest: int = 1) -> int:
+    if given is None or given == "":
+        return default
+    text = str(given).strip()
+    if not (text.isascii() and text.isdigit() and len(text) < 10 and lowest <= int(text) <= highest):
+        raise errors.Refused(f"`{argument}` is {repr(given)[:60]}: give a whole number from {lowest} to {highest}")
+    return int(text)
+
+
+def _switch(argument: str, given: object, default: bool) -> bool:
+    if given is None or given == "":
+        return default
+    if (text := str(given).strip().lower()) not in _SWITCH:
+        raise errors.Refused(f"`{argument}` is {repr(given)[:60]}: give true or false")
+    return bool(_SWITCH.index(text) % 2)
+
+
+def _address(argument: str, given: object) -> host_port.HostPort:
+    try:
+        return host_port.parse(_text(argument, given).strip())
+    except host_port.BadAddress as error:
+        raise errors.Refused(f"`{argument}`: {error}") from None
+
+
+def _member_address(argument: str, given: object) -> str:
+    place = _address(argument, given)
+    if place.is_wildcard:
+        raise errors.Refused(
+            f"{place.host} names no machine: give the address at which the other members reach this one, and"
+            f" {place.host} as `listen`"
+        )
+    return str(place)
+
+
+def _directory(given: Location | None) -> Path | None:
+    try:
+        return _path(given)
+    except (OSError, ValueError, TypeError, RuntimeError):
+        raise errors.Refused(f"`directory` is {repr(given)[:60]}: give the path of a folder for the data") from None
+
+
+def _private_path(argument: str, given: Location | None, remedy: str, *, must_exist: bool = True) -> Path | None:
+    """Like `_path`, but an error never quotes the value: it may be the key itself, in any encoding."""
+    if given is None:
+        return None
+    try:
+        path = _path(given)
+        if path is not None and (path.exists() or not (must_exist or pem.may_be_key(str(given)))):
+            return path
+    except PermissionError:
+        raise errors.Refused(f"this user may not read the path in `{argument}`") from None
+    except (OSError, ValueError, TypeError, RuntimeError):
+        pass
+    raise errors.Refused(f"`{argument}` takes a path, not a file's content, and this path does not exist: {remedy}")
+
+
+def _path(given: Location | None) -> Path | None:
+    if given == "":
+        raise ValueError("an empty path would mean the current folder")
+    return None if given is None else Path(given).expanduser().resolve()

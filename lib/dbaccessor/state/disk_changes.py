@@ -1,0 +1,145 @@
+"""Changes the identity and the data of a stopped node in journalled steps: bootstrap, reconfigure, recover and restore.
+
+A change is final when identity.json has the new epoch. If the process is killed before that, the next start undoes the
+change. If it is killed later, the next start completes the change. `finish` does both. A reconfiguration changes the
+data in place. All other changes build the new data in `dqlite.new`, and then put the whole old directory aside.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+
+import msgspec
+
+from dbaccessor import conf
+from dbaccessor.dqlite import node, node_dir
+from dbaccessor.dqlite.raft import new_log
+from dbaccessor.state.identity import Identity, Journal, Known, controller_of, merge_known, new_epoch
+from dbaccessor.state.reading import IDENTITY, NewerFile
+from dbaccessor.state.store import ASIDE, Store
+
+# The operations that replace the data directory, each with the reason to record when the old data is put aside.
+_REPLACING = {
+    "bootstrap": "replaced by a new cluster",
+    "recover": "replaced by a recovery",
+    "restore": "replaced by a restore",
+}
+
+
+def bootstrap(store: Store, *, cluster_uuid: str, controller_id: str) -> Identity:
+    """Create a cluster with one member. Raises OSError; the change is then undone, unless it was already final."""
+    identity = Identity(
+        cluster_uuid=cluster_uuid,
+        controller_id=controller_id,
+        dqlite_id=node.new_id(),
+        epoch=new_epoch(1),
+        state="member",
+    )
+
+    def build(staging: Path) -> tuple[Known, ...]:
+        new_log.write(staging, identity.dqlite_id, identity.name)
+        return ()
+
+    return replace_data(store, "bootstrap", identity, build)
+
+
+def highest_epoch(state_dir: Path) -> int:
+    """Return the highest epoch number that this state directory mentions, 0 if there is none.
+
+    A new epoch needs a higher number. If two clusters had epochs with the same number, neither would give way to the
+    other. So the numbers in controller.conf and in data that was put aside count too.
+    """
+    configuration = conf.ConfReader(state_dir / conf.FILE_NAME)
+    configuration.read()
+    numbers = [0] if configuration.conf is None else [configuration.conf.db_epoch]
+    for file in (state_dir / IDENTITY, *(state_dir / ASIDE).glob(f"*/{IDENTITY}")):
+        with contextlib.suppress(NewerFile, OSError):
+            own = Store(file.parent).identity()
+            numbers += [] if own is None else [e.number for e in (own.epoch, own.superseded) if e is not None]
+    return max(numbers)
+
+
+def go_on_alone(store: Store, identity: Identity, dropping: tuple[str, ...], new_id: bool = False) -> None:
+    """Make this (stopped) node the only member, in a new epoch. Blocking. Afterwards the store has the new identity.
+
+    Raises DbAccessorError or OSError. If the store still has the old epoch after that, nothing has changed. If it has
+    the new epoch, a new process must call `finish`: libdqlite keeps the directory locked after a failed recovery.
+    """
+    last = node.last_entry(store.data_dir, identity.dqlite_id, identity.name)
+    number = max(identity.epoch.number, highest_epoch(store.state_dir)) + 1
+    epoch = new_epoch(number, "" if new_id else identity.epoch.cluster_id)
+    journal = Journal(operation="reconfigure", dqlite_id=identity.dqlite_id, epoch=epoch, dropping=dropping)
+    try:
+        store.save_journal(journal)
+        # Record the directory's current fingerprint, so that a copied directory counts as the original from now on.
+        alone = msgspec.structs.replace(identity, epoch=epoch, state="member", fingerprint=store.fingerprint())
+        store.save_identity(msgspec.structs.replace(alone, log_ended_at=last.index, backup=""))
+    except OSError:
+        if store.identity() == identity:
+            finish(store)
+        raise
+    finish(store)
+
+
+def replace_data(
+    store: Store, operation: str, identity: Identity, build: Callable[[Path], tuple[Known, ...]]
+) -> Identity:
+    """Give this controller a new identity and new data, which `build` writes into the folder it gets. Blocking.
+
+    `identity` has a new id and a new epoch. `build` returns the members that are left behind (`_leave_behind`). The old
+    data is put aside. Raises DbAccessorError, OSError, or any error of `build`.
+    """
+    before, epoch = store.identity(), identity.epoch
+    journal = Journal(operation=operation, dqlite_id=identity.dqlite_id, epoch=epoch, replaced=before)
+    try:
+        store.save_journal(journal)
+        staging = store.make_staging()
+        store.save_journal(msgspec.structs.replace(journal, left=build(staging)))
+        store.mark(identity.dqlite_id, staging)
+        node_dir.sync_tree(staging)
+        identity = msgspec.structs.replace(identity, fingerprint=node_dir.fingerprint(staging))
+        store.save_identity(identity)
+    finally:
+        finish(store)
+    return identity
+
+
+def finish(store: Store) -> str | None:
+    """Complete or undo an interrupted change. Return a sentence that says what was done, None if nothing was."""
+    journal = store.journal()
+    if journal is None:
+        return None
+    operation, identity = journal.operation, store.identity()
+    if operation not in ("reconfigure", *_REPLACING):
+        raise RuntimeError(f"journal.json names the unknown operation {operation!r}: refresh this unit or program")
+    done = identity is not None and identity.epoch == journal.epoch
+    if identity is None or not done:
+        if operation == "bootstrap" and identity is None:
+            store.delete_unfinished_data()  # The first release did not use staging, and may have left partial data.
+    elif operation in _REPLACING:
+        store.swap_in_staging(_REPLACING[operation], journal.replaced)
+        _leave_behind(store, identity, journal.left, [k for k in store.members().known if k.dropped])
+        store.clear_db_state()
+    elif store.has_files():
+        store.mark(identity.dqlite_id)
+        node.recover(store.data_dir, identity.dqlite_id, identity.name)
+        dropped = [Known(controller_of(name), name) for name in journal.dropping]
+        _leave_behind(store, identity, dropped, store.members().known)
+    store.delete_staging()
+    store.clear_journal()
+    return f"an interrupted {operation} to epoch {journal.epoch} was {'completed' if done else 'undone'}"
+
+
+def _leave_behind(store: Store, identity: Identity, left: Sequence[Known], before: Iterable[Known]) -> None:
+    """Record this node as the only member, and the members in `left` as dropped.
+
+    This node keeps contacting dropped members until they know the new epoch. `before` has the existing records to keep.
+    """
+    members = store.members()
+    addresses = {**members.addresses, **{k.controller_id: k.address for k in left if k.address}}
+    gone = [Known(k.controller_id, k.name, addresses.get(k.controller_id, ""), k.role, dropped=True) for k in left]
+    own = Known(identity.controller_id, identity.name, addresses.get(identity.controller_id, ""), "voter")
+    known = merge_known(before, [*gone, own])
+    store.save_members(msgspec.structs.replace(members, role="voter", closed=0, known=known, addresses=addresses))

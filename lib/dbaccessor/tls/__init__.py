@@ -1,3 +1,0 @@
-"""Certificates between controllers: their files, their checks, and the authority that signs them."""
-
-from dbaccessor.tls.handshake import Keyring as Keyring

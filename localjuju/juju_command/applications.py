@@ -1,0 +1,259 @@
+"""Juju's commands for applications and units: deploy, configure, scale and remove them."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from pathlib import Path
+from typing import Any
+
+from localjuju.client import Client, ClientError
+from localjuju.juju_command import options
+
+# What a tool may ask for although all machines are this one.
+_PLACES = ("--base", "--channel", "--constraints", "--revision")
+
+
+def deploy(words: list[str]) -> None:
+    """Deploy a charm."""
+    parser = options.Parser("deploy")
+    parser.add_argument("charm", help="the path of a source tree or a .charm file")
+    parser.add_argument("application", nargs="?", default="", help="by default, the charm's name")
+    _add_unit_options(parser)
+    parser.add_argument("--bind", default="", help='"endpoint=space …"')
+    parser.add_argument("--config", action="append", default=[], help="key=value")
+    for option in _PLACES:
+        parser.accept(option)
+    parser.accept("--force", "--trust", value=False)
+    parser.add_argument("--storage", action="append", default=[], help="NAME=POOL,SIZE")
+    parser.refuse("--resource", "--device", "--overlay")
+    chosen = parser.parse_intermixed_args(words)
+    settings = _new_units(chosen) | {"config": options.pairs(chosen.config), "storage": options.pairs(chosen.storage)}
+    juju = options.client(chosen.model)
+    if not options.is_juju() and not juju.home.is_locked():
+        print(f"no run yet: starting one in {juju.home.path}", file=sys.stderr)
+        juju.bootstrap()
+    path, bindings = _charm(chosen.charm), _bindings([chosen.bind])
+    result = juju.call("deploy", path=path, name=chosen.application, bind=bindings, **settings)
+    if options.is_juju():
+        print(f'Deploying "{result["application"]}" from local charm {chosen.charm}', file=sys.stderr)
+    else:
+        print(f"Deploying {result['application']}: {', '.join(result['units'])}", file=sys.stderr)
+
+
+def _add_unit_options(parser: options.Parser) -> None:
+    parser.add_argument("-n", "--num-units", type=_positive, default=1)
+    parser.add_argument("--attach-storage", action="append", default=[], help="a detached storage, such as data/0")
+    extra = "a second address for each new unit, such as 10.88.0.5/24, or a subnet to pick one from"
+    parser.add_argument("--extra-address", action="append", default=[], metavar="CIDR", help=extra)
+    parser.refuse("--to")
+
+
+def _positive(text: str) -> int:
+    if not text.isdecimal() or int(text) < 1:
+        raise options.BadUsage("--num-units must be a positive integer")
+    return int(text)
+
+
+def _new_units(chosen: argparse.Namespace) -> dict[str, Any]:
+    """Return the daemon's parameters for the options of `_add_unit_options`."""
+    attach = options.listed(chosen.attach_storage)
+    return {"units": chosen.num_units, "attach_storage": attach, "extra_address": chosen.extra_address}
+
+
+def _charm(path: str) -> str:
+    if options.is_juju() and not path.startswith(("/", ".")):
+        raise ClientError(f'localjuju has no Charmhub: give the path of a charm, such as "./{path}"')
+    return str(Path(path).resolve())
+
+
+def _bindings(words: list[str]) -> dict[str, str]:
+    """Return the spaces by endpoint. A word without `=` is the space of all others."""
+    split = [word.rpartition("=") for word in " ".join(words).split()]
+    return {endpoint: space for endpoint, _, space in split}
+
+
+def refresh(words: list[str]) -> None:
+    """Replace an application's charm, then run upgrade-charm and config-changed."""
+    parser = options.Parser("refresh")
+    parser.add_argument("application")
+    parser.add_argument("--path", required=True)
+    parser.add_argument("--config", action="append", default=[], help="key=value")
+    for option in _PLACES:
+        parser.accept(option)
+    parser.accept("--force", "--force-base", "--force-units", "--trust", value=False)
+    storage = "NAME=POOL,SIZE for new units, and for existing units only if NAME is new in this charm"
+    parser.add_argument("--storage", action="append", default=[], help=storage)
+    parser.refuse("--resource", "--switch", "--bind")
+    chosen = parser.parse_intermixed_args(words)
+    juju = options.client(chosen.model)
+    juju.call("refresh", app=chosen.application, path=_charm(chosen.path), storage=options.pairs(chosen.storage))
+    if chosen.config:
+        juju.call("config", app=chosen.application, changes=options.pairs(chosen.config))
+
+
+def add_unit(words: list[str]) -> None:
+    """Add units, each on a new host."""
+    parser = options.Parser("add-unit")
+    parser.add_argument("application")
+    _add_unit_options(parser)
+    chosen = parser.parse_intermixed_args(words)
+    result = options.client(chosen.model).call("add-unit", app=chosen.application, **_new_units(chosen))
+    if not options.is_juju():
+        print(f"Adding {', '.join(result['units'])}", file=sys.stderr)
+
+
+def remove_unit(words: list[str]) -> None:
+    """Remove units after their last hooks."""
+    parser = options.Parser("remove-unit")
+    parser.add_argument("unit", nargs="+")
+    _add_removal(parser, "--destroy-storage")
+    parser.refuse("--num-units")
+    chosen = parser.parse_intermixed_args(words)
+    for unit in chosen.unit:
+        if "/" not in unit:
+            raise options.BadUsage(f'invalid unit name "{unit}"')
+    juju = options.client(chosen.model)
+    known = {unit for app in juju.status()["applications"].values() for unit in app["units"]}
+    if options.is_juju() and (missing := [unit for unit in chosen.unit if unit not in known]):
+        raise ClientError("\n".join(f'removing unit {unit} failed: unit "{unit}" not found' for unit in missing))
+    if _wants_removal(chosen, [f"will remove unit {unit}" for unit in chosen.unit], "unit removal"):
+        how = {"force": chosen.force, "no_wait": chosen.no_wait, "destroy_storage": chosen.destroy_storage}
+        juju.call("remove-unit", units=chosen.unit, **how)
+
+
+def remove_application(words: list[str]) -> None:
+    """Remove applications with all their units."""
+    parser = options.Parser("remove-application")
+    parser.add_argument("application", nargs="+")
+    _add_removal(parser, "--destroy-storage")
+    chosen = parser.parse_intermixed_args(words)
+    juju = options.client(chosen.model)
+    lines = []
+    for name in chosen.application:
+        app = juju.status()["applications"].get(name)
+        if app is None:
+            raise ClientError(f'removing application {name} failed: application "{name}" not found')
+        lines += [f"will remove application {name}", *(f"- will remove unit {unit}" for unit in app["units"])]
+    if _wants_removal(chosen, lines, "application removal"):
+        for name in chosen.application:
+            juju.call("remove-application", app=name, force=chosen.force, destroy_storage=chosen.destroy_storage)
+
+
+def remove_machine(words: list[str]) -> None:
+    """Remove machines with their units. Needs --force."""
+    parser = options.Parser("remove-machine")
+    parser.add_argument("machine", nargs="+")
+    _add_removal(parser)
+    parser.refuse("--keep-instance", value=False)
+    chosen = parser.parse_intermixed_args(words)
+    juju = options.client(chosen.model)
+    if _wants_removal(chosen, [f"will remove machine {machine}" for machine in chosen.machine], "machine removal"):
+        juju.call("remove-machine", machines=chosen.machine, force=chosen.force, no_wait=chosen.no_wait)
+
+
+def _add_removal(parser: options.Parser, *more: str) -> None:
+    parser.add_argument("--force", action="store_true", help="kill the hosts at once, without last hooks")
+    parser.add_argument("--no-wait", action="store_true", help="with --force: drop them from status and goal-state too")
+    for option in (*more, "--no-prompt", "--dry-run"):
+        parser.add_argument(option, action="store_true")
+
+
+def _wants_removal(chosen: argparse.Namespace, lines: list[str], what: str) -> bool:
+    """Say what will be removed, and ask unless --no-prompt is given. Raises ClientError if the answer is not yes."""
+    if not options.is_juju() and not chosen.dry_run:
+        return True
+    if chosen.no_wait and not chosen.force:
+        raise options.BadUsage("--no-wait without --force not valid")
+    asks = not chosen.no_prompt and not chosen.dry_run
+    if asks:
+        print("WARNING This command will perform the following actions:", file=sys.stderr)
+    print(*lines, sep="\n")
+    if asks:
+        options.confirm("\nContinue [y/N]? ", what)
+    return not chosen.dry_run
+
+
+def config(words: list[str]) -> None:
+    """Show or set an application's options."""
+    parser = options.Parser("config", formats=("yaml", "json"))
+    parser.add_argument("application")
+    parser.add_argument("settings", nargs="*", help="key=value to set, or one key to read")
+    parser.add_argument("--reset", action="append", default=[], help="keys, by commas")
+    parser.refuse("--file")
+    chosen = parser.parse_intermixed_args(words)
+    juju, app = options.client(chosen.model), chosen.application
+    resets = options.listed(chosen.reset)
+    if resets or len(chosen.settings) > 1 or any("=" in word for word in chosen.settings):
+        juju.call("config", app=app, changes=options.pairs(chosen.settings), reset=resets)
+        return
+    shape = juju.call("config", app=app)
+    if chosen.settings:
+        (key,) = chosen.settings
+        if key not in shape["settings"]:
+            raise ClientError(f'key "{key}" not found in "{app}" application charm config or application config.')
+        print(shape["settings"][key].get("value", ""))
+        return
+    trust = {"value": False, "default": False, "type": "bool", "source": "default", "description": "no effect here"}
+    options.show({**shape, "application-config": {"trust": trust}}, chosen.format)
+
+
+def bind(words: list[str]) -> None:
+    """Bind endpoints to spaces."""
+    parser = options.Parser("bind")
+    parser.add_argument("application")
+    parser.add_argument("binding", nargs="+", help="endpoint=space")
+    parser.add_argument("--force", action="store_true", help="even if a unit has no address in the space")
+    chosen = parser.parse_intermixed_args(words)
+    bindings = _bindings(chosen.binding)
+    options.client(chosen.model).call("bind", app=chosen.application, bindings=bindings, force=chosen.force)
+
+
+def expose(words: list[str]) -> None:
+    """Mark an application as exposed."""
+    _expose("expose", words, exposed=True)
+
+
+def unexpose(words: list[str]) -> None:
+    """Mark an application as not exposed."""
+    _expose("unexpose", words, exposed=False)
+
+
+def _expose(command: str, words: list[str], *, exposed: bool) -> None:
+    parser = options.Parser(command)
+    parser.add_argument("application")
+    parser.refuse("--endpoints", "--to-cidrs", "--to-spaces")
+    chosen = parser.parse_intermixed_args(words)
+    options.client(chosen.model).call("expose", app=chosen.application, exposed=exposed)
+
+
+def trust(words: list[str]) -> None:
+    """Do nothing: there are no credentials that a charm could ask for."""
+    parser = options.Parser("trust")
+    parser.add_argument("application")
+    parser.accept("--remove", value=False)
+    parser.accept("--scope")
+    chosen = parser.parse_intermixed_args(words)
+    options.client(chosen.model).call("config", app=chosen.application)
+
+
+def resolved(words: list[str]) -> None:
+    """Retry a unit's failed hook now."""
+    parser = options.Parser("resolved")
+    parser.add_argument("unit", nargs="*")
+    parser.add_argument("--all", action="store_true")
+    parser.add_argument("--no-retry", action="store_true", help="mark the hook as done instead")
+    chosen = parser.parse_intermixed_args(words)
+    if not chosen.unit and not chosen.all:
+        raise options.BadUsage("no unit specified")
+    juju = options.client(chosen.model)
+    for unit in chosen.unit or _in_error(juju):
+        juju.call("resolve", unit=unit, retry=not chosen.no_retry)
+
+
+resolve = resolved
+
+
+def _in_error(juju: Client) -> list[str]:
+    apps = juju.status()["applications"].values()
+    return [name for app in apps for name, u in app["units"].items() if u["workload-status"]["current"] == "error"]

@@ -1,0 +1,105 @@
+"""Juju's commands for the controller itself. localjuju has one, with the name `localjuju`."""
+
+from __future__ import annotations
+
+import platform
+from pathlib import Path
+
+from localjuju import versions
+from localjuju.client import Client, ClientError
+from localjuju.juju_command import options
+from localjuju.models import CONTROLLER_NAME, USER, Models
+
+
+def bootstrap(words: list[str]) -> None:
+    """Start a run with an empty model."""
+    parser = options.Parser("bootstrap", model=False)
+    parser.add_argument("cloud_name", nargs="?", help="no effect in localjuju")
+    parser.add_argument("controller", nargs="?", default=CONTROLLER_NAME)
+    add_run_options(parser)
+    parser.add_argument("--die-with", type=int, default=0, metavar="PID", help="stop the run when this process exits")
+    parser.add_argument("--keep-logs", type=Path, metavar="DIR", help="copy the logs here when the run stops")
+    parser.add_argument("--update-status-interval", type=float, default=60.0, metavar="SECONDS")
+    parser.add_argument("--lease-seconds", type=float, default=3.0, help="how long a dead unit stays the leader unit")
+    parser.accept("--no-switch", "--force", value=False)
+    for option in ("--bootstrap-base", "--bootstrap-constraints", "--config", "--constraints", "--model-default"):
+        parser.accept(option)
+    chosen = parser.parse_intermixed_args(words)
+    if chosen.controller != CONTROLLER_NAME:
+        raise ClientError(f"localjuju has one controller, and its name is {CONTROLLER_NAME}")
+    Client().bootstrap(
+        die_with=chosen.die_with,
+        update_status_interval=chosen.update_status_interval,
+        lease_seconds=chosen.lease_seconds,
+        keep_logs=chosen.keep_logs,
+        preload=options.listed(chosen.preload),
+        cloud=chosen.cloud,
+        juju_version=chosen.juju_version or versions.DEFAULT.name,
+    )
+
+
+def add_run_options(parser: options.Parser) -> None:
+    """Add the options of a new run, which `bootstrap` and `as-juju` share."""
+    names = " or ".join(versions.BY_NAME)
+    parser.add_argument("--juju-version", default="", help=f"imitate Juju {names}; by default {versions.DEFAULT.name}")
+    parser.add_argument(
+        "--preload", action="append", default=[], help="packages, by commas, to import once for all hooks"
+    )
+    parser.add_argument("--cloud", default="", help="`lxd`: each unit's host is an LXD container with systemd")
+
+
+def destroy_controller(words: list[str]) -> None:
+    """Stop the controller, and remove its files."""
+    parser = options.Parser("destroy-controller", model=False)
+    parser.add_argument("controller")
+    parser.add_argument("--no-prompt", action="store_true")
+    parser.add_argument("--destroy-all-models", action="store_true")
+    parser.accept("--destroy-storage", "--release-storage", "--force", "--no-wait", value=False)
+    chosen = parser.parse_intermixed_args(words)
+    if chosen.controller != CONTROLLER_NAME:
+        raise ClientError(f"controller {chosen.controller} not found")
+    others = Models().names()[1:]
+    if others and not chosen.destroy_all_models:
+        raise ClientError(
+            f'cannot destroy controller "{chosen.controller}": it has the models {", ".join(others)}; '
+            "--destroy-all-models destroys them too"
+        )
+    if not chosen.no_prompt:
+        question = f"To continue, enter the name of the controller to be destroyed: {chosen.controller}\n"
+        options.confirm(question, "controller destruction", chosen.controller)
+    if not Client().destroy():
+        raise ClientError(f"controller {chosen.controller} not found")
+
+
+def kill_controller(words: list[str]) -> None:
+    """Stop the controller with all its models."""
+    destroy_controller(["--destroy-all-models", *words])
+
+
+def controllers(words: list[str]) -> None:
+    """List the controller, if it runs."""
+    chosen = options.Parser("controllers", model=False, formats=("tabular", "json", "yaml")).parse_args(words)
+    names = [CONTROLLER_NAME] if Client().home.is_locked() else []
+    found = {name: {"current-model": options.current_model(), "user": USER} for name in names}
+    shape = {"controllers": found, "current-controller": CONTROLLER_NAME}
+    options.show(shape, chosen.format, "".join(f"{name}*\n" for name in found))
+
+
+def whoami(words: list[str]) -> None:
+    """Show the controller, the model and the user."""
+    chosen = options.Parser("whoami", model=False, formats=("tabular", "json", "yaml")).parse_args(words)
+    if not Client().home.is_locked():
+        raise ClientError("no controller: `juju bootstrap` starts one")
+    shape = {"controller": CONTROLLER_NAME, "model": options.current_model(), "user": USER}
+    options.show(shape, chosen.format, "".join(f"{key.capitalize() + ':':12}{text}\n" for key, text in shape.items()))
+
+
+def version(words: list[str]) -> None:
+    """Show the version of Juju that is imitated."""
+    parser = options.Parser("version", model=False, formats=("smart", "json", "yaml"))
+    parser.add_argument("--all", action="store_true")
+    chosen = parser.parse_args(words)
+    architecture = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
+    juju = Client().juju() if Client().home.is_locked() else versions.DEFAULT
+    text = f"{juju.number}-localjuju-{architecture}"
+    options.show({"version": text} if chosen.all else text, chosen.format, f"{text}\n")

@@ -1,0 +1,171 @@
+"""Juju's commands for models: make and destroy them, choose one, and change its settings and spaces."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+from localjuju.client import ClientError
+from localjuju.juju_command import options
+from localjuju.models import CONTROLLER, CONTROLLER_NAME, USER, Models
+
+
+def add_model(words: list[str]) -> None:
+    """Add a model with its own machines and network."""
+    parser = options.Parser("add-model", model=False)
+    parser.add_argument("name")
+    parser.add_argument("cloud", nargs="?", help="no effect in localjuju")
+    parser.add_argument("-c", "--controller", default=CONTROLLER_NAME)
+    parser.add_argument("--config", action="append", default=[], help="key=value")
+    parser.add_argument("--no-switch", action="store_true")
+    parser.accept("--credential", "--owner")
+    chosen = parser.parse_intermixed_args(words)
+    if chosen.controller != CONTROLLER_NAME:
+        raise ClientError(f"controller {chosen.controller} not found")
+    settings = options.pairs(chosen.config)
+    model = Models().add(chosen.name)
+    _set(model, settings, [])
+    if not chosen.no_switch:
+        options.switch_to(chosen.name)
+    print(f"Added '{chosen.name}' model on localjuju/default for user '{USER}'", file=sys.stderr)
+
+
+def destroy_model(words: list[str]) -> None:
+    """Remove a model with its units."""
+    parser = options.Parser("destroy-model", model=False)
+    parser.add_argument("name")
+    parser.add_argument("--no-prompt", action="store_true")
+    parser.accept("--destroy-storage", "--release-storage", "--force", "--no-wait", value=False)
+    parser.accept("-t", "--timeout")
+    chosen = parser.parse_intermixed_args(words)
+    _, name = options.choose(chosen.name)
+    if not chosen.no_prompt:
+        question = f"To continue, enter the name of the model to be destroyed: {name}\n"
+        options.confirm(question, "model destruction", name)
+    Models().remove(name)
+    if options.current_model() == name:
+        options.switch_to(CONTROLLER)
+
+
+def models(words: list[str]) -> None:
+    """List the models."""
+    parser = options.Parser("models", model=False, formats=("tabular", "json", "yaml"))
+    parser.accept("-c", "--controller")
+    parser.accept("--all", "--uuid", "--utc", value=False)
+    chosen = parser.parse_args(words)
+    current = options.current_model()
+    shape: dict[str, Any] = {"models": [_info(name) for name in Models().names()], "current-model": current}
+    text = "".join(f"{m['short-name']}{'*' * (m['short-name'] == current)}\n" for m in shape["models"])
+    options.show(shape, chosen.format, text)
+
+
+def show_model(words: list[str]) -> None:
+    """Show a model."""
+    parser = options.Parser("show-model", formats=("yaml", "json"))
+    parser.add_argument("name", nargs="?", default="")
+    chosen = parser.parse_intermixed_args(words)
+    _, name = options.choose(chosen.name or chosen.model)
+    options.show({name: _info(name)}, chosen.format)
+
+
+def _info(name: str) -> dict[str, Any]:
+    client = Models().client(name)
+    status = client.status()
+    return {
+        "name": f"{USER}/{name}",
+        "short-name": name,
+        "model-uuid": client.call("ping")["uuid"],
+        "model-type": "iaas",
+        "controller-uuid": Models().controller.call("ping")["uuid"],
+        "controller-name": CONTROLLER_NAME,
+        "is-controller": name == CONTROLLER,
+        "owner": USER,
+        "cloud": status["model"]["cloud"],
+        "region": "default",
+        "type": "lxd",
+        "life": "alive",
+        "status": status["model"]["model-status"],
+        "users": {USER: {"access": "admin", "last-connection": "just now"}},
+        "machines": {number: {"cores": 1} for number in status["machines"]},
+        "agent-version": status["model"]["version"],
+    }
+
+
+def switch(words: list[str]) -> None:
+    """Show or choose the current model. Only the program `juju` remembers the choice."""
+    parser = options.Parser("switch", model=False)
+    parser.add_argument("name", nargs="?", default="")
+    chosen = parser.parse_args(words)
+    if chosen.name and chosen.name != CONTROLLER_NAME:
+        options.switch_to(options.choose(chosen.name)[1])
+    print(f"{CONTROLLER_NAME}:{USER}/{options.current_model()}")
+
+
+def model_config(words: list[str]) -> None:
+    """Show or set the model's timings."""
+    parser = options.Parser("model-config", formats=("tabular", "json", "yaml"))
+    parser.add_argument("settings", nargs="*", help="key=value to set, or one key to read")
+    parser.add_argument("--reset", action="append", default=[], help="keys, by commas")
+    chosen = parser.parse_intermixed_args(words)
+    client = options.client(chosen.model)
+    resets = options.listed(chosen.reset)
+    reads_one = len(chosen.settings) == 1 and "=" not in chosen.settings[0] and not resets
+    if not options.is_juju() and not reads_one:
+        options.show(client.call("model-config", changes=options.pairs(chosen.settings), reset=resets), chosen.format)
+        return
+    if (resets or chosen.settings) and not reads_one:
+        _set(client, options.pairs(chosen.settings), resets)
+        return
+    settings = client.call("model-config")
+    known = {key: v if isinstance(v, str) else options.as_duration(v) for key, v in settings.items()}
+    if chosen.settings:
+        (key,) = chosen.settings
+        if key not in known:
+            raise ClientError(f'key "{key}" not found in "{client.status()["model"]["name"]}" model.')
+        print(known[key])
+        return
+    # Juju writes these keys in lower case in YAML, and in upper case in JSON.
+    value, source = ("Value", "Source") if chosen.format == "json" else ("value", "source")
+    shape = {key: {value: text, source: "model"} for key, text in known.items()}
+    options.show(shape, chosen.format, "".join(f"{key:36}{text}\n" for key, text in known.items()))
+
+
+def _set(client: Any, settings: dict[str, str], reset: list[str]) -> None:
+    if settings or reset:
+        known = client.call("model-config", changes=settings, reset=reset, only_known=False)
+        for key in settings:
+            if isinstance(known[key], str):  # The others are times in seconds.
+                print(f'WARNING key "{key}" has no effect in localjuju', file=sys.stderr)
+
+
+def model_constraints(words: list[str]) -> None:
+    """Show the model's constraints, which are always empty."""
+    chosen = options.Parser("model-constraints", formats=("constraints", "json", "yaml")).parse_args(words)
+    options.show({}, chosen.format, "\n")
+
+
+def set_model_constraints(words: list[str]) -> None:
+    """Do nothing: all machines are this one."""
+    parser = options.Parser("set-model-constraints")
+    parser.add_argument("constraints", nargs="*")
+    options.client(parser.parse_intermixed_args(words).model)
+
+
+def spaces(words: list[str]) -> None:
+    """List the spaces with their subnets."""
+    chosen = options.Parser("spaces", formats=("tabular", "json", "yaml")).parse_args(words)
+    known = options.client(chosen.model).call("spaces")
+    shape = [{"id": str(i), "name": name, "subnets": {s: {} for s in known[name]}} for i, name in enumerate(known)]
+    text = "".join(f"{name:20}{' '.join(subnets)}\n" for name, subnets in known.items())
+    options.show({"spaces": shape}, chosen.format, text)
+
+
+def add_space(words: list[str]) -> None:
+    """Create a space with these subnets, or move them into it."""
+    parser = options.Parser("add-space")
+    parser.add_argument("name")
+    parser.add_argument("subnet", nargs="+")
+    chosen = parser.parse_intermixed_args(words)
+    client = options.client(chosen.model)
+    for subnet in chosen.subnet:
+        client.call("add-space", name=chosen.name, cidr=subnet)

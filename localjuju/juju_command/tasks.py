@@ -1,0 +1,174 @@
+"""Juju's commands that run something on units: actions, and commands in a unit's context."""
+
+from __future__ import annotations
+
+import concurrent.futures
+import shlex
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from localjuju.client import Client, ClientError
+from localjuju.juju_command import options
+
+_RUN_SECONDS, _EXEC_SECONDS = 60.0, 300.0
+_MORE_SECONDS = 10.0  # The answer comes some time after the daemon has stopped waiting.
+_Tasks = dict[str, dict[str, Any]]  # By unit.
+
+
+def run(words: list[str]) -> int:
+    """Run an action on units or on `app/leader`, and wait for the result."""
+    parser = _parser("run")
+    parser.add_argument("words", nargs="+", metavar="UNIT… ACTION [key=value…]")
+    parser.add_argument("--params", default="", help="a YAML file")
+    parser.add_argument("--string-args", action="store_true", help="do not read the values as YAML")
+    chosen = parser.parse_intermixed_args(words)
+    units = [word for word in chosen.words if "/" in word.partition("=")[0]]
+    action, *pairs = chosen.words[len(units) :] or [""]
+    if not units or not action:
+        raise options.BadUsage("no unit specified" if not units else "no action specified")
+    typed = options.is_juju() or bool(chosen.params) or chosen.string_args
+    params = _params(chosen.params, pairs, as_text=chosen.string_args) if typed else options.pairs(pairs)
+    wait = options.duration(chosen.wait) if chosen.wait else _RUN_SECONDS
+
+    def ask(juju: Client, unit: str) -> dict[str, Any]:
+        asked = {"unit": unit, "action": action, "params": params, "typed": typed, "wait_seconds": wait}
+        result: dict[str, Any] = juju.call("run", deadline_seconds=wait + _MORE_SECONDS, **asked)
+        return result
+
+    report = _report_as_juju if options.is_juju() else _report_strictly
+    return report(*_ask_all(options.client(chosen.model), units, ask), chosen.format)
+
+
+def _params(file: str, pairs: list[str], *, as_text: bool) -> dict[str, Any]:
+    if not file and not pairs:
+        return {}
+    import yaml
+
+    params: dict[str, Any] = {}
+    if file:
+        params = yaml.safe_load(Path(file).read_text()) or {}
+    for key, text in options.pairs(pairs).items():
+        *path, last = key.split(".")
+        inner = params
+        for step in path:
+            inner = inner.setdefault(step, {})
+        inner[last] = text if as_text else yaml.safe_load(text)
+    return params
+
+
+def exec(words: list[str]) -> int:  # noqa: A001 - Juju's name for it.
+    """Run a command in a hook context of units."""
+    parser = _parser("exec")
+    parser.add_argument("command", nargs="*")
+    parser.add_argument("-u", "--unit", default="", help="units, by commas")
+    parser.add_argument("-a", "--app", "--application", default="", help="applications, by commas")
+    parser.add_argument("--machine", default="", help="machines, by commas; their units stand for them")
+    parser.add_argument("--all", action="store_true")
+    parser.accept("--parallel", value=False)
+    parser.accept("--execution-group")
+    # argparse would look for options behind `--`, too.
+    end = words.index("--") if "--" in words else len(words)
+    chosen = parser.parse_intermixed_args(words[:end])
+    command = [*chosen.command, *words[end + 1 :]]
+    if not command:
+        raise options.BadUsage("no commands specified")
+    juju = options.client(chosen.model)
+    units = [unit for unit in chosen.unit.split(",") if unit]
+    if chosen.app or chosen.machine or chosen.all:
+        for name, app in juju.status()["applications"].items():
+            for unit, shape in app["units"].items():
+                if chosen.all or name in chosen.app.split(",") or shape["machine"] in chosen.machine.split(","):
+                    units.append(unit)
+    elif not units:
+        raise options.BadUsage("You must specify a target, either through --all, --machine, --application or --unit")
+    # One word may hold a whole command line. Several are taken as they are.
+    line = command[0] if len(command) == 1 else shlex.join(command)
+    wait = options.duration(chosen.wait) if chosen.wait else _EXEC_SECONDS
+
+    def ask(juju: Client, unit: str) -> dict[str, Any]:
+        result: dict[str, Any] = juju.call(
+            "exec", deadline_seconds=wait + _MORE_SECONDS, unit=unit, command=line, wait_seconds=wait
+        )
+        return result
+
+    return _report_as_juju(*_ask_all(juju, units, ask), chosen.format)
+
+
+def _parser(command: str) -> options.Parser:
+    parser = options.Parser(command, formats=("plain", "json", "yaml"))
+    parser.add_argument("--wait", default="", help="seconds, or a duration such as 1m30s")
+    for option in ("--color", "--no-color", "--utc"):
+        parser.accept(option, value=False)
+    parser.refuse("--background", value=False)
+    return parser
+
+
+def _ask_all(juju: Client, units: list[str], ask: Callable[[Client, str], _Tasks]) -> tuple[_Tasks, list[str]]:
+    """Ask all units at once. Return their tasks, and the daemon's reasons for those that it refused."""
+    tasks: _Tasks = {}
+    refused = []
+    with concurrent.futures.ThreadPoolExecutor(len(units) or 1) as pool:
+        for future in [pool.submit(ask, juju, unit) for unit in units]:
+            try:
+                tasks.update(future.result())
+            except ClientError as error:
+                refused.append(str(error))
+    return tasks, refused
+
+
+def _report_strictly(tasks: _Tasks, refused: list[str], form: str) -> int:
+    """Print the tasks with their logs. Raises ClientError unless all of them have completed."""
+    import yaml
+
+    text = ""
+    for unit, task in tasks.items():
+        text += f"{unit}:\n" * (len(tasks) > 1) + "".join(f"{line}\n" for line in task["log"])
+        text += yaml.safe_dump(task["results"], sort_keys=False, allow_unicode=True)
+    if tasks:
+        options.show(tasks, form, text)
+    failed = [task for task in tasks.values() if task["status"] != "completed"]
+    if problems := refused + [f"Action id {task['id']} failed: {task.get('message', '')}" for task in failed]:
+        raise ClientError("\n".join(problems))
+    return 0
+
+
+def _report_as_juju(tasks: _Tasks, refused: list[str], form: str) -> int:
+    """Print the tasks, and return the exit status. As in Juju, only a timeout or a task's exit status is a failure."""
+    if refused:
+        print(
+            "Operation failed to schedule any tasks:" if not tasks else "Some actions could not be scheduled:",
+            file=sys.stderr,
+        )
+        print(*refused, sep="\n", file=sys.stderr)
+    if late := [unit for unit, task in tasks.items() if task["status"] == "running"]:
+        raise ClientError(f"timed out waiting for results from: {', '.join(f'unit {unit}' for unit in late)}")
+    for task in tasks.values():
+        clock = [time.strftime("%Y-%m-%d %H:%M:%S +0000 UTC", time.gmtime(when)) for when in task.pop("log-times")]
+        task["log"] = [f"{when} {text}" for when, text in zip(clock, task["log"], strict=True)]
+    if tasks:
+        options.show(tasks, form, _text(tasks))
+    failed = [task for task in tasks.values() if task["results"].get("return-code", 0)]
+    if failed:
+        print(f"ERROR the following task{'s' * (len(failed) > 1)} failed:", file=sys.stderr)
+        for task in failed:
+            print(f' - id "{task["id"]}" with return code {task["results"]["return-code"]}', file=sys.stderr)
+    return 1 if failed else 0
+
+
+def _text(tasks: _Tasks) -> str:
+    import yaml
+
+    parts = []
+    for unit, task in tasks.items():
+        results = dict(task["results"])
+        printed = [results.pop(key, "") for key in ("stdout", "stderr")]
+        results.pop("return-code", None)
+        parts.append(f"{unit}:\n" if len(tasks) > 1 else "")
+        if task["status"] == "failed":
+            parts.append(f"Action id {task['id']} failed: {task['message']}\n")
+        parts.append(yaml.safe_dump(results, sort_keys=False, allow_unicode=True) if results else "")
+        parts += printed
+    return "".join(parts)

@@ -1,0 +1,68 @@
+"""Juju's commands that change nothing: status, show-unit and debug-log."""
+
+from __future__ import annotations
+
+import time
+
+from localjuju.client import Client
+from localjuju.juju_command import options
+
+
+def status(words: list[str]) -> None:
+    """Show the model's applications, units and machines."""
+    parser = options.Parser("status", formats=("tabular", "json", "yaml"))
+    parser.add_argument("selector", nargs="*", help="applications or units")
+    for option in ("--color", "--no-color", "--utc", "--relations", "--storage", "--integrations"):
+        parser.accept(option, value=False)
+    chosen = parser.parse_intermixed_args(words)
+    shape = options.client(chosen.model).status()
+    if chosen.selector:
+        wanted = {name.partition("/")[0] for name in chosen.selector}
+        shape["applications"] = {name: app for name, app in shape["applications"].items() if name in wanted}
+        machines = {unit["machine"] for app in shape["applications"].values() for unit in app["units"].values()}
+        shape["machines"] = {number: m for number, m in shape["machines"].items() if number in machines}
+    if chosen.format in ("tabular", "text"):
+        from localjuju.server import view
+
+        options.show(shape, "text", view.text(shape))
+    else:
+        options.show(shape, chosen.format)
+
+
+def show_unit(words: list[str]) -> None:
+    """Show units with the databags of their relations."""
+    parser = options.Parser("show-unit", formats=("yaml", "json"))
+    parser.add_argument("unit", nargs="+")
+    parser.refuse("--endpoint", "--related-unit")
+    chosen = parser.parse_intermixed_args(words)
+    juju = options.client(chosen.model)
+    options.show(
+        {name: one for unit in chosen.unit for name, one in juju.call("show-unit", unit=unit).items()}, chosen.format
+    )
+
+
+def debug_log(words: list[str]) -> None:
+    """Print the log of hooks, charms and agents."""
+    parser = options.Parser("debug-log")
+    parser.add_argument("-n", "--limit", type=int, default=0, help="only this many of the newest lines; 0: all")
+    parser.add_argument("-i", "--include", default="", help="only this unit")
+    parser.add_argument("-l", "--level", default="TRACE" if options.is_juju() else "DEBUG")
+    parser.add_argument("--tail", action="store_true", help="go on with what is logged from now on")
+    for option in ("--replay", "--no-tail", "--color", "--utc", "--date", "--ms"):
+        parser.accept(option, value=False)
+    chosen = parser.parse_args(words)
+    juju = options.client(chosen.model)
+    last = _lines(juju, 0, chosen.include, chosen.level, chosen.limit)
+    while chosen.tail:
+        time.sleep(0.3)
+        last = _lines(juju, last, chosen.include, chosen.level, 0)
+
+
+def _lines(juju: Client, since: int, unit: str, level: str, limit: int) -> int:
+    unit = unit.removeprefix("unit-")
+    unit = unit if "/" in unit else "/".join(unit.rsplit("-", 1))  # Juju takes unit-app-0 as well as app/0.
+    answer = juju.call("debug-log", since=since, unit=unit, level=level, limit=limit)
+    for line in answer["lines"]:
+        print(line, flush=True)
+    number: int = answer["last"]
+    return number

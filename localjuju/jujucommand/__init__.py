@@ -1,5 +1,0 @@
-"""Juju's commands for localjuju, with Juju's options, output and exit statuses.
-
-`python -m localjuju.jujucommand` is the program `juju`, which `localjuju as-juju` puts on PATH for tools such as
-jubilant. The program `localjuju` (`localjuju.cli`) runs the same functions. `options.is_juju` lists the differences.
-"""

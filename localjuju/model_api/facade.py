@@ -1,0 +1,84 @@
+"""Defines what the methods of facades get, return and raise. A facade is a table of methods."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+from localjuju.client import ClientError
+from localjuju.model_api.runs import Controller, ModelRun
+
+NOT_FOUND = "not found"
+NOT_IMPLEMENTED = "not implemented"
+UNAUTHORIZED = "unauthorized access"
+
+
+class APIError(Exception):
+    """The request failed. Clients get the text, and decide by the code."""
+
+    def __init__(self, message: str, code: str = "") -> None:
+        super().__init__(message)
+        self.code = code
+
+
+class Watcher(Protocol):
+    """Reports changes, one answer at a time."""
+
+    async def next(self) -> dict[str, Any]: ...
+
+
+class Caller(Protocol):
+    """The connection that a request came from. Its model is the one in the connection's URL."""
+
+    controller: Controller
+
+    @property
+    def model(self) -> ModelRun: ...
+
+    def add_watcher(self, watcher: Watcher) -> str: ...
+
+    def watcher(self, id: str) -> Watcher: ...
+
+    def remove_watcher(self, id: str) -> None: ...
+
+
+Params = Mapping[str, Any]
+Method = Callable[[Caller, Params], Awaitable[Mapping[str, Any]]]
+
+
+@dataclass(frozen=True)
+class Facade:
+    """One version of a facade, which python-libjuju 3.6 knows."""
+
+    name: str
+    version: int
+    methods: Mapping[str, Method]
+
+
+async def for_each(items: Iterable[Any] | None, act: Callable[[Any], Awaitable[Mapping[str, Any] | None]]) -> list[Any]:
+    """Return one result for each item, in their order. An error of one does not stop the others."""
+    results: list[Any] = []
+    for item in items or ():
+        try:
+            results.append(await act(item) or {})
+        except (APIError, ClientError) as error:
+            results.append({"error": fault(error)})
+    return results
+
+
+def fault(error: Exception) -> dict[str, str]:
+    """Return the error as an API result names it."""
+    code = error.code if isinstance(error, APIError) else NOT_FOUND if str(error).endswith("not found") else ""
+    return {"message": str(error), "code": code}
+
+
+def untag(tag: str, kind: str) -> str:
+    """Return the name in a tag: `application-web`, `unit-web-0`, `machine-0`. Raises APIError."""
+    found, _, name = tag.partition("-")
+    if found != kind or not name:
+        raise APIError(f'"{tag}" is not a valid {kind} tag')
+    if kind == "unit":
+        application, _, number = name.rpartition("-")
+        return f"{application}/{number}"
+    return name

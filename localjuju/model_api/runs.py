@@ -1,0 +1,99 @@
+"""The models of the controller, as the API finds them: by name or UUID. Each is a run, whose daemon does the work."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from typing import Any
+
+from localjuju import client as clients
+from localjuju import home as homes
+from localjuju.client import Client, ClientError
+from localjuju.model_api.operations import Operations
+from localjuju.models import Models
+
+_MAX_ANSWER = 64 << 20
+
+
+class ModelRun:
+    """One model. Its operations are known to clients of the API only."""
+
+    def __init__(self, name: str, uuid: str, client: Client) -> None:
+        self.name = name
+        self.uuid = uuid
+        self.operations = Operations()
+        self._client = client
+
+    async def ask(self, verb: str, *, deadline_seconds: float = 30.0, **params: Any) -> Any:
+        """Return the verb's result, as `Client.call` does, and serve others meanwhile. Raises ClientError."""
+        return await ask(self._client, verb, deadline_seconds, params)
+
+    async def application(self, name: str) -> dict[str, Any]:
+        """Return what `juju status` shows of an application. Raises ClientError."""
+        applications: dict[str, Any] = (await self.ask("status"))["applications"]
+        if name not in applications:
+            raise ClientError(f'application "{name}" not found')
+        found: dict[str, Any] = applications[name]
+        return found
+
+
+class Controller:
+    """All models. `uuid` names the controller, `endpoint` is where this API is served."""
+
+    def __init__(self, models: Models, uuid: str, endpoint: str, certificate: str, version: str) -> None:
+        self.models = models
+        self.uuid = uuid
+        self.endpoint = endpoint
+        self.certificate = certificate
+        self.version = version
+        self._known: dict[str, ModelRun] = {}
+
+    async def runs(self) -> list[ModelRun]:
+        """Return the models that run now, the controller's own one first."""
+        found = {}
+        for name in self.models.names():
+            try:
+                client = self.models.client(name)
+                uuid = (await ask(client, "ping", 10.0, {}))["uuid"]
+            except clients.NotRunning:
+                continue  # It begins or ends at this moment.
+            found[uuid] = self._known.get(uuid) or ModelRun(name, uuid, client)
+        self._known = found
+        return list(found.values())
+
+    async def run(self, uuid: str) -> ModelRun:
+        """Return one model. Raises ClientError if there is none with this UUID."""
+        if uuid not in self._known:
+            await self.runs()
+        if uuid not in self._known:
+            raise ClientError(f'model "{uuid}" not found')
+        return self._known[uuid]
+
+    async def add(self, name: str) -> ModelRun:
+        """Start a model. Raises ClientError."""
+        await asyncio.to_thread(self.models.add, name)
+        return next(run for run in await self.runs() if run.name == name)
+
+    async def remove(self, uuid: str) -> None:
+        """End a model. Raises ClientError."""
+        run = await self.run(uuid)
+        await asyncio.to_thread(self.models.remove, run.name)
+        self._known.pop(uuid, None)
+
+
+async def ask(client: Client, verb: str, deadline_seconds: float, params: dict[str, Any]) -> Any:
+    """Call one verb of a daemon. Raises ClientError."""
+    try:
+        async with asyncio.timeout(deadline_seconds):
+            connection = homes.connect(client.home.path / "api.socket", deadline_seconds)
+            connection.setblocking(False)
+            reader, writer = await asyncio.open_unix_connection(sock=connection, limit=_MAX_ANSWER)
+            try:
+                writer.write(json.dumps({"verb": verb, "params": params}).encode() + b"\n")
+                return clients.result(verb, await reader.readline())
+            finally:
+                writer.close()
+    except TimeoutError:
+        raise ClientError(f"{verb}: no answer in {deadline_seconds:.0f} s") from None
+    except OSError as error:
+        raise clients.NotRunning(f"the model has ended ({error.strerror})") from None

@@ -1,0 +1,39 @@
+"""Keeps the times of this unit's backups for the metrics, so that Prometheus warns when a backup is overdue."""
+
+from __future__ import annotations
+
+import datetime
+
+import msgspec
+
+import paths
+from controller.unit import backup_times
+
+_DAILY = "*-*-* %H:%M:%S UTC"
+
+
+def sync(calendar: str) -> None:
+    """Store the schedule (`options.Backups.calendar`). If it has changed, recompute when the next backup is due."""
+    times = backup_times.read(paths.STATE_DIR)
+    if calendar != times.calendar:
+        due = next_time(calendar, datetime.datetime.now(datetime.UTC))
+        backup_times.write(paths.STATE_DIR, msgspec.structs.replace(times, calendar=calendar, due=due))
+
+
+def made() -> None:
+    """Remember that a backup has succeeded now. The next backup is due at the next time of the schedule."""
+    now = datetime.datetime.now(datetime.UTC)
+    times = backup_times.read(paths.STATE_DIR)
+    due = next_time(times.calendar, now)
+    backup_times.write(paths.STATE_DIR, msgspec.structs.replace(times, last=now, due=due))
+
+
+def next_time(calendar: str, after: datetime.datetime) -> datetime.datetime | None:
+    """Return the first scheduled time that is later than `after`; None without a schedule. Pure."""
+    if not calendar:
+        return None
+    if calendar == "hourly":
+        return after.replace(minute=0, second=0, microsecond=0) + datetime.timedelta(hours=1)
+    clock = datetime.datetime.strptime(calendar, _DAILY).replace(tzinfo=datetime.UTC).timetz()
+    today = datetime.datetime.combine(after.date(), clock)
+    return today if today > after else today + datetime.timedelta(days=1)

@@ -1,0 +1,24 @@
+"""The part of a hook that concerns backups."""
+
+from __future__ import annotations
+
+import logging
+
+import ops
+from charmlibs import systemd
+
+from backup import last_backup, s3_relation, schedule
+from options import Options
+
+logger = logging.getLogger(__name__)
+
+
+def sync(charm: ops.CharmBase, s3_library: object, options: Options) -> str | None:
+    """Update the S3 keys and the schedule of backups. Return a note for the unit's status. Raises OSError."""
+    notes = [s3_relation.sync(charm, s3_library)]
+    try:
+        schedule.apply(options.backups, charm.charm_dir, charm.unit.name)
+    except systemd.SystemdError as error:
+        logger.error("%s", error)
+        notes.append(f"no scheduled backups: see `systemctl status {schedule.TIMER}`")
+    return "; ".join(note for note in (*notes, last_backup.note()) if note)

@@ -1,0 +1,54 @@
+"""Stores the result of this unit's last backup, which the unit's status shows.
+
+Only the unit whose node leads the database makes the scheduled backup. The other units delete their own last result at
+that time, so their status no longer shows it (`backup.scheduled`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+
+import msgspec
+
+import paths
+from dbaccessor.support import files
+
+_FILE = "last.json"
+# Stored when a backup begins, because a power cut leaves no time to store a failure.
+UNFINISHED = "it has not finished"
+
+
+class LastBackup(msgspec.Struct, frozen=True):
+    """The time and result of this unit's last backup attempt. `problem` says why it failed, "" if it succeeded."""
+
+    at: datetime.datetime
+    problem: str = ""
+
+    @property
+    def note(self) -> str:
+        """The note for the unit's status."""
+        when = f"{self.at:%Y-%m-%d %H:%M} UTC"
+        if self.problem == UNFINISHED:
+            return f"the backup of {when} has not finished"
+        return f"backup failed at {when}: {self.problem}" if self.problem else f"last backup {when}"
+
+
+def remember(problem: str = "") -> None:
+    """Remember the result of a backup that has just ended. Ignore a full disk: the unit's status shows that anyway."""
+    now = datetime.datetime.now(datetime.UTC)
+    with contextlib.suppress(OSError):
+        paths.BACKUPS.mkdir(mode=0o700, parents=True, exist_ok=True)
+        files.replace(paths.BACKUPS / _FILE, msgspec.json.encode(LastBackup(now, problem)))
+
+
+def forget() -> None:
+    (paths.BACKUPS / _FILE).unlink(missing_ok=True)
+
+
+def note() -> str | None:
+    """Return the note for the unit's status, None if there is nothing to say."""
+    try:
+        return msgspec.json.decode((paths.BACKUPS / _FILE).read_bytes(), type=LastBackup).note
+    except (OSError, msgspec.DecodeError):
+        return None

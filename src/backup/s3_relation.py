@@ -1,0 +1,83 @@
+"""Keeps the settings from the relation s3-credentials in a file that only root can read, and tries new ones out.
+
+A scheduled backup needs this file, because it runs without Juju.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import time
+from typing import Any
+
+import msgspec
+import ops
+
+import paths
+from backup import s3_settings
+from backup.s3_settings import Access
+from controller.unit.failure import Failure
+from dbaccessor.support import files
+
+logger = logging.getLogger(__name__)
+
+ENDPOINT = "s3-credentials"
+# A bucket that has failed is tried again no sooner, because each attempt can delay a hook by seconds.
+RETRY_SECONDS = 60.0
+
+
+def requirer(charm: ops.CharmBase) -> Any:
+    """Return s3-integrator's library, which observes the relation; None without a relation. Call this once."""
+    if not charm.model.relations[ENDPOINT]:
+        return None
+    from object_storage import S3Requirer
+
+    class Requirer(S3Requirer):
+        def _on_relation_changed_event(self, event: ops.RelationChangedEvent) -> None:
+            try:
+                super()._on_relation_changed_event(event)
+            except (ValueError, RecursionError, ops.ModelError) as error:  # `sync` reports what is missing.
+                logger.warning("%s has a value that cannot be used: %s", ENDPOINT, type(error).__name__)
+
+        def _on_secret_changed_event(self, _: ops.SecretChangedEvent) -> None:
+            """`sync` reads the secret."""
+
+    return Requirer(charm, ENDPOINT)
+
+
+def sync(charm: ops.CharmBase, library: Any) -> str | None:
+    """Update the file. Return a note for the unit's status, None if there is no problem."""
+    relation = next(iter(charm.model.relations[ENDPOINT]), None)
+    verdict = paths.S3_ACCESS.with_name("s3-problem")
+    if relation is None or library is None:
+        forget()
+        return None
+    paths.S3_ACCESS.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
+    try:
+        # Not `get_storage_connection_info`: it turns a key such as 1e5 into a number.
+        access = s3_settings.parse(library.fetch_relation_data([relation.id])[relation.id], os.environ)
+    except (ValueError, ops.ModelError) as error:
+        access = Access(problem=f"{relation.app.name}: {error}")
+    if files.replace(paths.S3_ACCESS, msgspec.json.encode(access)) or not verdict.exists():
+        files.replace(verdict, _try_out(access, charm.unit.name).encode())
+    elif verdict.read_text() and not 0 <= time.time() - verdict.stat().st_mtime < RETRY_SECONDS:
+        verdict.write_text(_try_out(access, charm.unit.name))
+    return f"no backups go to S3: {problem}" if (problem := verdict.read_text()) else None
+
+
+def forget() -> None:
+    for path in (paths.S3_ACCESS, paths.S3_ACCESS.with_name("s3-problem")):
+        path.unlink(missing_ok=True)
+
+
+def _try_out(access: Access, unit: str) -> str:
+    if access.problem:
+        return access.problem
+    from backup import s3
+
+    try:
+        with s3.opened(access, in_hook=True) as bucket:
+            bucket.try_out(f".probe-{unit.replace('/', '-')}")
+    except Failure as error:
+        return str(error)
+    return ""

@@ -1,0 +1,133 @@
+"""Reads what controllerd reports on control.socket, as typed values for the charm.
+
+Reading never fails a hook. If controllerd does not answer, the result is None, and the unit's status says so.
+`controller.unit.unix_http.reload` tells controllerd that controller.conf has changed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import time
+from pathlib import Path
+
+import msgspec
+
+import dbaccessor.status
+from controller.unit import control_client, unix_http
+from controller.unit.failure import Failure, InDoubt
+from dbaccessor.status import Line
+
+logger = logging.getLogger(__name__)
+
+LEAVE_TIMEOUT_SECONDS = 40.0
+# A hook waits for the node no longer than this, because `juju status` does not change meanwhile. If the node serves
+# later, controllerd requests another hook.
+SERVING_TIMEOUT_SECONDS = 5.0
+# The last hook of a unit waits longer for the node, because only a node that runs can leave the cluster.
+REVIVAL_TIMEOUT_SECONDS = 20.0
+_POLL_SECONDS = 0.2
+# A short timeout: a healthy controllerd answers in milliseconds, and the unit's status must soon report a frozen one.
+_ANSWER_SECONDS = 1.5
+_MESSAGE_SECONDS = 0.2
+# A leader election takes less than this. If a node has had no leader for longer, the hook stops waiting for it.
+ELECTION_SECONDS = 1.0
+
+
+class Status(dbaccessor.status.Status, frozen=True, rename="kebab", kw_only=True):
+    """The status document. `raw` is its text, which can have more keys than this charm knows."""
+
+    raw: str = ""
+
+    @property
+    def serves(self) -> bool:
+        """Whether this node is a member of a cluster that has a leader."""
+        return self.state == "serving" and self.cluster is not None and self.cluster.leader is not None
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the node serves, and the workers have opened their databases."""
+        return self.serves and self.workers.ready
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether this node waits for a leader, for another controller or for the charm."""
+        return self.state in ("serving", "waiting") and not self.serves
+
+
+def status(state_dir: Path) -> Status | None:
+    body = _get(state_dir, "/status")
+    if body is None:
+        return None
+    try:
+        return msgspec.structs.replace(msgspec.json.decode(body, type=Status), raw=body.decode())
+    except msgspec.DecodeError as error:
+        logger.warning("controllerd's status cannot be read: %s", error)
+        return None
+
+
+def db_state(state_dir: Path) -> str | None:
+    """Return the node's db-state, verbatim; None if the node is not a member or does not answer."""
+    body = _get(state_dir, "/db-state")
+    return None if body is None else body.decode(errors="replace").strip() or None
+
+
+def wait_until_serving(state_dir: Path, timeout_seconds: float) -> Status | None:
+    """Return the status as soon as controllerd is ready. At the deadline, return the last status.
+
+    Give up early if the node has been waiting for longer than an election takes. The hook should then end, so that the
+    status can report unreachable members, or a later hook can write the controller.conf that the node needs. Also give
+    up at once if controllerd is frozen: it listens, but does not answer.
+    """
+    deadline = time.monotonic() + timeout_seconds
+    waits_since: float | None = None
+    while True:
+        asked_at = time.monotonic()
+        seen, now = status(state_dir), time.monotonic()
+        is_frozen = seen is None and now - asked_at >= _ANSWER_SECONDS
+        if (seen is not None and seen.is_ready) or is_frozen or now >= deadline:
+            return seen
+        if seen is None or not seen.is_waiting:
+            waits_since = None
+        elif waits_since is None:
+            waits_since = now
+        elif now - waits_since >= ELECTION_SECONDS:
+            return seen
+        time.sleep(_POLL_SECONDS)
+
+
+def has_shown(state_dir: Path, seen: Status | None, *, of_cluster: bool, clients: str | None = None) -> None:
+    """Tell controllerd what `juju status` shows after this hook. When that is outdated, controllerd requests a hook.
+
+    `seen` is None if controllerd did not answer. The message is sent anyway, because a frozen controllerd reads it when
+    it resumes. `clients` is the result of `client_relation.sync`. A failure is ignored.
+    """
+    headline = seen.headline if seen is not None else None
+    shown: dict[str, Line | str] = {} if clients is None else {"clients": clients}
+    if headline is not None:
+        shown |= {"controller": headline.controller} | ({"cluster": headline.cluster} if of_cluster else {})
+    with contextlib.suppress(unix_http.NoSocket, unix_http.SocketTimeout):
+        message = msgspec.json.encode(shown)
+        unix_http.request(state_dir / unix_http.CONTROL, "POST", "/shown", message, timeout_seconds=_MESSAGE_SECONDS)
+
+
+def unit_leaves(state_dir: Path) -> None:
+    """Tell controllerd that this unit is leaving, so that it requests no more hooks. A failure is ignored."""
+    with contextlib.suppress(unix_http.NoSocket, unix_http.SocketTimeout):
+        unix_http.request(state_dir / unix_http.CONTROL, "POST", "/unit-leaves")
+
+
+def leave(state_dir: Path) -> tuple[bool, str]:
+    """Ask the node to leave its cluster. Return whether it certainly has, and the outcome in one sentence."""
+    try:
+        return True, f"left the cluster: {control_client.command(state_dir, '/leave', {}, LEAVE_TIMEOUT_SECONDS)}"
+    except Failure as error:
+        return False, f"{'may not have left' if isinstance(error, InDoubt) else 'did not leave'} the cluster: {error}"
+
+
+def _get(state_dir: Path, target: str) -> bytes | None:
+    try:
+        code, body = unix_http.request(state_dir / unix_http.CONTROL, "GET", target, timeout_seconds=_ANSWER_SECONDS)
+    except (unix_http.NoSocket, unix_http.SocketTimeout):
+        return None
+    return body if code == 200 else None

@@ -1,0 +1,243 @@
+"""Reads all facts for a hook before the hook writes anything.
+
+Juju shows a hook its own writes at once, but usually drops them if the hook fails later. So `Facts` contains only what
+was true when the hook started. The hook may read other units' bags again, because it cannot write to them.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import logging
+import os
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import msgspec
+import ops
+from ops import hookcmds
+
+import control_socket
+import controller_conf
+import db_cluster
+import options
+import paths
+import workload
+from addresses import bind_address, local_addresses, management_space
+from db_cluster import AppBag, UnitBag
+from dbaccessor import conf
+from dbaccessor.epoch import Epoch
+from monitoring import endpoint
+from options import Options, Ports
+from topology import Goal
+
+logger = logging.getLogger(__name__)
+
+_IDENTITY = "identity.json"
+
+
+@dataclass(frozen=True)
+class Network:
+    """The choice among the binding's addresses. If Juju did not answer, `choice` is None and `failure` says why."""
+
+    choice: bind_address.Choice | None
+    failure: str = ""
+
+    @property
+    def candidates(self) -> tuple[str, ...]:
+        """All addresses that could be used, if there are several. Other units compare them with their own addresses."""
+        present = self.choice.present if self.choice is not None else frozenset[str]()
+        return tuple(sorted(present)) if len(present) > 1 else ()
+
+
+class Identity(msgspec.Struct, frozen=True, rename="kebab"):
+    """Some values of identity.json. They are empty if the file is missing or unreadable."""
+
+    cluster_uuid: str = ""
+    state: str = ""
+    controller_id: str = ""
+    epoch: Epoch | None = None
+
+    @property
+    def has_left(self) -> bool:
+        return self.state == "left"
+
+
+@dataclass(frozen=True)
+class Facts:
+    """What was true when this hook started.
+
+    `peers` is filled only on the leader. Other units read their peers' bags later in the hook, when they need to know
+    whose turn it is to restart. `problem` says why the app bag cannot be used, "" if it can.
+    """
+
+    unit: str
+    network: Network
+    management: management_space.SpaceRequest = field(default_factory=management_space.SpaceRequest)
+    options: Options = field(default_factory=Options)
+    relation: ops.Relation | None = None
+    app: AppBag = field(default_factory=AppBag)
+    own: UnitBag = field(default_factory=UnitBag)
+    peers: dict[str, UnitBag] = field(default_factory=dict[str, UnitBag])
+    goal: Goal | None = None
+    leaving: bool = False
+    on_disk: conf.ControllerConf | None = None
+    disk: Identity = field(default_factory=Identity)
+    node_state: str = ""
+    problem: str = ""
+    metrics: conf.MetricsEndpoint | None = None
+    zone: str = ""  # Juju's availability zone of this machine, if the cloud has zones.
+
+    @property
+    def controller_id(self) -> str:
+        """The id of this unit's controller. Once it is in controller.conf, it stays with the data."""
+        if self.on_disk is not None:
+            return self.own.controller_id or self.on_disk.controller_id
+        return db_cluster.controller_id(self.unit, self.own, self.app)
+
+    @property
+    def ports(self) -> Ports:
+        """The ports of all controllers: once published, they stay the same."""
+        return self.app.ports if self.app.generation else self.options.ports or Ports()
+
+
+def read(charm: ops.CharmBase, event: ops.EventBase) -> Facts:
+    """Return the facts of this hook."""
+    state_dir = paths.STATE_DIR
+    unit = charm.unit
+    goal = goal_state()
+    # A unit cannot use the peer databags before it has entered the relation, which happens after its install hook.
+    relation = None if isinstance(event, ops.InstallEvent) else charm.model.get_relation(db_cluster.ENDPOINT)
+    own = UnitBag.parse(relation.data[unit]) if relation else UnitBag()
+
+    def staying() -> list[UnitBag]:
+        found = peers(relation, unit, goal) if relation and goal else {}
+        return [bag for name, bag in found.items() if goal and name in goal.alive]
+
+    on_disk = controller_conf.read(state_dir)
+    wanted = checked_options(charm, on_disk)
+    facts = Facts(
+        unit=unit.name,
+        options=wanted,
+        metrics=endpoint.wanted(charm.model, wanted.metrics_port, on_disk.metrics if on_disk is not None else None),
+        goal=goal,
+        leaving=leaving(charm, event, goal),
+        network=network(charm.model, own.address, staying),
+        management=management(charm, wanted.space),
+        on_disk=on_disk,
+        disk=identity(),
+        zone=os.environ.get("JUJU_AVAILABILITY_ZONE", ""),
+        node_state=control_socket.db_state(state_dir) or "",
+    )
+    if relation is None:
+        return facts
+    problem, app = "", AppBag()
+    try:
+        app = AppBag.parse(relation.data[charm.app])
+    except db_cluster.BadBag as error:
+        problem = str(error)
+    return dataclasses.replace(
+        facts,
+        relation=relation,
+        app=app,
+        own=own,
+        peers=peers(relation, unit, goal) if unit.is_leader() else {},
+        problem=problem,
+    )
+
+
+def leaving(charm: ops.CharmBase, event: ops.EventBase, goal: Goal | None) -> bool:
+    """Return whether this unit is leaving. A leaving unit must not publish or render anything."""
+    if isinstance(event, ops.RelationBrokenEvent) and event.relation.name == db_cluster.ENDPOINT:
+        return True
+    departing = event.departing_unit if isinstance(event, ops.RelationDepartedEvent) else None
+    if departing is not None and departing.name == charm.unit.name:
+        return True
+    return goal is not None and charm.unit.name not in goal.alive
+
+
+def goal_state() -> Goal | None:
+    """Return the units that Juju's goal-state names for this application; None if Juju does not answer."""
+    try:
+        units = hookcmds.goal_state().units
+    except hookcmds.Error as error:
+        logger.warning("goal-state failed: %s", error.stderr.strip() or error)
+        return None
+    dying = frozenset(name for name, goal in units.items() if goal.status == "dying")
+    return Goal(alive=frozenset(units) - dying, dying=dying)
+
+
+def network(model: ops.Model, shared: str = "", others: Callable[[], Iterable[UnitBag]] = tuple) -> Network:
+    """Return the choice among the binding's addresses. Raises no error, because the unit can wait for its network.
+
+    `shared` is the address that this unit has already published. `others` reads the bags of the other units. It is
+    called only if there are several addresses, because reading each bag starts a process.
+    """
+    candidates, failure = _candidates(model, db_cluster.ENDPOINT)
+    if failure:
+        return Network(None, failure)
+    choice = bind_address.choose(candidates, shared)
+    if len(choice.present) > 1:
+        elsewhere = {address for bag in others() for address in (bag.address, *bag.candidates)}
+        choice = bind_address.choose(candidates, shared, elsewhere)
+    return Network(choice)
+
+
+def checked_options(charm: ops.CharmBase, on_disk: conf.ControllerConf | None = None) -> Options:
+    """Return the charm's options. An invalid value is replaced with the value that is currently in use."""
+    latency_ms = on_disk.network_latency_ms if on_disk is not None else options.LATENCY_DEFAULT
+    lease_seconds = on_disk.lease_seconds if on_disk is not None else options.LEASE_DEFAULT
+    return options.read(
+        charm.config, latency_ms=latency_ms, lease_seconds=lease_seconds, log_level=workload.log_level()
+    )
+
+
+def management(charm: ops.CharmBase, name: str | None) -> management_space.SpaceRequest:
+    """Return this unit's subnets in the management space `name`. Asks Juju only if a space is wanted."""
+    if not name:
+        return management_space.SpaceRequest(name)
+    others, _ = _candidates(charm.model, db_cluster.ENDPOINT)
+    return management_space.find(name, charm.app.name, *_candidates(charm.model, management_space.BINDING), others)
+
+
+def _candidates(model: ops.Model, binding: str) -> tuple[list[bind_address.Candidate], str]:
+    """Return the binding's addresses, and an error message.
+
+    Addresses that other machines have too, or that may move, are marked as such. If Juju answered, the message is "".
+    Otherwise it is Juju's error, and the list is empty.
+    """
+    try:
+        interfaces = model.get_binding(binding).network.interfaces
+    except (
+        ops.ModelError,
+        ValueError,
+    ) as error:  # ValueError: ops cannot parse an address or subnet in the reply.
+        words = " ".join(str(error).split()) or type(error).__name__
+        return [], f"network-get failed: {words}"
+    own = local_addresses.read()
+    candidates = [
+        own.mark(bind_address.Candidate(str(i.address), i.name or "", str(i.subnet) if i.subnet else ""))
+        for i in interfaces
+        if i.address is not None
+    ]
+    return candidates, ""
+
+
+def peers(relation: ops.Relation, own: ops.Unit, goal: Goal | None = None) -> dict[str, UnitBag]:
+    """Return the other units' bags. Safe to call late in a hook, because the hook's own writes cannot change them.
+
+    A unit that goal-state does not name is removed for good. Juju 4 still shows its bag, so leave it out here.
+    """
+    there = {peer for peer in relation.units if peer != own and (goal is None or peer.name in goal.named)}
+    return {peer.name: UnitBag.parse(relation.data[peer]) for peer in there}
+
+
+def identity(folder: Path | None = None) -> Identity:
+    """Return the identity of the node whose data is in the state directory, or in `folder`."""
+    try:
+        return msgspec.json.decode(((folder or paths.STATE_DIR) / _IDENTITY).read_bytes(), type=Identity)
+    except FileNotFoundError:
+        pass
+    except msgspec.DecodeError as error:
+        logger.warning("%s cannot be read: %s", _IDENTITY, error)
+    return Identity()

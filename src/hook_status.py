@@ -1,0 +1,52 @@
+"""Collects what one hook finds for `juju status`: the unit's statuses, and notes for the application's status."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from collections.abc import Iterator
+
+import ops
+
+import paths
+import unit_status
+
+logger = logging.getLogger(__name__)
+
+
+class HookStatus:
+    """What one hook has found so far.
+
+    `map_problem` says why the leader cannot change the map of controller ids to addresses now, "" if it can.
+    `space_note` is a note about the management space, for the application's status. `previous_note`
+    says there that this cluster has replaced one whose data is gone.
+    """
+
+    def __init__(self) -> None:
+        self.of_unit: list[ops.StatusBase] = []  # In the order in which they were found.
+        self.map_problem = ""
+        self.space_note = ""
+        self.previous_note: str | None = None
+
+    @property
+    def notes(self) -> str:
+        """The notes for the application's status."""
+        return "; ".join(note for note in (self.previous_note, self.map_problem, self.space_note) if note)
+
+    def add(self, status: ops.StatusBase) -> None:
+        self.of_unit.append(unit_status.one_line(status))
+
+    def replace(self, status: ops.StatusBase) -> None:
+        self.of_unit = [unit_status.one_line(status)]
+
+    @contextlib.contextmanager
+    def writing(self) -> Iterator[None]:
+        """Report a full or broken disk in the status, and go on with the hook. The next hook writes again."""
+        try:
+            yield
+        except OSError as error:
+            status = unit_status.of_disk(error, paths.STATE_DIR)
+            if status is None:
+                raise
+            logger.error("%s", status.message)
+            self.add(status)

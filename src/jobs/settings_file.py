@@ -1,0 +1,51 @@
+"""Keeps job-settings.json in line with the options `job-settings` and `job-secrets`, and with the model's proxy."""
+
+from __future__ import annotations
+
+import os
+
+import msgspec
+import ops
+
+import paths
+from controller.unit import charm_settings
+from controller.unit.charm_settings import CharmSettings
+from dbaccessor.support import files
+from jobs import settings
+
+SECRETS = "job-secrets"
+
+
+def sync(model: ops.Model) -> list[str]:
+    """Write the file, and return the problems of the options. A bad option keeps its values. Raises OSError."""
+    try:
+        previous = charm_settings.read(paths.STATE_DIR)
+    except msgspec.DecodeError:
+        previous = CharmSettings()
+    values, secrets, problems = previous.settings, previous.secrets, []
+    try:
+        values = settings.parse(str(model.config.get(settings.OPTION, "")))
+    except settings.Invalid as error:
+        problems.append(str(error))
+    try:
+        secrets = _secrets(model)
+    except settings.Invalid as error:
+        problems.append(str(error))
+    content = msgspec.json.encode(CharmSettings(values, secrets, settings.proxy(os.environ)), order="sorted")
+    files.replace(paths.STATE_DIR / charm_settings.FILE_NAME, content)
+    return problems
+
+
+def is_for_jobs(model: ops.Model, secret: ops.Secret) -> bool:
+    """Return whether the option `job-secrets` names this secret."""
+    return str(model.config.get(SECRETS, "")).removeprefix("secret:").rpartition("/")[2] == secret.unique_identifier
+
+
+def _secrets(model: ops.Model) -> dict[str, str]:
+    if not (uri := str(model.config.get(SECRETS, ""))):
+        return {}
+    try:
+        return model.get_secret(id=uri).get_content(refresh=True)
+    except ops.ModelError:  # Juju's versions disagree on the error for a secret that is missing, or not granted.
+        remedy = f"juju grant-secret {uri} {model.app.name}"
+        raise settings.Invalid(f"option {SECRETS} names a secret that is gone or not granted: {remedy}") from None

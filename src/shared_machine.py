@@ -1,0 +1,57 @@
+"""Handles all events of a unit whose machine another unit already uses. This unit changes nothing on that machine.
+
+It does not even use controllerd's sockets, which are the other unit's. It only publishes that it runs no controller.
+"""
+
+from __future__ import annotations
+
+import logging
+
+import ops
+
+import db_cluster
+import hook_facts
+import leader
+from hook_facts import Facts
+from hook_status import HookStatus
+
+logger = logging.getLogger(__name__)
+
+
+class SharedMachine(ops.Object):
+    """The charm's handler on a machine that `other_unit` uses."""
+
+    def __init__(self, charm: ops.CharmBase, other_unit: str) -> None:
+        super().__init__(charm, "shared-machine")
+        self._charm = charm
+        self._reason = f"{other_unit} uses this machine: remove {charm.unit.name}, and add a unit on another machine"
+        for anything in charm.on.events().values():
+            self.framework.observe(anything, self._on_event)
+
+    def _on_event(self, event: ops.EventBase) -> None:
+        if isinstance(event, ops.ActionEvent):
+            event.fail(self._reason)
+        elif isinstance(event, ops.CollectStatusEvent):
+            event.add_status(ops.BlockedStatus(self._reason))
+        elif not isinstance(event, ops.InstallEvent):
+            self._publish(event)
+
+    def _publish(self, event: ops.EventBase) -> None:
+        """Publish that no controller runs for this unit. If the unit is the leader, publish its decisions, too."""
+        charm = self._charm
+        relation, goal = charm.model.get_relation(db_cluster.ENDPOINT), hook_facts.goal_state()
+        if relation is None or hook_facts.leaving(charm, event, goal):
+            return
+        own = db_cluster.UnitBag(refused=True)
+        db_cluster.write(relation.data[charm.unit], own.dump())
+        if not charm.unit.is_leader():
+            return
+        try:
+            app = db_cluster.AppBag.parse(relation.data[charm.app])
+        except db_cluster.BadBag as error:
+            logger.error("%s", error)
+            return
+        peers, wanted = hook_facts.peers(relation, charm.unit, goal), hook_facts.checked_options(charm)
+        space = hook_facts.management(charm, wanted.space)
+        now = Facts(charm.unit.name, hook_facts.Network(None), space, wanted, relation, app, peers=peers, goal=goal)
+        leader.publish(charm, now, own, HookStatus())

@@ -1,0 +1,111 @@
+"""Keeps this unit's key, its request and the published certificates in `<state dir>/tls/`.
+
+`dbaccessor.network.tls.cert_files` defines the format of these files, and checks new files before they replace the old
+ones. The key is created here and never leaves this machine.
+"""
+
+from __future__ import annotations
+
+import datetime
+import logging
+from dataclasses import dataclass
+from hashlib import sha256
+from pathlib import Path
+
+from dbaccessor.support import files
+from tls import certificates
+from tls.certificates import PublishedCertificates
+
+logger = logging.getLogger(__name__)
+
+# These names are copied from `dbaccessor.network.tls.cert_files`, which is too slow to import in every hook.
+DIRECTORY = "tls"
+KEY = "key.pem"
+_REQUEST = "request.pem"
+
+
+@dataclass(frozen=True)
+class Installed:
+    """The result of `install`. `uses` is the digest of the certificate in use, `waiting` says why the unit waits."""
+
+    uses: str = ""
+    changed: bool = False
+    waiting: str = ""
+
+
+def request(state_dir: Path) -> str:
+    """Return this unit's certificate request, which changes only with the key. Create the key if it is missing."""
+    folder = state_dir / DIRECTORY
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    key, asked = _read(folder / KEY), _read(folder / _REQUEST)
+    # The first line of the request's file has a digest of the key. So most hooks need not parse the key or the request.
+    head, _, text = asked.partition("\n")
+    if key and head == _head(key):
+        return text
+    from dbaccessor.network.tls import signing
+
+    try:
+        text = signing.request(key)
+    except (ValueError, TypeError):
+        if key:
+            logger.warning("%s holds no private key: a new one is made", folder / KEY)
+        key = signing.new_key()
+        text = signing.request(key)
+    files.replace(folder / KEY, key.encode())
+    files.replace(folder / _REQUEST, f"{_head(key)}\n{text}".encode())
+    return text
+
+
+def has_certificate(state_dir: Path) -> bool:
+    return (state_dir / DIRECTORY / "cert.pem").exists()
+
+
+def install(state_dir: Path, pki: PublishedCertificates, controller_id: str, now: datetime.datetime) -> Installed:
+    """Write the certificate files from `pki`, which must come from an earlier, successful hook.
+
+    Keep the old files if the new ones do not fit together, or if the new certificate is not valid now. Otherwise the
+    unit would report an unusable certificate as in use, and the leader could retire the old authority that still works.
+    """
+    folder = state_dir / DIRECTORY
+    here = certificates.digest(_first(_read(folder / "cert.pem"))) if has_certificate(state_dir) else ""
+    issued = pki.issued.get(controller_id)
+    asked = _read(folder / _REQUEST).partition("\n")[2]
+    if issued is None or issued.request != certificates.digest(asked):
+        return Installed(here, waiting="" if here else "waiting for the leader to sign this unit's certificate")
+    # Write the authorities first: controllerd accepts cert.pem only if it already knows the signing authority.
+    wanted = {
+        "ca.pem": "".join(pki.trusted),
+        "retired.pem": "".join(pki.retired),
+        "cert.pem": issued.certificate + "".join(pki.chain),
+    }
+    if all(_read(folder / name) == text for name, text in wanted.items()):
+        return Installed(here)
+    from dbaccessor.network.tls import cert_files
+
+    try:
+        contents = {name: text.encode() for name, text in {**wanted, KEY: _read(folder / KEY)}.items()}
+        cert_files.check(contents, controller_id).at(now)
+    except cert_files.BadCredentials as error:
+        logger.warning("the certificate that was published is not used: %s", error)
+        return Installed(here, waiting=f"the certificate that was published is not used: {error}")
+    for name, text in wanted.items():
+        files.replace(folder / name, text.encode())
+    logger.info("certificate %s of authority %s is in place", certificates.digest(issued.certificate), issued.authority)
+    return Installed(certificates.digest(issued.certificate), changed=True)
+
+
+def _read(path: Path) -> str:
+    try:
+        return path.read_text(errors="replace")
+    except FileNotFoundError:
+        return ""
+
+
+def _first(text: str) -> str:
+    """Return the first certificate of several."""
+    end = "-----END CERTIFICATE-----\n"
+    return text[: text.index(end) + len(end)] if end in text else ""
+
+
+def _head(key: str) -> str:
+    return f"# for the key {sha256(key.encode()).hexdigest()}"

@@ -1,0 +1,142 @@
+"""Keeps the certificate authority's key in a Juju secret, for whichever unit is the leader."""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+import logging
+from collections.abc import Collection, Mapping
+
+import msgspec
+import ops
+
+from dbaccessor.network.tls import signing
+from dbaccessor.network.tls.signing import Authority
+from tls import certificates
+from tls.certificates import CertificateRequest, PublishedCertificates
+
+logger = logging.getLogger(__name__)
+
+LABEL = "certificate-authority"
+
+
+class Refused(Exception):
+    """Juju does not let this unit use the secret. The message has Juju's reason."""
+
+
+class Vault:
+    """The Juju secret with the authority's key. Any unit may have created it while that unit was the leader.
+
+    Other units see new content only after this hook has succeeded.
+    """
+
+    def __init__(self, model: ops.Model) -> None:
+        self._model = model
+
+    def authority(self) -> Authority | None:
+        """Return the authority in the secret, None if there is none. Raises Refused."""
+        try:
+            return self._read()
+        except ops.ModelError as error:
+            raise _refused(error) from error
+
+    def issue(
+        self,
+        pki: PublishedCertificates,
+        units: Mapping[str, CertificateRequest | None],
+        departed: Collection[str],
+        now: datetime.datetime,
+    ) -> tuple[PublishedCertificates, list[str]]:
+        """Sign the certificates that are due, with the authority in the secret.
+
+        Return the new `PublishedCertificates`, and the problems that prevented signing. Raises Refused.
+        """
+        try:
+            return self._issue(pki, units, departed, now)
+        except ops.ModelError as error:
+            raise _refused(error) from error
+
+    def _issue(
+        self,
+        pki: PublishedCertificates,
+        units: Mapping[str, CertificateRequest | None],
+        departed: Collection[str],
+        now: datetime.datetime,
+    ) -> tuple[PublishedCertificates, list[str]]:
+        """As `issue`, but raises ops.ModelError if Juju refuses the secret."""
+        held = self._read()
+        if held is None and pki.authority:
+            logger.warning("the secret of authority %s is gone: another authority takes over", pki.authority)
+        try:
+            fresh, authority, problems = certificates.issue(pki, held, units, departed, now)
+        except signing.BadClock as error:
+            return pki, [str(error)]
+        if authority != held:
+            logger.info("authority %s signs from now on", authority.id)
+            fresh = msgspec.structs.replace(fresh, secret=self._write(authority) or pki.secret)
+        return fresh, problems
+
+    def _read(self) -> Authority | None:
+        """Return the authority in the secret, None if there is none. Raises ops.ModelError."""
+        try:
+            secret = self._model.get_secret(label=LABEL)
+            # Track the newest revision: Juju cannot remove an old revision, with its old key, while a unit tracks it.
+            return Authority.parse(secret.get_content(refresh=True))
+        except ops.SecretNotFoundError:
+            return None
+        except (KeyError, ValueError) as error:
+            # Log only the class of the error, because its text may contain the key.
+            logger.warning("the secret %s cannot be read (%s): a new authority is made", LABEL, type(error).__name__)
+            return None
+
+    def _write(self, authority: Authority) -> str:
+        """Store this authority in the secret, and return the secret's id."""
+        if (secret := self._find()) is None:
+            secret = self._model.app.add_secret(
+                authority.dump(), label=LABEL, description="The key that signs the controllers' certificates"
+            )
+            return secret.id or ""
+        secret.set_content(authority.dump())
+        return secret.get_info().id
+
+    def _find(self) -> ops.Secret | None:
+        """Return the secret, even if it has no content; None if there is none. Raises ops.ModelError."""
+        with contextlib.suppress(ops.SecretNotFoundError):
+            return self._model.get_secret(label=LABEL)
+        # `get_secret` reads the content. Juju 4.0.12 deletes the content of all secrets of a model when it removes the
+        # owner of any one. The secret itself remains, so its label cannot be used again.
+        secret = ops.Secret(self._model._backend, label=LABEL)
+        try:
+            secret.get_info()
+        except ops.SecretNotFoundError:
+            return None
+        return secret
+
+
+def _refused(error: ops.ModelError) -> Refused:
+    reason = " ".join(str(error).split()) or "it is gone"
+    return Refused(f"secret {LABEL}: {reason}; see its owner with `juju secrets`")
+
+
+def track_newest_revision(event: ops.SecretChangedEvent) -> None:
+    """Track the secret's newest revision, so that Juju can remove the one that this unit read as the leader."""
+    if event.secret.label == LABEL:
+        try:
+            event.secret.get_content(refresh=True)
+        except ops.ModelError as error:
+            logger.info("this unit can no longer read the secret %s, and follows no revision of it: %s", LABEL, error)
+
+
+def forget_old_revision(event: ops.SecretRemoveEvent) -> None:
+    """Remove a revision of the secret that no unit tracks any more. It contains the key of a replaced authority.
+
+    Only the leader may remove revisions. If this unit no longer leads, the revision stays.
+    """
+    if event.secret.label != LABEL:
+        return
+    try:
+        event.remove_revision()  # type: ignore[no-untyped-call]  # ops leaves it without annotations.
+    except ops.ModelError as error:
+        logger.warning("revision %d of the secret %s is not removed: %s", event.revision, LABEL, error)
+    else:
+        logger.info("revision %d of the secret %s is removed", event.revision, LABEL)

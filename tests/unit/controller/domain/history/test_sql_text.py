@@ -1,0 +1,26 @@
+"""The history keeps a statement's form, and none of its values."""
+
+import pytest
+
+from controller.domain.history import sql_text
+
+
+@pytest.mark.parametrize(
+    ("sql", "kept"),
+    [
+        ("insert into t\n values ('it''s', \"secret\", x'5ec2', NULL);", "insert into t values (?, ?, x?, NULL)"),
+        ("UPDATE t SET a = -12.5e+3, b = 0xBEEF, c = .5, d = true", "UPDATE t SET a = -?+?, b = ?, c = ?, d = ?"),
+        ("/* secret */ DELETE/* 'secret */FROM t -- secret", "DELETE FROM t"),
+        ("UPDATE t SET a = '--', b = '/*' WHERE c = :name", "UPDATE t SET a = ?, b = ? WHERE c = :name"),
+        ('DELETE FROM "my t" WHERE a IS DISTINCT FROM "secret"', 'DELETE FROM "my t" WHERE a IS DISTINCT FROM ?'),
+        ("CREATE TABLE t (a DEFAULT secret, b DEFAULT [secret])", "CREATE TABLE t (a DEFAULT ?, b DEFAULT ?)"),
+        ("INSERT INTO t DEFAULT VALUES", "INSERT INTO t DEFAULT VALUES"),
+        (
+            "CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT RAISE(ABORT, secret); SELECT 'secret'; END",
+            "CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT RAISE(ABORT, ?) SELECT ? END",
+        ),
+        ("INSERT INTO t VALUES ('secret", "a statement that cannot be read"),
+    ],
+)
+def test_without_values_keeps_no_literal_and_no_comment(sql, kept):
+    assert sql_text.without_values(sql) == kept

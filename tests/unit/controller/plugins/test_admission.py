@@ -1,0 +1,164 @@
+"""Which packages may run, by the rollout in the database and the release in the process."""
+
+import asyncio
+import json
+import sys
+
+import pytest
+from msgspec.structs import replace
+
+import jumpingloop
+import wheelfiles
+from controller.domain.models.service import Models
+from controller.engine import Missing
+from controller.node import Databases
+from controller.plugins import wheels
+from controller.plugins.admission import Admission
+from controller.plugins.folder import Folder
+from controller.plugins.rollout import Release, Rollout, Wheel
+
+
+class Store:
+    def __init__(self, rollout):
+        self.rollout, self.answers = rollout, asyncio.Event()
+        self.answers.set()
+
+    async def read(self):
+        await self.answers.wait()
+        return self.rollout
+
+    async def change(self, change):
+        self.rollout = change(self.rollout)
+        return self.rollout
+
+
+class Process:
+    """It has loaded the packages a and b, the library of a, and a library that no package asks for."""
+
+    def __init__(self, state_dir, *, on_trial=False, of_0_3=False, crashes=()):
+        made = (
+            wheelfiles.plugin(state_dir, "a", "1", fields="Requires-Dist: Lib_A[x] >=1\n"),
+            wheelfiles.plugin(state_dir, "b", "1"),
+            *(wheelfiles.wheel(state_dir, name, "1", {}) for name in ("lib_a", "unasked")),
+        )
+        contents = {wheel: content for path in made for wheel, content in wheels.read(path).items()}
+        self.release = Release("1", tuple(contents))
+        folder = Folder(state_dir)
+        folder.unpack(self.release, list(contents.values()))
+        folder.begin_trial(self.release)
+        if of_0_3:
+            (folder.path / "state.json").write_text(json.dumps({"current": self.release.digest}))
+        (folder.path / "crashes.json").write_text(json.dumps({"digest": self.release.digest, "times": dict(crashes)}))
+        self.folder = Folder(state_dir)
+        self.folder.load()
+        if not on_trial and not of_0_3:
+            self.folder.accept()
+        self.bounced = []
+        self.admission = Admission(self.folder, lambda *told: self.bounced.append(told))
+        self.packages = {name: self.admission.compartment(name) for name in ("a", "b", "of-the-environment")}
+        self.store = Store(Rollout(self.release))
+        self.following = asyncio.create_task(self.admission.follow(self.store))
+
+    def with_new(self, name):
+        return Release("2", (*(w for w in self.release.wheels if w.name != name), Wheel(name, "2", "other", 1)))
+
+    def admitted(self):
+        self.packages["of-the-environment"].admit()
+        return "".join(name for name in "ab" if self._admits(name))
+
+    async def after(self, **changes):
+        self.store.rollout = replace(self.store.rollout, **changes)
+        self.bounced.clear()
+        await asyncio.sleep(1.5)
+        return self.admitted()
+
+    def _admits(self, name):
+        try:
+            self.packages[name].admit()
+        except Missing:
+            return False
+        return True
+
+
+@pytest.fixture
+def play(tmp_path, monkeypatch):
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    monkeypatch.setattr("faulthandler.dump_traceback_later", lambda *_, **__: None)
+
+    async def run(story, options):
+        await story(Process(tmp_path, **options))
+
+    return lambda story, **options: jumpingloop.run(run(story, options))
+
+
+@pytest.mark.parametrize(("changed", "left"), [("a", "b"), ("lib-a", "b"), ("b", "a"), ("unasked", ""), ("new", "ab")])
+def test_a_package_runs_only_while_its_wheels_are_installed(play, changed, left):
+    async def story(own):
+        assert own.admitted() == ""
+        assert await own.after(candidate=own.with_new(changed)) == "ab"
+
+        assert await own.after(installed=own.with_new(changed), candidate=None) == left
+        assert own.bounced == [(name, False) for name in "ab" if name not in left]
+
+    play(story)
+
+
+def test_a_candidate_runs_only_until_it_is_rejected(play):
+    async def story(own):
+        assert await own.after(installed=own.with_new("a"), candidate=own.release) == "ab"
+        assert await own.after(candidate=None) == "b"
+
+    play(story, on_trial=True)
+
+
+def test_a_models_manifold_patches_as_carefully_as_any_other(play):
+    async def story(process):
+        models = object.__new__(Models)
+        models.databases = object.__new__(Databases)
+        package = process.packages["a"]
+
+        assert package.adapt(models) is package.adapt(models)
+        assert package.adapt(models).databases is package.adapt(models.databases) is not models.databases
+
+    play(story, on_trial=True)
+
+
+def test_a_folder_of_0_3_runs_once_its_release_is_found_installed(play):
+    async def story(own):
+        assert await own.after(installed=own.with_new("a")) == ""
+        assert await own.after(installed=own.release) == "ab"
+        assert await own.after(installed=own.with_new("a")) == "b"
+
+    play(story, of_0_3=True)
+
+
+def test_nothing_starts_on_an_old_reading(play):
+    async def story(own):
+        await own.after()
+        own.store.answers.clear()
+        await asyncio.sleep(5)
+        assert own.admitted() == ""
+
+        own.store.answers.set()
+        assert await own.after() == "ab"
+        assert own.bounced == [("a", True), ("b", True)]
+
+    play(story)
+
+
+def test_crashes_of_all_controllers_add_up_and_switch_the_package_off(play):
+    async def story(own):
+        assert await own.after(crashes={own.release.wheels[0].sha256: (1.0, 2.0)}) == "b"
+        assert "to switch it on, install a again" in own.packages["a"].switched_off
+
+        assert await own.after(crashes={}) == "ab"
+
+    play(story, crashes={"a": [3.0], "b": [4.0]})
+
+
+def test_a_package_that_crashes_before_the_database_is_reached_is_not_imported(play):
+    async def story(own):
+        assert "crashes.json, and restart controllerd" in own.packages["a"].import_problem
+        assert own.packages["b"].import_problem is None
+
+    play(story, crashes={"a": [1.0, 2.0, 3.0], "b": [1.0, 2.0]})

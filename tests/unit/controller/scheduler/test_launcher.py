@@ -1,0 +1,211 @@
+"""Real supervisors and jobs, without a cluster: how a run ends, and that none of its processes is left."""
+
+import asyncio
+import os
+import signal
+import subprocess
+import sys
+import sysconfig
+import time
+from pathlib import Path
+
+import pytest
+
+import jobfiles
+from controller.jobs import messages
+from controller.jobs.messages import Order
+from controller.scheduler import broker
+from controller.scheduler.cache import Cache
+from controller.scheduler.launcher import Launcher
+
+# Notes the ids of the supervisor, of the job's process, of a child, and of a child that has left the process group.
+SPREADS = """
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    children = [subprocess.Popen(["sleep", "60"], start_new_session=leaves).pid for leaves in (False, True)]
+    with open(run.settings["pids"] + ".new", "w") as file:
+        print(os.getppid(), os.getpid(), *children, file=file)
+    os.rename(file.name, run.settings["pids"])
+"""
+
+
+@pytest.fixture(scope="module")
+def launcher():
+    async def nothing():
+        return []
+
+    with jobfiles.open_folder() as root:
+        made = Launcher(Cache(root / "cache"), None)
+        asyncio.run(made.cache.fill("empty", nothing))
+        yield made
+
+
+class Trial:
+    def __init__(self, launcher, folder):
+        self.launcher, self.folder = launcher, folder
+        self.deadline, self.stops = time.monotonic() + 60, False
+
+    def pids(self):
+        return list(map(int, (self.folder / "pids").read_text().split()))
+
+    def run(self, body, meanwhile=None, *, head="def", **order):
+        """`meanwhile` is called, and may block the event loop, when the job has noted its processes."""
+        (self.folder / "work.py").write_text(f"{jobfiles.HEAD}@job\n{head} work(run):\n    {body.strip()}\n")
+        settings = {"pids": str(self.folder / "pids"), **order.pop("settings", {})}
+        order = Order(str(self.folder), {"work": "work:work"}, "work", settings, **order)
+
+        async def run():
+            async with broker.serving() as dial:
+                left = lambda: max(0, self.deadline - time.monotonic())  # noqa: E731
+                task = asyncio.create_task(self.launcher.run(order, dial, left, lambda: self.stops))
+                while meanwhile and not task.done() and not (self.folder / "pids").exists():
+                    await asyncio.sleep(0.01)
+                if meanwhile and asyncio.iscoroutine(waiting := meanwhile()):
+                    await waiting
+                return await task
+
+        return asyncio.run(run())
+
+    def shorten_lease(self):
+        self.deadline = time.monotonic() + 0.6
+        return asyncio.sleep(0.3)
+
+    def assert_gone_in_time(self, pids):
+        """Block the event loop, as a controllerd that hangs does."""
+        while any(map(jobfiles.is_alive, pids)):
+            assert time.monotonic() < self.deadline + 2, "a process has outlived the lease"
+            time.sleep(0.01)
+
+
+@pytest.fixture
+def trial(launcher):
+    with jobfiles.open_folder() as folder:
+        yield Trial(launcher, folder)
+
+
+@pytest.mark.parametrize(
+    ("body", "error"),
+    [
+        ("return 1", None),
+        ("sys.exit(0)", None),
+        ("sys.exit('unknown option')", "SystemExit: unknown option"),
+        ("os._exit(0)", "its process has exited with status 0"),
+        ("os.abort()", "its process was ended by signal 6 (Aborted)"),
+        ("os.killpg(0, signal.SIGKILL)", "its process was ended by signal 9 (Killed)"),
+        ("import msgspec", "ModuleNotFoundError: No module named 'msgspec'"),
+        ("raise ExceptionGroup('tasks', [OSError('a\\nb')])", "OSError: a\\nb"),
+    ],
+)
+def test_every_end_of_a_job_is_reported(trial, body, error):
+    assert trial.run(body) == messages.Ending(error)
+
+
+def test_the_runtime_has_all_that_sqlalchemys_dialect_imports(launcher):
+    """The editable install would supply a missing module, so `-S` keeps it out."""
+    path = os.pathsep.join([str(launcher.cache.runtime), sysconfig.get_path("purelib")])
+    code = "import sqlalchemy; print(sqlalchemy.create_engine('dbaccessor://', creator=print).dialect.name)"
+
+    assert subprocess.check_output([sys.executable, "-SPBc", code], env={"PYTHONPATH": path}) == b"sqlite\n"
+
+
+@pytest.mark.needs("root")
+def test_job_has_no_privileges_and_nothing_of_controllerds_environment(trial, monkeypatch, tmp_path):
+    monkeypatch.setenv("KEY_OF_CONTROLLERD", "1")
+    body = f"""
+    assert os.getuid() and os.getgid() and not os.getgroups() and not os.access({str(tmp_path)!r}, os.R_OK)
+    assert "NoNewPrivs:\\t1" in open("/proc/self/status").read()
+    assert "KEY_OF_CONTROLLERD" not in os.environ and os.environ["https_proxy"] == "http://proxy"
+    open("file in the working directory", "w")
+    raise OSError(os.getcwd())
+    """
+
+    home = trial.run(body, environment={"https_proxy": "http://proxy"}).error.removeprefix("OSError: ")
+
+    assert Path(home).name.startswith("job-") and not Path(home).exists()
+
+
+def test_processes_that_a_job_leaves_behind_are_gone_when_the_run_ends(trial):
+    assert trial.run(SPREADS).error is None
+    assert not any(map(jobfiles.is_alive, trial.pids()))
+
+
+def test_job_is_killed_at_the_deadline_while_controllerd_hangs(trial):
+    async def hang():
+        await trial.shorten_lease()
+        trial.assert_gone_in_time(trial.pids())
+
+    assert trial.run(SPREADS + "    time.sleep(60)", hang) == messages.Ending("the lease has ended", True)
+
+
+def test_job_is_killed_at_the_deadline_while_its_supervisor_hangs_too(trial):
+    async def hang():
+        await trial.shorten_lease()
+        *in_reach, left_the_group = trial.pids()
+        os.kill(left_the_group, signal.SIGKILL)  # Only systemd would find it.
+        for pid in in_reach:
+            os.kill(pid, signal.SIGSTOP)
+        try:
+            trial.assert_gone_in_time(in_reach)
+        finally:  # A stopped process never ends by itself.
+            for pid in filter(jobfiles.is_alive, in_reach):
+                os.kill(pid, signal.SIGKILL)
+
+    assert trial.run(SPREADS + "    time.sleep(60)", hang).was_stopped
+
+
+@pytest.mark.parametrize(("head", "wait"), [("def", "time.sleep(60)"), ("async def", "await asyncio.sleep(60)")])
+def test_stop_lets_the_job_clean_up_and_ends_its_threads(trial, head, wait):
+    body = f"""
+    threading.Thread(target=time.sleep, args=(60,)).start()
+    try:
+        open(run.settings["pids"], "w").close()
+        {wait}
+    finally:
+        open(run.settings["pids"], "w").write(str(os.getpid()))
+    """
+
+    ending = trial.run(body, lambda: setattr(trial, "stops", True), head=head)
+
+    assert ending.was_stopped and not jobfiles.is_alive(*trial.pids())
+
+
+def test_job_that_ignores_sigterm_is_killed_after_its_timeout(trial):
+    ending = trial.run(SPREADS + "    time.sleep(60)", timeout_seconds=1.5)
+
+    assert ending == messages.Ending("it has not ended within its timeout of 1.5 s")
+    assert not any(map(jobfiles.is_alive, trial.pids()))
+
+
+def test_leak_in_a_child_ends_the_job(trial):
+    leak = "import time; kept = b'x' * (100 << 20); time.sleep(60)"
+
+    ending = trial.run(f"subprocess.run([sys.executable, '-c', {leak!r}])", memory_mib=80)
+
+    assert ending.error == "it has used more than its memory_mib of 80"
+
+
+def test_memory_that_forks_share_counts_once(trial):
+    body = """
+    kept = b"x" * (50 << 20)
+    for _ in range(3):
+        os.fork() or time.sleep(60)
+    time.sleep(0.8)
+    """
+
+    assert trial.run(body, memory_mib=150).error is None
+
+
+def test_secret_reaches_neither_the_log_nor_the_error(trial, capfd):
+    secret = "hunter2/with 'quotes'"
+    body = """
+    token = run.settings["token"]
+    run.log.info("logged %s", token)
+    subprocess.run(["echo", "printed", token])
+    print("x" * 65530 + token * 9000)
+    raise ValueError({"token": token}, "y" * 455 + token)
+    """
+
+    ending = trial.run(body, settings={"token": secret}, hidden=[secret])
+
+    log = capfd.readouterr().err
+    assert "job work: INFO logged ***" in log and "job work: printed ***" in log
+    assert "***" in ending.error and "hunter" not in log + ending.error

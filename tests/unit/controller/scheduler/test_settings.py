@@ -1,0 +1,28 @@
+from controller.jobs.definition import Definition
+from controller.plugins.rollout import Wheel
+from controller.scheduler import settings
+from controller.scheduler.store import Catalogue, Package
+from controller.unit.charm_settings import CharmSettings
+
+DEFINITION = Definition(settings={"url": None, "page_size": 1, "user": None}, secrets=("api_key",))
+PACKAGE = Package(Wheel("feed", "1", "", 0), (), {}, {"read-feed": DEFINITION})
+CATALOGUE = Catalogue(1, (PACKAGE,), {"read-feed": {"url": "stored", "page-size": "2", "api-key": "stored"}})
+
+
+def test_the_charms_values_win_and_whatever_its_secret_has_is_secret():
+    charm = CharmSettings({"read_feed": {"page-size": "3"}}, {"read-feed-user": "me"})
+
+    found = settings.given("read-feed", DEFINITION, CATALOGUE, charm)
+
+    assert {key: (each.text, each.source, each.is_secret) for key, each in found.items()} == {
+        "url": ("stored", "hactl", False),
+        "page_size": ("3", "job-settings", False),
+        "user": ("me", "job-secrets", True),
+        "api_key": ("stored", "hactl", True),
+    }
+
+
+def test_misspelled_keys_of_the_charm_are_named():
+    charm = CharmSettings({"read-feed": {"url": "", "ulr": ""}, "feed": {}}, {"read-feed-api-key": "", "api-key": ""})
+
+    assert [text.split(",")[0].split()[-1] for text in settings.unused(CATALOGUE, charm)] == ["ulr", "feed", "api-key"]

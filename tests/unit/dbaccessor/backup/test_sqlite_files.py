@@ -1,0 +1,259 @@
+"""Import and export: missing functions, text with NUL, and tables that have our names."""
+
+import contextlib
+import sqlite3
+
+import pytest
+
+import awkwardcontent
+from dbaccessor import errors
+from dbaccessor.backup import archive, checking, sqlite_files
+from dbaccessor.dqlite.workarounds import size_limit
+from dbaccessor.epoch import Epoch
+from dbaccessor.sql import column_types
+
+MANIFEST = archive.Manifest(
+    made="", version="0", dqlite_version="", controller_id="0", cluster_uuid="c", epoch=Epoch(0, "")
+)
+
+
+def connect(path):
+    database = sqlite3.connect(path, isolation_level=None)
+    database.create_function("year", 1, lambda text: int(text[:4]), deterministic=True)
+    database.create_function("regexp", 2, lambda *_: True, deterministic=True)
+    return contextlib.closing(database)
+
+
+@pytest.fixture(
+    params=[
+        "CREATE TABLE t (day CHECK (day REGEXP '2'))",
+        "CREATE TABLE t (day); CREATE INDEX i ON t (year(day))",
+        "CREATE TABLE t (day, y NOT NULL AS (YEAR (day)))",
+    ]
+)
+def source(request, tmp_path):
+    with connect(tmp_path / "source") as database:
+        database.executescript(f"{request.param}; INSERT INTO t (day) VALUES ('2026-01-02')")
+    return tmp_path / "source"
+
+
+def test_database_with_custom_function_is_imported_checked_and_restored(source, tmp_path):
+    backup = sqlite_files.to_backup(source, "main", MANIFEST, tmp_path)
+
+    checking.check(backup)
+    restored = sqlite_files.compact("main", archive.unpack(backup, tmp_path)[1]["main"])
+
+    with connect(restored) as database:
+        assert database.execute("SELECT day FROM t WHERE year(day) = 2026").fetchall() == [("2026-01-02",)]
+        assert database.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
+
+
+def test_check_database_finds_damage_despite_a_custom_function(source):
+    with source.open("r+b") as file:
+        file.seek(4096 + 3)
+        file.write(b"\xff\xff")
+
+    with pytest.raises(archive.BadArchive):
+        archive.check_database("main", source)
+
+
+def imported(folder, script):
+    with connect(folder / "plain") as database:
+        database.executescript(script)
+    return sqlite_files.to_backup(folder / "plain", "main", MANIFEST, folder)
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "CREATE TABLE t (a, b); INSERT INTO t VALUES (x'00', 'a' || char(0) || 'b')",
+        "PRAGMA encoding = 'UTF-16le'; CREATE TABLE t (b PRIMARY KEY) WITHOUT ROWID; INSERT INTO t VALUES (char(0))",
+    ],
+)
+def test_import_refuses_text_with_nul(tmp_path, script):
+    with pytest.raises(errors.Refused, match="the column b of t has a text with NUL"):
+        imported(tmp_path, script)
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "CREATE TABLE Schema_Incarnation (incarnation); INSERT INTO schema_incarnation VALUES ('mine')",
+        "CREATE TABLE schema_patch (number, name)",
+        "CREATE VIEW SCHEMA_NEEDS AS SELECT 1 AS version",
+    ],
+)
+def test_import_refuses_a_reserved_name(tmp_path, script):
+    with pytest.raises(errors.Refused, match="(?i)needs the name schema_.*another name"):
+        imported(tmp_path, script)
+
+
+@pytest.mark.parametrize("name", ["schema_change", "Schema_Change", "application_patch"])
+def test_users_table_and_trigger_with_our_names_are_counted_and_exported(tmp_path, name):
+    script = f"""CREATE TABLE {name} (script); INSERT INTO {name} VALUES ('add users'); CREATE TABLE t (a);
+        CREATE TRIGGER "schema_change_insert_t" AFTER INSERT ON t BEGIN INSERT INTO {name} VALUES (1); END"""
+    content = checking.unpack(imported(tmp_path, script), tmp_path)
+
+    sqlite_files.make_plain(content.databases["main"])
+
+    assert content.rows["main"][name] == 1
+    with connect(content.databases["main"]) as exported, connect(tmp_path / "plain") as plain:
+        assert list(exported.iterdump()) == list(plain.iterdump())
+
+
+@pytest.mark.parametrize("columns", ["a CHECK (a > 0)", "a CHECK (a > 0), b AS (a + 1)"])
+def test_import_and_restore_keep_rowids_and_drop_free_pages(tmp_path, columns):
+    script = f"""PRAGMA page_size = 512; CREATE TABLE t ({columns}); INSERT INTO t (rowid, a) VALUES (7, 1);
+        CREATE TABLE gone AS SELECT zeroblob(99999)"""
+    unpacked = checking.unpack(imported(tmp_path, script), tmp_path).databases["main"]
+    with connect(unpacked) as database:
+        database.execute("DROP TABLE gone")
+
+    with connect(sqlite_files.compact("main", unpacked)) as database:
+        assert database.execute("SELECT rowid, a FROM t").fetchall() == [(7, 1)]
+        assert database.execute("PRAGMA freelist_count").fetchall() == [(0,)]
+
+
+@pytest.mark.parametrize(
+    ("deleted", "is_full", "is_rewritten"),
+    [
+        ("rowid < 30", False, False),
+        ("rowid < 30", True, True),
+        ("rowid < 500", False, True),
+        ("rowid % 3 = 0", False, True),
+    ],
+    ids=["dense", "at the size limit", "free pages", "gaps in all pages"],
+)
+def test_restore_rewrites_a_large_database_only_if_that_gains_room(
+    tmp_path, monkeypatch, deleted, is_full, is_rewritten
+):
+    script = f"""CREATE TABLE t AS SELECT zeroblob(390) FROM json_each('{[0] * 2000}'); DELETE FROM t WHERE {deleted}"""
+    size = (path := awkwardcontent.write(tmp_path / "main", script)).stat().st_size
+    monkeypatch.setattr(sqlite_files, "_LARGE_BYTES", size)
+    monkeypatch.setattr(size_limit, "MAX_BYTES", size if is_full else 2 * size)
+
+    assert (sqlite_files.compact("main", path).stat().st_size < size) == is_rewritten
+
+
+def test_import_names_this_sqlite_if_it_cannot_parse_the_schema(tmp_path):
+    with connect(tmp_path / "source") as database:
+        database.executescript(
+            "CREATE TABLE t (n); PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = sql || ' OF THE FUTURE'"
+        )
+
+    with pytest.raises(errors.Refused, match=f"use a Python whose SQLite is newer than {sqlite3.sqlite_version}"):
+        sqlite_files.to_backup(tmp_path / "source", "main", MANIFEST, tmp_path)
+
+
+def test_import_refuses_a_damaged_page(tmp_path):
+    source = awkwardcontent.write(tmp_path / "plain", "CREATE TABLE t AS SELECT zeroblob(9000)")
+    with source.open("r+b") as file:
+        file.seek(awkwardcontent.PAGE)
+        file.write(b"\xff")
+
+    with pytest.raises(errors.Refused, match="cannot be imported.*malformed"):
+        sqlite_files.to_backup(source, "main", MANIFEST, tmp_path)
+
+
+def exported(backup, folder):
+    path = checking.unpack(backup, folder).databases["main"]
+    sqlite_files.make_plain(path)
+    return connect(path)
+
+
+@pytest.mark.parametrize("encoding", ["UTF-8", "UTF-16le", "UTF-16be"])
+def test_names_and_types_come_back_as_they_were_imported(tmp_path, encoding):
+    create = "CREATE TABLE t (pragma_id DATETIME NOT NULL, b boolean, c DECIMAL(0), d DEFAULT 'DATE(0)')"
+
+    with exported(imported(tmp_path, f"PRAGMA encoding = '{encoding}'; {create}"), tmp_path) as database:
+        assert database.execute("SELECT sql FROM sqlite_schema").fetchall() == [(create,)]
+
+
+@pytest.mark.parametrize("wrong", ["CREATE TABLE t (", "CREATE TABLE t (a TEXT)"])
+def test_export_keeps_the_stored_types_if_the_original_ones_would_change_a_table(tmp_path, monkeypatch, wrong):
+    monkeypatch.setattr(column_types, "undo", lambda *_: wrong)
+
+    with exported(imported(tmp_path, "CREATE TABLE t (a DATE)"), tmp_path) as database:
+        assert database.execute("SELECT sql FROM sqlite_schema").fetchall() == [("CREATE TABLE t (a DATE(0))",)]
+
+
+def test_import_rolls_a_hot_journal_back_in_its_own_copy(tmp_path):
+    with connect(tmp_path / "live") as live:
+        live.executescript("CREATE TABLE t AS SELECT 'old' AS a, zeroblob(900000) AS b; PRAGMA cache_size = 1")
+        live.executescript("BEGIN; UPDATE t SET a = 'new', b = randomblob(900000)")
+        crashed = {suffix: (tmp_path / f"live{suffix}").read_bytes() for suffix in ("", "-journal")}
+    for suffix, content in crashed.items():
+        (tmp_path / f"crashed{suffix}").write_bytes(content)
+
+    with exported(sqlite_files.to_backup(tmp_path / "crashed", "main", MANIFEST, tmp_path), tmp_path) as database:
+        assert database.execute("SELECT a, b = zeroblob(900000) FROM t").fetchall() == [("old", 1)]
+    assert crashed == {suffix: (tmp_path / f"crashed{suffix}").read_bytes() for suffix in crashed}
+
+
+@pytest.mark.parametrize("page_bytes", [4096, 1024])
+def test_import_keeps_the_order_of_a_custom_collation_or_names_the_remedy(tmp_path, page_bytes):
+    def backwards(a, b):
+        return (a < b) - (a > b)
+
+    with connect(tmp_path / "plain") as plain:
+        plain.create_collation("backwards", backwards)
+        plain.executescript(f"PRAGMA page_size = {page_bytes}; CREATE TABLE t (a COLLATE backwards UNIQUE)")
+        plain.execute("INSERT INTO t VALUES ('a'), ('c'), ('b')")
+    if page_bytes != 4096:
+        with pytest.raises(errors.Refused, match="backwards; in its own program, send PRAGMA page_size = 4096"):
+            sqlite_files.to_backup(tmp_path / "plain", "main", MANIFEST, tmp_path)
+        return
+
+    with exported(sqlite_files.to_backup(tmp_path / "plain", "main", MANIFEST, tmp_path), tmp_path) as database:
+        database.create_collation("backwards", backwards)
+        assert database.execute("SELECT a FROM t ORDER BY a").fetchall() == [("c",), ("b",), ("a",)]
+        assert database.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
+
+
+def unvacuumable(path):
+    """Open a database with a collation that only this connection has."""
+    database = sqlite3.connect(path, isolation_level=None)
+    database.create_collation("own", lambda one, other: (one > other) - (one < other))
+    return contextlib.closing(database)
+
+
+def fill(path, collation, mode="NONE"):
+    with unvacuumable(path) as database:
+        database.execute(f"PRAGMA auto_vacuum = {mode}")
+        database.execute(f"CREATE TABLE t (key TEXT COLLATE {collation} UNIQUE, body)")
+        database.execute("INSERT INTO t VALUES ('a', zeroblob(100000))")
+    return path
+
+
+@pytest.mark.parametrize("mode", ["FULL", "INCREMENTAL"])
+@pytest.mark.parametrize(("collation", "mode_after"), [("BINARY", 0), ("own", 2)])
+@pytest.mark.parametrize("is_import", [True, False])
+def test_no_commit_shrinks_an_imported_or_restored_database(tmp_path, mode, collation, mode_after, is_import):
+    path = fill(tmp_path / "plain", collation, mode)
+    if is_import:
+        path = archive.unpack(sqlite_files.to_backup(path, "main", MANIFEST, tmp_path), tmp_path)[1]["main"]
+
+    with unvacuumable(sqlite_files.compact("main", path)) as database:
+        pages = database.execute("PRAGMA page_count").fetchone()
+        assert database.execute("DELETE FROM t").rowcount == 1
+
+        assert database.execute("PRAGMA page_count").fetchone() == pages
+        assert database.execute("PRAGMA auto_vacuum").fetchone() == (mode_after,)
+        assert database.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
+
+
+@pytest.mark.parametrize(
+    "numbers",
+    [{1_000_001: 0}, {28: 0}, {28: 1, 92: 12345}, {48: 1_000_000}],
+    ids=["bytes after the last page", "no page count", "an outdated page count", "a large default cache"],
+)
+def test_a_restored_file_has_exactly_the_pages_and_settings_of_an_ordinary_one(tmp_path, numbers):
+    ordinary = fill(tmp_path / "ordinary", "own")
+    odd = fill(tmp_path / "odd", "own")
+    with odd.open("r+b") as file:
+        for offset, number in numbers.items():
+            file.seek(offset)
+            file.write(number.to_bytes(4))
+    archive.check_database("main", odd)
+
+    assert sqlite_files.compact("main", odd).read_bytes() == sqlite_files.compact("main", ordinary).read_bytes()

@@ -1,0 +1,67 @@
+"""Where `dbaccessor` finds its state directory, and which of hactl's spellings it takes."""
+
+from __future__ import annotations
+
+import shlex
+
+import pytest
+
+from dbaccessor.cli import dispatch, entry_point, positionals
+
+
+@pytest.fixture
+def parse(monkeypatch, tmp_path):
+    """Return the options of a command line, in a folder that has the directory `dir`."""
+    (tmp_path / "dir").mkdir()
+    monkeypatch.chdir(tmp_path)
+
+    def parse(line, variable=""):
+        found = []
+        monkeypatch.setenv(positionals.VARIABLE, variable)
+        monkeypatch.setattr(dispatch, "_carry_out", found.append)
+        entry_point.main(shlex.split(line))
+        return {name: value if value is None else str(value) for name, value in vars(found[0]).items()}
+
+    return parse
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("status", {"directory": "env"}),
+        ("status missing", {"directory": "missing"}),
+        ("--state-dir dir status", {"directory": "dir"}),
+        ("status --state-dir dir", {"directory": "dir"}),
+        ("sql dir", {"directory": "dir", "statement": None}),
+        ("sql 'SELECT 1'", {"directory": "env", "statement": "SELECT 1"}),
+        (f"sql 'SELECT {'1' * 5000}'", {"directory": "env"}),
+        ("sql dir --write --yes --namespace shop VACUUM", {"directory": "dir", "statement": "VACUUM"}),
+        ("sql --namespace shop", {"database": "shop"}),
+        ("backup a.tar", {"directory": "env", "file": "a.tar"}),
+        ("restore new --put-aside a.tar", {"directory": "new", "file": "a.tar"}),
+        ("restore a.tar --into new", {"directory": "new", "file": "a.tar"}),
+        ("recover --yes", {"directory": "env", "apply": "True"}),
+        ("recover gone --into dir other", {"directory": "gone", "more": "['other']", "into": "dir"}),
+    ],
+    ids=lambda value: str(value)[:40],
+)
+def test_directory_comes_from_the_words_an_option_or_the_variable(parse, line, expected):
+    assert expected.items() <= parse(line, "env").items()
+
+
+@pytest.mark.parametrize(
+    ("line", "variable", "said"),
+    [
+        ("status", "", "or set DBACCESSOR_DIRECTORY"),
+        ("backup a.tar", "", "or set DBACCESSOR_DIRECTORY"),
+        ("backup dir", "env", "name the file too"),
+        ("status dir more", "", "unrecognized arguments: more"),
+        ("status dir --what", "", "unrecognized arguments: --what"),
+        ("restore dir a.tar --into other", "", "two directories are given"),
+    ],
+)
+def test_unclear_directory_is_a_usage_error(parse, capsys, line, variable, said):
+    with pytest.raises(SystemExit, match="2"):
+        parse(line, variable)
+
+    assert said in capsys.readouterr().err

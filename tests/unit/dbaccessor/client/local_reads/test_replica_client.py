@@ -1,0 +1,150 @@
+"""When a program may read the copy. The keeper's desk is real; the answers of the other members are given."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import socket
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from dbaccessor import timing
+from dbaccessor.client.local_reads import levels, replica_client, shared_state
+from dbaccessor.client.local_reads.replica_client import Attachment
+from dbaccessor.client.sync import dialing
+from dbaccessor.dqlite.raft.read_index import ReadIndex
+from dbaccessor.epoch import Epoch
+from dbaccessor.member.replica import applier
+from dbaccessor.network import raft_terms
+from dbaccessor.network.dial import AddressBook, Caller, Dialer, DialError
+from dbaccessor.network.raft_terms import TermReport, Terms
+
+EPOCH = Epoch(1, "a")
+LEADER, SECOND, THIRD, STAND_BY = (f"controller-{n}-{n + 1}" for n in range(4))
+AT_TEN = ReadIndex(term=7, needed=10, commit=10, changed=1)
+
+
+class Machine:
+    """The member `name` with a copy at position 10, in term 7."""
+
+    def __init__(self, state_dir: Path, name: str, patch: pytest.MonkeyPatch, ending: contextlib.ExitStack) -> None:
+        (state_dir / shared_state.FOLDER).mkdir()
+        offer = shared_state.Offer("copy", "u", EPOCH, name, frozenset((LEADER, SECOND, THIRD)))
+        self.desk, self.terms = applier._Desk(state_dir / shared_state.FOLDER, offer), Terms(1)
+        ending.callback(self.desk._opened.close)
+        self.terms.begin(7)
+        self.terms.watch(self.desk.board.show_term)
+        self.desk.board.position = 10
+        self.dialer = Dialer(Caller("u", EPOCH), AddressBook(), timing.for_latency())
+        self.others: dict[str, socket.socket] = {}
+
+        def open_socket(_dialer: Dialer, _caller: Caller, name: str, _purpose: str) -> socket.socket:
+            near, far = socket.socketpair()
+            self.others[name] = ending.enter_context(far)
+            return near
+
+        patch.setattr(dialing, "open_socket", open_socket)
+        patch.setattr(replica_client, "_KEEPER_SECONDS", 0.001)
+        (accepting := threading.Thread(target=self.desk.receive, args=(30,))).start()
+        self.attachment = ending.enter_context(contextlib.closing(Attachment(state_dir, self.dialer)))
+        accepting.join()
+        self.callers = [ending.enter_context(key.data) for key in self.desk._events.get_map().values()]
+
+    def is_fresh(self, answer: ReadIndex = AT_TEN, witness_term: int = 7) -> bool:
+        if not self.others:
+            self.attachment.dial(LEADER)
+        for name, stream in self.others.items():
+            stream.send(answer.encode() if name == LEADER else raft_terms.ANSWER.pack(*TermReport(witness_term)))
+        return self.attachment.is_fresh(levels.now())
+
+
+@pytest.fixture
+def machine(request, tmp_path: Path, monkeypatch) -> Iterator[Machine]:
+    with contextlib.ExitStack() as ending:
+        yield Machine(tmp_path, getattr(request, "param", SECOND), monkeypatch, ending)
+
+
+def test_a_voter_asks_only_the_leader(machine: Machine):
+    assert machine.is_fresh()
+    assert list(machine.others) == [LEADER]
+
+
+def test_a_copy_behind_an_acknowledged_index_is_not_read(machine: Machine):
+    assert not machine.is_fresh(AT_TEN._replace(needed=11, followers=(2,)))
+    assert machine.is_fresh(), "the attachment stays usable"
+
+
+@pytest.mark.parametrize("machine", [LEADER, STAND_BY], indirect=True)
+def test_a_witness_in_a_newer_term_forbids_the_read(machine: Machine):
+    assert machine.is_fresh()
+    assert not machine.is_fresh(witness_term=8)
+
+
+def test_the_members_own_newer_term_forbids_the_read(machine: Machine):
+    machine.terms._record_term(3, 8, leads=True)
+
+    assert not machine.is_fresh()
+
+
+@pytest.mark.parametrize("event", ["the node stops", "the process dies", "the offer is withdrawn", "a new epoch"])
+def test_the_shared_words_count_only_while_they_are_kept(machine: Machine, event: str):
+    assert machine.is_fresh()
+    {
+        "the node stops": machine.terms.end,
+        "the process dies": machine.callers[-1].close,
+        "the offer is withdrawn": lambda: setattr(machine.desk.board, "position", 0),
+        "a new epoch": lambda: setattr(machine.dialer, "caller", Caller("u", Epoch(2, "a-b"))),
+    }[event]()
+
+    assert not machine.is_fresh()
+
+
+def test_a_copy_of_another_epoch_than_the_leaders_is_not_used(machine: Machine):
+    machine.dialer.caller = Caller("u", Epoch(2, "a-b"))
+
+    with pytest.raises(DialError, match="the copy is of epoch 1"):
+        machine.attachment.dial(LEADER)
+
+
+def test_a_late_answer_of_the_keeper_answers_no_later_request(machine: Machine):
+    assert not machine.attachment.has_files("main")
+    machine.desk.answer(machine.desk.receive(30)[0], True)
+
+    assert not machine.attachment.has_files("main")
+    assert machine.is_fresh()
+    assert not machine.attachment.has_files("main")
+
+
+def test_an_exception_of_a_signal_handler_leaves_no_lock_behind(machine: Machine):
+    machine.attachment.close()
+    before = signal.signal(signal.SIGVTALRM, signal.default_int_handler)
+    try:
+        for _ in range(50):
+            with contextlib.suppress(KeyboardInterrupt):
+                signal.setitimer(signal.ITIMER_VIRTUAL, 0.001)
+                while True:
+                    machine.attachment.is_fresh(0)
+            assert not machine.attachment._lock._is_owned()
+    finally:
+        signal.signal(signal.SIGVTALRM, before)
+
+
+def test_a_late_answer_of_the_leader_confirms_no_later_read(machine: Machine, monkeypatch):
+    machine.attachment.dial(LEADER)
+    monkeypatch.setattr(replica_client, "_LEADER_SECONDS", 0)
+
+    assert not machine.attachment.is_fresh(levels.now())
+    with pytest.raises(BrokenPipeError):
+        machine.is_fresh()
+
+
+def test_a_python_without_memfd_create_has_a_board_too(monkeypatch):
+    monkeypatch.delattr(os, "memfd_create", raising=False)
+    with open(shared_state.new_descriptor(), "rb") as file:
+        shared_state.Board(file.fileno()).position = 7
+
+        assert shared_state.Board(file.fileno()).position == 7

@@ -1,0 +1,18 @@
+"""A step on a thread of its own."""
+
+import subprocess
+import sys
+
+FINALIZER = """
+from dbaccessor.client.sync import shield
+
+class Store:
+    def __del__(self):
+        print(shield.run(lambda: 7))
+
+store = Store()
+"""
+
+
+def test_a_step_runs_while_the_interpreter_exits():
+    assert subprocess.check_output([sys.executable, "-c", FINALIZER], timeout=30) == b"7\n"

@@ -1,0 +1,28 @@
+"""What a program is told when the members that it knows have no leader."""
+
+import asyncio
+
+import pytest
+
+from dbaccessor import errors
+from dbaccessor.client.following_connector import FollowingConnector
+from dbaccessor.epoch import Epoch
+from dbaccessor.network import dial
+from dbaccessor.network.handshake import Answer, Sighting
+
+
+def test_error_names_the_present_members_before_the_former_ones(monkeypatch):
+    async def ask(conversation, entry=0):
+        if conversation.address != "db1":
+            raise dial.DialError(f"{conversation.address} is silent")
+        sightings = (Sighting("d", "db4:17666"),)
+        return Answer(accepted=True, controller_id="db1", cluster_uuid="u", epoch=Epoch(1, "e"), sightings=sightings)
+
+    async def search():
+        connector = FollowingConnector(lambda: {name: name for name in ("db1", "db2", "db4")}, 17666, None, None)
+        await connector.find_leader(deadline=asyncio.get_running_loop().time() + 1)
+
+    monkeypatch.setattr(dial.Conversation, "ask", ask)
+
+    with pytest.raises(errors.NotReady, match=r"\(db4 is silent; no longer listed: db2 is silent\)"):
+        asyncio.run(search())

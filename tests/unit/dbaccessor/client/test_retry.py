@@ -1,0 +1,58 @@
+"""Retries of idempotent operations: they go on until there is an answer, else they raise `Indefinite`."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from dbaccessor import errors
+from dbaccessor.client import retry
+
+DOUBT = errors.Indefinite("the connection ended")
+NOT_READY = errors.NotReady("no leader")
+NOT_LEADER = errors.NotLeader("another leads")
+REFUSED = errors.Refused("there is none")
+NOTHING_DONE = [NOT_READY, NOT_LEADER, REFUSED, errors.Overloaded("full"), errors.ConstraintFailed("it is there")]
+
+
+def outcome(*attempts: str | Exception, seconds: float = 60.0) -> str:
+    """Return the result of these attempts, made one after another."""
+    left = iter(attempts)
+
+    async def attempt() -> str:
+        match next(left):
+            case Exception() as error:
+                raise error
+            case done:
+                return done
+
+    async def story() -> str:
+        return await retry.run_idempotent(attempt, asyncio.get_running_loop().time() + seconds)
+
+    return asyncio.run(story())
+
+
+def test_indefinite_is_retried_until_an_attempt_succeeds():
+    assert outcome("done") == "done"
+    assert outcome(DOUBT, DOUBT, "done") == "done"
+
+
+@pytest.mark.parametrize("afterwards", NOTHING_DONE)
+def test_not_ready_after_indefinite_raises_indefinite(afterwards: Exception):
+    with pytest.raises(errors.Indefinite) as found:
+        outcome(DOUBT, afterwards)
+
+    assert found.value.__cause__ is afterwards
+    assert str(found.value) == f"{DOUBT}; asked again: {afterwards}"
+
+
+@pytest.mark.parametrize("only", NOTHING_DONE)
+def test_definite_error_of_the_first_attempt_is_raised_unchanged(only: Exception):
+    with pytest.raises(type(only)):
+        outcome(only)
+
+
+def test_indefinite_at_the_deadline_is_raised():
+    with pytest.raises(errors.Indefinite):
+        outcome(DOUBT, "never asked", seconds=0.0)

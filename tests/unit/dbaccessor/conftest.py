@@ -1,0 +1,45 @@
+"""A real proxy on loopback, in front of a node that does not run."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Iterator
+
+import pytest
+
+from dbaccessor.member.proxy.proxy import Proxy
+from dbaccessor.network.handshake import Answer, Outcome
+from proxypair import EPOCH, free_port
+
+PEER = Answer(
+    accepted=True,
+    controller_id="1",
+    cluster_uuid="u",
+    epoch=EPOCH,
+    dqlite_id=101,
+    name="controller-1-101",
+    holds_data=True,
+    running=False,
+)
+
+
+@pytest.fixture
+def proxy() -> Iterator[Proxy]:
+    """A real proxy on loopback whose node is not running (the loop that made it runs on a thread)."""
+
+    async def refuse(_: object) -> Outcome:
+        return Outcome(False, "not here")
+
+    loop = asyncio.new_event_loop()
+    thread = threading.Thread(target=loop.run_forever)
+    thread.start()
+    made = Proxy(refuse, lambda _: None)
+    made.facts = PEER
+    made.start()
+    asyncio.run_coroutine_threadsafe(made.listen("127.0.0.1", free_port()), loop).result(5)
+    yield made
+    asyncio.run_coroutine_threadsafe(made.stop(), loop).result(5)
+    loop.call_soon_threadsafe(loop.stop)
+    thread.join()
+    loop.close()

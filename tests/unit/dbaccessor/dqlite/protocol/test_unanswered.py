@@ -1,0 +1,113 @@
+"""Whether a client is idle, or waits for the write lock, as derived from its bytes in chunks of any size."""
+
+from __future__ import annotations
+
+import pytest
+
+import fakenode
+from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol.unanswered import PendingResponses
+from dbaccessor.dqlite.protocol.wire import Request, RequestType
+
+ASK = wire.encode(Request(RequestType.QUERY_SQL, (0, "SELECT 1")))
+MEMBERS = wire.encode(Request(RequestType.CLUSTER, (1,)))
+
+
+def marked(statement: str, mark: int) -> bytes:
+    return wire.encode(Request(RequestType.EXEC_SQL, (0, statement), mark=mark))
+
+
+BEGIN, COMMIT = marked("BEGIN IMMEDIATE", wire.LOCKS), marked("COMMIT", wire.UNLOCKS)
+
+
+class Clock:
+    def __init__(self) -> None:
+        self.now = 100.0
+
+    def __call__(self) -> float:
+        return self.now
+
+
+class Talk:
+    """A client's requests and the node's responses, cut into chunks of `step` bytes."""
+
+    def __init__(self, step: int = 1 << 20) -> None:
+        self.clock = Clock()
+        self.owed = PendingResponses(self.clock)
+        self._step = step
+        self.ask(wire.HELLO)
+
+    def ask(self, data: bytes) -> None:
+        for at in range(0, len(data), self._step):
+            self.owed.asked(memoryview(data)[at : at + self._step])
+
+    def answer(self, data: bytes) -> None:
+        for at in range(0, len(data), self._step):
+            self.owed.answered(memoryview(data)[at : at + self._step])
+
+    def idle_after(self, seconds: float) -> float:
+        self.clock.now += seconds
+        return self.owed.idle_seconds
+
+
+@pytest.mark.parametrize("step", [1, 7, 8, 9, 1 << 20])
+def test_client_is_idle_once_every_request_is_fully_answered(step: int):
+    talk = Talk(step)
+    talk.ask(ASK)
+    assert talk.idle_after(100) == 0
+    talk.answer(fakenode.rows(1, 2, done=False))
+    assert talk.idle_after(100) == 0
+    talk.answer(fakenode.rows(3))
+    assert talk.idle_after(20) == 20
+    talk.ask(ASK)
+    assert talk.idle_after(100) == 0
+
+
+def test_client_is_not_idle_until_both_pipelined_requests_are_answered():
+    talk = Talk()
+    talk.ask(MEMBERS + ASK)
+    talk.answer(fakenode.members((7, "controller-0-7", 0)))
+    assert talk.idle_after(100) == 0
+    talk.answer(fakenode.failure(1))
+    assert talk.idle_after(20) == 20
+
+
+def test_silent_client_or_half_a_request_counts_as_idle():
+    talk = Talk()
+    assert talk.idle_after(20) == 20
+    talk.ask(ASK[:-1])
+    assert talk.idle_after(20) == 20
+
+
+def test_client_with_unparsable_traffic_is_never_idle():
+    talk = Talk()
+    talk.answer(bytes(1 << 20))
+    assert talk.idle_after(100) == 0
+
+
+def test_restart_idle_clock_resets_the_idle_time():
+    talk = Talk()
+    talk.ask(ASK)
+    talk.answer(fakenode.rows(1))
+    talk.idle_after(20)
+    talk.owed.restart_idle_clock()
+    assert talk.idle_after(5) == 5
+
+
+@pytest.mark.parametrize("step", [1, 1 << 20])
+def test_write_lock_is_awaited_until_begin_and_held_until_commit(step: int):
+    talk = Talk(step)
+    for _ in range(2):  # Before 1.18.2, a node does not let BEGIN wait, but refuses it.
+        talk.ask(BEGIN)
+        talk.clock.now += 1
+        talk.answer(fakenode.failure(5))
+    assert (talk.owed.lock_wait_seconds, talk.owed.holds_lock) == (2, False)
+    talk.ask(BEGIN)
+    talk.answer(fakenode.result())
+    assert (talk.owed.lock_wait_seconds, talk.owed.holds_lock) == (0, True)
+    talk.ask(ASK)
+    talk.answer(fakenode.rows(1))
+    assert talk.owed.holds_lock
+    talk.ask(COMMIT)
+    talk.answer(fakenode.result())
+    assert (talk.owed.lock_wait_seconds, talk.owed.holds_lock) == (0, False)

@@ -1,0 +1,117 @@
+"""dbaccessor.dqlite.raft.log_comparison: a returning node's log beside the leader's.
+
+A log is written here as words, one for each entry: its term, and a letter for its content.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+import raftlogs
+from dbaccessor.dqlite.raft import log_comparison
+
+NAME = "controller-1-7"
+
+
+def write(directory: Path, log: str, first: int = 1, snapshot: int = 0) -> Path:
+    """Write a log whose entries begin with index `first`. Up to `snapshot` they are in a snapshot, too."""
+    directory.mkdir()
+    words = log.split()
+    if words:
+        batches = [raftlogs.batch(int(w[0]), size=8 * (ord(w[1]) - 96)) for w in words]
+        (directory / f"{first:016d}-{first + len(words) - 1:016d}").write_bytes(raftlogs.FORMAT + b"".join(batches))
+    if snapshot:
+        raftlogs.snapshot(directory, int(words[snapshot - first][0]) if words else 1, snapshot)
+    return directory
+
+
+def contradiction(own: Path, leader: Path | None) -> str:
+    async def ask(index: int) -> log_comparison.Entry | None:
+        return None if leader is None else log_comparison.find(leader, index)
+
+    return asyncio.run(log_comparison.contradiction(own, NAME, ask))
+
+
+@pytest.mark.parametrize(
+    ("own", "leader"),
+    [
+        ({"log": "1a 1b 2c"}, {"log": "1a 1b 2c"}),
+        ({"log": "1a 1b"}, {"log": "1a 1b 2c 3d"}),
+        ({"log": "1a 1b 1c 1d"}, {"log": "1a 1b 2c"}),
+        ({"log": "1a 1b 3c 3d"}, {"log": "1a 1b 2c 2d 4e"}),
+        ({"log": "1a 1b 1c", "snapshot": 2}, {"log": "1a 1b 2c"}),
+        ({"log": "1a 1b"}, {"log": "2d 2e", "first": 9, "snapshot": 9}),
+        ({"log": "", "snapshot": 3}, {"log": "1a 1b 1c 2d"}),
+        ({"log": ""}, {"log": "1a"}),
+    ],
+    ids=[
+        "the same log",
+        "an earlier end",
+        "entries that no majority had",
+        "entries of a later term that no majority had",
+        "a snapshot, and an entry that no majority had",
+        "so old that the leader sends a snapshot",
+        "a snapshot and no entries",
+        "no entries",
+    ],
+)
+def test_log_whose_committed_entries_the_leader_has_is_no_contradiction(tmp_path: Path, own, leader):
+    assert contradiction(write(tmp_path / "own", **own), write(tmp_path / "leader", **leader)) is None
+
+
+@pytest.mark.parametrize(
+    ("own", "leader"),
+    [
+        ({"log": "1a 1b 2x 2y"}, {"log": "1a 1b 2c 2d 3e"}),
+        ({"log": "1a 1b 2x"}, {"log": "1a 1b 2c 2d"}),
+        ({"log": "1a 1b 1c 1d", "snapshot": 3}, {"log": "1a 1b 2c 2d 2e"}),
+        ({"log": "1c 1d 1e", "first": 8, "snapshot": 9}, {"log": "1a 1b 2c"}),
+        ({"log": "", "snapshot": 3}, {"log": "1a 1b 2c 2d"}),
+        ({"log": "1a" + 70 * " 1b"}, {"log": "1a 2c 2d"}),
+    ],
+    ids=[
+        "two leaders in one term",
+        "two leaders in one term, and a longer log there",
+        "a snapshot of entries that the leader has otherwise",
+        "a snapshot of entries that the leader does not have",
+        "nothing but a snapshot of another log",
+        "more entries than can wait for a majority",
+    ],
+)
+def test_committed_entries_that_the_leader_lacks_are_a_contradiction(tmp_path: Path, own, leader):
+    found = contradiction(write(tmp_path / "own", **own), write(tmp_path / "leader", **leader))
+
+    assert found is not None
+    assert "contradicts the leader's log" in found
+
+
+def test_log_of_a_sole_voter_contradicts_another_leader(tmp_path: Path):
+    own = write(tmp_path / "own", "1a")
+    (own / "open-1").write_bytes(raftlogs.FORMAT + raftlogs.change(NAME, "controller-2-7") + bytes(64))
+
+    assert "names no other voter" in contradiction(own, write(tmp_path / "leader", "1a 1b 1c 1d"))
+
+
+def test_leader_of_an_older_version_gives_no_contradiction(tmp_path: Path):
+    assert contradiction(write(tmp_path / "own", "1a 2b"), None) is None
+
+
+def test_entries_are_found_in_closed_and_open_segments(tmp_path: Path):
+    log = write(tmp_path / "log", "1a 2b 2c")
+    raftlogs.opened(log, 4, 2, 3)
+
+    found = [log_comparison.find(log, index) for index in (1, 3, 4, 5, 99)]
+
+    assert [(e.index, e.term, e.begin) for e in found if e] == [(1, 1, 1), (3, 2, 2), (4, 2, 2), (5, 3, 5), (5, 3, 5)]
+
+
+@pytest.mark.parametrize(("own", "kept"), [("1a 1b 1c 1d 1e", False), ("1a 1b 1c 1d 1e 1f", True)])
+def test_shorter_tail_counts_as_committed_after_a_full_restart(tmp_path: Path, monkeypatch, own: str, kept: bool):
+    monkeypatch.setattr(log_comparison, "TERMS_OF_A_START", 5)
+
+    reason = contradiction(write(tmp_path / "own", own), write(tmp_path / "leader", "1a 6b"))
+
+    assert bool(reason) is kept

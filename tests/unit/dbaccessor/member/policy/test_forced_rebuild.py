@@ -1,0 +1,209 @@
+"""An operator's rebuild-cluster: every refusal with its sentence, and what force changes and what it does not."""
+
+from __future__ import annotations
+
+import dataclasses
+import itertools
+
+import msgspec
+import pytest
+
+from dbaccessor.dqlite.raft.disk_log import NO_ENTRY, LastEntry
+from dbaccessor.member.policy import forced_rebuild
+from dbaccessor.member.policy.actions import Reconfigure
+from dbaccessor.member.policy.situation import Disk, Peer, View
+from dbaccessor.state.identity import Epoch
+from situations import E1, E1_OTHER, E2, GOOD, LONELY, ME, NAMED, NAMES, silent
+
+VOTERS = frozenset(NAMES)
+
+
+def stuck(controller_id: str, term: int = 3, index: int = 50) -> Peer:
+    """A member that answers, runs, and has no leader either."""
+    return Peer(
+        controller_id,
+        answers=True,
+        holds_data=True,
+        same_cluster=True,
+        epoch=E1,
+        running=True,
+        last=LastEntry(term, index),
+    )
+
+
+def stopped(controller_id: str, term: int = 3, index: int = 50) -> Peer:
+    """A member whose controllerd answers, and whose node does not run: a full disk, say."""
+    return dataclasses.replace(stuck(controller_id, term, index), running=False)
+
+
+LOST = View(
+    conf=NAMED,
+    disk=GOOD,
+    running=LONELY,
+    peers=(silent("1"), silent("2")),
+    members=NAMES,
+)
+BOTH_OFF = dataclasses.replace(LOST, conf=msgspec.structs.replace(NAMED, departed=("1", "2")))
+
+NEVER = {
+    "no identity": ({"disk": Disk()}, "no member of a cluster"),
+    "still joining": (
+        {"disk": dataclasses.replace(LOST.disk, identity=msgspec.structs.replace(ME, state="joining"))},
+        "no member of a cluster",
+    ),
+    "not running": ({"running": None}, "does not run"),
+    "a leader here": ({"running": dataclasses.replace(LONELY, leader=NAMES[1])}, "the cluster has a quorum"),
+    "an election": ({"running": dataclasses.replace(LONELY, silent_seconds=1.0)}, "ask again after"),
+    "a leader there": (
+        {"peers": (dataclasses.replace(stuck("1"), leader=NAMES[2]), silent("2"))},
+        "controller 1 follows controller-2-102",
+    ),
+    "another epoch": ({"peers": (dataclasses.replace(stuck("1"), epoch=E1_OTHER), silent("2"))}, "hactl recover"),
+    "a newer epoch": ({"peers": (dataclasses.replace(stuck("1"), epoch=E2), silent("2"))}, "epoch 2 (cccc) exists"),
+    "a newer epoch by hearsay": ({"heard_epoch": E2}, "epoch 2 (cccc) exists"),
+    "a spare": ({"running": dataclasses.replace(LONELY, role="spare")}, "this node is a spare"),
+    "an older log": ({"peers": (stuck("1", term=4, index=2), silent("2"))}, "run it on controller 1"),
+    "an unknown log": ({"peers": (stuck("1", term=0, index=0), silent("2"))}, "has not told yet"),
+    "a quorum": ({"peers": (stuck("1"), silent("2"))}, "2 of 3 voters answer"),
+    "a newer log at rest": (
+        {"peers": (stopped("1", index=52), stopped("2", index=51))},
+        "controller 1 has a newer log (index 52 of term 3; here index 50 of term 3), and its node does not run",
+    ),
+    "an unknown log at rest": ({"peers": (stopped("1"), stopped("2", 0, 0))}, "stop controllerd there"),
+}
+
+
+@pytest.mark.parametrize("case", NEVER)
+@pytest.mark.parametrize("force", [False, True])
+def test_rebuild_refusals_that_force_does_not_override(case: str, force: bool):
+    change, sentence = NEVER[case]
+
+    answer = forced_rebuild.plan(dataclasses.replace(LOST, **change), VOTERS, force=force)  # type: ignore[arg-type]
+
+    assert isinstance(answer, str)
+    assert sentence in answer
+
+
+@pytest.mark.parametrize("force", [False, True])
+@pytest.mark.parametrize("voters", [frozenset(), frozenset(NAMES[1:])])
+def test_rebuild_is_refused_unless_the_own_log_names_a_voter(voters: frozenset[str], force: bool):
+    """The own log is empty, or ends before this node was given its vote."""
+    view = dataclasses.replace(LOST, running=dataclasses.replace(LONELY, last=NO_ENTRY))
+
+    answer = forced_rebuild.plan(view, voters, force=force)
+
+    assert answer == "this node's own log names it no voter: choose one that was a voter"
+
+
+def test_rebuild_with_a_silent_majority_needs_force():
+    answer = forced_rebuild.plan(LOST, VOTERS, force=False)
+
+    assert isinstance(answer, str)
+    assert "controllers 1, 2 do not answer, and together they would be a quorum" in answer
+    assert forced_rebuild.plan(LOST, VOTERS, force=True) == Reconfigure(
+        NAMES[1:], "rebuild-cluster by force, on the operator's word that the silent controllers are off"
+    )
+
+
+def test_giving_up_a_later_epoch_needs_force_and_is_reported():
+    view = dataclasses.replace(
+        LOST, conf=msgspec.structs.replace(NAMED, db_epoch=2), peers=(silent("1"),), members=NAMES[:2]
+    )
+    voters = frozenset(NAMES[:2])
+
+    answer = forced_rebuild.plan(view, voters, force=False)
+
+    assert isinstance(answer, str)
+    assert "epoch 2 was begun elsewhere, this node's data is of epoch 1: what was written there would be" in answer
+    assert "hactl recover" in answer and answer.endswith("do it with force=true")
+    forced = forced_rebuild.plan(view, voters, force=True)
+    assert isinstance(forced, Reconfigure)
+    assert forced.gives_up == (
+        "epoch 2 was begun elsewhere, this node's data is of epoch 1, and what was written there is given up"
+    )
+
+
+@pytest.mark.parametrize("force", [False, True])
+def test_refusal_names_the_running_node_among_equally_new_logs(force: bool):
+    view = dataclasses.replace(LOST, peers=(stopped("1", index=60), stuck("3", index=60)))
+
+    answer = forced_rebuild.plan(dataclasses.replace(view, members=(*NAMES, "controller-3-103")), VOTERS, force=force)
+
+    assert isinstance(answer, str)
+    assert "run it on controller 3" in answer
+
+
+def test_stopped_members_without_newer_logs_need_no_force():
+    answer = forced_rebuild.plan(
+        dataclasses.replace(LOST, peers=(stopped("1"), stopped("2", 2, 99))), VOTERS, force=False
+    )
+
+    assert answer == Reconfigure(NAMES[1:], "rebuild-cluster on the operator's word")
+
+
+def test_stopped_member_of_an_earlier_epoch_does_not_block_rebuild():
+    earlier = dataclasses.replace(stopped("1", 0, 0), epoch=Epoch(0, "dddd"))
+    view = dataclasses.replace(LOST, peers=(earlier, silent("2")))
+
+    assert isinstance(forced_rebuild.plan(view, VOTERS, force=True), Reconfigure)
+
+
+def test_departed_members_need_no_force():
+    assert isinstance(forced_rebuild.plan(BOTH_OFF, VOTERS, force=False), Reconfigure)
+
+
+def test_one_of_two_voters_needs_force_unless_the_other_departed():
+    """The other voter may have led, and have removed this node's vote as the connection failed."""
+    view = dataclasses.replace(LOST, peers=(silent("1"),), members=NAMES[:2])
+    voters = frozenset(NAMES[:2])
+
+    answer = forced_rebuild.plan(view, voters, force=False)
+
+    assert isinstance(answer, str)
+    assert "controller 1 does not answer, and may have gone on alone" in answer
+    assert isinstance(forced_rebuild.plan(view, voters, force=True), Reconfigure)
+    gone = msgspec.structs.replace(NAMED, departed=("1",))
+    assert isinstance(forced_rebuild.plan(dataclasses.replace(view, conf=gone), voters, force=False), Reconfigure)
+
+
+def test_answering_standby_is_dropped_by_a_forced_rebuild():
+    view = dataclasses.replace(LOST, peers=(silent("1"), silent("2"), stuck("3", term=3, index=40)))
+
+    answer = forced_rebuild.plan(dataclasses.replace(view, members=(*NAMES, "controller-3-103")), VOTERS, force=True)
+
+    assert isinstance(answer, Reconfigure)
+    assert answer.dropping == (*NAMES[1:], "controller-3-103")
+
+
+def test_spare_with_an_empty_log_does_not_block_rebuild():
+    spare = dataclasses.replace(stuck("3", term=0, index=0), empty=True)
+    view = dataclasses.replace(LOST, peers=(silent("1"), silent("2"), spare), members=(*NAMES, "controller-3-103"))
+
+    answer = forced_rebuild.plan(view, VOTERS, force=True)
+
+    assert isinstance(answer, Reconfigure), answer
+
+
+def test_rebuild_never_overrides_a_leader_or_a_newer_log():
+    peers = [
+        (
+            silent(i),
+            stuck(i),
+            stuck(i, 4, 1),
+            stuck(i, 2, 99),
+            stopped(i),
+            stopped(i, 3, 51),
+            stopped(i, 0, 0),
+            dataclasses.replace(stuck(i), leader=NAMES[2]),
+        )
+        for i in ("1", "2")
+    ]
+    runs = (LONELY, dataclasses.replace(LONELY, leader=NAMES[0]), dataclasses.replace(LONELY, role=""))
+    done = 0
+    for one, two, run, force in itertools.product(*peers, runs, (False, True)):
+        view = dataclasses.replace(LOST, peers=(one, two), running=run)
+        if isinstance(forced_rebuild.plan(view, VOTERS, force=force), Reconfigure):
+            done += 1
+            assert run is LONELY
+            assert all(not p.leader and (not p.answers or NO_ENTRY < p.last <= run.last) for p in (one, two))
+    assert done

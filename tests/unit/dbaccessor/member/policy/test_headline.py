@@ -1,0 +1,131 @@
+"""The two lines that `juju status` shows of a controller and its cluster: one for each situation."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from dbaccessor.member.policy import headline
+from dbaccessor.member.policy.headline import Headline, Line
+from statuses import typed
+
+REVIVE = "revive controller 2, or remove the units that are gone for good"
+UNANSWERED = "controller 2 does not answer"
+
+
+def member(number: int, role: str = "voter", **changes: Any) -> dict[str, Any]:
+    known = {"controller-id": str(number), "role": role, "leader": number == 0, "answers": True, "here": number == 1}
+    return known | changes
+
+
+THREE = (member(0), member(1), member(2))
+TWO_OF_THREE = (member(0), member(1), member(2, answers=False))
+DISK = {"for": "disk", "reason": "the disk of /var is full", "remedy": "free space there"}
+LOST = {"for": "listen", "reason": "the address 10.0.0.5 is not on this machine", "remedy": "put it back there"}
+EPOCH = {"for": "epoch", "reason": "epoch 2 was begun elsewhere", "remedy": ""}
+
+
+def cluster(**changes: Any) -> dict[str, Any]:
+    known = {"leader": "0", "health": "healthy", "ha": True, "may-lose": 1, "problem": "", "advice": "", "dropped": ()}
+    return {**known, "members": THREE, **changes}
+
+
+def degraded(**changes: Any) -> dict[str, Any]:
+    return cluster(health="degraded", ha=False, members=TWO_OF_THREE, problem=UNANSWERED, advice=REVIVE, **changes)
+
+
+def lines(state: str = "serving", **changes: Any) -> Headline:
+    """Return the headline of controller 1."""
+    return headline.of(typed({"state": state, "cluster": cluster(), **changes}))
+
+
+@pytest.mark.parametrize(
+    ("status", "controller", "of_cluster"),
+    [
+        ({}, "voter, 3/3 nodes", "3 voters; may lose 1"),
+        (
+            {"cluster": cluster(members=(member(0, here=True), member(1, "stand-by", here=False)))},
+            "leader, 2/2 nodes",
+            "1 voter, 1 stand-by; may lose 1",
+        ),
+        ({"cluster": cluster(members=(member(0),))}, "member, 1/1 nodes", "1 voter; may lose 1"),
+        (
+            {"cluster": cluster(ha=False, advice="not HA: may lose 0; add units")},
+            "voter, 3/3 nodes",
+            "3 voters; not HA: may lose 0; add units",
+        ),
+        (
+            {"cluster": degraded()},
+            f"voter, 2/3 nodes; {UNANSWERED}",
+            f"3 voters; not HA; degraded: {UNANSWERED}; {REVIVE}",
+        ),
+        (
+            {"cluster": cluster(dropped=("2", "3"))},
+            "voter, 3/3 nodes",
+            "3 voters; may lose 1; dropped 2, 3: keep their machines off",
+        ),
+        ({"waits": (EPOCH,)}, "voter, 3/3 nodes; epoch 2 was begun elsewhere", "3 voters; may lose 1"),
+    ],
+)
+def test_a_controller_that_serves_is_active(status: dict[str, Any], controller: str, of_cluster: str):
+    assert lines(**status) == Headline(Line("active", controller), Line("active", of_cluster))
+
+
+def test_a_line_names_controllers_without_their_dqlite_ids():
+    damaged = {"for": "data", "reason": "start of controller-1-7: metadata1 is damaged", "remedy": "start the others"}
+
+    shown = lines("waiting", cluster=None, waits=(damaged,))
+
+    assert shown.controller == Line("waiting", "start of controller 1: metadata1 is damaged; start the others")
+
+
+def test_a_full_disk_blocks_a_member_although_it_has_a_leader():
+    shown = lines(waits=(DISK,))
+
+    assert shown.controller == Line("blocked", f"{DISK['reason']}; {DISK['remedy']}")
+    assert shown.cluster == Line("active", "3 voters; may lose 1")
+
+
+def test_unreachable_member_shows_its_own_problem_for_the_cluster():
+    """It may reach the others, and knows the leader."""
+    shown = lines(waits=(LOST,))
+
+    assert shown.controller == shown.cluster == Line("blocked", f"{LOST['reason']}; {LOST['remedy']}")
+
+
+@pytest.mark.parametrize(
+    ("status", "level", "text"),
+    [
+        (
+            {"cluster": degraded(leader=None) | {"health": "no-quorum", "problem": f"no quorum: {UNANSWERED}"}},
+            "blocked",
+            f"no quorum: {UNANSWERED}; {REVIVE}",
+        ),
+        (
+            {"cluster": cluster(leader=None, health="no-quorum", problem="no quorum: controller 2 is being removed")},
+            "waiting",
+            "no quorum: controller 2 is being removed",
+        ),
+        (
+            {"cluster": cluster(leader=None, health="no-quorum"), "reason": "an election may be under way"},
+            "waiting",
+            "an election may be under way",
+        ),
+        ({"state": "waiting", "waits": (LOST,)}, "blocked", f"{LOST['reason']}; {LOST['remedy']}"),
+        ({"state": "waiting", "waits": (DISK,)}, "blocked", f"{DISK['reason']}; {DISK['remedy']}"),
+        ({"state": "waiting", "waits": (EPOCH,), "conf": {"problem": "it is torn"}}, "waiting", "it is torn"),
+        ({"state": "joining"}, "waiting", "controllerd is joining"),
+    ],
+)
+def test_controller_that_does_not_serve_shows_why_in_both_lines(status: dict[str, Any], level: str, text: str):
+    shown = lines(**status)
+
+    assert shown.controller == shown.cluster == Line(level, text)  # type: ignore[arg-type]
+
+
+def test_there_is_no_cluster_before_the_first_configuration():
+    shown = lines("waiting", cluster=None, reason="there is no controller configuration file yet")
+
+    assert shown.controller == Line("waiting", "there is no controller configuration file yet")
+    assert shown.cluster == Line("waiting", "no cluster yet")

@@ -1,0 +1,88 @@
+"""A user of `connect` or `serve` is sent only to commands and arguments that the wheel has."""
+
+from __future__ import annotations
+
+import ast
+import dataclasses
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+import pytest
+
+import dbaccessor
+from dbaccessor import conf
+from dbaccessor.member.policy import remedies
+from dbaccessor.standalone import settings
+from dbaccessor.standalone.process import member_conf
+from situations import NAMED
+
+LIBRARY = Path(dbaccessor.__file__).parent
+OF_OTHERS = re.compile(r"hactl|DbAccessor\.|ownconf\.|found=|force=|juju (run|status)|\baction [a-z]")
+# These texts never reach a member of `connect` or `serve`.
+ELSEWHERE = {
+    ("member/commands.py", "the cluster has no leader: see `hactl status`"): "only hactl asks for a switchover",
+    ("member/reporting/status_document.py", "see `hactl engine` there"): "only controllerd has workers",
+    ("member/reporting/status_document.py", "see `hactl jobs`"): "only controllerd has jobs",
+    ("member/policy/headline.py", "see `hactl engine`"): "only controllerd has workers",
+    ("cli/status_view.py", "see `hactl engine`"): "only controllerd has workers",
+    (
+        "member/policy/decide.py",
+        "the charm writes it, see juju status; without a charm, ownconf.write does",
+    ): "it has a file",
+}
+
+
+def texts_of(path: Path) -> Iterator[str]:
+    """Yield the module's strings, without its docstrings."""
+    nodes = list(ast.walk(ast.parse(path.read_text())))
+    docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+    for node in nodes:
+        if isinstance(node, ast.Constant) and isinstance(node.value, str) and node not in docstrings:
+            yield node.value
+
+
+def test_only_the_sets_of_remedies_name_what_some_users_lack():
+    found = {
+        (str(path.relative_to(LIBRARY)), text)
+        for path in LIBRARY.rglob("*.py")
+        if path.name != "remedies.py"
+        for text in texts_of(path)
+        if OF_OTHERS.search(text)
+    }
+
+    assert found == ELSEWHERE.keys()
+
+
+def test_connect_gets_the_remedies_of_a_member(tmp_path):
+    member_conf.write(settings.parse(tmp_path, "127.0.0.1", ()), tmp_path, found=True)
+
+    assert remedies.of(conf.parse((tmp_path / conf.FILE_NAME).read_text())) is remedies.MEMBER
+    assert remedies.of(NAMED) is remedies.UNIT
+    assert remedies.of(msgspec.structs.replace(NAMED, application="")) is remedies.SERVICE
+
+
+@pytest.mark.parametrize("remedy", dataclasses.astuple(remedies.MEMBER))
+def test_remedy_of_a_member_names_only_arguments_of_connect(remedy):
+    assert not OF_OTHERS.search(remedy)
+    assert set(re.findall(r"`(\w+)`", remedy)) <= {"members", *settings.Options.__optional_keys__}
+
+
+def test_no_remedy_without_the_charm_names_hactl():
+    assert [remedy for remedy in dataclasses.astuple(remedies.SERVICE) if "hactl" in remedy] == []
+
+
+def test_member_without_a_quorum_is_not_sent_to_a_command_that_needs_one():
+    served = msgspec.structs.replace(NAMED, application="", changes=conf.Changes())
+
+    assert remedies.no_quorum(served, ["1", "2"], ["0", "1", "2"])[1].endswith("dbaccessor rebuild")
+    assert "remove-member" in remedies.silence(served, ["1"])[1]
+
+
+def test_several_members_that_have_not_joined_are_named_in_the_plural(tmp_path):
+    member_conf.write(settings.parse(tmp_path, "db1", "db1,db2,db3"), tmp_path, found=True)
+
+    advice = remedies.awaited(conf.parse((tmp_path / conf.FILE_NAME).read_text()), ["db1"])
+
+    assert advice.startswith("members db2, db3 are listed, but have not joined: if they run, see their status")

@@ -1,0 +1,59 @@
+"""Without a charm, a member that answers from an empty disk lets no other go on alone."""
+
+import dataclasses
+
+import pytest
+
+from dbaccessor.member.policy.actions import Reconfigure, Wait
+from dbaccessor.member.policy.decide import decide
+from situations import GOOD, LAST, LONELY, NAMES, SURVIVOR, blank, conf, member
+
+EMPTY = (blank("1"), blank("2"))
+THREE = dataclasses.replace(SURVIVOR, conf=conf(application=""), peers=EMPTY)
+TWO = dataclasses.replace(
+    THREE,
+    conf=conf(application="", db_bind_addresses={"0": "10.0.0.10", "1": "10.0.0.11"}),
+    running=dataclasses.replace(LONELY, co_voter=NAMES[1]),
+    peers=EMPTY[:1],
+    members=NAMES[:2],
+)
+COPY = dataclasses.replace(THREE, running=None, disk=dataclasses.replace(GOOD, copied=True, last=LAST))
+VIEWS = pytest.mark.parametrize("view", [THREE, TWO, COPY], ids=["three voters", "two voters", "a copy"])
+
+
+@VIEWS
+def test_empty_disks_are_no_witnesses(view):
+    action = decide(view)
+
+    assert isinstance(action, Wait)
+    who = "controller 1" if view is TWO else "each of controllers 1, 2"
+    assert f"{who} answers without its data" in action.reason and "mount its disk" in action.remedy
+
+
+@VIEWS
+def test_under_the_charm_they_are(view):
+    charms = conf(db_bind_addresses=view.conf.db_bind_addresses)
+
+    assert isinstance(decide(dataclasses.replace(view, conf=charms)), Reconfigure)
+
+
+@VIEWS
+def test_the_operator_may_name_them_as_departed(view):
+    alone = conf(application="", db_bind_addresses={"0": "10.0.0.10"}, departed=("1", "2"))
+
+    assert isinstance(decide(dataclasses.replace(view, conf=alone)), Reconfigure)
+
+
+@VIEWS
+def test_a_disk_that_records_giving_up_its_data_is_a_witness(view):
+    peers = tuple(dataclasses.replace(peer, gave_up_data=True) for peer in view.peers)
+
+    assert isinstance(decide(dataclasses.replace(view, peers=peers)), Reconfigure)
+
+
+def test_an_empty_log_is_a_witness_only_in_a_known_node():
+    known = tuple(member(i, empty=True, name=NAMES[int(i)]) for i in "12")
+    replaced = (known[0], member("2", empty=True, name="controller-2-999"))
+
+    assert isinstance(decide(dataclasses.replace(THREE, peers=known)), Reconfigure)
+    assert isinstance(decide(dataclasses.replace(THREE, peers=replaced)), Wait)

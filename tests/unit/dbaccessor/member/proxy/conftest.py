@@ -1,0 +1,66 @@
+"""Controllers that listen on loopback, with certificates of one authority."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from dbaccessor.member.proxy import revocation
+from dbaccessor.network.tls.tls_contexts import Keyring
+from proxypair import Controller, free_port
+from testauthority import TestAuthority
+
+
+@pytest.fixture(autouse=True)
+def _short_poll_interval(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shorten the proxy's check of admitted connections, which runs once a second by default."""
+    monkeypatch.setattr(revocation, "POLL_SECONDS", 0.1)
+
+
+@pytest.fixture
+def authority() -> TestAuthority:
+    return TestAuthority()
+
+
+@pytest.fixture
+def start(authority: TestAuthority, tmp_path: Path) -> Iterator[Callable[..., Controller]]:
+    """A function that makes controllers, each listening on loopback, with certificates of the one authority."""
+    loop = asyncio.new_event_loop()
+    thread = threading.Thread(target=loop.run_forever)
+    thread.start()
+    made: list[Controller] = []
+
+    def make(controller_id: str, *, tls: bool = True) -> Controller:
+        folder = tmp_path / controller_id
+        keyring = Keyring(authority.write(folder, controller_id), controller_id) if tls else None
+        controller = Controller(controller_id, keyring)
+        made.append(controller)
+        controller.proxy.start()
+        asyncio.run_coroutine_threadsafe(controller.proxy.listen("127.0.0.1", free_port()), loop).result(5)
+        return controller
+
+    yield make
+    for controller in made:
+        asyncio.run_coroutine_threadsafe(controller.proxy.stop(), loop).result(5)
+        controller.node.close()
+    loop.call_soon_threadsafe(loop.stop)
+    thread.join()
+    loop.close()
+
+
+@pytest.fixture
+def pair(start: Callable[..., Controller]) -> tuple[Controller, Controller]:
+    zero, one = start("0"), start("1")
+    zero.meet(one)
+    one.meet(zero)
+    return zero, one
+
+
+@pytest.fixture(autouse=True)
+def _log(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.INFO)

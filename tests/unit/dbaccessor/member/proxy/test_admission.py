@@ -1,0 +1,69 @@
+"""Each reason to refuse a caller has one keyword for the metrics, and a matching sentence for the caller."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from dbaccessor.dqlite.local_node import MemberFact
+from dbaccessor.member.proxy import admission
+from dbaccessor.network.handshake import Answer, Hello
+from dbaccessor.network.tls.tls_contexts import Peer
+from dbaccessor.state.identity import Epoch
+
+EPOCH = Epoch(number=2, tag="ab")
+OWN = Answer(accepted=True, cluster_uuid="u", epoch=EPOCH, name="controller-0-7", running=True)
+HELLO = Hello(purpose="raft", cluster_uuid="u", epoch=EPOCH, controller_id="1", dqlite_id=8, target="controller-0-7")
+
+
+@pytest.mark.parametrize(
+    ("own", "hello", "label", "sentence"),
+    [
+        ({}, {"purpose": "batches"}, "purpose", "does not serve that purpose"),
+        ({}, {"cluster_uuid": "other"}, "cluster", "of cluster u"),
+        ({"cluster_uuid": ""}, {}, "cluster", "(none)"),
+        ({"superseded": Epoch(number=3, tag="cd")}, {}, "superseded", "superseded"),
+        ({}, {"epoch": Epoch(number=1, tag="ab")}, "epoch", "in epoch"),
+        ({}, {"epoch": None}, "epoch", "in epoch"),
+        ({}, {"target": "controller-0-8"}, "name", "not controller-0-8"),
+        ({"running": False}, {}, "not-running", "not running"),
+        ({"barred": ("p",)}, {"process": "p"}, "identity", "another process runs controller 1"),
+    ],
+)
+def test_each_refusal_has_a_keyword_and_a_matching_reason(
+    own: dict[str, object], hello: dict[str, object], label: str, sentence: str
+):
+    facts = msgspec.structs.replace(OWN, **own)
+    caller = msgspec.structs.replace(HELLO, **hello)
+
+    refusal = admission.refusal(caller, facts)
+    assert refusal is not None and refusal.label == label
+    assert sentence in refusal.reason
+
+
+def test_matching_hello_is_not_refused():
+    assert admission.refusal(HELLO, OWN) is None
+
+
+@pytest.mark.parametrize(
+    ("peer", "claimed", "served"),
+    [
+        (Peer("1"), 8, True),
+        (Peer("1", retired=True), 8, True),
+        (Peer("1"), 7, False),
+        (Peer("1", retired=True), 7, False),
+        (Peer("1", retired=True), 0, False),
+        (Peer("", retired=True), 7, False),
+        (Peer("", retired=True), 8, False),
+    ],
+)
+def test_departed_or_retired_peer_is_admitted_only_under_its_own_id(peer: Peer, claimed: int, served: bool):
+    """The caller states its id itself, and any caller can learn the ids of the members."""
+    facts = msgspec.structs.replace(
+        OWN, members=(MemberFact(7, "controller-0-7", "voter"), MemberFact(8, "controller-1-8", "voter"))
+    )
+    asks = Hello(purpose="client", cluster_uuid="u", epoch=EPOCH, controller_id=peer.controller_id, dqlite_id=claimed)
+    departed = () if peer.retired else ("1",)
+
+    assert (admission.refusal(asks, facts, peer, departed) is None) is served
+    assert (admission.departure(asks, facts, peer, departed) is None) is served

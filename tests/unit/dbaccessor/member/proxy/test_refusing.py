@@ -1,0 +1,153 @@
+"""Which callers the proxy refuses, and the messages on both sides."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from collections.abc import Iterator
+from unittest.mock import ANY
+
+import msgspec
+import pytest
+
+from dbaccessor.client.sync import dialing
+from dbaccessor.network import handshake, peer_user
+from dbaccessor.network.dial import DialError, RefusedByPeer
+from dbaccessor.network.handshake import Answer, Hello
+from dbaccessor.network.tls.tls_contexts import Keyring
+from proxypair import EPOCH, Controller, ask, connect, joining, wait_for_log
+from testauthority import TestAuthority
+
+
+def every_way(zero: Controller, one: Controller) -> Iterator[str]:
+    """Dial for each purpose, and yield the caller's error message."""
+    for dial in (
+        lambda: zero.raft_dialer.connect(one.name),
+        lambda: asyncio.run(zero.dialer.open_client(one.name)),
+        lambda: ask(zero),
+        lambda: asyncio.run(zero.dialer.membership(one.name, joining(zero), 5)),
+    ):
+        with pytest.raises(DialError) as refused:
+            dial()
+        yield str(refused.value)
+
+
+def test_foreign_certificate_is_refused_with_a_reason_on_both_sides(pair, tmp_path, caplog):
+    zero, one = pair
+    zero.use(Keyring(TestAuthority().write(tmp_path / "other", "0"), "0"))
+
+    for words in every_way(zero, one):
+        assert "its certificate is not of a trusted authority" in words
+    wait_for_log(caplog, "127.0.0.1: refused: it does not trust the authority of this controller's certificate")
+
+
+def test_untrusted_caller_that_trusts_the_server_gets_the_reason(pair, authority, tmp_path, caplog):
+    zero, one = pair
+    foreign = TestAuthority()
+    foreign.trusted += authority.trusted
+    zero.use(Keyring(foreign.write(tmp_path / "other", "0"), "0"))
+
+    for words in every_way(zero, one):
+        assert "it does not trust the authority of this controller's certificate" in words
+    wait_for_log(caplog, "127.0.0.1: refused: its certificate is not of a trusted authority")
+
+
+def test_a_caller_with_the_certificate_of_another_controller_is_refused(pair, authority, tmp_path, caplog):
+    zero, one = pair
+    zero.use(Keyring(authority.write(tmp_path / "seven", "7")))
+    words = "the caller says that it is controller 0, but its certificate is that of controller 7"
+
+    for refusal in every_way(zero, one):
+        assert words in refusal
+    wait_for_log(caplog, words)
+    assert one.hellos == []  # What it says of itself counts for nothing.
+
+
+def test_a_caller_finds_out_that_another_controller_has_the_address(pair, authority, tmp_path):
+    zero, one = pair
+    one.use(Keyring(authority.write(tmp_path / "seven", "7")))
+
+    raft, client, question, membership = every_way(zero, one)
+
+    for words in (raft, client, membership):
+        assert "it shows the certificate of controller 7, but controller 1 was expected" in words
+    assert "it says that it is controller 1, but shows the certificate of controller 7" in question
+
+
+def test_caller_without_tls_is_refused_with_a_reason_on_both_sides(start, caplog):
+    zero, one = start("0", tls=False), start("1")
+    zero.meet(one)
+
+    for words in every_way(zero, one):
+        assert "refuses: this controller requires TLS" in words
+    wait_for_log(caplog, "127.0.0.1: refused: it does not speak TLS")
+
+
+def test_dialling_a_controller_without_tls_fails(start, caplog):
+    zero, one = start("0"), start("1", tls=False)
+    zero.meet(one)
+
+    for words in every_way(zero, one):
+        assert "it closed the connection during the handshake" in words or "it does not speak TLS" in words
+    wait_for_log(caplog, "127.0.0.1: refused: the other side speaks TLS, but TLS is off here")
+
+
+def test_dialling_without_a_certificate_names_the_missing_file(pair, tmp_path):
+    zero, one = pair
+    zero.use(Keyring(tmp_path / "nothing", "0"))
+
+    for words in every_way(zero, one):
+        assert "cert.pem is not there yet" in words
+
+
+def test_outsider_may_ask_and_be_a_client_but_not_join(pair, authority, tmp_path):
+    _, one = pair
+    outsider = one.outsider(Keyring(authority.write(tmp_path / "shown", "0")))
+
+    async def talk() -> None:
+        assert (await outsider.ask("127.0.0.1")).controller_id == "1"
+        _, writer = await outsider.open_client(one.name)
+        writer.transport.abort()
+        with pytest.raises(RefusedByPeer, match="only controllers may use membership"):
+            await outsider.membership(one.name, joining(one), 5)
+
+    asyncio.run(talk())
+
+
+def test_membership_request_for_another_controller_is_refused(pair):
+    zero, one = pair
+
+    with pytest.raises(RefusedByPeer, match="the caller asks for controller 1, but its certificate is that of"):
+        asyncio.run(zero.dialer.membership(one.name, joining(one, "leave"), 5))
+
+
+@pytest.mark.parametrize("tls", [False, True], ids=["clear", "tls"])
+def test_batches_purpose_of_the_previous_version_is_refused(start, caplog, tls):
+    """During a refresh, an older controller may offer batches to this leader. On this error it commits them itself."""
+    zero, one = start("0", tls=tls), start("1", tls=tls)
+    zero.meet(one)
+
+    with pytest.raises(RefusedByPeer, match="this version does not serve that purpose") as refused:
+        asyncio.run(zero.dialer.open_stream(one.name, "batches"))
+
+    assert refused.value.answer == msgspec.structs.replace(one.proxy.facts, accepted=False, reason=ANY)
+    wait_for_log(caplog, "refused controller 0 (batches)")
+    near, far = connect(zero, one)  # All else goes on between them.
+    near.close()
+    far.close()
+
+
+@pytest.mark.needs("root")
+def test_without_tls_another_user_is_refused_and_learns_nothing(start):
+    one = start("1", tls=False)
+    with socket.socket() as stream:
+        os.fchown(stream.fileno(), 65534, 65534)
+        stream.settimeout(10)
+        stream.connect(one.proxy.listening)
+        stream.sendall(handshake.encode(Hello(purpose="client", cluster_uuid="u", epoch=EPOCH)))
+        length = handshake.body_length(dialing.read_exactly(stream, handshake.HEADER.size))
+        answer = handshake.decode(Answer, dialing.read_exactly(stream, length))
+
+    assert answer == Answer(accepted=False, reason=peer_user.REFUSAL)
+    assert (one.refused, one.hellos) == (["user"], [])

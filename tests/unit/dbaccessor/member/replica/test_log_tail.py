@@ -1,0 +1,92 @@
+"""Reading a log whose files change meanwhile."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+import pytest
+
+import raftlogs
+from dbaccessor.member.replica import log_tail
+from dbaccessor.member.replica.log_tail import Gap, LogTail
+
+
+def segment(path: Path, *entries: tuple[int, int]) -> Path:
+    """Write entries of these terms and sizes. The size tells them apart."""
+    path.write_bytes(raftlogs.FORMAT + b"".join(raftlogs.batch(term, size=size) for term, size in entries) + bytes(512))
+    return path
+
+
+def closed(directory: Path, first: int, *entries: tuple[int, int]) -> Path:
+    return segment(directory / f"{first:016d}-{first + len(entries) - 1:016d}", *entries)
+
+
+def read(tail: LogTail, term: int, last: int) -> list[tuple[int, int]]:
+    return [(entry.number, len(entry.data)) for entry in tail.read(term, last)]
+
+
+@pytest.fixture
+def tail(tmp_path: Path):
+    with contextlib.closing(LogTail(tmp_path, 0)) as tail:
+        yield tail
+
+
+def test_entries_come_in_order_across_segments_and_only_up_to_the_committed_one(tmp_path: Path, tail: LogTail):
+    closed(tmp_path, 1, (1, 8), (1, 100_000))
+    (tmp_path / "open-3").write_bytes(raftlogs.FORMAT + raftlogs.batch(2, 2, 2))
+    segment(tmp_path / "open-4", (2, 16))
+
+    assert read(tail, 2, 4) == [(1, 8), (2, 100_000), (3, 24), (4, 24)]
+    assert read(tail, 2, 6) == [(5, 24)], "only the oldest open segment has a known first index"
+    (tmp_path / "open-3").rename(tmp_path / f"{3:016d}-{5:016d}")
+    assert read(tail, 2, 6) == [(6, 16)]
+
+
+def test_a_deposed_leaders_entries_are_never_read(tmp_path: Path, tail: LogTail):
+    deposed = segment(tmp_path / "open-1", (1, 8), (1, 16), (1, 16))
+    assert read(tail, 1, 1) == [(1, 8)]
+
+    assert read(tail, 2, 3) == []
+    deposed.unlink()
+    closed(tmp_path, 1, (1, 8))
+    segment(tmp_path / "open-2", (2, 32), (2, 40))
+
+    assert read(tail, 2, 3) == [(2, 32), (3, 40)]
+
+
+def test_a_truncation_between_listing_and_opening_misnumbers_no_entry(tmp_path: Path, tail: LogTail, monkeypatch):
+    old = closed(tmp_path, 1, (1, 8), (1, 16))
+    (tmp_path / "open-2").write_bytes(bytes(512))
+    opening = log_tail._Segment
+
+    def truncate_first(path: Path, first: int):
+        if old.exists():
+            old.unlink()
+            closed(tmp_path, 1, (1, 8))
+            segment(tmp_path / "open-2", (2, 32))
+        return opening(path, first)
+
+    monkeypatch.setattr(log_tail, "_Segment", truncate_first)
+
+    assert read(tail, 2, 3) == [], "entry 2 was taken for entry 3"
+
+
+def test_an_entry_that_is_half_written_comes_when_it_is_whole(tmp_path: Path, tail: LogTail):
+    path = segment(tmp_path / "open-1", (1, 8), (1, 5000))
+    whole = path.read_bytes()
+    path.write_bytes(whole[:4096].ljust(len(whole), b"\0"))
+
+    assert read(tail, 1, 2) == [(1, 8)]
+    path.write_bytes(whole)
+    assert read(tail, 1, 2) == [(2, 5000)]
+
+
+def test_entries_that_only_a_snapshot_has_raise_gap(tmp_path: Path, tail: LogTail):
+    raftlogs.snapshot(tmp_path, 1, 5)
+    segment(tmp_path / "open-1", (1, 8))
+
+    with pytest.raises(Gap):
+        read(tail, 1, 6)
+    tail.position = 5
+    assert read(tail, 1, 6) == [(6, 8)]

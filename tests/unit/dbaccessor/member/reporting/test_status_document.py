@@ -1,0 +1,221 @@
+"""The status document: the engine report under Juju's names, the cluster's health, and advice for the operator."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from types import SimpleNamespace
+from typing import Any
+
+import msgspec
+import pytest
+
+from dbaccessor.dqlite.local_node import MemberFact, Probe
+from dbaccessor.dqlite.protocol.connection import Member, Role
+from dbaccessor.member.cluster_view import ClusterView
+from dbaccessor.member.policy.actions import Wait
+from dbaccessor.member.policy.decide import decide
+from dbaccessor.member.policy.situation import View
+from dbaccessor.member.reporting import status_document
+from dbaccessor.network.dial import AddressBook
+from dbaccessor.network.handshake import Answer, RolesReport
+from dbaccessor.state.identity import Epoch, Known
+from dbaccessor.status import Cluster
+from situations import GOOD, LONELY, ME, NAMED, NAMES, conf, silent
+from statuses import typed
+
+
+def document(**changes: Any) -> dict[str, Any]:
+    def member(number: int, role: str) -> dict[str, Any]:
+        return {
+            "dqlite-id": 2**63 - 1 - number,
+            "address": f"10.6.6.{number}:17666",
+            "role": role,
+            "leader": number == 0,
+            "here": number == 2,
+        }
+
+    cluster = {
+        "members": [member(0, "voter"), member(1, "voter"), member(2, "stand-by")],
+        "leader": "0",
+        "may-lose": 0,
+        "epoch": {"number": 1, "tag": "9f"},
+    }
+    return {
+        "state": "serving",
+        "reason": "all is well",
+        "leader-changes": 4,
+        "ready-seconds": 1.5,
+        "last-handover": None,
+        "log-frames": None,
+        "conf": {"generation": 7},
+        "cluster": cluster,
+    } | changes
+
+
+def test_engine_report_has_the_juju_keys_and_our_own():
+    databases = {"controller": {"last-ping-attempts": 1}}
+
+    assert status_document.engine_report(typed(document()), databases) == {
+        "leader": "10.6.6.0:17666",
+        # As text: a reader of JSON may have no 64-bit integers.
+        "leader-id": "9223372036854775807",
+        "leader-role": "voter",
+        "leader-changes": 4,
+        "state": "serving",
+        "reason": "all is well",
+        "role": "stand-by",
+        "members": {"voter": 2, "stand-by": 1, "spare": 0},
+        "quorum-margin": 0,
+        "ready-seconds": 1.5,
+        "last-handover": None,
+        "log-frames": None,
+        "epoch": {"number": 1, "tag": "9f"},
+        "generation": 7,
+        "databases": databases,
+    }
+
+
+def test_engine_report_has_the_same_keys_without_cluster_or_leader():
+    alone = status_document.engine_report(typed(document(cluster=None)), {})
+    leaderless = document()
+    leaderless["cluster"]["leader"] = None
+    for each in leaderless["cluster"]["members"]:
+        each["leader"] = False
+
+    assert alone.keys() == status_document.engine_report(typed(document()), {}).keys()
+    assert (alone["leader"], alone["quorum-margin"], alone["epoch"]) == ("", -1, None)
+    found = status_document.engine_report(typed(leaderless), {})
+    assert (found["leader"], found["leader-id"], found["quorum-margin"]) == ("", "", -1)
+
+
+MEMBERS = tuple(Member(100 + n, name, Role.VOTER) for n, name in enumerate(NAMES))
+LEADER = NAMES[0]
+
+
+def section_of(view: Any, dropped: Iterable[str] = (), **more: Any) -> Cluster:
+    left_behind = [Known(i, f"controller-{i}-1", "") for i in dropped]
+    document = status_document.StatusDocument(
+        roster=SimpleNamespace(conf=more.get("conf"), conf_problem=None, known=SimpleNamespace(dropped=left_behind)),
+        dialer=SimpleNamespace(book=AddressBook(), keyring=None),
+        own=SimpleNamespace(running=True),
+        disk=SimpleNamespace(free_bytes=None),
+        wal=SimpleNamespace(frames=None),
+        status_record=SimpleNamespace(section=lambda: typed({"state": "serving", "waits": more.get("waits", ())})),
+        cluster_view=lambda: view,
+    )
+    return document.build().cluster
+
+
+def view_of(own, members, answering, leader, changes):
+    """The view of controller 0. `changes` has, by controller, what it answers beyond the ordinary."""
+    facts = tuple(MemberFact(m.dqlite_id, m.name, str(m.role)) for m in members)
+    usual = {"accepted": True, "running": True, "cluster_uuid": own.cluster_uuid, "epoch": own.epoch, "leader": leader}
+    answers = {str(n): Answer(**{**usual, "dqlite_id": 100 + n, **changes.get(n, {})}) for n in answering}
+    own_answer = answers.pop("0")
+    return ClusterView(own, Probe(leader, facts), answers, own=own_answer)
+
+
+def told(answering: set[int], leader: str = "", state: str = "member", **more: Any) -> tuple[str, str, str]:
+    """The health of controller 0's cluster, what is wrong and what to do, while these controllers' nodes answer."""
+    own = msgspec.structs.replace(ME, state=state)
+    view = view_of(own, MEMBERS, answering, leader, more.get("answers", {}))
+    section = section_of(view, **more)
+    return section.health, section.problem, section.advice
+
+
+REVIVE = "revive controller {}, or remove the units that are gone for good"
+STOP = {"for": "listen", "reason": "another process listens there", "remedy": "stop the other process"}
+
+STARTING = {"for": "leader", "reason": "no quorum until controller 3 has started", "remedy": ""}
+
+
+@pytest.mark.parametrize(
+    ("answering", "more", "expected"),
+    [
+        ({0, 1}, {"leader": LEADER}, ("degraded", "controller 2 does not answer", REVIVE.format("2"))),
+        ({0}, {}, ("no-quorum", "no quorum: controller 1, 2 do not answer", REVIVE.format("1, 2"))),
+        # An election takes less than a second.
+        ({0, 1}, {}, ("no-quorum", "", "")),
+        ({0, 1, 2}, {"state": "joining"}, ("degraded", "", "")),
+        # Juju does not know these units any more, or removes them.
+        (
+            {0},
+            {"conf": conf(departed=("2",))},
+            ("no-quorum", "no quorum: controller 1 does not answer", REVIVE.format("1")),
+        ),
+        (
+            {0},
+            {"conf": conf(departed=("1",), leaving=("2",))},
+            ("no-quorum", "no quorum: controller 1, 2 are being removed", ""),
+        ),
+        ({0, 1}, {"leader": LEADER, "conf": conf(leaving=("2",))}, ("degraded", "controller 2 is being removed", "")),
+        ({0}, {"waits": (STOP,)}, ("no-quorum", STOP["reason"], STOP["remedy"])),
+        ({0}, {"waits": (STARTING,)}, ("no-quorum", STARTING["reason"], "")),
+    ],
+)
+def test_health_problem_and_advice_for_each_situation(
+    answering: set[int], more: dict[str, Any], expected: tuple[str, str, str]
+):
+    assert told(answering, **more) == expected
+
+
+@pytest.mark.parametrize(
+    ("answers", "cause"),
+    [
+        ({2: {"ailing": "its disk hangs"}}, "its disk hangs"),
+        ({2: {"ailing": "its disk takes no writes", "running": False}}, "its disk takes no writes"),
+        ({0: {"roles": RolesReport(frozenset({102}))}, 2: {"ailing": "its disk hangs"}}, "its disk hangs"),
+        ({0: {"roles": RolesReport(frozenset({102}))}, 2: {"leader": ""}}, "it does not store new writes"),
+        ({0: {"roles": RolesReport(frozenset({102}), refusing=frozenset({102}))}}, "it refuses new writes"),
+    ],
+)
+def test_voter_that_stores_nothing_is_named_and_leaves_no_margin(answers, cause):
+    section = section_of(view_of(ME, MEMBERS, {0, 1, 2}, LEADER, answers))
+
+    assert (section.health, section.may_lose, section.ha) == ("degraded", 0, False)
+    assert section.advice.startswith(f"controller 2: {cause}")
+
+
+def test_a_cluster_beside_a_rival_epoch_is_not_healthy():
+    rival = {"epoch": Epoch(ME.epoch.number, "another"), "leader": NAMES[2]}
+
+    section = section_of(view_of(ME, MEMBERS[:1], {0, 2}, LEADER, {2: rival}))
+
+    assert (section.health, section.problem) == ("degraded", "the cluster has split: controller 2 is in a rival epoch")
+
+
+def test_advice_names_the_pending_role_change():
+    members = (*MEMBERS[:2], Member(102, NAMES[2], Role.STANDBY))
+    answers = {0: {"roles": RolesReport(pending=f"waiting for {NAMES[2]} to catch up")}}
+
+    section = section_of(view_of(ME, members, {0, 1, 2}, LEADER, answers))
+
+    assert section.advice == "the roles are still changing: waiting for controller 2 to catch up"
+
+
+@pytest.mark.parametrize(("zones", "advice"), [("abc", ""), ("aba", "losing zone a stops writes: use three zones")])
+def test_a_zone_with_a_majority_of_the_voters_is_named(zones, advice):
+    answers = {n: {"failure_domain": zone} for n, zone in enumerate(zones)}
+
+    assert told({0, 1, 2}, LEADER, answers=answers) == ("healthy", "", advice)
+
+
+def test_lost_quorum_has_the_same_text_in_status_and_wait():
+    """The worker decides only after the hold. Until then, the status document derives the text itself."""
+    view = View(conf=NAMED, disk=GOOD, running=LONELY, peers=(silent("1"), silent("2")), members=NAMES)
+
+    wait = decide(view)
+
+    assert isinstance(wait, Wait)
+    assert (wait.reason, wait.remedy) == told({0}, conf=NAMED)[1:]
+
+
+def test_controllers_are_in_the_order_of_their_numbers():
+    ids = ["10", "0", "2", "1"]
+    members = tuple(Member(100 + int(i), f"controller-{i}-{100 + int(i)}", Role.VOTER) for i in ids)
+    view = view_of(ME, members, {0}, "", {})
+
+    section = section_of(view, ids)
+
+    assert list(section.dropped) == [m.controller_id for m in section.members] == ["0", "1", "2", "10"]
+    assert section.problem == "no quorum: controller 1, 2, 10 do not answer"

@@ -1,0 +1,217 @@
+"""`AddressWatch` of controller a, with a real roster, presence and peer watch, and scripted answers."""
+
+import asyncio
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from dbaccessor import conf, ownconf
+from dbaccessor.member.address_watch import AddressWatch
+from dbaccessor.member.known_members import KnownMembers
+from dbaccessor.member.peer_watch import PeerWatch
+from dbaccessor.member.proxy.advertisement import Presence
+from dbaccessor.member.roster import Roster
+from dbaccessor.network import dial
+from dbaccessor.network.handshake import Answer, Hello, Sighting
+from dbaccessor.state.identity import Epoch, Identity
+from dbaccessor.state.store import Store
+
+A, B, C, NEW = (f"127.0.0.{n}" for n in range(1, 5))
+OURS = {"cluster_uuid": "u", "epoch": Epoch(1, "e"), "dqlite_id": 7}
+
+
+def answer(member, process, **changes):
+    fields = {**OURS, "name": f"controller-{member}-7", "running": True, **changes}
+    return Answer(accepted=True, controller_id=member, process=process, **fields)
+
+
+class Scene:
+    """`says` has the answer at each address. Every other address refuses the connection."""
+
+    def __init__(self, folder, says):
+        self.says = says
+        self.presence = presence = Presence(None, lambda _: None, lambda: None, folder)
+        presence.become(Identity(controller_id="a", state="member", **OURS))
+        self.roster = Roster(folder / conf.FILE_NAME, KnownMembers(Store(folder)), presence)
+        self.peers = PeerWatch(presence.dialer, presence.targets, lambda: None)
+        view = SimpleNamespace(members=())
+        self.watch = AddressWatch(roster=self.roster, presence=presence, peers=self.peers, cluster_view=lambda: view)
+        self.roster.load()
+        self.roster.read_conf()
+
+    def call(self, member, process, address):
+        self.presence._hello(Hello(purpose="identity", controller_id=member, process=process, address=address, **OURS))
+
+    async def look(self):
+        await self.peers.round()
+        await self.watch.round()
+
+
+@pytest.fixture
+def play(tmp_path, monkeypatch):
+    says = {B: answer("b", "b1"), C: answer("c", "c1")}
+
+    async def ask(conversation, entry=0):
+        if conversation.address not in says:
+            raise dial.DialError("refused") from ConnectionRefusedError()
+        return says[conversation.address]
+
+    async def inside(story):
+        scene = Scene(tmp_path, says)
+        scene.presence.proxy.start()
+        try:
+            await scene.look()
+            await story(scene)
+        finally:
+            await scene.presence.proxy.stop()
+
+    monkeypatch.setattr(dial.Conversation, "ask", ask)
+    ownconf.write(tmp_path, "a", {"a": A, "b": B, "c": C}, cluster="u", tls="off")
+    return lambda story: asyncio.run(inside(story))
+
+
+def move_b(scene, new):
+    del scene.says[B]
+    scene.says[NEW] = new
+    scene.call("b", "b2", NEW)
+
+
+def test_a_member_is_followed_and_its_earlier_process_is_barred(play, tmp_path):
+    async def story(scene):
+        move_b(scene, answer("b", "b2"))
+        await scene.look()
+
+        assert scene.presence.dialer.barred == ("b1",)
+        assert scene.roster.addresses["b"] == Scene(tmp_path, {}).roster.addresses["b"] == NEW
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    "there", [answer("c", "c1"), answer("b", "b2", epoch=Epoch(1, "f"))], ids=["member", "cluster"]
+)
+def test_an_address_of_another_member_or_cluster_is_not_followed(play, there):
+    async def story(scene):
+        move_b(scene, there)
+        await scene.look()
+
+        assert (scene.roster.addresses["b"], scene.presence.dialer.barred) == (B, ())
+
+    play(story)
+
+
+def test_a_member_is_not_followed_while_another_reaches_its_earlier_process(play):
+    async def story(scene):
+        scene.says[C] = answer("c", "c1", sightings=(Sighting("b", B, "b1"),))
+        move_b(scene, answer("b", "b2"))
+        await scene.look()
+
+        assert scene.roster.addresses["b"] == B
+        assert "controller c still reaches another process" in scene.watch.waits()[0][1]
+
+    play(story)
+
+
+def test_a_copy_that_calls_while_the_member_answers_is_barred(play):
+    async def story(scene):
+        scene.call("b", "copy", NEW)
+        await scene.watch.round()
+        assert scene.presence.dialer.barred == (), "the last answer may be from before a restart"
+
+        await scene.look()
+        assert scene.presence.dialer.barred == ("copy",)
+
+    play(story)
+
+
+def test_a_member_that_restarts_while_a_process_is_being_barred_is_not_taken_for_a_copy(play):
+    async def story(scene):
+        bar = scene.presence.bar
+
+        async def bar_slowly(process):
+            scene.says[B] = answer("b", "b2")
+            await scene.peers.round()
+            await bar(process)
+
+        scene.says[C] = answer("c", "c2")
+        await scene.peers.round()
+        scene.call("b", "b2", B)
+        scene.presence.bar = bar_slowly
+        await scene.watch.round()
+
+        assert scene.presence.dialer.barred == ("c1",)
+
+    play(story)
+
+
+def test_a_process_without_the_epoch_does_not_displace_the_member(play):
+    async def story(scene):
+        scene.says[B] = answer("b", "other", cluster_uuid="", epoch=None)
+        await scene.look()
+
+        assert scene.presence.dialer.barred == ()
+
+    play(story)
+
+
+def test_a_process_waits_while_its_member_runs_elsewhere_and_for_good_once_barred(play):
+    async def story(scene):
+        plain = scene.says[B]
+
+        async def wait_after(**news):
+            scene.says[B] = msgspec.structs.replace(plain, **news)
+            await scene.look()
+            return scene.watch.second_process()
+
+        assert await wait_after(sightings=(Sighting("a", NEW, "another"),))
+        assert await wait_after(sightings=(Sighting("a", A, "before the restart"),)) is None
+        assert await wait_after(barred=(scene.presence.dialer.process,))
+        assert await wait_after()
+
+    play(story)
+
+
+def test_under_the_charm_nothing_is_followed_or_barred(play, tmp_path):
+    async def story(scene):
+        move_b(scene, answer("b", "b2"))
+        scene.says[C] = answer("c", "c2", barred=(scene.presence.dialer.process,))
+        await scene.look()
+
+        assert (scene.roster.addresses["b"], scene.presence.dialer.barred) == (B, ())
+        assert scene.watch.second_process() is None
+
+    path = tmp_path / conf.FILE_NAME
+    path.write_text(ownconf.render(msgspec.structs.replace(conf.parse(path.read_text()), application="controller")))
+    play(story)
+
+
+@pytest.mark.parametrize(
+    ("own", "seen", "leads", "waits", "takes"),
+    [
+        (A, {"laptop": A}, True, True, "laptop"),
+        (A, {"laptop": A, A: NEW}, True, True, "laptop"),
+        (A, {"laptop": A}, False, True, None),
+        ("typo", {"laptop": A}, True, True, "laptop"),
+        (A, {A: A}, True, False, None),
+        ("a", {A: A}, True, False, None),
+        ("a", {"laptop": A, "a": NEW}, True, False, None),
+    ],
+)
+def test_a_member_without_data_joins_only_under_the_id_of_its_address(play, tmp_path, own, seen, leads, waits, takes):
+    ownconf.write(tmp_path / "new", own, {own: A, "b": B}, cluster="u", tls="off", changes=conf.Changes())
+
+    async def story(scene):
+        sightings = tuple(Sighting(*pair) for pair in seen.items())
+        scene.says[B] = answer("b", "b1", leader="controller-b-7", leading=leads, sightings=sightings)
+        new = Scene(tmp_path / "new", scene.says)
+        await new.peers.round()
+        assert new.watch.wrong_id() is new.watch.id_in_cluster() is None
+        new.presence.become(None)
+
+        wait = new.watch.wrong_id()
+
+        assert (wait is not None, new.watch.id_in_cluster()) == (waits, takes)
+        assert wait is None or f"laptop={A} in `members`" in wait.remedy
+
+    play(story)

@@ -1,0 +1,56 @@
+"""`ClusterView`: whose answer gives the leader and the members, and which members are ailing."""
+
+from __future__ import annotations
+
+import msgspec
+
+from dbaccessor.dqlite.local_node import MemberFact, Probe
+from dbaccessor.member.cluster_view import ClusterView
+from dbaccessor.network.handshake import Answer
+from situations import ME
+
+NAMES = [f"controller-{n}-{100 + n}" for n in range(4)]
+MEMBERS = tuple(MemberFact(100 + n, name, "voter" if n else "spare") for n, name in enumerate(NAMES))
+
+
+def answer(n: int, leader: int, members: tuple[MemberFact, ...] = MEMBERS) -> Answer:
+    """What controller `n` says while it follows controller `leader`, or leads itself."""
+    said = Answer(accepted=True, controller_id=str(n), cluster_uuid=ME.cluster_uuid, epoch=ME.epoch, running=True)
+    return msgspec.structs.replace(
+        said, dqlite_id=100 + n, name=NAMES[n], leader=NAMES[leader], leading=n == leader, members=members
+    )
+
+
+def test_member_that_claims_to_lead_alone_is_ailing_and_ignored():
+    """Its machine was restored to a time at which it was the only member."""
+    astray = answer(1, leader=1, members=MEMBERS[1:2])
+
+    answers = {"1": astray, "2": answer(2, leader=2), "3": answer(3, leader=2)}
+    for probe in (Probe(NAMES[2], MEMBERS), Probe("", ())):  # A voter, and a spare.
+        cluster_view = ClusterView(ME, probe, answers)
+        assert [m.name for m in cluster_view.members] == NAMES
+        assert cluster_view.leader == NAMES[2]
+        assert list(cluster_view.ailing) == [101]
+        assert "does not follow the leader" in cluster_view.ailing[101]
+
+
+def test_voter_whose_raft_has_stopped_is_ailing():
+    stopped = msgspec.structs.replace(answer(1, leader=2), leader="")
+
+    cluster_view = ClusterView(ME, Probe(NAMES[2], MEMBERS), {"1": stopped, "2": answer(2, leader=2)})
+
+    assert list(cluster_view.ailing) == [101]
+
+
+def test_members_that_follow_one_leader_are_not_ailing():
+    cluster_view = ClusterView(ME, Probe(NAMES[2], MEMBERS), {"1": answer(1, leader=2), "2": answer(2, leader=2)})
+
+    assert cluster_view.leader == NAMES[2]
+    assert cluster_view.ailing == {}
+
+
+def test_answer_from_before_a_leader_change_is_not_ailing():
+    probe, answers = Probe(NAMES[2], MEMBERS), {"1": answer(1, leader=1), "2": answer(2, leader=1)}
+
+    assert ClusterView(ME, probe, answers, outdated=frozenset("12")).ailing == {}
+    assert list(ClusterView(ME, probe, answers, outdated=frozenset("2")).ailing) == [101]

@@ -1,0 +1,44 @@
+"""Scripts are split as SQLite splits them, in linear time."""
+
+import io
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from dbaccessor.sql import sql_script, tokens
+from dbaccessor.support.text.reader import Unreadable
+
+PIECES = [*"';\"`[]\n ", "--", "/*", "*/", " SELECT 1 ", " CREATE TRIGGER t ", " END ", "; END;"]
+
+
+def split(text, limit=1 << 24):
+    return list(sql_script.statements(io.StringIO(text), limit))
+
+
+def test_comments_and_blank_lines_may_surround_statements_and_dot_commands():
+    text = "-- nightly\n.use leases\n\n/* a\n.b */ SELECT ';'\n , 2; SELECT 3; -- done\n.tables\nSELECT 4\n"
+
+    assert split(text) == [".use leases", "SELECT ';'\n , 2;", "SELECT 3;", ".tables", "SELECT 4"]
+    assert split("SELECT 1;\n-- the end\n") == ["SELECT 1;"]
+
+
+@given(st.lists(st.sampled_from(PIECES), max_size=30).map("".join))
+def test_line_by_line_equals_the_whole_text_at_once(text):
+    def words(script):
+        return [tokens.without_comments(one).split() for one in tokens.split_script(script)]
+
+    assert [one for statement in split(text) for one in words(statement)] == words(text)
+
+
+@pytest.mark.parametrize("line", ["'a;\n", "[", "[\n", "/*;\n", "x,\n", ";", "CREATE TRIGGER a;\n"])
+def test_long_input_is_split_in_linear_time(line):
+    """In quadratic time, each of these would exceed the test's timeout many times over."""
+    text = "SELECT " + line * 50_000
+
+    assert len(split(text)) == len(list(tokens.split_script(text)))
+
+
+def test_an_open_quote_ends_at_the_limit():
+    with pytest.raises(Unreadable, match="open quote"):
+        split("SELECT '" + "a\n" * 100, 50)

@@ -1,0 +1,61 @@
+"""The calls and answers that keep a member without data from founding a cluster."""
+
+import asyncio
+import os
+
+import pytest
+
+from dbaccessor import authority, timing
+from dbaccessor.conf import Change, Changes
+from dbaccessor.epoch import Epoch
+from dbaccessor.member.proxy.proxy import Proxy
+from dbaccessor.network.dial import AddressBook, Caller, Dialer
+from dbaccessor.network.handshake import Answer
+from dbaccessor.network.tls import cert_files
+from dbaccessor.network.tls.tls_contexts import Keyring
+from dbaccessor.standalone import settings
+from dbaccessor.standalone.process import bootstrap
+
+ADDRESS = f"127.93.{os.getpid() % 250}.1"
+LATENCY_MS = 2000
+
+
+def test_member_without_data_hears_only_a_cluster_that_counts_it(tmp_path):
+    authority.found(secret := tmp_path / "secret")
+    authority.sign(secret, ADDRESS, tmp_path / "a")
+    authority.sign(secret, "b", tmp_path / "b")
+    given = settings.parse(tmp_path / "a", ADDRESS, None, secret=secret, network_latency_ms=LATENCY_MS)
+    counted = Changes("id", {"laptop": Change(1, f"{ADDRESS}:17666")})
+
+    async def call(cluster, changes):
+        dialer = Dialer(Caller(cluster, Epoch(1, "id"), "b", 2), AddressBook(), timing.for_latency(LATENCY_MS))
+        dialer.keyring, dialer.changes = Keyring(tmp_path / "b" / cert_files.DIRECTORY), changes
+        await asyncio.gather(dialer.ask(ADDRESS), return_exceptions=True)
+
+    async def story():
+        listens = asyncio.Event()
+        hearing = asyncio.create_task(bootstrap.hear_cluster(given, lambda _: listens.set()))
+        await asyncio.wait_for(listens.wait(), 30)
+        await call("another", Changes("id", {ADDRESS: Change(1, ADDRESS)}))
+        await call("embedded", Changes("id", {ADDRESS: Change(2, ADDRESS, removed=True), "b": Change(1, "db2")}))
+        await call("embedded", counted)
+        return await hearing
+
+    assert asyncio.run(story()) == counted
+
+
+@pytest.mark.parametrize(("members", "founds"), [({}, True), ({"c": Change(1, "db3")}, False)])
+def test_member_founds_nothing_beside_an_empty_one_that_knows_of_added_members(tmp_path, members, founds):
+    given = settings.parse(tmp_path, ADDRESS, f"a={ADDRESS},b={ADDRESS}:17667")
+
+    async def story():
+        other = Proxy(None, lambda _: None)
+        other.facts = Answer(accepted=True, controller_id="b", changes=Changes("id", members))
+        other.start()
+        try:
+            await other.listen(ADDRESS, 17667)
+            return await asyncio.wait_for(bootstrap.may_found(given, tmp_path, lambda _: None), 30)
+        finally:
+            await other.stop()
+
+    assert asyncio.run(story()) is founds

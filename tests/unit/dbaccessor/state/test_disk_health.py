@@ -1,0 +1,69 @@
+"""`Disk` reports a disk that refuses writes or never finishes them."""
+
+from __future__ import annotations
+
+import errno
+import os
+import threading
+import time
+
+import pytest
+
+from dbaccessor.state import disk_health
+from dbaccessor.state.disk_health import Disk
+
+
+@pytest.fixture(autouse=True)
+def _without_pauses(monkeypatch):
+    monkeypatch.setattr(disk_health, "_WRITE_PERIOD_SECONDS", 0.0)
+
+
+def poll_until(disk, holds):
+    deadline = time.monotonic() + 30
+    while not holds():
+        assert time.monotonic() < deadline, disk.fault
+        disk.poll()
+        time.sleep(0.001)
+
+
+def failing_with(monkeypatch, number):
+    calls = []
+
+    def fail(_):
+        calls.append(number)
+        raise OSError(number, os.strerror(number))
+
+    monkeypatch.setattr(os, "fdatasync", fail)
+    return calls
+
+
+def test_failed_write_is_a_fault_until_a_write_succeeds(tmp_path, monkeypatch):
+    disk = Disk(tmp_path)
+    with monkeypatch.context() as broken:
+        failing_with(broken, errno.EROFS)
+        poll_until(disk, lambda: disk.fault)
+    assert disk.problem == f"the disk of {tmp_path} takes no writes: Read-only file system"
+
+    poll_until(disk, lambda: disk.fault is None)
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_a_lack_of_file_descriptors_is_no_fault_of_the_disk(tmp_path, monkeypatch):
+    disk, calls = Disk(tmp_path), failing_with(monkeypatch, errno.EMFILE)
+
+    poll_until(disk, lambda: len(calls) > 1)
+
+    assert disk.fault is None
+
+
+def test_a_write_that_hangs_is_a_fault_and_blocks_one_thread_only(tmp_path, monkeypatch):
+    disk, thawed, calls = Disk(tmp_path), threading.Event(), []
+    monkeypatch.setattr(os, "fdatasync", lambda _: (calls.append(1), thawed.wait(30)))
+    monkeypatch.setattr(disk_health, "_HANG_SECONDS", 0.05)
+
+    poll_until(disk, lambda: disk.fault and calls)
+    assert "hangs" in disk.problem
+    assert len(calls) == 1
+
+    thawed.set()
+    poll_until(disk, lambda: disk.fault is None)

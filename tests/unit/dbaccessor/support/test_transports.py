@@ -1,0 +1,31 @@
+"""Ending a connection of asyncio that may have ended by itself."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from dbaccessor.network.tls.tls_contexts import Keyring
+from dbaccessor.support import transports
+from testauthority import TestAuthority
+
+
+def test_a_tls_connection_that_was_closed_twice_can_be_aborted(tmp_path: Path):
+    contexts = Keyring(TestAuthority().write(tmp_path, "0"), "0").current()
+
+    async def story() -> None:
+        async def serve(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            writer.close()
+
+        async with await asyncio.start_server(serve, "127.0.0.1", 0, ssl=contexts.server) as server:
+            _, writer = await asyncio.open_connection(
+                *server.sockets[0].getsockname(), ssl=contexts.client, server_hostname=""
+            )
+            writer.close()
+            writer.close()
+
+            transports.abort(writer.transport)
+
+            assert writer.is_closing()
+
+    asyncio.run(story())

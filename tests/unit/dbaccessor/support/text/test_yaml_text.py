@@ -1,0 +1,31 @@
+"""Errors in YAML name the line, and quote no password."""
+
+import pytest
+
+from controller.api.client import entries
+from dbaccessor.support.text import yaml_text
+
+VALUES = [
+    "*hunter2",
+    "!hunter2 x",
+    "'hunter2",
+    "hunter2: x: y",
+    "[hunter2",
+    "!!int hunter2",
+    "!!float",
+    "@hunter2",
+    '"\\hunter2"',
+]
+
+
+@pytest.mark.parametrize("value", VALUES)
+def test_the_clients_store_quotes_no_password(value):
+    with pytest.raises(entries.BadStore, match="not YAML") as raised:
+        entries.parse(f"controllers:\n  a:\n    password: {value}\n", entries.Account)
+
+    assert "unter2" not in str(raised.value)
+
+
+def test_the_error_names_the_line():
+    with pytest.raises(yaml_text.NotYaml, match="in line 2: mapping values are not allowed"):
+        yaml_text.load("a: 1\nb: c: d\n")
