@@ -1,6 +1,6 @@
 """Measures writes while a follower is cut off, if this machine can create networks for that.
 
-tests/support/faultrun/measure.py does the work. It starts three controllers in a network namespace of their own, each
+tests/support/fault_run/measure.py does the work. It starts three controllers in a network namespace of their own, each
 on its own host, and cuts one follower off by dropping its packets. Nothing outside that namespace is affected.
 """
 
@@ -34,7 +34,7 @@ def available() -> str | None:
 def measure() -> tuple[float, float]:
     """Return the median time of a write before and during the cut, in ms. This takes about 40 s."""
     done = subprocess.run(
-        [sys.executable, "-m", "faultrun.measure", "--runs", "1", NAME],
+        [sys.executable, "-m", "fault_run.measure", "--runs", "1", NAME],
         capture_output=True,
         text=True,
         check=False,

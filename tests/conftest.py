@@ -2,7 +2,7 @@
 
 import pytest
 
-import capabilities
+from plugins import capabilities
 
 
 def pytest_configure(config: pytest.Config) -> None:

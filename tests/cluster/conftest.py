@@ -1,6 +1,6 @@
 """The longest fault runs begin first."""
 
-from memberprocesses import no_member_outlives_its_module as no_member_outlives_its_module
-from memberprocesses import no_member_outlives_its_test as no_member_outlives_its_test
-from workorder import pytest_collection_modifyitems as pytest_collection_modifyitems
-from workorder import pytest_xdist_make_scheduler as pytest_xdist_make_scheduler
+from plugins.member_processes import no_member_outlives_its_module as no_member_outlives_its_module
+from plugins.member_processes import no_member_outlives_its_test as no_member_outlives_its_test
+from plugins.work_order import pytest_collection_modifyitems as pytest_collection_modifyitems
+from plugins.work_order import pytest_xdist_make_scheduler as pytest_xdist_make_scheduler

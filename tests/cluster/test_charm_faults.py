@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 from localjuju.client import Client
 
-import charmrun
-from faultrun import client, nemesis, verdict
-from faultrun.clients import OPS, Clients
-from faultrun.onlocaljuju import JujuStage
+from clusters import charm_run
+from fault_run import client, nemesis, verdict
+from fault_run.clients import OPS, Clients
+from fault_run.on_localjuju import JujuStage
 
 # The seeds of a run follow each other on one cluster: what costs most are the hooks of new units. The first one has a
 # pause, both kinds of cuts, a power cut and a removal within a few seconds.
@@ -37,7 +37,7 @@ pytestmark = [
 def stage(folder: Path, seed: int) -> Iterator[tuple[JujuStage, Clients]]:
     """A run of localjuju with clients beside it; its logs stay in the folder."""
     juju = Client(folder / "home")
-    charmrun.bootstrap(juju, keep_logs=folder / "logs")
+    charm_run.bootstrap(juju, keep_logs=folder / "logs")
     try:
         with Clients(folder / "history", seed, juju.inside) as clients:
             yield JujuStage(juju, clients, folder / "history"), clients

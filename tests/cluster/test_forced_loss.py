@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-import rows
-from faultrun.writer import Writer
-from loopback import Cluster
+from clusters import rows
+from clusters.loopback import Cluster
+from fault_run.writer import Writer
 
 
 @pytest.mark.parametrize("survivor_leads", [pytest.param(True, marks=pytest.mark.long), False])

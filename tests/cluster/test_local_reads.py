@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-import preloaded
-import releases
+from samples import releases
+from system import preloaded
 
 pytestmark = pytest.mark.needs("namespaces")
 
@@ -23,7 +23,7 @@ SECONDS = float(os.environ.get("HA_CONTROLLER_FAULT_SECONDS", "90"))
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("members", [3, 5], ids=["three", "five"])
 def test_no_local_read_is_torn_uncommitted_or_staler_than_promised(tmp_path: Path, members: int, seed: int):
-    words = [sys.executable, "-m", "faultrun.onlocalreads", *map(str, (tmp_path, members, SECONDS, seed))]
+    words = [sys.executable, "-m", "fault_run.on_local_reads", *map(str, (tmp_path, members, SECONDS, seed))]
 
     assert subprocess.run(["unshare", "--net", *words], env=preloaded.environment(), check=False).returncode == 0
 
@@ -33,6 +33,11 @@ def test_no_local_read_is_torn_uncommitted_or_staler_than_promised(tmp_path: Pat
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_cluster_mixed_with_0_4_0_loses_nothing_through_upgrades_and_rollbacks(tmp_path: Path, seed: int):
     releases.unpack("bd6b14e0", tmp_path, "lib")
-    words = [sys.executable, "-m", "faultrun.onlocalreads", *map(str, (tmp_path, 3, SECONDS, seed, tmp_path / "lib"))]
+    words = [
+        sys.executable,
+        "-m",
+        "fault_run.on_local_reads",
+        *map(str, (tmp_path, 3, SECONDS, seed, tmp_path / "lib")),
+    ]
 
     assert subprocess.run(["unshare", "--net", *words], env=preloaded.environment(), check=False).returncode == 0

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 from localjuju.client import Client
 
-import charmrun
-from faultrun import machineverdict, nemesis, onmachines
-from faultrun.clients import Clients
-from faultrun.onmachines import MachineStage, Operator
+from clusters import charm_run
+from fault_run import machine_verdict, nemesis, on_machines
+from fault_run.clients import Clients
+from fault_run.on_machines import MachineStage, Operator
 
 # One in every run of the suite; the others with `tox -e long`, and whichever are asked for.
 _LONG = [pytest.param(seed, 60, 20.0, marks=pytest.mark.long) for seed in (1, 2, 3)]
@@ -25,7 +25,7 @@ RUNS = ASKED or [(2, 8, SECONDS), *_LONG]
 @pytest.fixture
 def juju(tmp_path: Path):
     juju = Client(tmp_path / "run")
-    charmrun.bootstrap(juju, update_status_interval=600, keep_logs=tmp_path / "logs")
+    charm_run.bootstrap(juju, update_status_interval=600, keep_logs=tmp_path / "logs")
     yield juju
     juju.destroy(timeout_seconds=180)  # The kernel takes its time for so many network namespaces.
 
@@ -43,17 +43,17 @@ def test_every_machine_has_one_instance_and_none_is_leaked(
         stage = MachineStage(juju, clients, tmp_path / "history")
         begun = time.monotonic()
         stage.form(3)
-        onmachines.set_provider(juju, stage)
+        on_machines.set_provider(juju, stage)
         formed = time.monotonic()
         with Operator(stage, seed, machines, removed) as operator:
             stage.hand_over(60)
             nemesis.inject_faults(stage, seed, seconds)
             healed = stage.mend()
             operator.finish(150)
-        rows = onmachines.until_settled(stage, machines, 300)
+        rows = on_machines.until_settled(stage, machines, 300)
         settled = time.monotonic()
 
-        verdict = machineverdict.judge(stage.log(), operator.added, rows)
+        verdict = machine_verdict.judge(stage.log(), operator.added, rows)
         print(
             f"seed {seed}: formed in {formed - begun:.1f} s, healed {healed:.1f} s after the last fault, "
             f"settled {settled - formed - seconds:.1f} s after it\n{verdict}"

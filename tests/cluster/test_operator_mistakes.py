@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from faultrun import client, nemesis, verdict
-from faultrun.clients import OPS, Clients
-from faultrun.onownmembers import OwnMembersStage
+from fault_run import client, nemesis, verdict
+from fault_run.clients import OPS, Clients
+from fault_run.on_in_process import OwnMembersStage
 
 # One round with every operation takes about four minutes.
 SECONDS = float(os.environ.get("HA_CONTROLLER_FAULT_SECONDS", "240"))

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from faultrun import client, verdict
-from faultrun.clients import Clients
-from loopback import Cluster
+from clusters.loopback import Cluster
+from fault_run import client, verdict
+from fault_run.clients import Clients
 
 
 def test_rolling_restart_fails_no_retried_write(tmp_path: Path):

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from faultrun.clients import PATHS
+from fault_run.clients import PATHS
 
 pytestmark = pytest.mark.needs("namespaces")
 
@@ -21,7 +21,7 @@ def test_a_power_cut_of_all_disks_loses_nothing_acknowledged(tmp_path: Path, rou
     done = subprocess.run(
         [
             *("unshare", "--mount", "--propagation", "private", "--kill-child", "--fork"),
-            *(sys.executable, "-m", "faultrun.powerloss", str(tmp_path), "1", str(rounds)),
+            *(sys.executable, "-m", "fault_run.power_loss", str(tmp_path), "1", str(rounds)),
         ],
         env={**os.environ, "PYTHONPATH": os.pathsep.join(map(str, PATHS))},
         capture_output=True,

@@ -8,9 +8,9 @@ import sys
 
 import pytest
 
-from faultrun import progress
-from faultrun.clients import PATHS
-from faultrun.progress import Fault
+from fault_run import progress
+from fault_run.clients import PATHS
+from fault_run.progress import Fault
 
 SECONDS = float(os.environ.get("HA_CONTROLLER_FAULT_SECONDS", "60"))
 SEEDS = os.environ.get("HA_CONTROLLER_SEEDS", "1 2").split()
@@ -33,7 +33,7 @@ def test_a_majority_is_sound_if_none_of_its_members_and_links_has_a_fault():
 def test_a_sound_majority_writes_within_15_s(tmp_path, members, seed):
     namespaces = ("unshare", "--net", "--mount", "--propagation", "private", "--kill-child", "--fork")
     done = subprocess.run(
-        [*namespaces, sys.executable, "-m", "faultrun.progress", tmp_path, str(members), seed, str(SECONDS)],
+        [*namespaces, sys.executable, "-m", "fault_run.progress", tmp_path, str(members), seed, str(SECONDS)],
         env={**os.environ, "PYTHONPATH": os.pathsep.join(map(str, PATHS))},
         capture_output=True,
         text=True,

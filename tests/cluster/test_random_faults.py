@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from faultrun import client, nemesis, verdict
-from faultrun.clients import OPS, Clients
-from faultrun.onloopback import LoopbackStage
-from loopback import Cluster
+from clusters.loopback import Cluster
+from fault_run import client, nemesis, verdict
+from fault_run.clients import OPS, Clients
+from fault_run.on_loopback import LoopbackStage
 
 # One in clear in every run of the suite, beside those on units (test_charm_faults.py), which are under TLS; the others
 # with `tox -e long`, and whichever are asked for.

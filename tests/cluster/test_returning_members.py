@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from faultrun.writer import Writer
-from loopback import Cluster
+from clusters.loopback import Cluster
+from fault_run.writer import Writer
 
 _LATEST_SECONDS = 1.0
 _WATCH_SECONDS = 2.5

@@ -1,6 +1,6 @@
 """A leader is paused while its successor is elected and writes: after it resumes, it serves no stale read.
 
-The default run has more cases, in tests/functional/dbaccessor/test_linearizable.py.
+The default run has more cases, in tests/functional/dbaccessor/client/test_linearizable.py.
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
+from clusters.loopback import Cluster
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Database, Transaction
-from loopback import Cluster
 
 
 def database(cluster: Cluster) -> Database:

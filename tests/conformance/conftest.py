@@ -2,9 +2,9 @@
 
 import pytest
 
-from memberprocesses import no_member_outlives_its_module as no_member_outlives_its_module
-from memberprocesses import no_member_outlives_its_test as no_member_outlives_its_test
-from servedmembers import Served
+from clusters.served_members import Served
+from plugins.member_processes import no_member_outlives_its_module as no_member_outlives_its_module
+from plugins.member_processes import no_member_outlives_its_test as no_member_outlives_its_test
 
 
 @pytest.fixture

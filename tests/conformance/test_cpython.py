@@ -39,7 +39,7 @@ def cpython_tests(tmp_path):
 
 
 def test_cpython(cpython_tests, follower, tmp_path):
-    line = [sys.executable, HERE / "cpythonsuite.py", cpython_tests, json.dumps(follower)]
+    line = [sys.executable, HERE / "cpython_suite.py", cpython_tests, json.dumps(follower)]
     environment = {**os.environ, "PYTHONPATH": str(HERE.parents[1] / "lib")}
 
     assert subprocess.run(line, cwd=tmp_path, env=environment).returncode == 0

@@ -10,7 +10,7 @@ from pathlib import Path
 import django
 import pytest
 
-from servedmembers import Served
+from clusters.served_members import Served
 
 HERE = Path(__file__).parent
 DOWNLOADS = HERE.parents[1] / "build" / "conformance"
@@ -43,7 +43,7 @@ def run_python(words, folder, member, packages=()):
 
 
 def run_django_tests(labels, version, member, packages=()):
-    words = ["runtests.py", "--settings=djangosettings", "--parallel=1", "--noinput", *labels.split()]
+    words = ["runtests.py", "--settings=django_settings", "--parallel=1", "--noinput", *labels.split()]
     return run_python(words, django_tests(version), member, packages)
 
 
@@ -68,7 +68,7 @@ def test_oldest_django_migrates_a_new_project_and_passes_a_part_of_its_suite(tmp
         subprocess.run([*PIP, "install", "--no-deps", "--target", *packages, f"django=={OLDEST_DJANGO}"], check=True)
     assert run_python(["-m", "django", "startproject", "new"], tmp_path, {}, packages) == 0
     with (tmp_path / "new/new/settings.py").open("a") as settings:
-        settings.write("from djangosettings import DATABASES\n")
+        settings.write("from django_settings import DATABASES\n")
 
     with Served(tmp_path, packages=packages) as members:
         follower = members.arguments((members.leader() + 1) % 3)

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-import memberprocesses
+from plugins import member_processes
 
 ROOT = Path(__file__).parents[2]
 EXAMPLE = ROOT / "docs" / "examples" / "shop"
@@ -91,7 +91,7 @@ def test_no_acknowledged_request_is_lost_while_programs_and_members_are_killed_a
                     servers[n].kill()
                     servers[n].wait()
                 else:
-                    memberprocesses.send(tmp_path / str(n), signal.SIGKILL)
+                    member_processes.send(tmp_path / str(n), signal.SIGKILL)
             if step == 1:
                 assert start(2, "alembic", "upgrade", "head").wait(120) == 0
             wait_for_writes()
@@ -100,7 +100,7 @@ def test_no_acknowledged_request_is_lost_while_programs_and_members_are_killed_a
             until(lambda n=n: ask(n, "/docs"))
             until(lambda n=n: subprocess.run([venv / "dbaccessor", "status", tmp_path / str(n)]).returncode == 0)
         for n in range(3):
-            memberprocesses.send(tmp_path / str(n), signal.SIGKILL)
+            member_processes.send(tmp_path / str(n), signal.SIGKILL)
         wait_for_writes()
         enough.set()
         writer.join()

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-import jobfiles
-from memberprocesses import no_member_outlives_its_test as no_member_outlives_its_test
+from plugins.member_processes import no_member_outlives_its_test as no_member_outlives_its_test
+from samples import job_files
 
 ROOT = Path(__file__).parents[2]
 
@@ -22,7 +22,7 @@ def wheel():
 @pytest.fixture
 def folder():
     """Unlike `tmp_path`, a user without root can enter it."""
-    with jobfiles.open_folder() as made:
+    with job_files.open_folder() as made:
         yield made
 
 

@@ -13,7 +13,7 @@ import time
 
 import pytest
 
-from pods import EXAMPLE, Image, Namespaces, Network, Pod
+from system.pods import EXAMPLE, Image, Namespaces, Network, Pod
 
 ASK = "import sys, urllib.request as r; print(r.urlopen(r.Request(sys.argv[1], method=sys.argv[2])).read().decode())"
 

@@ -10,8 +10,8 @@ import pytest
 from deployment import APP, WAIT_SECONDS, Deployment, until
 from machines import ON_LOCALJUJU
 
-import s3server
 from backup import s3, s3_settings
+from system import s3_server
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(ON_LOCALJUJU, reason="localjuju has no juju-https-proxy")]
 
@@ -21,14 +21,14 @@ def test_a_backup_in_s3_is_listed_and_restored_by_a_new_application(deployment: 
     deployment.deploy(1)
     this_machine = deployment.on(old, "ip", "route", "show", "default").split()[2]
 
-    with s3server.running(tmp_path) as server, s3server.serving(s3server.Tunnel, this_machine) as proxy:
+    with s3_server.running(tmp_path) as server, s3_server.serving(s3_server.Tunnel, this_machine) as proxy:
         proxy.tunnels = 0
         with s3.opened(s3_settings.parse({**server, "bucket": "backups"}, {})) as bucket:
             bucket._client.create_bucket(Bucket="backups")
         juju.model_config({"juju-https-proxy": proxy.url})
         keys = juju.add_secret("s3-keys", {name: server[name] for name in ("access-key", "secret-key")})
         settings = {
-            "endpoint": server["endpoint"].replace("127.0.0.1", s3server.BEHIND_PROXY),
+            "endpoint": server["endpoint"].replace("127.0.0.1", s3_server.BEHIND_PROXY),
             "bucket": "backups",
             "path": "prod",
             "s3-uri-style": "path",

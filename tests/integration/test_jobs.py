@@ -10,7 +10,7 @@ import re
 import time
 from pathlib import Path
 
-import jobpackage
+import job_package
 import pytest
 from deployment import APP, Deployment, until
 from machines import ON_LOCALJUJU
@@ -65,7 +65,7 @@ def test_a_job_has_one_process_at_a_time_and_no_slot_twice(deployment: Deploymen
     juju.grant_secret(secret, APP)
     juju.config(APP, {"job-secrets": secret})
     before = app.started_at()
-    run = next_run(app, install(app, jobpackage.census(app.charm, tmp_path, "1")))
+    run = next_run(app, install(app, job_package.census(app.charm, tmp_path, "1")))
     assert app.started_at() == before
     assert re.fullmatch(r"/var/lib/ha-controller-jobs/.*\.so", run["compiled"])
     assert ON_LOCALJUJU or run["tmp"] == 512
@@ -80,11 +80,11 @@ def test_a_job_has_one_process_at_a_time_and_no_slot_twice(deployment: Deploymen
     juju.config(APP, {"job-settings": "census: {seconds: 0.5}"})
     juju.update_secret(secret, {"census-token": TOKENS[1]})
     next_run(app, 0, token=hashlib.sha256(TOKENS[1].encode()).hexdigest())
-    next_run(app, install(app, jobpackage.census(app.charm, tmp_path, "2")), version="2")
+    next_run(app, install(app, job_package.census(app.charm, tmp_path, "2")), version="2")
     app.stop_writing()
     app.action(FIRST, "create-backup")
     (backup,) = json.loads(app.action(FIRST, "list-backups")["json"])
-    install(app, jobpackage.census(app.charm, tmp_path, "3", is_broken=True))
+    install(app, job_package.census(app.charm, tmp_path, "3", is_broken=True))
     until("the error in the list", lambda: "the cloud refuses" in listed(app)["last-error"])
     until("the job in the status", lambda: "census" in "".join(map(app.message, (APP, *app.units()))))
     shown = [juju.cli("status"), app.hactl(FIRST, "history"), str(listed(app)), app.hactl(FIRST, "engine")]

@@ -8,10 +8,10 @@ import pytest
 from juju.controller import Controller
 from juju.errors import JujuAPIError
 
+from clusters.loopback import Cluster
 from controller.api import registration
 from controller.api.client.client import Client
 from controller.api.client.store import Store
-from loopback import Cluster
 
 PORT = 17070
 

@@ -10,7 +10,7 @@ import pytest
 from deployment import APP, Deployment, until
 from machines import ON_LOCALJUJU
 
-import wheelfiles
+from samples import wheel_files
 
 pytestmark = pytest.mark.long
 
@@ -41,16 +41,16 @@ def next_row(app: Deployment) -> list[str]:
 def test_workers_are_installed_upgraded_rolled_back_and_kept_by_a_refresh(deployment: Deployment, tmp_path: Path):
     app = deployment
     app.deploy(3)
-    assert install(app, wheelfiles.census(tmp_path, at_import=NEEDS_ROOT))["installed"] == "census 1"
+    assert install(app, wheel_files.census(tmp_path, at_import=NEEDS_ROOT))["installed"] == "census 1"
 
     holder, token = next_row(app)
     app.on(f"{APP}/{holder}", "systemctl", "kill", "--signal", "KILL", "ha-controller")
     until("another holder", lambda: next_row(app)[1] != token)
     app.settle(3)
 
-    assert install(app, wheelfiles.census(tmp_path, "2"))["installed"] == "census 2"
+    assert install(app, wheel_files.census(tmp_path, "2"))["installed"] == "census 2"
     with pytest.raises(jubilant.TaskError, match="went back from census 3: .* no cloud"):
-        install(app, wheelfiles.census(tmp_path, "3", at_start="raise OSError('no cloud')"))
+        install(app, wheel_files.census(tmp_path, "3", at_start="raise OSError('no cloud')"))
     app.wait(
         "one unit says why", lambda units: sum("no cloud" in u.workload_status.message for u in units.values()) == 1
     )
@@ -86,7 +86,7 @@ def wait_for_sandboxes(app: Deployment, units: int, *, are_on: bool) -> None:
 def test_a_manifold_keeps_root_after_a_refresh_a_restore_and_on_a_new_unit(deployment: Deployment, tmp_path: Path):
     app = deployment
     app.deploy(3, charm_files.released(app.charm, tmp_path, BEFORE_SANDBOXES))
-    install(app, wheelfiles.census(tmp_path, at_import=NEEDS_ROOT, at_start=NEEDS_ROOT))
+    install(app, wheel_files.census(tmp_path, at_import=NEEDS_ROOT, at_start=NEEDS_ROOT))
     before = app.started_at()
 
     app.juju.refresh(APP, path=app.charm)

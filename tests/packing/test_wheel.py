@@ -12,17 +12,30 @@ from pathlib import Path
 import pytest
 from engine import recipe, sources
 
-import memberprocesses
-import releases
+from plugins import member_processes
+from samples import releases
 
 ROOT = Path(__file__).parents[2]
 NETWORK = f"127.87.{os.getpid() % 250}."
 # Whatever depends on the version or the options of SQLite.
-ON_THE_WHEEL = (
-    "tests/functional/dbapi",
-    *(f"tests/functional/dqlite/test_{name}.py" for name in ("no_statement_kills", "snapshot_check", "sql_features")),
-    *(f"tests/functional/dqlite/test_{name}.py" for name in ("log_content", "shmorder", "sqlite_hooks")),
-    *(f"tests/functional/dbaccessor/test_{name}.py" for name in ("any_content", "deposed_leader", "released_data")),
+ON_THE_WHEEL = tuple(
+    f"tests/functional/dbaccessor/{path}"
+    for path in (
+        "cli",
+        "client",
+        "dbapi",
+        "frameworks",
+        "standalone",
+        "backup/test_log_content.py",
+        "dqlite/test_no_statement_kills.py",
+        "dqlite/test_shm_order.py",
+        "dqlite/test_snapshot_check.py",
+        "dqlite/test_sql_features.py",
+        "dqlite/test_sqlite_hooks.py",
+        "member/test_deposed_leader.py",
+        "test_any_content.py",
+        "test_released_data.py",
+    )
 )
 FEATURES = """
 import dbaccessor
@@ -95,7 +108,7 @@ def visits(python, readme, folder):
     with contextlib.ExitStack() as stack:
         members = []
         for n in "123":
-            member = subprocess.Popen([*memberprocesses.SHELL, python, "-u", "-c", program, NETWORK + n], **options)
+            member = subprocess.Popen([*member_processes.SHELL, python, "-u", "-c", program, NETWORK + n], **options)
             members.append(stack.enter_context(member))
             stack.callback(member.kill)
         counted = max(member.stdout.readline() for member in members)
@@ -149,7 +162,7 @@ def test_an_index_on_the_text_of_a_real_keeps_its_rows_when_the_wheel_takes_over
 
     (old, before), (new, after) = (
         subprocess.check_output(
-            [*memberprocesses.SHELL, python, "-c", PRICES], cwd=tmp_path, env=environment, text=True
+            [*member_processes.SHELL, python, "-c", PRICES], cwd=tmp_path, env=environment, text=True
         ).splitlines()
         for environment in ({"HA_CONTROLLER_LIBDQLITE": "libdqlite.so.0"}, {})
     )
@@ -179,7 +192,7 @@ def test_pip_installs_the_project_and_it_runs_the_readme_without_the_checkout(so
 
 def test_without_a_compiler_pip_falls_back_but_never_replaces_an_engine(wheel, checkout, tmp_path):
     python = installed(tmp_path, wheel)
-    subprocess.run([*memberprocesses.SHELL, python, "-c", PRICES], cwd=tmp_path, env={}, check=True)
+    subprocess.run([*member_processes.SHELL, python, "-c", PRICES], cwd=tmp_path, env={}, check=True)
     pip = [sys.executable, "-m", "pip", "--python", python]
     install = [*pip, "install", "-v", "--no-deps", "--no-compile", checkout / "lib"]
     bare = outside() | {"CC": "no-such-compiler", "XDG_CACHE_HOME": str(tmp_path / "cache")}
@@ -188,7 +201,7 @@ def test_without_a_compiler_pip_falls_back_but_never_replaces_an_engine(wheel, c
     subprocess.run([*pip, "uninstall", "-qy", "dbaccessor"], env=bare, check=True)
     fallen_back = subprocess.run(install, env=bare, capture_output=True, text=True, check=True)
     member = subprocess.run(
-        [*memberprocesses.SHELL, python, "-c", PRICES],
+        [*member_processes.SHELL, python, "-c", PRICES],
         cwd=tmp_path,
         env={},
         capture_output=True,

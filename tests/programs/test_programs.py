@@ -8,7 +8,7 @@ import sys
 import time
 from pathlib import Path
 
-from servedmembers import LIBRARY, Served
+from clusters.served_members import LIBRARY, Served
 
 PROGRAMS = ("wagtail", "apscheduler", "mlflow", "langgraph")
 

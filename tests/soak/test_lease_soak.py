@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
+from clusters.dqlite_nodes import LATENCY_MS, Processes
 from controller.leases import timing as timings
-from dqlitenodes import LATENCY_MS, Processes
-from leaseholder import Holders, play
+from programs.lease_holder import Holders, play
 
 SECONDS = float(os.environ.get("HA_CONTROLLER_SOAK_SECONDS", "600"))
 # Of each of three holders.

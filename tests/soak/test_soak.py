@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from faultrun import client, verdict
-from faultrun.clients import Clients
-from loopback import Cluster
+from clusters.loopback import Cluster
+from fault_run import client, verdict
+from fault_run.clients import Clients
 
 SECONDS = float(os.environ.get("HA_CONTROLLER_SOAK_SECONDS", "600"))
 # What every installation has unless it says otherwise is what must hold. Another value can be tried before it becomes

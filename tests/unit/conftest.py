@@ -13,8 +13,8 @@ from collections.abc import Iterator
 import pytest
 from hypothesis import HealthCheck, settings
 
-from forkedtests import pytest_addoption as pytest_addoption
-from forkedtests import pytest_runtestloop as pytest_runtestloop
+from plugins.forked_tests import pytest_addoption as pytest_addoption
+from plugins.forked_tests import pytest_runtestloop as pytest_runtestloop
 
 _FEW, _MANY = 24, 500
 

@@ -1,6 +1,7 @@
 """Each limit of docs/reference/limits.md that needs no node holds at its value, and is refused just above it.
 
-tests/functional/dbapi/test_limits.py has those of the database. The numbers are written out, as in the manual.
+tests/functional/dbaccessor/dbapi/test_limits.py has those of the database. The numbers are written out, as in the
+manual.
 """
 
 import asyncio
@@ -16,9 +17,7 @@ import msgspec
 import pytest
 import websockets
 
-import leasemanagers
-import wheelfiles
-from apiserver import serving
+from clusters.apiserver import serving
 from controller.api import passwords, registration
 from controller.api.client import store
 from controller.api.limits import Limits
@@ -33,6 +32,8 @@ from dbaccessor.cli import sql as dbaccessor_sql
 from dbaccessor.client.aio import budget, pool
 from dbaccessor.sql import sql_script
 from dbaccessor.support.text import reader
+from fakes import lease_managers
+from samples import wheel_files
 
 MIB = 1 << 20
 
@@ -116,7 +117,7 @@ def test_a_registration_string_has_up_to_65536_characters_and_1_mib_unpacked():
 @pytest.mark.long
 def test_wheels_have_up_to_32_mib_and_256_mib_unpacked(tmp_path):
     def wheel(size, compression):
-        path = wheelfiles.wheel(tmp_path, "a", "1", {})
+        path = wheel_files.wheel(tmp_path, "a", "1", {})
         with zipfile.ZipFile(path, "a", compression) as file:
             file.writestr("a.bin", bytes(size))
         return path
@@ -146,16 +147,16 @@ def test_the_manifest_of_a_backup_has_up_to_16_mib(tmp_path):
 @pytest.mark.long
 def test_16384_workers_can_wait_for_a_lease():
     async def story(a, b):
-        await a.manager.claim(leasemanagers.KEY, leasemanagers.DURATION)
-        waiting = [asyncio.create_task(b.manager.wait_until_free(leasemanagers.KEY)) for _ in range(16384)]
+        await a.manager.claim(lease_managers.KEY, lease_managers.DURATION)
+        waiting = [asyncio.create_task(b.manager.wait_until_free(lease_managers.KEY)) for _ in range(16384)]
         await asyncio.sleep(1)
         with pytest.raises(errors.Refused, match="16384 callers wait"):
-            await b.manager.wait_until_free(leasemanagers.KEY)
+            await b.manager.wait_until_free(lease_managers.KEY)
         assert not any(task.done() for task in waiting)
         for task in waiting:
             task.cancel()
 
-    leasemanagers.play(2, story)
+    lease_managers.play(2, story)
 
 
 @pytest.mark.long

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-import jobfiles
+from samples import job_files
 
 ROOT = Path(__file__).parents[2]
 # With a suffix it is a module that one of them runs.
@@ -99,7 +99,7 @@ def test_wheel_says_in_one_line_what_to_install(tmp_path: Path):
 
 @pytest.mark.needs("root")
 def test_setup_runs_for_another_user_after_root_has_left_its_lock_file():
-    with jobfiles.open_folder() as folder:
+    with job_files.open_folder() as folder:
         command = [shutil.copy(ROOT / "scripts/setup", folder), "--check", "--wheel"]
         options = {"env": {"PATH": "/usr/bin:/bin", "TMPDIR": str(folder)}, "capture_output": True, "check": False}
 

@@ -1,4 +1,4 @@
-"""What the API server needs from the rest of the controller. Tests use fakes instead (tests/support/fakedomain.py)."""
+"""What the API server needs from the rest of the controller. Tests use tests/support/fakes/fake_domain.py instead."""
 
 from __future__ import annotations
 

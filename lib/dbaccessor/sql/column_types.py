@@ -7,7 +7,7 @@ The abort is in `value_type`: for a text or a real in a BOOLEAN column, and for 
 stays in the database, so reading it again crashes the next leader.
 
 Versions: all
-Test: tests/functional/dqlite/test_sql_features.py
+Test: tests/functional/dbaccessor/dqlite/test_sql_features.py
 Remove when: the library sends each value with the type that SQLite gives it
 """
 

@@ -13,7 +13,7 @@ Both requests see the same schema (`dbaccessor.dqlite.protocol.one_schema`). Onl
 transaction, so a table that is widened in between escapes its check.
 
 Versions: all
-Test: tests/functional/dbapi/test_limits.py
+Test: tests/functional/dbaccessor/dbapi/test_limits.py
 Remove when: the library makes room for a row's header first, and puts at least one row into each part of a result
 """
 

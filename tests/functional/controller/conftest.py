@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from loopback import Cluster
+from clusters.loopback import Cluster
 
 
 @pytest.fixture

@@ -8,16 +8,16 @@ from pathlib import Path
 
 import pytest
 
-import prometheusserver
+from system import prometheus_server
 
-STORY = Path(__file__).parents[2] / "support" / "alerts_story.py"
+STORY = Path(__file__).parents[2] / "support" / "scenarios" / "alerts_story.py"
 
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.needs("namespaces")
 def test_a_healthy_cluster_is_silent_and_each_alert_fires_in_its_fault(tmp_path: Path):
-    prometheusserver.program("prometheus")
+    prometheus_server.program("prometheus")
     command = ["unshare", "--mount", sys.executable, str(STORY), str(tmp_path)]
 
     done = subprocess.run(command, capture_output=True, text=True, timeout=580, check=False)

@@ -9,10 +9,10 @@ from typing import Any
 
 from prometheus_client.parser import text_string_to_metric_families
 
-import hactl
+from clusters import hactl
+from clusters.loopback import Cluster
 from controller import schema
 from controller.unit import unix_http
-from loopback import Cluster
 
 LAST_WORDS = '''
 import asyncio

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-import hactl
+from clusters import hactl
+from clusters.loopback import Cluster
 from controller.plugins import wheels
-from loopback import Cluster
 
 PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "write-a-manifold.md"
 RELEASED = Path(__file__).parents[2] / "golden" / "released-docs" / "20f16146" / "write-a-worker.md"

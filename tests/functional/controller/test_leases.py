@@ -6,8 +6,8 @@ import re
 
 import pytest
 
-import hactl
-from loopback import Cluster
+from clusters import hactl
+from clusters.loopback import Cluster
 
 
 def rows(cluster: Cluster, sql: str, namespace: str = "controller") -> list[list[object]]:

@@ -15,26 +15,26 @@ import pytest
 from localjuju.provider.cloud import BadSpec
 from prometheus_client.parser import text_string_to_metric_families
 
-import hactl
-import hostlesscloud
+from clusters import hactl
+from clusters.loopback import Cluster
 from controller.unit import unix_http
-from loopback import Cluster
+from fakes import hostless_cloud
 
 
 @dataclass
 class Provided:
     url: str
     log: Path
-    hosts: hostlesscloud.NoHosts
+    hosts: hostless_cloud.NoHosts
 
     def lives(self) -> dict[str, list[str]]:
-        return hostlesscloud.instance_events(self.log)
+        return hostless_cloud.instance_events(self.log)
 
 
 @pytest.fixture
 def cloud(tmp_path: Path) -> Iterator[Provided]:
-    hosts = hostlesscloud.NoHosts()
-    with hostlesscloud.serving_in_thread(tmp_path / "cloud.log", hosts) as url:
+    hosts = hostless_cloud.NoHosts()
+    with hostless_cloud.serving_in_thread(tmp_path / "cloud.log", hosts) as url:
         yield Provided(url, tmp_path / "cloud.log", hosts)
 
 

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from demo import pace
 
-import hactl
-from loopback import Cluster
+from clusters import hactl
+from clusters.loopback import Cluster
 
 PROMISED_SECONDS = 5.0
 

@@ -10,8 +10,8 @@ from pathlib import Path
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
+from clusters.loopback import Cluster
 from controller.unit import backup_times
-from loopback import Cluster
 from monitoring import relations
 
 

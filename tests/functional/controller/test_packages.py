@@ -5,11 +5,11 @@ import os
 
 import pytest
 
-import hactl
-import wheelfiles
+from clusters import hactl
+from clusters.loopback import Cluster
 from controller.controllerd.manifolds import PRIMARY
 from controller.unit import hold
-from loopback import Cluster
+from samples import wheel_files
 
 
 def install(cluster: Cluster, wheel):
@@ -49,8 +49,8 @@ def form(cluster: Cluster, count: int) -> None:
 def test_install_of_broken_worker_stops_at_the_first_controller(cluster: Cluster, tmp_path):
     form(cluster, 3)
 
-    refused = install(cluster, wheelfiles.census(tmp_path, "0", at_import="import absent"))
-    failed = install(cluster, wheelfiles.census(tmp_path, "1", at_start="raise OSError('no cloud')"))
+    refused = install(cluster, wheel_files.census(tmp_path, "0", at_import="import absent"))
+    failed = install(cluster, wheel_files.census(tmp_path, "1", at_start="raise OSError('no cloud')"))
 
     assert (refused.returncode, "cannot be imported" in refused.stderr) == (1, True)
     assert failed.returncode == 1
@@ -66,14 +66,14 @@ def test_install_of_broken_worker_stops_at_the_first_controller(cluster: Cluster
 @pytest.mark.timeout(400)
 def test_install_upgrade_join_and_remove(cluster: Cluster, tmp_path):
     form(cluster, 3)
-    assert install(cluster, wheelfiles.census(tmp_path)).returncode == 0
+    assert install(cluster, wheel_files.census(tmp_path)).returncode == 0
     assert_counts(cluster)
-    large = wheelfiles.wheel(tmp_path, "ballast", "1", {"ballast.bin": os.urandom(31 << 20)})
+    large = wheel_files.wheel(tmp_path, "ballast", "1", {"ballast.bin": os.urandom(31 << 20)})
     assert (done := install(cluster, large)).returncode == 0, done.stderr
 
     cluster.kill(2)
     waiting = hactl.run(
-        cluster.state_dir(0), "install-workers", str(wheelfiles.census(tmp_path, "2")), "--timeout", "4"
+        cluster.state_dir(0), "install-workers", str(wheel_files.census(tmp_path, "2")), "--timeout", "4"
     )
     assert "waits: the quorum would be lost" in waiting.stderr
     cluster.configure(range(4))
@@ -92,10 +92,10 @@ def test_install_upgrade_join_and_remove(cluster: Cluster, tmp_path):
 def test_crashing_package_is_rolled_back_and_backup_restores_packages(cluster: Cluster, tmp_path):
     form(cluster, 1)
     state, backup = cluster.state_dir(0), str(tmp_path / "backup.tar")
-    assert install(cluster, wheelfiles.census(tmp_path)).returncode == 0
+    assert install(cluster, wheel_files.census(tmp_path)).returncode == 0
     hactl.ask(state, "backup", backup)
 
-    crashing = wheelfiles.census(tmp_path, "2", at_start="import os; os.abort()")
+    crashing = wheel_files.census(tmp_path, "2", at_start="import os; os.abort()")
     hactl.ask(state, "install-workers", str(crashing), "--no-wait")
     cluster.wait(lambda: not cluster.alive(0), "the crash")
     cluster.start(0)  # As the service manager does.
@@ -142,15 +142,15 @@ def test_failed_trial_names_its_patches_and_holds_back_the_breaking_one(cluster:
     def reads(sql: str) -> bool:
         return hactl.run(cluster.state_dir(0), "sql", "--namespace", "clock", sql).returncode == 0
 
-    assert install(cluster, wheelfiles.plugin(tmp_path, "clock", "1", patching(texts[0]))).returncode == 0
-    failed = install(cluster, wheelfiles.plugin(tmp_path, "clock", "2", patching(*texts), "sys.exit(4)"))
+    assert install(cluster, wheel_files.plugin(tmp_path, "clock", "1", patching(texts[0]))).returncode == 0
+    failed = install(cluster, wheel_files.plugin(tmp_path, "clock", "2", patching(*texts), "sys.exit(4)"))
 
     said = " ".join(failed.stderr.split())
     assert (
         "SystemExit: 4; patch 0002-p.sql of database clock has run; patch 0003-p.sql of database clock has not" in said
     )
     assert reads("SELECT a FROM t")
-    assert install(cluster, wheelfiles.plugin(tmp_path, "clock", "3", patching(*texts))).returncode == 0
+    assert install(cluster, wheel_files.plugin(tmp_path, "clock", "3", patching(*texts))).returncode == 0
     cluster.wait(lambda: reads("SELECT b FROM t") and not reads("SELECT a FROM u"), "the patches run after the trial")
 
 
@@ -161,7 +161,7 @@ def test_only_installed_code_runs_while_restarts_must_wait(cluster: Cluster, tmp
     lines = tmp_path / "lines"
 
     def version(number: int):
-        return wheelfiles.plugin(tmp_path, "mailer", str(number), writing(lines).replace("VERSION", str(number)))
+        return wheel_files.plugin(tmp_path, "mailer", str(number), writing(lines).replace("VERSION", str(number)))
 
     assert install(cluster, version(1)).returncode == 0
     for n in (1, 2):
@@ -187,8 +187,8 @@ def test_crashing_plugin_is_switched_off_and_vetoes_no_other_install(cluster: Cl
     form(cluster, 1)
     bad = tmp_path / "bad"
     wait = f"while not pathlib.Path({str(bad)!r}).exists(): await asyncio.sleep(0.1)"
-    crashing = wheelfiles.plugin(tmp_path, "crashing", "1", wait, "os.abort()")
-    failing = wheelfiles.plugin(tmp_path, "failing", "1", wait, "raise OSError('outage')")
+    crashing = wheel_files.plugin(tmp_path, "crashing", "1", wait, "os.abort()")
+    failing = wheel_files.plugin(tmp_path, "failing", "1", wait, "raise OSError('outage')")
     assert [install(cluster, wheel).returncode for wheel in (crashing, failing)] == [0, 0]
 
     bad.touch()
@@ -200,7 +200,7 @@ def test_crashing_plugin_is_switched_off_and_vetoes_no_other_install(cluster: Cl
     )
     cluster.wait(lambda: cluster.status(0).get("workers", {}).get("problem") == said, said)
     assert "Fatal Python error: Aborted" in (cluster.root / "0.log").read_text()
-    assert (done := install(cluster, wheelfiles.census(tmp_path))).returncode == 0, done.stderr
+    assert (done := install(cluster, wheel_files.census(tmp_path))).returncode == 0, done.stderr
 
     bad.unlink()
     assert install(cluster, crashing).returncode == 0

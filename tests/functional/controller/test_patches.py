@@ -2,9 +2,9 @@
 
 import pytest
 
+from clusters.embedded import on_one
 from controller.plugins.patches import Patcher
 from dbaccessor import errors, schema
-from embedded import on_one
 
 FIRST = schema.parse("0001-a.sql", "CREATE TABLE t (a, b);")
 HARMLESS = schema.parse(

@@ -3,9 +3,9 @@
 import pytest
 
 import dbaccessor
-import hactl
+from clusters import hactl
+from clusters.loopback import Cluster
 from controller.unit import hold
-from loopback import Cluster
 
 FAILING = """
 from controller.engine import Manifold

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 import pytest
 
+from clusters.loopback import Cluster
 from controller.controllerd.model_workers.manager import ModelWatch
 from controller.controllerd.model_workers.undertaker import Undertaker
 from controller.domain import domain_schema
@@ -19,7 +20,6 @@ from controller.leases import Fenced, Key, Responsibility, Token
 from controller.node import Node
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Transaction
-from loopback import Cluster
 
 
 @contextlib.asynccontextmanager

@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from clusters.embedded import FIRST, insert
+from clusters.loopback import Cluster
 from dbaccessor import errors, schema
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.dqlite import native
@@ -20,8 +22,6 @@ from dbaccessor.dqlite.workarounds.wal_watch import WalWatch
 from dbaccessor.member.commands import Commands
 from dbaccessor.member.worker import Worker
 from dbaccessor.state import directory_lock
-from embedded import FIRST, insert
-from loopback import Cluster
 
 
 @pytest.fixture

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from clusters.embedded import FIRST, insert, on_one
+from clusters.loopback import Cluster
+from clusters.offline import hactl
 from dbaccessor import errors
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.backup import archive
-from embedded import FIRST, insert, on_one
-from loopback import Cluster
-from offline import hactl
 
 
 @pytest.fixture

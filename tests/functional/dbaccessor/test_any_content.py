@@ -20,9 +20,9 @@ from pathlib import Path
 
 import pytest
 
-import carriers
 import dbaccessor.frameworks.regexp  # noqa: F401  # It gives the nodes REGEXP, which backup and restore lack.
-import randomsql
+from clusters import carriers
+from samples import random_sql
 
 SEEDS = [int(seed) for seed in os.environ.get("HA_CONTROLLER_SEEDS", "").split()]
 SECONDS = float(os.environ.get("HA_CONTROLLER_CONTENT_SECONDS", "60"))
@@ -42,15 +42,15 @@ def run(database: sqlite3.Connection, sql: str, values: tuple[object, ...] = ())
 
 
 def play(seed: int, folder: Path, kind: type[carriers.Nodes | carriers.Services], statements: int) -> None:
-    script, choose = randomsql.Script(seed), random.Random(seed).choice
+    script, choose = random_sql.Script(seed), random.Random(seed).choice
     with plain(folder / "source") as reference, contextlib.closing(kind(folder)) as carrier:
 
         def write() -> None:
             for sql, values in script.take(statements):
                 assert carrier.write(sql, values) == run(reference, sql, values), f"seed {seed}: {sql}"
 
-        def compare(step: str, query: randomsql.Query = carrier.read) -> None:
-            found, wanted = randomsql.describe(query), randomsql.describe(functools.partial(run, reference))
+        def compare(step: str, query: random_sql.Query = carrier.read) -> None:
+            found, wanted = random_sql.describe(query), random_sql.describe(functools.partial(run, reference))
             wrong = [key for key in {**found, **wanted} if found.get(key) != wanted.get(key)]
             shown = {key: (str(found.get(key))[:300], str(wanted.get(key))[:300]) for key in wrong}
             assert not wrong, f"seed {seed}, after the {step}: {shown}"

@@ -16,9 +16,9 @@ from pathlib import Path
 
 import pytest
 
-import preloaded
 from dbaccessor import ownconf
 from dbaccessor.dqlite import native
+from system import preloaded
 
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs" / "how-to" / "embed-dbaccessor.md").read_text()
@@ -40,7 +40,7 @@ class Inventory:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         # The module that runs a file, after its own arguments.
-        self.runner = ["programfile"]
+        self.runner = ["programs.program_file"]
         self.running: dict[int, preloaded.Process] = {}
         self._all: list[preloaded.Process] = []
         self.write_programs(PAGE)
@@ -216,7 +216,7 @@ def test_signal_stops_inventory_cleanly_while_it_waits_for_input(inventory: Inve
 
 def test_ends_on_error_exits_inventory_and_a_new_process_serves(inventory: Inventory):
     end = inventory.folder / "end"
-    inventory.runner = ["endingnode", str(end), "programfile"]
+    inventory.runner = ["programs.ending_node", str(end), "programs.program_file"]
     inventory.start([0], [0], "--found")
     inventory.counts([0])
 
@@ -261,7 +261,7 @@ def test_ends_on_error_exits_the_web_server_and_a_new_process_serves(tmp_path: P
     def start() -> preloaded.Process:
         with log.open("a") as out:
             return preloaded.start(
-                "endingnode", [str(end), server, *words], environment, (0, out.fileno(), out.fileno())
+                "programs.ending_node", [str(end), server, *words], environment, (0, out.fileno(), out.fileno())
             )
 
     process = start()

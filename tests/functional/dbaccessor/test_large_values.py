@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-import ownnetwork
+from system import private_network
 
 STORY = """
 import asyncio, os, subprocess, sys
 from pathlib import Path
-from loopback import Cluster
-from offline import database
+from clusters.loopback import Cluster
+from clusters.offline import database
 
 folder, megabytes, mbits = Path(sys.argv[1]), int(sys.argv[2]), sys.argv[3]
 
@@ -39,4 +39,4 @@ with Cluster(folder, tls=True) as cluster:
 @pytest.mark.long
 @pytest.mark.parametrize(("megabytes", "mbits"), [(30, 1000), (8, 200)])
 def test_a_large_value_is_committed_at_the_first_try(tmp_path: Path, megabytes: int, mbits: int):
-    ownnetwork.run_isolated(STORY, tmp_path, megabytes, mbits)
+    private_network.run_isolated(STORY, tmp_path, megabytes, mbits)

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-import ownnetwork
-from loopback import Cluster
-from offline import database, hactl
+from clusters.loopback import Cluster
+from clusters.offline import database, hactl
+from system import private_network
 
 RELEASED = Path(__file__).parents[2] / "golden" / "released-data"
 FORMATS = sorted(RELEASED.iterdir())
@@ -77,7 +77,7 @@ CONNECT = """
 import pathlib, sys
 import dbaccessor
 from dbaccessor.cli import entry_point
-from embeddedmembers import Members
+from clusters.embedded_members import Members
 
 root, backup = map(pathlib.Path, sys.argv[1:])
 with Members(root) as members:
@@ -98,7 +98,7 @@ def test_released_members_of_connect_keep_one_id_through_a_move_and_a_restore(tm
     unpack_members_of_connect(folder, tmp_path)
     tag = json.loads((tmp_path / "0" / "identity.json").read_text())["epoch"]["tag"]
 
-    said = ownnetwork.run_isolated(CONNECT, tmp_path, folder / "connect-backup.tar.gz")
+    said = private_network.run_isolated(CONNECT, tmp_path, folder / "connect-backup.tar.gz")
 
     assert said.count(f"found {tag} 3\n") == 2, said
 
@@ -108,7 +108,7 @@ REPLACED = """
 import asyncio, pathlib, sys
 import dbaccessor
 from dbaccessor.cli import entry_point
-from embeddedmembers import Members
+from clusters.embedded_members import Members
 
 def show(db):
     print("rows", db.execute("SELECT * FROM released").fetchall(), db.execute("SELECT * FROM job").fetchall())
@@ -145,7 +145,7 @@ def test_released_members_keep_a_replaced_member_their_rows_and_their_watches(tm
     values = [(1, "café ☕ 漢字", 0.1, b"\x00\xff"), (2, None, -1e308, None), (2**63 - 1, "", 3.0, b"")]
     jobs = [(1, 1, "2026-01-02 03:04:05"), (2, None, None)]
 
-    said = ownnetwork.run_isolated(REPLACED, tmp_path, folder / "connect-backup.tar.gz").splitlines()
+    said = private_network.run_isolated(REPLACED, tmp_path, folder / "connect-backup.tar.gz").splitlines()
 
     assert "cluster 626e477fbcaf6c41 127.0.0.1 127.0.0.2 d" in said
     assert "changes insert 1 insert 2 insert 3 update 1 delete 3" in said

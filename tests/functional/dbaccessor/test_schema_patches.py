@@ -8,13 +8,13 @@ from typing import Any, cast
 
 import pytest
 
+from clusters.embedded import CONTRACT, FIRST, SECOND, OnHandles, PrecededDatabase, insert, on_one
+from clusters.loopback import Cluster
 from dbaccessor import errors, schema
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.schema import Patch
 from dbaccessor.sql import internal_tables
-from embedded import CONTRACT, FIRST, SECOND, OnHandles, PrecededDatabase, insert, on_one
-from loopback import Cluster
 
 
 @pytest.fixture

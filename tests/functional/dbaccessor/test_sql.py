@@ -14,11 +14,11 @@ import time
 
 import pytest
 
+from clusters.loopback import LIB, Cluster
+from clusters.offline import database, hactl, insert, json_output, rows
 from controller.unit import unix_http
 from dbaccessor import errors
-from libraryversion import queries_on_threads
-from loopback import LIB, Cluster
-from offline import database, hactl, insert, json_output, rows
+from plugins.library_version import queries_on_threads
 
 ENDLESS = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELECT count(*) FROM c"
 

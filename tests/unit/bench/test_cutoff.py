@@ -43,6 +43,6 @@ def test_failed_measure_raises_bench_error_with_its_stderr(monkeypatch: pytest.M
 
 
 def test_cutoff_name_is_a_measure_of_the_fault_runs():
-    from faultrun import measure
+    from fault_run import measure
 
     assert cutoff.NAME in measure.MEASURES

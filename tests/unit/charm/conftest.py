@@ -10,8 +10,8 @@ import scenario
 import yaml
 
 import control_socket
-from charmmachine import Machine
 from dbaccessor import conf
+from fakes.charm_machine import Machine
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -8,7 +8,9 @@ import pytest
 from ops import testing
 
 import workload
-from charmmachine import (
+from db_cluster import UnitBag
+from dbaccessor import conf, timing
+from fakes.charm_machine import (
     APP,
     FOUNDED,
     OWN,
@@ -22,8 +24,6 @@ from charmmachine import (
     state,
     with_relation,
 )
-from db_cluster import UnitBag
-from dbaccessor import conf, timing
 
 # From an address to a file.
 

@@ -11,17 +11,8 @@ import pytest
 import control_socket
 import paths
 import workload
-from charmmachine import (
-    FOUNDED,
-    OWN,
-    Machine,
-    on_disk,
-    own_bag,
-    relation,
-    relation_of,
-    state,
-)
 from db_cluster import UnitBag
+from fakes.charm_machine import FOUNDED, OWN, Machine, on_disk, own_bag, relation, relation_of, state
 from jobs import services
 
 # The service.

@@ -6,10 +6,10 @@ import socket
 import pytest
 
 import control_socket
-from charmmachine import Machine, with_headline
 from controller.unit import control_client
 from controller.unit.failure import InDoubt
-from rawsocket import TORN, rawsocket
+from fakes.charm_machine import Machine, with_headline
+from fakes.raw_socket import TORN, raw_socket
 
 
 def test_status_and_db_state_are_none_without_controllerd(machine: Machine):
@@ -135,7 +135,7 @@ def test_leave_returns_its_outcome_in_one_sentence(machine: Machine, answer: tup
 
 
 def test_torn_answer_to_leave_or_rebuild_is_in_doubt(machine: Machine):
-    with rawsocket(machine.state_dir / "control.socket", lambda _: TORN):
+    with raw_socket(machine.state_dir / "control.socket", lambda _: TORN):
         assert control_socket.leave(machine.state_dir)[1].startswith("may not have left the cluster: ")
         with pytest.raises(InDoubt):
             control_client.command(machine.state_dir, "/rebuild", {}, 5)

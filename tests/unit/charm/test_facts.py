@@ -10,7 +10,7 @@ from ops import testing
 
 import hook_facts
 from addresses.bind_address import Unique
-from charmmachine import APP, Machine, relation_of, state
+from fakes.charm_machine import APP, Machine, relation_of, state
 from topology import Goal
 
 

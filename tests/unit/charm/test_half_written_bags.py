@@ -11,8 +11,8 @@ import pytest
 from ops import testing
 
 import topology
-from charmmachine import FOUNDED, Machine, app_bag, relation, state
 from db_cluster import AppBag, UnitBag
+from fakes.charm_machine import FOUNDED, Machine, app_bag, relation, state
 from topology import Goal, Rendered, View
 
 U0, U1, U2 = (UnitBag(str(n), f"10.0.0.{n + 4}") for n in range(3))

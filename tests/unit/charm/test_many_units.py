@@ -10,7 +10,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from db_cluster import AppBag
 from dbaccessor import conf
 from dbaccessor.network.tls import cert_files, signing
-from manyunits import APP, Model
+from models.many_units import APP, Model
 from tls import certificates
 
 # Which unit a rule is about: the n-th of those that fit, whatever their numbers are by now.

@@ -10,8 +10,8 @@ import pytest
 import options
 import paths
 import workload
-from charmmachine import FOUNDED, OWN, Machine, app_bag, on_disk, relation, state
 from db_cluster import AppBag
+from fakes.charm_machine import FOUNDED, OWN, Machine, app_bag, on_disk, relation, state
 from options import Options, Ports
 
 

@@ -8,8 +8,8 @@ from ops import testing
 
 import paths
 import workload
-from charmmachine import FOUNDED, OWN, Machine, own_bag, relation, state
 from controller.unit import hold
+from fakes.charm_machine import FOUNDED, OWN, Machine, own_bag, relation, state
 from options import Options
 
 HELD = ops.MaintenanceStatus("controllerd is stopped on purpose; to start it: juju run control/0 start-service")

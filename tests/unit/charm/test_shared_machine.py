@@ -10,8 +10,8 @@ from ops import testing
 
 import charm
 import paths
-from charmmachine import APP, FOUNDED, OWN, Machine, app_bag, on_disk, own_bag, relation, relation_of, state
 from db_cluster import UnitBag
+from fakes.charm_machine import APP, FOUNDED, OWN, Machine, app_bag, on_disk, own_bag, relation, relation_of, state
 
 BLOCKED = ops.BlockedStatus(f"{APP}/0 uses this machine: remove {APP}/1, and add a unit on another machine")
 

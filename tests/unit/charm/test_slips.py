@@ -10,8 +10,8 @@ import pytest
 from ops import testing
 
 from backup import s3, s3_relation
-from charmmachine import FOUNDED, OWN, SECRET, Machine, relation, state
 from charms.signer.src.companyca import CompanyCA, pem
+from fakes.charm_machine import FOUNDED, OWN, SECRET, Machine, relation, state
 
 COMPANY = CompanyCA("department", above=CompanyCA())
 KEYS = {"access-key": "AKIAIOSFODNN7EXAMPLE", "secret-key": "wJalrXUtnFEMI/K7MDENG"}

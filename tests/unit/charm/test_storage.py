@@ -12,9 +12,9 @@ from ops import testing
 
 import controller_conf
 import paths
-from charmmachine import APP, FOUNDED, OWN, Machine, app_bag, on_disk, own_bag, relation, state
 from db_cluster import AppBag, UnitBag, assigned_id
 from dbaccessor.support import files
+from fakes.charm_machine import APP, FOUNDED, OWN, Machine, app_bag, on_disk, own_bag, relation, state
 
 DATA = testing.Storage("data")
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from manyunits import Model
+from models.many_units import Model
 
 
 @pytest.fixture

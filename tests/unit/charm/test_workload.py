@@ -12,8 +12,8 @@ import pytest
 
 import paths
 import workload
-from charmmachine import Machine
 from dbaccessor.support import files
+from fakes.charm_machine import Machine
 from options import Options
 
 UNIT = "control/0"

@@ -15,8 +15,8 @@ from pathlib import Path
 
 from localjuju.systemd import unit_file
 
-import preloaded
 from controller.domain.machines import agent_files, lifecycle
+from system import preloaded
 
 LIB = Path(__file__).parents[3] / "lib"
 ABOUT = {"schema": 1, "uuid": "0b64", "number": 7, "model": "5e1f"}

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-import jumpingloop
 from controller import transactor
 from dbaccessor import errors
+from fakes import jumping_loop
 
 DOUBT = errors.Indefinite("the connection ended")
 REFUSED = errors.Refused("no such table")
@@ -20,7 +20,7 @@ def outcome(*failures: Exception) -> str:
             raise left.pop(0)
         return "done"
 
-    return jumpingloop.run(transactor.until_done(attempt))
+    return jumping_loop.run(transactor.until_done(attempt))
 
 
 @pytest.mark.parametrize("kind", [errors.NotReady, errors.NotLeader, errors.Overloaded, errors.Indefinite])

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 
 import pytest
 
+from clusters.proxy_pair import EPOCH, free_port
 from dbaccessor.member.proxy.proxy import Proxy
 from dbaccessor.network.handshake import Answer, Outcome
-from proxypair import EPOCH, free_port
 
 PEER = Answer(
     accepted=True,

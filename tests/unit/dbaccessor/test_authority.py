@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-import preloaded
 from dbaccessor import authority
 from dbaccessor.authority import NotDone
 from dbaccessor.network.tls import cert_files, signing
 from dbaccessor.network.tls.tls_contexts import Keyring, Peer
-from testauthority import run_handshake
+from samples.certificate_authority import run_handshake
+from system import preloaded
 
 YEAR = datetime.timedelta(days=365)
 

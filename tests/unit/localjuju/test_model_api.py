@@ -19,7 +19,7 @@ from localjuju.state.entities import ModelSettings
 from localjuju.state.model import Model
 from websockets.asyncio.client import connect
 
-from localjujumodel import CHARM, add
+from models.localjuju_model import CHARM, add
 
 UUID = "5c0ffee5-0000-4000-8000-000000000000"
 

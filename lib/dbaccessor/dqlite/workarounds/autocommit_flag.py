@@ -5,7 +5,7 @@ The pinned engine has a function that does not wait. In any other SQLite, we fin
 struct, as the only byte that follows BEGIN, COMMIT and ROLLBACK on a scratch connection. We only read that byte.
 
 Versions: every libdqlite except the pinned engine
-Test: tests/functional/dqlite/test_sqlite_hooks.py
+Test: tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py
 Remove when: libdqlite interrupts the write of a client that has left
 """
 

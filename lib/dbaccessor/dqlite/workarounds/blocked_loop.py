@@ -8,7 +8,7 @@ A blocked loop uses no CPU time at all, even if it is asked something. That tell
 example with a snapshot. The watch counts its own polls, not seconds, so a pause of the process interrupts nothing.
 
 Versions: seen with 1.18.7
-Test: tests/functional/dqlite/test_client_connections.py
+Test: tests/functional/dbaccessor/dqlite/test_client_connections.py
 Remove when: `leader__close` interrupts a statement without the connection's mutex
 """
 

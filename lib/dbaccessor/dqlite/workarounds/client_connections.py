@@ -8,7 +8,7 @@ To tell one long read from many short ones, `long_reads` intercepts the connecti
 that still reads, and has taken no new lock, is in the same read. This costs nothing while the log is short.
 
 Versions: seen with 1.18.7
-Test: tests/functional/dqlite/test_client_connections.py
+Test: tests/functional/dbaccessor/dqlite/test_client_connections.py
 Remove when: the library limits the length of a value, and `wal_watch` and `blocked_loop` are gone
 """
 

@@ -5,7 +5,7 @@ that takes longer than an election timeout, the leader steps down, and the outco
 a message of more than 500 MiB, so such a transaction would block all later ones.
 
 Versions: seen with 1.18.7
-Test: tests/functional/dqlite/test_sqlite_hooks.py
+Test: tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py
 Remove when: the library splits a large transaction into several messages
 """
 

@@ -13,7 +13,7 @@ The receiver writes the copy to `dqlite.new/`, verifies it, and renames it to `d
 transactions that commit during the transfer.
 
 Versions: seen with 1.18.7
-Test: tests/functional/dbaccessor/test_joining_by_copy.py
+Test: tests/functional/dbaccessor/member/test_joining_by_copy.py
 Remove when: the library sends snapshots and logs in parts, and Dump does not block the node
 """
 

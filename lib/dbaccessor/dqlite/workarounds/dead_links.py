@@ -7,7 +7,7 @@ succeeds. The kernel's TCP_USER_TIMEOUT cannot do this job: such a short timeout
 peer that reads nothing, and an idle connection after a single lost keepalive probe.
 
 Versions: seen with 1.18.7
-Test: tests/functional/dbaccessor/test_silent_network.py
+Test: tests/functional/dbaccessor/member/test_silent_network.py
 Remove when: the library reconnects to a follower that does not acknowledge heartbeats
 """
 

@@ -5,7 +5,7 @@ would keep its read lock for ever, and the node would abort in `db__close` when 
 sending half, reads until the node closes, and only then closes. The proxy does the same for a remote client.
 
 Versions: seen with 1.18.7
-Test: tests/functional/dqlite/test_connection.py
+Test: tests/functional/dbaccessor/dqlite/test_connection.py
 Remove when: the library ends a query whose connection closes between two parts of the result
 """
 

@@ -9,7 +9,7 @@ memory. But libdqlite runs a checkpoint on this connection after its COMMIT, and
 interrupted. So `sqlite_hooks` first forbids the connection to commit, and then interrupts only an open transaction.
 
 Versions: seen with 1.18.7
-Test: tests/functional/dqlite/test_sqlite_hooks.py
+Test: tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py
 Remove when: the library interrupts a query when its connection closes
 """
 

@@ -3,7 +3,7 @@
 The node gets a vote request for that term in the name of another member. It refuses the vote, but enters the term.
 
 Versions: seen with 1.18.7
-Test: tests/functional/dbaccessor/test_later_term.py and test_set_back.py
+Test: tests/functional/dbaccessor/member/test_later_term.py and test_set_back.py
 Remove when: a refused pre-vote carries the voter's term (`catch_up`). `skip_terms` stays: raft trusts its disks
 """
 

@@ -22,7 +22,7 @@ Why this cannot weaken Raft:
   refusing is restarted, and every start compares the logs on disk (`dqlite.raft.log_comparison`).
 
 Versions: seen with 1.18.7; 1.18.1 has the same code
-Test: tests/functional/dbaccessor/test_catching_up.py
+Test: tests/functional/dbaccessor/member/test_catching_up.py
 Remove when: a follower accepts an AppendEntries that begins before its snapshot
 """
 

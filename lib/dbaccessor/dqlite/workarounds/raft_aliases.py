@@ -11,11 +11,11 @@ for B, and both lead. A handover needs no second vote, because B asks in a new t
 The alias is the id with its top bit set, and the files metadata1 and metadata2 record a vote under it. The candidate's
 proxy and the voter's proxy both set it. A proxy that cannot parse a later library's messages ends the connection,
 and logs "cannot parse raft messages". tests/unit/dbaccessor/dqlite/raft/test_election_model.py lets spin try every
-order of events in tests/support/elections.pml, with three voters and two terms (three in `tox -e long`). It finds two
-leaders without aliases, and none with them.
+order of events in tests/support/models/elections.pml, with three voters and two terms (three in `tox -e long`). It
+finds two leaders without aliases, and none with them.
 
 Versions: seen with 1.18.7
-Test: tests/functional/dqlite/test_second_vote.py
+Test: tests/functional/dbaccessor/dqlite/test_second_vote.py
 Remove when: that test fails, because a node no longer votes twice without aliases
 """
 

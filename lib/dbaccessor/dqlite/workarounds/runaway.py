@@ -8,7 +8,7 @@ A COMMIT writes to the same file. Its first write gives the file its own methods
 costs two calls of Python per COMMIT, and none per statement, row or page.
 
 Versions: seen with 1.18.7
-Test: tests/functional/dqlite/test_sqlite_hooks.py
+Test: tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py
 Remove when: the library limits the size of an open transaction
 """
 

@@ -5,7 +5,7 @@ There it replaces the page that a checkpoint writes by uninitialised memory. Loa
 so a larger database can be restored and read.
 
 Versions: read in the source of 1.18.7
-Test: tests/functional/dqlite/test_sqlite_hooks.py
+Test: tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py
 Remove when: the library computes the offset in 64 bits
 """
 

@@ -8,7 +8,7 @@ reach SQLite. The wal-index tells the two apart: loading a snapshot fills it wit
 A client's connection has read the schema while it opened.
 
 Versions: from 1.18.4 on. 1.18.1 checks no pages
-Test: tests/functional/dqlite/test_snapshot_check.py
+Test: tests/functional/dbaccessor/dqlite/test_snapshot_check.py
 Remove when: the library's check ignores constraints, generated columns and virtual tables
 """
 

@@ -6,7 +6,7 @@ or reports "database disk image is malformed", and its writes spread the damage.
 in an automatic extension, but SQLite applies its default afterwards, and libdqlite refuses `PRAGMA wal_autocheckpoint`.
 Its own checkpoints, after replication, remain. Restarting each former leader is no remedy: replaying a long log
 outlasts an election timeout, so two voters can restart each other again and again.
-tests/functional/dbaccessor/test_deposed_leader.py fails without this hook.
+tests/functional/dbaccessor/member/test_deposed_leader.py fails without this hook.
 
 The hooks cost one call of Python per COMMIT of a write, and three per connection of a client. `runaway` adds its own.
 
@@ -14,7 +14,7 @@ As in `wal_guard`, the callbacks run on the node's threads. The calls into SQLit
 and never block. Only compiling releases it.
 
 Versions: seen with 1.18.7
-Test: tests/functional/dqlite/test_sqlite_hooks.py
+Test: tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py
 Remove when: a spilled transaction can be rolled back, automatic checkpoints stay off, and no workaround needs a hook
 """
 

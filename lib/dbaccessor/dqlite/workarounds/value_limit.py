@@ -4,7 +4,7 @@ SQLite's own limit is 1 GB, which a wrong join under `group_concat` reaches with
 refuses to read a stored value above the limit. So the default covers all that the database holds, or can be given.
 
 Versions: all
-Test: tests/functional/dbapi/test_bounds.py
+Test: tests/functional/dbaccessor/dbapi/test_bounds.py
 Remove when: the library lets its host set the limits of a connection
 """
 

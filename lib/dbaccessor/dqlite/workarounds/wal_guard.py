@@ -14,7 +14,7 @@ Our callbacks run on the node's threads, which must first acquire the GIL. They 
 (ctypes.PyDLL), because these calls are quick and never block.
 
 Versions: from 1.18.2 on
-Test: tests/functional/dqlite/test_long_log.py
+Test: tests/functional/dbaccessor/dqlite/test_long_log.py
 Remove when: the library maps the parts of a wal-index in any order. The other hooks then need their own entry point
 """
 

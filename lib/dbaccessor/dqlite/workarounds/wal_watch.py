@@ -12,7 +12,7 @@ A handover needs the other voters to be a majority by themselves. A node that wo
 because its certificate has expired, is never restarted.
 
 Versions: seen with 1.18.7; before 1.18.2, the length of the log cannot be read
-Test: tests/functional/dbaccessor/test_long_log.py
+Test: tests/functional/dbaccessor/member/test_long_log.py
 Remove when: the library completes a checkpoint although reads overlap
 """
 

@@ -12,7 +12,7 @@ libdqlite does not check this (`membershipCanChangeConfiguration`). So each chan
    promotion that waits for its member to catch up fails when the leader steps down, so it stays within the term too.
 
 The only voter of a cluster needs no votes and appends no barrier entry. It is part of every majority, also after one
-change. tests/support/memberchanges.pml is a model of these steps.
+change. tests/support/models/member_changes.pml is a model of these steps.
 """
 
 from __future__ import annotations

@@ -8,20 +8,9 @@ import json
 import pytest
 from ops import testing
 
-from charmmachine import (
-    APP,
-    FOUNDED,
-    OWN,
-    SECRET,
-    Machine,
-    app_bag,
-    relation,
-    relation_of,
-    state,
-    with_headline,
-)
 from controller.unit import hold
 from db_cluster import UnitBag
+from fakes.charm_machine import APP, FOUNDED, OWN, SECRET, Machine, app_bag, relation, relation_of, state, with_headline
 
 
 def test_get_cluster_answers_flat_and_as_json(machine: Machine):

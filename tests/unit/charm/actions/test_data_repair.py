@@ -11,8 +11,8 @@ import pytest
 from ops import testing
 
 import paths
-from charmmachine import FOUNDED, OWN, Machine, relation, state
 from controller.unit import hold
+from fakes.charm_machine import FOUNDED, OWN, Machine, relation, state
 
 ARCHIVE = {"made": "2026-11-22T03:00:00Z", "databases": [{"name": "controller"}, {"name": "prod"}]}
 PLAN = {

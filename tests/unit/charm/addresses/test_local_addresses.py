@@ -8,13 +8,13 @@ import errno
 import ops
 import pytest
 
-import netlink
 from addresses import bind_address, local_addresses
 from addresses.bind_address import Ambiguous, Candidate, NoneLocal, Unique
 from addresses.local_addresses import OwnAddresses
-from charmmachine import FOUNDED, Machine, app_bag, own_bag, relation, state
 from controller.api import interfaces
 from db_cluster import UnitBag
+from fakes.charm_machine import FOUNDED, Machine, app_bag, own_bag, relation, state
+from samples import netlink
 
 CARD = Candidate("10.0.0.4", "eth0", "10.0.0.0/24")
 ELSEWHERE = Candidate("10.0.9.4", "eth1", "10.0.9.0/24")

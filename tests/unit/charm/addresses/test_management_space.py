@@ -12,9 +12,9 @@ from ops import testing
 from addresses import management_space
 from addresses.bind_address import Candidate
 from addresses.management_space import SpaceRequest
-from charmmachine import APP, FOUNDED, OWN, Machine, app_bag, network, on_disk, own_bag, relation, state
 from db_cluster import UnitBag
 from dbaccessor.conf import ManagementSpace
+from fakes.charm_machine import APP, FOUNDED, OWN, Machine, app_bag, network, on_disk, own_bag, relation, state
 
 INSIDE = Candidate("10.1.0.4", "eth1", "10.1.0.0/24")
 PEER = UnitBag("1", "10.0.0.5")

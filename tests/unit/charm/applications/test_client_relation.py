@@ -13,7 +13,7 @@ import pytest
 from ops import testing
 
 from applications import client_relation
-from charmmachine import FOUNDED, OWN, SECRET, Machine, relation, state
+from fakes.charm_machine import FOUNDED, OWN, SECRET, Machine, relation, state
 
 ROOT = Path(__file__).parents[4]
 BLOG = testing.Relation("controller", interface="controller", remote_app_name="blog")

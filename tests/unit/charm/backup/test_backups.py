@@ -11,9 +11,9 @@ from ops import testing
 
 import paths
 from backup import due_times, last_backup, names, scheduled
-from charmmachine import FOUNDED, OWN, Machine, relation, state
 from controller.unit import backup_times
 from controller.unit.failure import Failure
+from fakes.charm_machine import FOUNDED, OWN, Machine, relation, state
 
 NIGHT = datetime.datetime(2026, 12, 21, 3, 30, tzinfo=datetime.UTC)
 UUID = "4f1c9a2e-0000-4000-8000-000000000000"

@@ -15,12 +15,12 @@ from boto3.s3.transfer import TransferConfig
 from ops import testing
 
 import paths
-import s3server
 from backup import archives, names, s3, s3_relation, s3_settings, scheduled
-from charmmachine import FOUNDED, OWN, SECRET, Machine, relation, state
 from controller.unit import backup_times
 from controller.unit.failure import Failure
 from dbaccessor.network.tls import signing
+from fakes.charm_machine import FOUNDED, OWN, SECRET, Machine, relation, state
+from system import s3_server
 
 KEYS = {"access-key": "AKIAIOSFODNN7EXAMPLE", "secret-key": "1e5"}
 # Nothing listens there.
@@ -186,7 +186,7 @@ class FaultyS3(http.server.BaseHTTPRequestHandler):
 def test_upload_applies_attributes_retries_and_verifies(tmp_path: Path):
     (tmp_path / "file").write_text("saved")
     attributes = json.dumps(["X-Amz-Server-Side-Encryption=aws:kms", "x-amz-meta-owner: ops"])
-    with s3server.serving(FaultyS3) as server:
+    with s3_server.serving(FaultyS3) as server:
         server.uploads = []
         access = parse(endpoint=server.url, attributes=attributes, storage_class="standard_ia")
         with pytest.raises(Failure, match="damaged is not what was sent"), s3.opened(access) as bucket:
@@ -212,7 +212,7 @@ def test_backup_is_uploaded_through_tls_proxy_fetched_and_expired(
 ):
     machine.controllerd.serve()
 
-    with s3server.running(tmp_path) as server, s3server.serving(s3server.Tunnel) as proxy, machine.controllerd:
+    with s3_server.running(tmp_path) as server, s3_server.serving(s3_server.Tunnel) as proxy, machine.controllerd:
         bag, proxy.tunnels = {**server, "bucket": "backups", "path": "/prod/"}, 0
         monkeypatch.setenv("JUJU_CHARM_HTTPS_PROXY", proxy.url)
         assert "NoSuchBucket" in offer(machine, bag)

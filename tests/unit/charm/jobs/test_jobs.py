@@ -8,11 +8,11 @@ import pytest
 from ops import testing
 
 import paths
-import wheelfiles
 import workload
-from charmmachine import APP, FOUNDED, OWN, Machine, relation, state
 from controller.unit import charm_settings
+from fakes.charm_machine import APP, FOUNDED, OWN, Machine, relation, state
 from jobs import settings
+from samples import wheel_files
 
 PROXY = "http://proxy.invalid:3128"
 TOKEN = "s3cr3t-of-census"
@@ -167,7 +167,7 @@ def test_many_failing_jobs_fit_into_the_results(machine: Machine):
 
 def test_during_a_refresh_only_packages_with_jobs_are_installed_and_removed(machine: Machine):
     points = {"tally-1.dist-info/entry_points.txt": "[ha_controller.jobs]\ntally = tally:tally\n"}
-    with_jobs, with_manifolds = wheelfiles.wheel(machine.root, "tally", "1", points), wheelfiles.census(machine.root)
+    with_jobs, with_manifolds = wheel_files.wheel(machine.root, "tally", "1", points), wheel_files.census(machine.root)
     census = {"name": "census", "version": "1", "sha256": "00", "size": 1}
     machine.controllerd.rollout = {"installed": {"wheels": [census]}}
 

@@ -13,10 +13,10 @@ import pytest
 
 import paths
 import workload
-from charmmachine import FOUNDED, OWN, SECRET, Machine, relation, state
 from controller.plugins.folder import Folder
 from controller.plugins.rollout import Release, Wheel
 from controller.unit import confinement
+from fakes.charm_machine import FOUNDED, OWN, SECRET, Machine, relation, state
 from jobs import services
 from options import Options
 

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 import yaml
 
-import prometheusserver
 from monitoring import relations
+from system import prometheus_server
 
 DAY = 24 * 3600
 TOPOLOGY = {
@@ -122,7 +122,7 @@ def test_each_rule_fires_in_its_own_situation_and_in_no_other(tmp_path: Path, ha
     stories = {"rule_files": ["alerts.rules"], "tests": [story(name, labels) for name in SITUATIONS]}
     (tmp_path / "stories.yaml").write_text(yaml.safe_dump(stories))
 
-    promtool = prometheusserver.program("promtool")
+    promtool = prometheus_server.program("promtool")
     done = subprocess.run(
         [promtool, "test", "rules", str(tmp_path / "stories.yaml")], capture_output=True, text=True, check=False
     )

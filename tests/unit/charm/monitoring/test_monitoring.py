@@ -10,8 +10,8 @@ import lzma
 import pytest
 from ops import testing
 
-from charmmachine import APP, FOUNDED, OWN, Machine, on_disk, relation, state
 from dbaccessor.conf import MetricsEndpoint
+from fakes.charm_machine import APP, FOUNDED, OWN, Machine, on_disk, relation, state
 from monitoring import relations
 
 HERE = MetricsEndpoint(17667, ("127.0.0.1",))

@@ -12,7 +12,8 @@ import pytest
 from ops import testing
 
 import workload
-from charmmachine import (
+from db_cluster import UnitBag
+from fakes.charm_machine import (
     APP,
     FOUNDED,
     OWN,
@@ -24,7 +25,6 @@ from charmmachine import (
     state,
     with_relation,
 )
-from db_cluster import UnitBag
 from refresh import restarts
 from tls import certificates
 

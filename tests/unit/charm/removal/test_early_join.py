@@ -9,10 +9,10 @@ import msgspec
 import pytest
 from ops import testing
 
-from charmmachine import APP, AUTHORITY, FOUNDED, REQUEST, SECRET, Machine, on_disk, own_bag, relation, state
-from charmmachine import with_relation as changed
 from db_cluster import AppBag
 from dbaccessor.network.tls import cert_files
+from fakes.charm_machine import APP, AUTHORITY, FOUNDED, REQUEST, SECRET, Machine, on_disk, own_bag, relation, state
+from fakes.charm_machine import with_relation as changed
 from tls import certificates
 
 

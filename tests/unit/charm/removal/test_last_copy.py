@@ -11,11 +11,11 @@ import pytest
 from ops import testing
 
 import hook_facts
-from charmmachine import APP, FOUNDED, OWN, Machine, relation, relation_of, state, with_relation
 from control_socket import Status
 from controller.unit import hold
 from db_cluster import AppBag
 from dbaccessor.status import Cluster, Member
+from fakes.charm_machine import APP, FOUNDED, OWN, Machine, relation, relation_of, state, with_relation
 from removal import handover, last_copy
 from topology import Goal
 

@@ -6,18 +6,8 @@ import json
 import ops
 import pytest
 
-from charmmachine import (
-    APP,
-    FOUNDED,
-    OWN,
-    Machine,
-    app_bag,
-    on_disk,
-    relation,
-    relation_of,
-    state,
-)
 from db_cluster import UnitBag
+from fakes.charm_machine import APP, FOUNDED, OWN, Machine, app_bag, on_disk, relation, relation_of, state
 
 
 def test_a_departing_unit_publishes_and_renders_nothing_not_even_as_leader(machine: Machine):

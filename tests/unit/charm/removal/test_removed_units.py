@@ -10,9 +10,9 @@ from collections.abc import Iterator
 import pytest
 
 import topology
-from charmmachine import FOUNDED, OWN, Machine, app_bag, relation, state
 from db_cluster import AppBag, PreviousCluster, UnitBag
-from manyunits import Model
+from fakes.charm_machine import FOUNDED, OWN, Machine, app_bag, relation, state
+from models.many_units import Model
 from topology import Goal, Rendered, View
 
 OLD = dataclasses.replace(

@@ -8,11 +8,11 @@ import pytest
 from cryptography import x509
 from ops import testing
 
-from charmmachine import FOUNDED, OWN, SECRET, Machine, app_bag, relation, state
 from charms.signer.src.companyca import DAY, CompanyCA, pem
 from controller.api import external_ca
 from dbaccessor.network.tls import cert_files, signing
-from pki import NOW
+from fakes.charm_machine import FOUNDED, OWN, SECRET, Machine, app_bag, relation, state
+from samples.pki import NOW
 from tls import tls_relation
 
 COMPANY = CompanyCA()

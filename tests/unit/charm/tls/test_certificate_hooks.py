@@ -12,7 +12,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 from ops import testing
 
-from charmmachine import (
+from db_cluster import UnitBag
+from dbaccessor.network.tls import cert_files, signing
+from fakes.charm_machine import (
     APP,
     AUTHORITY,
     FOUNDED,
@@ -28,9 +30,7 @@ from charmmachine import (
     relation_of,
     state,
 )
-from db_cluster import UnitBag
-from dbaccessor.network.tls import cert_files, signing
-from pki import NOW, YEAR, certificate_request, controller_in, issue
+from samples.pki import NOW, YEAR, certificate_request, controller_in, issue
 from tls import certificate_secret, certificates
 from tls.certificates import CertificateRequest, PublishedCertificates
 

@@ -6,9 +6,9 @@ import datetime
 import pytest
 from cryptography import x509
 
-from charmmachine import AUTHORITY, PUBLISHED, REQUEST
 from dbaccessor.network.tls import cert_files, signing
-from pki import NOW, YEAR, certificate_request, controller_of, issue
+from fakes.charm_machine import AUTHORITY, PUBLISHED, REQUEST
+from samples.pki import NOW, YEAR, certificate_request, controller_of, issue
 from tls import certificates
 from tls.certificates import CertificateRequest, PublishedCertificates
 

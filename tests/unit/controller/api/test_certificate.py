@@ -14,7 +14,7 @@ from controller.api import external_ca
 from controller.api.certificate import OutsideCertificate, ServerCertificate
 from dbaccessor.network.tls import cert_files, signing
 from dbaccessor.network.tls.tls_contexts import Keyring
-from testauthority import NOW, TestAuthority, put
+from samples.certificate_authority import NOW, TestAuthority, put
 
 COMPANY = CompanyCA()
 KEY, REQUEST = external_ca.request(["10.0.0.4"])

@@ -14,7 +14,7 @@ from controller.api import connection
 from controller.api.connection import Connection, ConnectionEnded
 from controller.api.dial import Kind, PeerError
 from controller.api.scopes import HostPort
-from testauthority import TestAuthority
+from samples.certificate_authority import TestAuthority
 
 
 class Ending:

@@ -8,10 +8,10 @@ import ssl
 
 import pytest
 
-import jumpingloop
 from controller.api import dial
 from controller.api.dial import DialError, Failure, Kind, Pace, PeerError, Untrusted
 from controller.api.scopes import HostPort
+from fakes import jumping_loop
 
 A, B, C = (HostPort(f"10.0.0.{n}", 17070) for n in (1, 2, 3))
 PACE = Pace(interval=0.2, attempt=3, total=10)
@@ -69,7 +69,7 @@ class Net:
             assert self.open == 1, "all but the winner are closed"
             return address
 
-        return jumpingloop.run(inside())
+        return jumping_loop.run(inside())
 
     def fails(self, *addresses: HostPort, pace: Pace = PACE) -> DialError:
         with pytest.raises(DialError) as raised:
@@ -172,7 +172,7 @@ def test_an_address_that_comes_up_later_is_found_by_retrying():
         pace = Pace(interval=0.2, attempt=3, total=5, retry=2)
         return await dial.dial([A], connect, discard=net.discard, pace=pace)
 
-    assert jumpingloop.run(inside()) == (A, A)
+    assert jumping_loop.run(inside()) == (A, A)
 
 
 def test_certificate_error_is_not_retried_and_is_reported_first():
@@ -223,7 +223,7 @@ def test_cancelled_dial_leaves_no_attempt_running():
         assert net.open == 0
         assert len(asyncio.all_tasks()) == 1
 
-    jumpingloop.run(inside())
+    jumping_loop.run(inside())
 
 
 def test_hanging_discard_does_not_block_dial():
@@ -236,7 +236,7 @@ def test_hanging_discard_does_not_block_dial():
         await dial.dial([A, B], net.connect, discard=discard, pace=PACE)
         return asyncio.get_running_loop().time()
 
-    assert jumpingloop.run(inside()) <= 1.3
+    assert jumping_loop.run(inside()) <= 1.3
 
 
 def test_bug_in_connect_propagates():
@@ -247,7 +247,7 @@ def test_bug_in_connect_propagates():
         await dial.dial([A], connect, discard=Net().discard, pace=PACE)
 
     with pytest.raises(TypeError):
-        jumpingloop.run(inside())
+        jumping_loop.run(inside())
 
 
 def test_dial_skips_closed_and_silent_real_sockets():

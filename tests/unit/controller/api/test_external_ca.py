@@ -14,7 +14,7 @@ from charms.signer.src.companyca import DAY, CompanyCA, pem
 from controller.api import external_ca
 from dbaccessor.network.tls import cert_files, signing
 from dbaccessor.network.tls.openssl import load_chain
-from testauthority import NOW, TestAuthority
+from samples.certificate_authority import NOW, TestAuthority
 
 COMPANY = CompanyCA()
 BELOW = CompanyCA("department", above=COMPANY)

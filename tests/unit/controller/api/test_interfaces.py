@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from controller.api import interfaces
 from controller.api.interfaces import Interface
-from netlink import DOWN, address, link
+from samples.netlink import DOWN, address, link
 
 
 def names(found: tuple[Interface, ...]) -> dict[str, list[str]]:

@@ -9,8 +9,7 @@ from typing import Any
 
 import pytest
 
-import jumpingloop
-from apiserver import Served, login
+from clusters.apiserver import Served, login
 from controller.api import messages, quorum
 from controller.api.client.client import Client, NotNow
 from controller.api.client.entries import Account, Entry
@@ -18,8 +17,9 @@ from controller.api.client.store import Store
 from controller.api.dial import Pace
 from controller.api.messages import RegisterParams, RPCError
 from controller.api.quorum import NoQuorum
-from fakedomain import UUID
-from statuses import typed
+from fakes import jumping_loop
+from fakes.fake_domain import UUID
+from samples.statuses import typed
 
 REMEDY = "revive controller 0, 1, or remove the units that are gone for good"
 ELECTION = {"state": "serving", "cluster": {"health": "no-quorum", "advice": "revive controller 0"}}
@@ -47,7 +47,7 @@ def test_query_waits_according_to_the_quorum_status(status: dict[str, Any], seco
         assert loop.time() - began == pytest.approx(seconds, abs=0.3)
         assert remedy is None or getattr(raised.value, "remedy", "") == remedy
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_client_without_quorum_gets_the_remedy_quickly(tmp_path: Path):

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from controller.api import registration
 from controller.api.registration import BadRegistration, Registration
-from testauthority import TestAuthority
+from samples.certificate_authority import TestAuthority
 
 _text = st.text(max_size=50)
 

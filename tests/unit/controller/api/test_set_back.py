@@ -13,7 +13,7 @@ import pytest
 from controller.api.agent.caller import Caller, Timeouts
 from controller.api.agent.conf_file import AgentConfFile
 from controller.api.dial import Pace
-from fakecontrollers import TAG, World, host
+from fakes.fake_controllers import TAG, World, host
 
 FIRST = """\
 # format 2.0

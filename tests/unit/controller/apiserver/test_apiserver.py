@@ -13,7 +13,7 @@ from controller.apiserver.apiserver import ApiServer
 from controller.apiserver.pages import Sources
 from controller.engine import Bounce
 from dbaccessor import errors
-from situations import conf
+from samples.situations import conf
 
 
 class NoDatabase:

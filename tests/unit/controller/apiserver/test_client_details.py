@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-import jumpingloop
 from controller.apiserver.apiserver import ClientDetails, DetailsForCharm
 from dbaccessor import errors
-from fakedomain import UUID, Fakes
+from fakes import jumping_loop
+from fakes.fake_domain import UUID, Fakes
 
 
 class Run:
@@ -32,7 +32,7 @@ class Run:
             running.cancel()
             await asyncio.gather(running, return_exceptions=True)
 
-        jumpingloop.run(some_seconds())
+        jumping_loop.run(some_seconds())
         return self.hooks.present_clients  # type: ignore[no-any-return]
 
 

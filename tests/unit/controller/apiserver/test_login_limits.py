@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from apiserver import SECRET, Served, login, refused, serve, until
+from clusters.apiserver import SECRET, Served, login, refused, serve, until
 from controller.api import messages, passwords
 from controller.api.connection import Connection
 from controller.api.messages import (

@@ -13,8 +13,7 @@ from typing import Any
 
 import pytest
 
-import jumpingloop
-from apiserver import SECRET, Served, login, refused, serve, until
+from clusters.apiserver import SECRET, Served, login, refused, serve, until
 from controller.api import messages, passwords
 from controller.api.connection import Connection
 from controller.api.messages import EntityPassword, EntityPasswords, ErrorResults
@@ -23,7 +22,8 @@ from controller.apiserver.facade import Identity
 from controller.apiserver.session import Session
 from controller.apiserver.users import User
 from dbaccessor import errors
-from fakedomain import MODEL_UUID, Fakes, model
+from fakes import jumping_loop
+from fakes.fake_domain import MODEL_UUID, Fakes, model
 
 WEB = "11111111-aaaa-4333-8444-555555555555"
 
@@ -259,7 +259,7 @@ def test_idle_models_are_polled_in_turn_for_unannounced_changes(many):
             assert sorted(many.reads) == sorted(many.secrets)
             assert many.ended() == {"42"}
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_announced_change_is_found_within_a_second_despite_a_backlog(many):
@@ -276,7 +276,7 @@ def test_announced_change_is_found_within_a_second_despite_a_backlog(many):
             await asyncio.sleep(13)
             assert set(many.reads) == set(many.secrets), "the others are not forgotten"
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_the_agents_of_a_deleted_model_are_logged_out_within_a_second(many):
@@ -287,4 +287,4 @@ def test_the_agents_of_a_deleted_model_are_logged_out_within_a_second(many):
             await asyncio.sleep(1)
             assert many.ended() == {"99"}
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from apiserver import EVERYBODY, SECRET, Served, login, parsed, refused, serve, until
+from clusters.apiserver import EVERYBODY, SECRET, Served, login, parsed, refused, serve, until
 from controller.api import messages, passwords
 from controller.api.connection import Connection, ConnectionEnded
 from controller.api.dial import Kind, PeerError
@@ -23,8 +23,8 @@ from controller.api.messages import (
     RegisterParams,
 )
 from dbaccessor import errors
-from fakedomain import MODEL_UUID, UUID, model
-from testauthority import TestAuthority
+from fakes.fake_domain import MODEL_UUID, UUID, model
+from samples.certificate_authority import TestAuthority
 
 
 def test_user_login_returns_client_addresses_and_facades(tmp_path: Path):

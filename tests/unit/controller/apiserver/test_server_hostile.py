@@ -22,7 +22,7 @@ import websockets
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from apiserver import Served, serve, serving, until
+from clusters.apiserver import Served, serve, serving, until
 from controller.api import messages, passwords
 from controller.api.connection import Connection, ConnectionEnded
 from controller.api.limits import Limits
@@ -396,7 +396,7 @@ def test_open_connection_costs_less_than_100_kib(tmp_path: Path):
     story = """
 import asyncio, resource, sys
 from pathlib import Path
-from apiserver import serving
+from clusters.apiserver import serving
 
 async def grown():
     async with serving(Path(sys.argv[1])) as served:

@@ -9,8 +9,8 @@ import pytest
 from controller.api import passwords
 from controller.apiserver.users import UserStore
 from dbaccessor import errors
-from fakedomain import FakeUsers
-from sqlitedatabase import CONTROLLER, SqliteDatabase
+from fakes.fake_domain import FakeUsers
+from fakes.sqlite_database import CONTROLLER, SqliteDatabase
 
 
 @pytest.fixture(params=[lambda: UserStore(SqliteDatabase(*CONTROLLER)), FakeUsers], ids=["rows", "fake"])

@@ -8,7 +8,7 @@ import pytest
 
 from controller.controllerd import manifolds
 from controller.leases import timing
-from situations import conf
+from samples.situations import conf
 
 
 @pytest.mark.parametrize(("latency_ms", "lease_seconds"), [(10, 5), (50, 30)])

@@ -7,13 +7,13 @@ import contextlib
 
 import pytest
 
-import jumpingloop
 from controller import daemon, schema
 from controller.domain import domain_schema
 from controller.leases import store as leasestore
 from dbaccessor import errors
 from dbaccessor.client.aio import schema as patching
 from dbaccessor.schema import Patch
+from fakes import jumping_loop
 
 LATER = Patch(2, "0002-later.sql", (), needs=2)
 
@@ -43,7 +43,7 @@ def test_waiting_patches_are_retried_despite_indefinite_and_not_ready():
         with contextlib.suppress(asyncio.CancelledError):
             await task
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_refused_patch_ends_the_worker_with_the_reason():
@@ -54,7 +54,7 @@ def test_refused_patch_ends_the_worker_with_the_reason():
         with pytest.raises(errors.Refused, match="refresh"):
             await domain_schema.Patched("value", (LATER,), again).run()
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_patches_are_read_once_per_process(monkeypatch: pytest.MonkeyPatch):

@@ -16,9 +16,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-import jumpingloop
 from controller.engine import Bounce, Engine, EngineError, Getter, Manifold, Missing, Uninstall, Worker
 from controller.engine.engine import Delays
+from fakes import jumping_loop
 
 NO_DICE = random.Random()
 NO_DICE.uniform = lambda a, b: 1.0  # type: ignore[method-assign]
@@ -96,7 +96,7 @@ def test_workers_start_in_any_order_and_find_their_inputs():
             assert states(engine) == {"a": "started", "b": "started", "c": "started"}
             assert stage.workers["c"].gets == (stage.workers["a"], stage.workers["b"])
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_a_worker_whose_input_ends_is_stopped_and_waits_for_it():
@@ -110,7 +110,7 @@ def test_a_worker_whose_input_ends_is_stopped_and_waits_for_it():
             assert told["a"]["why"] == "finished"
             assert told["b"]["why"] == "missing: a"
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_failed_worker_restarts_with_its_dependants():
@@ -127,7 +127,7 @@ def test_failed_worker_restarts_with_its_dependants():
             assert stage.workers["c"] is not first
             assert stage.workers["c"].gets == (stage.workers["b"],)
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_error_delay_grows_up_to_the_longest():
@@ -139,7 +139,7 @@ def test_error_delay_grows_up_to_the_longest():
             starts = stage.times("a")
             assert [round(b - a) for a, b in itertools.pairwise(starts)] == [3, 6, 12, 20, 20, 20]
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_error_delay_resets_after_a_long_run():
@@ -157,7 +157,7 @@ def test_error_delay_resets_after_a_long_run():
             await asyncio.sleep(10)
             assert stage.times("a")[-1] - began == pytest.approx(3)
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_bounce_restarts_at_once_and_finished_worker_stays_stopped():
@@ -170,7 +170,7 @@ def test_bounce_restarts_at_once_and_finished_worker_stays_stopped():
             assert states(engine) == {"a": "started", "b": "stopped"}
             assert len(stage.times("a")) == 2
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_uninstalled_worker_never_restarts():
@@ -181,7 +181,7 @@ def test_uninstalled_worker_never_restarts():
             await asyncio.sleep(200)
             assert states(engine) == {"a": "uninstalled", "b": "stopped"}
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_a_fatal_error_stops_all_dependants_first_and_is_raised():
@@ -198,7 +198,7 @@ def test_a_fatal_error_stops_all_dependants_first_and_is_raised():
         assert engine.report()["state"] == "stopped"
         assert "the end" in engine.report()["error"]
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_restarted_input_ends_the_error_delay():
@@ -214,7 +214,7 @@ def test_restarted_input_ends_the_error_delay():
             await asyncio.sleep(1)
             assert states(engine) == {"a": "started", "b": "started"}
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_input_that_starts_during_a_failure_ends_the_error_delay():
@@ -231,7 +231,7 @@ def test_input_that_starts_during_a_failure_ends_the_error_delay():
 
     logging.disable(logging.CRITICAL)
     try:
-        jumpingloop.run(play())
+        jumping_loop.run(play())
     finally:
         logging.disable(logging.NOTSET)
 
@@ -250,7 +250,7 @@ def test_filter_can_replace_an_error():
             assert states(engine) == {"a": "uninstalled"}
             assert [type(e) for e in seen] == [KeyError]
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_output_replaces_the_worker_and_its_type_is_checked():
@@ -270,7 +270,7 @@ def test_output_replaces_the_worker_and_its_type_is_checked():
             assert given == [42]
             assert engine.report()["manifolds"]["str"]["why"] == "missing: number offers int, not str"
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_undeclared_input_fails_and_names_both_manifolds(caplog: pytest.LogCaptureFixture):
@@ -285,7 +285,7 @@ def test_undeclared_input_fails_and_names_both_manifolds(caplog: pytest.LogCaptu
                 why = engine.report()["manifolds"]["b"]["why"]
         assert "b asks for a, which it did not declare as an input" in why
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_a_cycle_and_an_unknown_input_are_refused_by_name():
@@ -307,7 +307,7 @@ def test_stop_ends_dependants_before_their_inputs():
             stage.diary.clear()
         assert stage.diary == ["-c", "-b", "-a"]
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_hold_back_stops_worker_and_dependants_until_let_go():
@@ -325,7 +325,7 @@ def test_hold_back_stops_worker_and_dependants_until_let_go():
             await asyncio.sleep(0.1)
             assert {m["state"] for m in engine.report()["manifolds"].values()} == {"started"}
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_error_during_stop_is_logged_and_the_worker_restarts(caplog: pytest.LogCaptureFixture):
@@ -350,7 +350,7 @@ def test_error_during_stop_is_logged_and_the_worker_restarts(caplog: pytest.LogC
             assert states(engine)["b"] == "started"
             assert engine.report()["manifolds"]["b"]["start-count"] == 2
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_engine_stop_waits_for_a_worker_that_is_already_stopping():
@@ -376,7 +376,7 @@ def test_engine_stop_waits_for_a_worker_that_is_already_stopping():
             await asyncio.sleep(1)
         assert stage.diary == ["-a", "b begins to end", "+a", "b has ended", "-a"]
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_fatal_error_ends_the_engine_despite_a_pending_start():
@@ -394,7 +394,7 @@ def test_fatal_error_ends_the_engine_despite_a_pending_start():
         with pytest.raises(KeyError, match="the end"):
             await task
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 @pytest.mark.parametrize("end", [Missing("it is gone"), Uninstall("not needed"), Bounce("again"), ValueError("broken")])
@@ -426,7 +426,7 @@ def test_stopped_worker_restarts_at_once_after_any_exception(end: Exception):
 
     logging.disable(logging.CRITICAL)
     try:
-        jumpingloop.run(play())
+        jumping_loop.run(play())
     finally:
         logging.disable(logging.NOTSET)
 
@@ -453,7 +453,7 @@ def test_worker_cancelled_by_other_code_has_failed():
 
     logging.disable(logging.CRITICAL)
     try:
-        jumpingloop.run(play())
+        jumping_loop.run(play())
     finally:
         logging.disable(logging.NOTSET)
 
@@ -481,7 +481,7 @@ def test_error_delay_has_ten_percent_jitter():
 
     logging.disable(logging.CRITICAL)
     try:
-        jumpingloop.run(play())
+        jumping_loop.run(play())
     finally:
         logging.disable(logging.NOTSET)
 
@@ -519,7 +519,7 @@ def test_missing_counts_as_one_error_and_finishing_resets_the_count():
 
     logging.disable(logging.CRITICAL)
     try:
-        jumpingloop.run(play())
+        jumping_loop.run(play())
     finally:
         logging.disable(logging.NOTSET)
 
@@ -555,7 +555,7 @@ def test_no_worker_runs_with_a_stale_input(data: st.DataObject):
 
     logging.disable(logging.CRITICAL)
     try:
-        jumpingloop.run(play())
+        jumping_loop.run(play())
     finally:
         logging.disable(logging.NOTSET)
 
@@ -587,4 +587,4 @@ def test_report_is_valid_json_for_any_worker_report():
             await asyncio.sleep(0.5)
             assert engine.report()["manifolds"]["c"]["why"] == "no ?"
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())

@@ -16,7 +16,7 @@ from controller.domain.models.model import ALIVE, Model
 from controller.engine import Engine, Manifold, Manifolds, lend
 from controller.leases import Key, Responsibility, Singular, Token, timing
 from dbaccessor.client.aio.database import Database
-from sqlitenode import SqliteNode
+from fakes.sqlite_node import SqliteNode
 
 DOCS = Path(__file__).parents[4] / "docs"
 PAGE = (DOCS / "explanation" / "engine.md").read_text()

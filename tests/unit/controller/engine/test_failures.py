@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-import jumpingloop
 from controller.engine import Engine, Manifold, Missing
+from fakes import jumping_loop
 
 
 class Scripted:
@@ -50,4 +50,4 @@ def test_failures_counts_consecutive_errors(steps, seconds, count):
         await running
         return found
 
-    assert sum(failure.count for failure in jumpingloop.run(play()).values()) == count
+    assert sum(failure.count for failure in jumping_loop.run(play()).values()) == count

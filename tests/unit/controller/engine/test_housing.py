@@ -6,10 +6,10 @@ import asyncio
 
 import pytest
 
-import jumpingloop
 from controller.engine import Bounce, Engine, Getter, Manifold, Worker
 from controller.engine.fortress import Fortress
 from controller.engine.housing import if_all
+from fakes import jumping_loop
 
 
 class Flag:
@@ -56,7 +56,7 @@ def test_housed_manifold_runs_only_while_its_flag_is_set():
         with pytest.raises(asyncio.CancelledError):
             await task
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_if_all_adds_each_input_once_to_a_copy():
@@ -92,4 +92,4 @@ def test_a_fortress_is_locked_down_only_when_the_last_guest_has_left():
         late.cancel()
         await asyncio.gather(*guests)
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())

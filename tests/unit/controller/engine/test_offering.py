@@ -6,8 +6,8 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 
-import jumpingloop
 from controller.engine import Bounce, Engine, Getter, Manifold, Manifolds, Offer, Worker, gate, offer
+from fakes import jumping_loop
 
 
 @contextlib.asynccontextmanager
@@ -60,7 +60,7 @@ def test_gate_is_missing_until_prepared_and_then_starts_dependants():
             assert engine.output("guest") == "prepared indeed"
             assert told(engine, "guest")["start-count"] == 1
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_gate_prepares_again_when_its_input_restarts():
@@ -88,7 +88,7 @@ def test_gate_prepares_again_when_its_input_restarts():
             assert engine.output("door") is made[2]
         assert prepared == made
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_an_offer_reports_what_its_value_reports():
@@ -101,7 +101,7 @@ def test_an_offer_reports_what_its_value_reports():
             assert told(engine, "told")["report"] == {"n": 1}
             assert told(engine, "silent")["report"] == {}
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_stuck_worker_is_abandoned_and_others_stop_in_order():
@@ -148,4 +148,4 @@ def test_stuck_worker_is_abandoned_and_others_stop_in_order():
         assert diary == ["-other at 0", "-base at 12"]
         enough.set()
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())

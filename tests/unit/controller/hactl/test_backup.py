@@ -17,7 +17,7 @@ from dbaccessor.backup import archive
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.state.reading import JOURNAL, MEMBERS
 from dbaccessor.state.store import Store
-from situations import ME
+from samples.situations import ME
 
 
 @pytest.fixture

@@ -19,10 +19,10 @@ import pytest
 from typer.main import get_command
 from typer.testing import CliRunner
 
-import preloaded
 from controller.hactl.app import VERBS, app
 from controller.hactl.verbs import client, machines
 from controller.unit import unix_http
+from system import preloaded
 
 STATUS: dict[str, Any] = {
     "schema": 1,

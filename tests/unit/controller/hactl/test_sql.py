@@ -17,8 +17,8 @@ from controller.hactl.app import app
 from controller.hactl.verbs import sql
 from controller.hactl.verbs.sql import Answer
 from dbaccessor import errors
-from sqlitedatabase import SqliteDatabase
-from statuses import typed
+from fakes.sqlite_database import SqliteDatabase
+from samples.statuses import typed
 
 
 def test_csv_keeps_text_apart_from_numbers_nulls_and_formulas():

@@ -17,7 +17,7 @@ from controller.api.dial import Pace
 from controller.api.registration import Registration
 from controller.hactl.app import app
 from controller.hactl.verbs import client
-from testauthority import TestAuthority
+from samples.certificate_authority import TestAuthority
 
 ON_A_CONTROLLER = [
     "engine",

@@ -1,11 +1,11 @@
 import pytest
 
-import jobdatabase
+from contracts import job_database
 from controller.jobs import job
 from controller.jobs.testing import Harness
 
 
-@pytest.mark.parametrize("checks", [jobdatabase.blocking, jobdatabase.awaiting])
+@pytest.mark.parametrize("checks", [job_database.blocking, job_database.awaiting])
 def test_the_database_behaves_as_on_a_controller(checks):
     with Harness(checks) as harness:
         harness.run()
@@ -14,15 +14,15 @@ def test_the_database_behaves_as_on_a_controller(checks):
 
 
 def test_forgotten_commit_fails_the_run():
-    with Harness(jobdatabase.forgetful) as harness, pytest.raises(RuntimeError, match="without commit"):
+    with Harness(job_database.forgetful) as harness, pytest.raises(RuntimeError, match="without commit"):
         harness.run()
 
 
 def test_forgotten_await_fails_the_run(recwarn):
-    with Harness(jobdatabase.hasty) as harness, pytest.raises(RuntimeError, match="execute without `await`"):
+    with Harness(job_database.hasty) as harness, pytest.raises(RuntimeError, match="execute without `await`"):
         harness.run()
 
-    assert recwarn.pop(RuntimeWarning).filename == jobdatabase.__file__
+    assert recwarn.pop(RuntimeWarning).filename == job_database.__file__
 
 
 def test_run_has_settings_a_slot_and_the_previous_outcome():

@@ -1,6 +1,6 @@
 """At most one holder acts under any faults, and a holder acts again soon after they end.
 
-Each controller is a process of its own (manyprocesses.py). Requests and answers are late, lost, or carried out long
+Each controller is a process of its own (many_processes.py). Requests and answers are late, lost, or carried out long
 after their sender gave up; processes are paused, suspended, killed, started again; clocks go at different rates.
 """
 
@@ -28,9 +28,9 @@ from controller.leases.clock import Clock
 from controller.leases.store import Changes, Heartbeat, Row
 from dbaccessor import errors
 from dbaccessor.state.identity import Epoch
-from firstrelease import FormerManager, SqlTable
-from leasetable import Table
-from manyprocesses import Process, World
+from fakes.first_release import FormerManager, SqlTable
+from fakes.lease_table import Table
+from models.many_processes import Process, World
 
 KEYS = [Key("singular-controller", name, name) for name in ("m", "n")]
 TIMING = timings.for_latency()

@@ -11,7 +11,7 @@ from controller.engine import Missing
 from controller.leases import Fenced, Key, Lost, Responsibility, Token
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Database, Transaction
-from sqlitenode import SqliteNode
+from fakes.sqlite_node import SqliteNode
 
 KEY = Key("singular-controller", "m", "m")
 

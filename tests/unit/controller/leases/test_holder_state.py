@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from controller.leases.holder_state import HeartbeatCounter
 from controller.leases.store import Heartbeat
-from leasetable import Table
+from fakes.lease_table import Table
 
 
 def test_acknowledge_returns_the_time_of_the_committed_attempt():

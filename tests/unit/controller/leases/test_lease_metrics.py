@@ -11,14 +11,14 @@ import pytest
 from prometheus_client.exposition import generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
-import jumpingloop
 from controller.controllerd import metrics
 from controller.leases import Denied, Key, Manager
 from controller.leases import timing as timings
 from controller.leases.clock import Clock
 from controller.leases.renewer import LOSSES
 from dbaccessor.state.identity import Epoch
-from leasetable import MemoryStore, Table
+from fakes import jumping_loop
+from fakes.lease_table import MemoryStore, Table
 
 PAGE = Path(__file__).parents[4] / "docs" / "reference" / "metrics.md"
 TIMING = timings.for_latency()
@@ -83,7 +83,7 @@ def told() -> dict[tuple[str, ...], float]:
         running[0].cancel()
         return found
 
-    return jumpingloop.run(story())
+    return jumping_loop.run(story())
 
 
 def test_claims_renewals_revocations_and_lookups_are_counted(told: dict[tuple[str, ...], float]):
@@ -131,7 +131,7 @@ def test_lease_held_by_another_controller_counts_as_taken_over():
         running.cancel()
         store.cut = True
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_no_lease_metrics_without_a_manager():

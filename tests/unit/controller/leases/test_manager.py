@@ -9,7 +9,7 @@ import pytest
 from controller.leases import Denied, InvalidLease, Key, Lost, Token
 from controller.leases.store import Heartbeat
 from dbaccessor.state.identity import Epoch
-from leasemanagers import DURATION, KEY, ManagerUnderTest, now, play
+from fakes.lease_managers import DURATION, KEY, ManagerUnderTest, now, play
 
 
 def test_second_claim_is_denied_and_names_the_holder():

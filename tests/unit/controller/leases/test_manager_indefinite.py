@@ -9,7 +9,7 @@ import pytest
 from controller.leases import Denied, Token
 from controller.leases.store import Row
 from dbaccessor import errors
-from leasemanagers import DURATION, KEY, TIMING, ManagerUnderTest, now, play
+from fakes.lease_managers import DURATION, KEY, TIMING, ManagerUnderTest, now, play
 
 LOST = errors.Indefinite("leadership lost", code=10506)
 BUSY = errors.NotReady("busy", code=5)

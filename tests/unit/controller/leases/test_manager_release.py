@@ -8,7 +8,7 @@ import pytest
 
 from controller.leases import Denied, Key, Lost, Token
 from dbaccessor import errors
-from leasemanagers import DURATION, KEY, ManagerUnderTest, now, play
+from fakes.lease_managers import DURATION, KEY, ManagerUnderTest, now, play
 
 
 def test_a_clean_stop_gives_the_lease_up_at_once():

@@ -11,7 +11,7 @@ from controller.leases import Denied, Key, Token, observer
 from controller.leases.observed_state import Sightings
 from controller.leases.observer import ALL_SECONDS
 from dbaccessor import errors
-from leasemanagers import DURATION, KEY, TIMING, ManagerUnderTest, now, play
+from fakes.lease_managers import DURATION, KEY, TIMING, ManagerUnderTest, now, play
 
 
 def test_waiters_over_max_waiting_are_refused(monkeypatch: pytest.MonkeyPatch):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 
-import jumpingloop
 from controller.leases import Key, Token
 from controller.leases import timing as timings
 from controller.leases.clock import Clock
@@ -12,7 +11,8 @@ from controller.leases.holder_state import Attempt
 from controller.leases.renewer import Keeper
 from controller.leases.responsible import Responsibility
 from controller.leases.store import Row
-from leasetable import MemoryStore, Table
+from fakes import jumping_loop
+from fakes.lease_table import MemoryStore, Table
 
 TIMING = timings.for_latency()
 LASTS = TIMING.duration_seconds - TIMING.margin_seconds(TIMING.duration_seconds)
@@ -42,4 +42,4 @@ def test_a_claim_that_is_granted_late_is_not_renewed_by_an_earlier_heartbeat():
         assert keeper.losses["late"] == 1
         task.cancel()
 
-    jumpingloop.run(run())
+    jumping_loop.run(run())

@@ -9,7 +9,6 @@ from types import SimpleNamespace
 
 import pytest
 
-import jumpingloop
 from controller.engine import Engine, EngineError, Getter, Manifold, Worker
 from controller.leases import FencedDatabase, Key, Manager, Responsibility, Singular, Token, is_responsible, singular
 from controller.leases import timing as timings
@@ -19,8 +18,9 @@ from controller.plugins.isolation import Compartment
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Database
 from dbaccessor.state.identity import Epoch
-from leasetable import MemoryStore, Table
-from sqlitenode import SqliteNode
+from fakes import jumping_loop
+from fakes.lease_table import MemoryStore, Table
+from fakes.sqlite_node import SqliteNode
 
 KEY = Key("singular-controller", "m", "m")
 TIMING = timings.for_latency()
@@ -103,7 +103,7 @@ def play(count: int, story: Callable[..., Awaitable[None]], slow_seconds: float 
             for one in ones:
                 await one.stop()
 
-    jumpingloop.run(run())
+    jumping_loop.run(run())
 
 
 async def until_at_work(at_work: list[str], other_than: str) -> float:
@@ -221,7 +221,7 @@ def test_a_lease_that_cannot_be_claimed_for_long_is_logged_once(caplog: pytest.L
         await controller.stop()
 
     caplog.set_level("INFO", "controller.leases.singular")
-    jumpingloop.run(story())
+    jumping_loop.run(story())
     assert [r.message for r in caplog.records if "cannot be claimed" in r.message] == [
         f"lease {KEY} cannot be claimed yet: no leader"
     ]
@@ -263,7 +263,7 @@ def test_a_refused_claim_is_tried_again():
         await story(at_work, one)
         await one.stop()
 
-    jumpingloop.run(run())
+    jumping_loop.run(run())
 
 
 class Asking(Singular):

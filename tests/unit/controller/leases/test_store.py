@@ -10,14 +10,14 @@ from collections.abc import Iterator
 from hypothesis import given
 from hypothesis import strategies as st
 
-import jumpingloop
-import leasecontract
+from contracts import lease_contract
 from controller.leases import store
 from controller.leases.lease import Key, Token
 from controller.leases.store import LeaseStore, Row
 from dbaccessor.client.aio.database import Database
-from leasetable import MemoryStore, Table
-from sqlitenode import SqliteNode
+from fakes import jumping_loop
+from fakes.lease_table import MemoryStore, Table
+from fakes.sqlite_node import SqliteNode
 
 
 def real() -> tuple[SqliteNode, Database, LeaseStore]:
@@ -27,13 +27,13 @@ def real() -> tuple[SqliteNode, Database, LeaseStore]:
 
 
 def test_the_fake_keeps_the_contract():
-    jumpingloop.run(leasecontract.keep(MemoryStore(Table())))
+    jumping_loop.run(lease_contract.keep(MemoryStore(Table())))
 
 
 def test_the_real_statements_keep_the_contract():
     async def play() -> None:
         _, database, leases = real()
-        await leasecontract.keep(leases)
+        await lease_contract.keep(leases)
         database.close()
 
     asyncio.run(play())

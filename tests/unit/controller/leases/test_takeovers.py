@@ -12,7 +12,6 @@ from collections.abc import Iterator
 
 import pytest
 
-import jumpingloop
 from controller.leases import Denied, Key, Manager
 from controller.leases import timing as timings
 from controller.leases.clock import Clock
@@ -20,7 +19,8 @@ from controller.leases.takeovers import BOUNDS, Takeovers
 from controller.leases.timing import Timing
 from dbaccessor import errors
 from dbaccessor.state.identity import Epoch
-from leasetable import MemoryStore, Table
+from fakes import jumping_loop
+from fakes.lease_table import MemoryStore, Table
 
 KEY = Key("singular-controller", "m", "m")
 LATENCIES_MS = (5, 60, 61, 100)
@@ -111,7 +111,7 @@ def test_takeover_after_a_kill_within_duration_and_one_poll(latency_ms: int, sec
 
     rng = random.Random(f"{latency_ms} {seconds}")
     for _ in range(tries // 40):
-        jumpingloop.run(story(rng.uniform(0, timing.renew_seconds(seconds))))
+        jumping_loop.run(story(rng.uniform(0, timing.renew_seconds(seconds))))
 
 
 @pytest.mark.properties
@@ -146,7 +146,7 @@ def test_takeover_with_a_dead_leader_within_duration_and_failover(latency_ms: in
 
     rng = random.Random(latency_ms)
     for _ in range(tries // 40):
-        jumpingloop.run(story(rng.uniform(0, timing.renew_seconds(seconds))))
+        jumping_loop.run(story(rng.uniform(0, timing.renew_seconds(seconds))))
 
 
 @pytest.mark.parametrize("latency_ms", LATENCIES_MS)
@@ -164,7 +164,7 @@ def test_takeover_after_a_clean_stop_within_one_poll(latency_ms: int):
             assert now() - told <= timing.poll_seconds + 10 * ANSWER_SECONDS < 1
             assert other.manager.report()["take-overs"]["count"] == 0, "a released lease is not a take-over"
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 @pytest.mark.properties
@@ -196,7 +196,7 @@ def test_lost_answers_extend_the_lease_by_one_renewal_only(latency_ms: int, trie
 
     rng = random.Random(latency_ms)
     for _ in range(tries // 40):
-        jumpingloop.run(story(rng.uniform(0, timing.renew_seconds(seconds))))
+        jumping_loop.run(story(rng.uniform(0, timing.renew_seconds(seconds))))
 
 
 def test_takeovers_are_counted_in_duration_buckets():

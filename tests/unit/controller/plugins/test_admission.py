@@ -7,8 +7,6 @@ import sys
 import pytest
 from msgspec.structs import replace
 
-import jumpingloop
-import wheelfiles
 from controller.domain.models.service import Models
 from controller.engine import Missing
 from controller.node import Databases
@@ -16,6 +14,8 @@ from controller.plugins import wheels
 from controller.plugins.admission import Admission
 from controller.plugins.folder import Folder
 from controller.plugins.rollout import Release, Rollout, Wheel
+from fakes import jumping_loop
+from samples import wheel_files
 
 
 class Store:
@@ -37,9 +37,9 @@ class Process:
 
     def __init__(self, state_dir, *, on_trial=False, of_0_3=False, crashes=()):
         made = (
-            wheelfiles.plugin(state_dir, "a", "1", fields="Requires-Dist: Lib_A[x] >=1\n"),
-            wheelfiles.plugin(state_dir, "b", "1"),
-            *(wheelfiles.wheel(state_dir, name, "1", {}) for name in ("lib_a", "unasked")),
+            wheel_files.plugin(state_dir, "a", "1", fields="Requires-Dist: Lib_A[x] >=1\n"),
+            wheel_files.plugin(state_dir, "b", "1"),
+            *(wheel_files.wheel(state_dir, name, "1", {}) for name in ("lib_a", "unasked")),
         )
         contents = {wheel: content for path in made for wheel, content in wheels.read(path).items()}
         self.release = Release("1", tuple(contents))
@@ -88,7 +88,7 @@ def play(tmp_path, monkeypatch):
     async def run(story, options):
         await story(Process(tmp_path, **options))
 
-    return lambda story, **options: jumpingloop.run(run(story, options))
+    return lambda story, **options: jumping_loop.run(run(story, options))
 
 
 @pytest.mark.parametrize(("changed", "left"), [("a", "b"), ("lib-a", "b"), ("b", "a"), ("unasked", ""), ("new", "ab")])

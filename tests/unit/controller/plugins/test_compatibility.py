@@ -4,9 +4,9 @@ import pytest
 from packaging import tags
 
 import dbaccessor
-import wheelfiles
 from controller.plugins import compatibility, wheels
 from dbaccessor import errors
+from samples import wheel_files
 
 PROVIDED = {"urllib3": "2.8.1"}
 
@@ -15,7 +15,7 @@ PROVIDED = {"urllib3": "2.8.1"}
 def made(tmp_path):
     def make(name, version="1", *fields, **info):
         files = {f"{name}-{version}.dist-info/{file.replace('_txt', '.txt')}": text for file, text in info.items()}
-        return wheels.read(wheelfiles.wheel(tmp_path, name, version, files, "".join(f"{f}\n" for f in fields)))
+        return wheels.read(wheel_files.wheel(tmp_path, name, version, files, "".join(f"{f}\n" for f in fields)))
 
     return make
 

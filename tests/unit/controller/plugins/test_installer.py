@@ -11,8 +11,6 @@ from msgspec.structs import replace
 
 import controller
 import dbaccessor
-import jumpingloop
-import wheelfiles
 from controller.plugins import import_check, wheels
 from controller.plugins.admission import Admission
 from controller.plugins.folder import Folder
@@ -20,8 +18,10 @@ from controller.plugins.installer import Installer
 from controller.plugins.rollout import Progress, Release
 from controller.plugins.store import RolloutStore
 from controller.unit import hold
-from sqlitedatabase import SqliteDatabase
-from statuses import typed
+from fakes import jumping_loop
+from fakes.sqlite_database import SqliteDatabase
+from samples import wheel_files
+from samples.statuses import typed
 
 SCHEMAS = (Path(dbaccessor.__file__).with_name("schema"), Path(controller.__file__).parent / "schema" / "controller")
 PATCHES = [patch for folder in SCHEMAS for patch in sorted(folder.glob("*.sql"))]
@@ -64,7 +64,7 @@ class Controller:
         for n in "01":
             row = f"INSERT INTO controller_node VALUES ('{n}', '{n}', '{n}', '', 0, 0, 0)"
             await self.database.run(lambda tx, row=row: tx.execute(row))
-        new = wheels.read(wheelfiles.census(self.state_dir))
+        new = wheels.read(wheel_files.census(self.state_dir))
         await self.store.change(lambda rollout: replace(rollout, candidate=Release("a", tuple(new))), new)
 
 
@@ -86,7 +86,7 @@ def play(tmp_path, monkeypatch):
         await own.propose()
         await story(own)
 
-    return lambda story: jumpingloop.run(run(story))
+    return lambda story: jumping_loop.run(run(story))
 
 
 @pytest.mark.parametrize("gets_lease", [True, False])
@@ -130,7 +130,7 @@ def test_a_controller_that_cannot_restart_leaves_the_leases_to_one_that_is_up_to
 def test_a_trial_watches_only_the_packages_that_it_changes(play):
     async def story(own):
         assert [await own.poll() for _ in range(3)] == [True, False, False]
-        new = wheels.read(wheelfiles.plugin(own.state_dir, "other", "1"))
+        new = wheels.read(wheel_files.plugin(own.state_dir, "other", "1"))
         await own.store.change(lambda r: replace(r, candidate=Release("b", (*r.installed.wheels, *new))), new)
         watched = set()
         own.health.plugin_problem = own.health.import_problem = watched.update

@@ -5,12 +5,12 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-import wheelfiles
 from controller.plugins import wheels
 from controller.plugins.folder import Folder
 from controller.plugins.rollout import Release, Rollout
 from controller.plugins.service import Packages
 from dbaccessor import errors
+from samples import wheel_files
 
 
 class Store:
@@ -37,22 +37,22 @@ class Store:
     ],
 )
 def test_install_refuses_a_version_that_cannot_work(tmp_path, fields, reason):
-    packages = Packages(Store(wheelfiles.census(tmp_path)), Folder(tmp_path))
+    packages = Packages(Store(wheel_files.census(tmp_path)), Folder(tmp_path))
 
     with pytest.raises(errors.Refused, match=reason):
-        asyncio.run(packages.install("new", str(wheelfiles.wheel(tmp_path, "census", "2", {}, fields))))
+        asyncio.run(packages.install("new", str(wheel_files.wheel(tmp_path, "census", "2", {}, fields))))
 
 
 def test_unfit_installed_wheel_does_not_block_another_install(tmp_path):
-    packages = Packages(Store(wheelfiles.wheel(tmp_path, "old", "1", {}, "Requires-Dist: absent\n")), Folder(tmp_path))
+    packages = Packages(Store(wheel_files.wheel(tmp_path, "old", "1", {}, "Requires-Dist: absent\n")), Folder(tmp_path))
 
-    rollout = asyncio.run(packages.install("new", str(wheelfiles.census(tmp_path))))
+    rollout = asyncio.run(packages.install("new", str(wheel_files.census(tmp_path))))
 
     assert str(rollout.candidate) == "census 1, old 1"
 
 
 def test_a_removal_counts_at_once(tmp_path):
-    packages = Packages(Store(wheelfiles.census(tmp_path)), Folder(tmp_path))
+    packages = Packages(Store(wheel_files.census(tmp_path)), Folder(tmp_path))
 
     rollout = asyncio.run(packages.remove("new", ["census"]))
 
@@ -60,7 +60,7 @@ def test_a_removal_counts_at_once(tmp_path):
 
 
 def test_install_switches_only_its_own_wheels_on(tmp_path):
-    again, other = wheelfiles.census(tmp_path), wheelfiles.wheel(tmp_path, "other", "1", {})
+    again, other = wheel_files.census(tmp_path), wheel_files.wheel(tmp_path, "other", "1", {})
     store = Store(again, other)
     store.rollout = replace(store.rollout, crashes={wheel.sha256: (1, 2, 3) for wheel in store.contents})
 

@@ -6,16 +6,16 @@ import zipfile
 
 import pytest
 
-import wheelfiles
 from controller.plugins import import_check, wheels
 from dbaccessor import errors
+from samples import wheel_files
 
 
 @pytest.fixture
 def dist(tmp_path):
     (tmp_path / "dist").mkdir()
-    wheelfiles.census(tmp_path / "dist")
-    wheelfiles.wheel(tmp_path / "dist", "My_Lib", "2", {"my_lib.py": ""}).rename(tmp_path / "dist" / "LIB.WHL")
+    wheel_files.census(tmp_path / "dist")
+    wheel_files.wheel(tmp_path / "dist", "My_Lib", "2", {"my_lib.py": ""}).rename(tmp_path / "dist" / "LIB.WHL")
     for other in ("README", "._LIB.WHL"):
         (tmp_path / "dist" / other).write_text("no wheel")
     return tmp_path / "dist"
@@ -39,7 +39,7 @@ def test_read_finds_the_wheels_in_an_archive(dist, tmp_path, form):
     ],
 )
 def test_read_refuses_with_the_cause(dist, tmp_path, name, cause):
-    (tmp_path / "torn").write_bytes(wheelfiles.census(dist, "2").read_bytes()[:300])
+    (tmp_path / "torn").write_bytes(wheel_files.census(dist, "2").read_bytes()[:300])
     shutil.make_archive(str(tmp_path / "twice"), "zip", dist)
 
     with pytest.raises(errors.Refused, match=cause):
@@ -47,7 +47,7 @@ def test_read_refuses_with_the_cause(dist, tmp_path, name, cause):
 
 
 def test_sizes_are_limited_packed_and_unpacked(tmp_path, monkeypatch):
-    large = wheelfiles.wheel(tmp_path, "a", "1", {"a.py": "#" * 100_000})
+    large = wheel_files.wheel(tmp_path, "a", "1", {"a.py": "#" * 100_000})
     monkeypatch.setattr(wheels, "MAX_UNPACKED_BYTES", 50_000)
     monkeypatch.setattr(wheels, "MAX_BYTES", 100)
 
@@ -60,13 +60,13 @@ def test_sizes_are_limited_packed_and_unpacked(tmp_path, monkeypatch):
 def test_unpack_keeps_to_its_folder_and_moves_purelib_up(tmp_path):
     files = {"../up.py": "", "a-1.data/purelib/b.py": "", "a-1.data/scripts/run": ""}
 
-    wheels.unpack([wheelfiles.wheel(tmp_path, "a", "1", files).read_bytes()], tmp_path / "out")
+    wheels.unpack([wheel_files.wheel(tmp_path, "a", "1", files).read_bytes()], tmp_path / "out")
 
     assert {path.name for path in (tmp_path / "out").iterdir()} == {"a-1.dist-info", "up.py", "b.py"}
 
 
 def test_unpack_keeps_executable_bits_and_drops_setuid(tmp_path):
-    made = wheelfiles.wheel(tmp_path, "a", "1", {"a.py": ""})
+    made = wheel_files.wheel(tmp_path, "a", "1", {"a.py": ""})
     with zipfile.ZipFile(made, "a") as packed:
         tool = zipfile.ZipInfo("tool")
         tool.external_attr = 0o106777 << 16
@@ -87,7 +87,7 @@ def test_unpack_keeps_executable_bits_and_drops_setuid(tmp_path):
     ],
 )
 def test_the_import_check_refuses_with_the_cause(tmp_path, statement, cause):
-    made = wheelfiles.census(tmp_path, at_import=statement) if statement else wheelfiles.wheel(tmp_path, "a", "1", {})
+    made = wheel_files.census(tmp_path, at_import=statement) if statement else wheel_files.wheel(tmp_path, "a", "1", {})
     wheels.unpack([made.read_bytes()], tmp_path / "out")
 
     with pytest.raises(errors.Refused, match=cause):
@@ -95,8 +95,8 @@ def test_the_import_check_refuses_with_the_cause(tmp_path, statement, cause):
 
 
 def test_the_import_check_ignores_a_plugin_that_fails_already(tmp_path):
-    broken = wheelfiles.census(tmp_path, at_import="raise OSError(__file__)").read_bytes()
+    broken = wheel_files.census(tmp_path, at_import="raise OSError(__file__)").read_bytes()
     wheels.unpack([broken], tmp_path / "running")
-    wheels.unpack([broken, wheelfiles.plugin(tmp_path, "other", "1").read_bytes()], tmp_path / "new")
+    wheels.unpack([broken, wheel_files.plugin(tmp_path, "other", "1").read_bytes()], tmp_path / "new")
 
     asyncio.run(import_check.check(tmp_path / "new", tmp_path / "running", needs_plugins=True))

@@ -11,12 +11,12 @@ from pathlib import Path
 
 import pytest
 
-import jobfiles
 from controller.jobs import messages
 from controller.jobs.messages import Order
 from controller.scheduler import broker
 from controller.scheduler.cache import Cache
 from controller.scheduler.launcher import Launcher
+from samples import job_files
 
 # Notes the ids of the supervisor, of the job's process, of a child, and of a child that has left the process group.
 SPREADS = """
@@ -33,7 +33,7 @@ def launcher():
     async def nothing():
         return []
 
-    with jobfiles.open_folder() as root:
+    with job_files.open_folder() as root:
         made = Launcher(Cache(root / "cache"), None)
         asyncio.run(made.cache.fill("empty", nothing))
         yield made
@@ -49,7 +49,7 @@ class Trial:
 
     def run(self, body, meanwhile=None, *, head="def", **order):
         """`meanwhile` is called, and may block the event loop, when the job has noted its processes."""
-        (self.folder / "work.py").write_text(f"{jobfiles.HEAD}@job\n{head} work(run):\n    {body.strip()}\n")
+        (self.folder / "work.py").write_text(f"{job_files.HEAD}@job\n{head} work(run):\n    {body.strip()}\n")
         settings = {"pids": str(self.folder / "pids"), **order.pop("settings", {})}
         order = Order(str(self.folder), {"work": "work:work"}, "work", settings, **order)
 
@@ -71,14 +71,14 @@ class Trial:
 
     def assert_gone_in_time(self, pids):
         """Block the event loop, as a controllerd that hangs does."""
-        while any(map(jobfiles.is_alive, pids)):
+        while any(map(job_files.is_alive, pids)):
             assert time.monotonic() < self.deadline + 2, "a process has outlived the lease"
             time.sleep(0.01)
 
 
 @pytest.fixture
 def trial(launcher):
-    with jobfiles.open_folder() as folder:
+    with job_files.open_folder() as folder:
         yield Trial(launcher, folder)
 
 
@@ -125,7 +125,7 @@ def test_job_has_no_privileges_and_nothing_of_controllerds_environment(trial, mo
 
 def test_processes_that_a_job_leaves_behind_are_gone_when_the_run_ends(trial):
     assert trial.run(SPREADS).error is None
-    assert not any(map(jobfiles.is_alive, trial.pids()))
+    assert not any(map(job_files.is_alive, trial.pids()))
 
 
 def test_job_is_killed_at_the_deadline_while_controllerd_hangs(trial):
@@ -146,7 +146,7 @@ def test_job_is_killed_at_the_deadline_while_its_supervisor_hangs_too(trial):
         try:
             trial.assert_gone_in_time(in_reach)
         finally:  # A stopped process never ends by itself.
-            for pid in filter(jobfiles.is_alive, in_reach):
+            for pid in filter(job_files.is_alive, in_reach):
                 os.kill(pid, signal.SIGKILL)
 
     assert trial.run(SPREADS + "    time.sleep(60)", hang).was_stopped
@@ -165,14 +165,14 @@ def test_stop_lets_the_job_clean_up_and_ends_its_threads(trial, head, wait):
 
     ending = trial.run(body, lambda: setattr(trial, "stops", True), head=head)
 
-    assert ending.was_stopped and not jobfiles.is_alive(*trial.pids())
+    assert ending.was_stopped and not job_files.is_alive(*trial.pids())
 
 
 def test_job_that_ignores_sigterm_is_killed_after_its_timeout(trial):
     ending = trial.run(SPREADS + "    time.sleep(60)", timeout_seconds=1.5)
 
     assert ending == messages.Ending("it has not ended within its timeout of 1.5 s")
-    assert not any(map(jobfiles.is_alive, trial.pids()))
+    assert not any(map(job_files.is_alive, trial.pids()))
 
 
 def test_leak_in_a_child_ends_the_job(trial):

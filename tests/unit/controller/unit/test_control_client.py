@@ -15,7 +15,7 @@ from controller.hactl.app import app
 from controller.hactl.verbs import sql
 from controller.unit import control_client, unix_http
 from dbaccessor import errors
-from rawsocket import TORN, Request, answer, rawsocket
+from fakes.raw_socket import TORN, Request, answer, raw_socket
 
 DOUBT = "outcome unknown, check before you retry"
 NOT_READY = answer({"error": "NotReady", "reason": "no leader"}, 503)
@@ -48,7 +48,7 @@ def hactl(state_dir: Path, *words: str) -> Result:
 def test_indefinite_request_is_retried_unchanged(state_dir: Path, first: bytes, between: tuple[bytes, ...]):
     answers = iter((first, *between, ADDED))
 
-    with rawsocket(state_dir / unix_http.CONTROL, lambda _: next(answers)) as asked:
+    with raw_socket(state_dir / unix_http.CONTROL, lambda _: next(answers)) as asked:
         done = hactl(state_dir, "add-machine", "-n", "3")
 
     assert (done.exit_code, done.stderr) == (0, "")
@@ -60,12 +60,12 @@ def test_indefinite_request_is_retried_unchanged(state_dir: Path, first: bytes, 
 def test_request_is_retried_after_controllerd_restarts(state_dir: Path):
     path = state_dir / unix_http.CONTROL
     found: list[Result] = []
-    with rawsocket(path, lambda _: TORN) as killed:
+    with raw_socket(path, lambda _: TORN) as killed:
         thread = threading.Thread(target=lambda: found.append(hactl(state_dir, "add-model", "staging")))
         thread.start()
         while not killed:
             thread.join(0.01)
-    with rawsocket(path, lambda a: answer({"life": "alive", "owner": "", "created": "", **a.body})) as back:
+    with raw_socket(path, lambda a: answer({"life": "alive", "owner": "", "created": "", **a.body})) as back:
         thread.join()
 
     assert found[0].exit_code == 0, found[0].output
@@ -82,7 +82,7 @@ def test_unresolved_indefinite_prints_outcome_unknown(
     monkeypatch.setattr(control_client, "_BACK_SECONDS", 0.05)
     answers = iter([TORN])
 
-    with rawsocket(state_dir / unix_http.CONTROL, lambda a: models(a) or next(answers, rest)) as asked:
+    with raw_socket(state_dir / unix_http.CONTROL, lambda a: models(a) or next(answers, rest)) as asked:
         done = hactl(state_dir, *words)
 
     assert done.exit_code == 1
@@ -94,7 +94,7 @@ def test_unresolved_indefinite_prints_outcome_unknown(
 def test_no_quorum_prints_the_remedy_and_stops_retrying(state_dir: Path):
     answers = iter([NO_QUORUM, INDEFINITE, NO_QUORUM])
 
-    with rawsocket(state_dir / unix_http.CONTROL, lambda _: next(answers)):
+    with raw_socket(state_dir / unix_http.CONTROL, lambda _: next(answers)):
         done = [hactl(state_dir, "add-machine") for _ in range(2)]
 
     assert [(d.exit_code, d.stderr) for d in done] == [
@@ -106,7 +106,7 @@ def test_no_quorum_prints_the_remedy_and_stops_retrying(state_dir: Path):
 def test_refused_after_a_torn_answer_prints_outcome_unknown(state_dir: Path):
     answers = iter([TORN, answer({"error": "Refused", "reason": "there is no such model"}, 400)])
 
-    with rawsocket(state_dir / unix_http.CONTROL, lambda _: next(answers)):
+    with raw_socket(state_dir / unix_http.CONTROL, lambda _: next(answers)):
         done = hactl(state_dir, "add-machine")
 
     assert done.exit_code == 1
@@ -148,7 +148,7 @@ def test_destroy_model_succeeds_if_the_retry_finds_no_model(
 ):
     answers = iter([answer({"models": [STAGING]}), first, NO_MODEL, answer({"models": []})])
 
-    with rawsocket(state_dir / unix_http.CONTROL, lambda _: next(answers)) as asked:
+    with raw_socket(state_dir / unix_http.CONTROL, lambda _: next(answers)) as asked:
         done = hactl(state_dir, "destroy-model", "--yes", *words, "staging")
 
     assert (done.exit_code, done.output) == (0, f"model staging {now}\n")
@@ -156,7 +156,7 @@ def test_destroy_model_succeeds_if_the_retry_finds_no_model(
 
 
 def test_destroy_model_fails_for_a_missing_model(state_dir: Path):
-    with rawsocket(state_dir / unix_http.CONTROL, lambda a: models(a) or NO_MODEL) as asked:
+    with raw_socket(state_dir / unix_http.CONTROL, lambda a: models(a) or NO_MODEL) as asked:
         done = [hactl(state_dir, "destroy-model", "--yes", name) for name in ("staging", "unknown")]
 
     assert [(d.exit_code, d.stderr) for d in done] == [
@@ -169,7 +169,7 @@ def test_destroy_model_fails_for_a_missing_model(state_dir: Path):
 def test_destroy_model_reports_a_refusal_of_the_retry(state_dir: Path):
     answers = iter([TORN, answer({"error": "Refused", "reason": "it must stay"}, 400)])
 
-    with rawsocket(state_dir / unix_http.CONTROL, lambda a: models(a) or next(answers)):
+    with raw_socket(state_dir / unix_http.CONTROL, lambda a: models(a) or next(answers)):
         done = hactl(state_dir, "destroy-model", "--yes", "staging")
 
     assert done.exit_code == 1
@@ -178,7 +178,7 @@ def test_destroy_model_reports_a_refusal_of_the_retry(state_dir: Path):
 
 @pytest.mark.parametrize("verb", ["engine", "leases", "models"])
 def test_answer_of_another_version_is_reported_as_unexpected(state_dir: Path, verb: str):
-    with rawsocket(state_dir / unix_http.CONTROL, lambda _: answer([])):
+    with raw_socket(state_dir / unix_http.CONTROL, lambda _: answer([])):
         done = hactl(state_dir, verb)
 
     assert (done.exit_code, "unexpected answer" in done.stderr) == (1, True)
@@ -201,7 +201,7 @@ def write(state_dir: Path) -> Result:
 
 
 def test_sql_write_with_a_torn_answer_is_indefinite_without_retry(state_dir: Path):
-    with rawsocket(state_dir / unix_http.CONTROL, lambda asked: tried(asked) or TORN) as asked:
+    with raw_socket(state_dir / unix_http.CONTROL, lambda asked: tried(asked) or TORN) as asked:
         done = write(state_dir)
 
     assert done.exit_code == 1
@@ -219,7 +219,7 @@ def test_sql_write_that_times_out_is_indefinite(state_dir: Path, monkeypatch: py
             over.wait(30)
         return known or TORN
 
-    with rawsocket(state_dir / unix_http.CONTROL, answers):
+    with raw_socket(state_dir / unix_http.CONTROL, answers):
         done = write(state_dir)
         over.set()
 
@@ -241,7 +241,7 @@ def test_sql_write_interrupted_by_ctrl_c_is_indefinite(state_dir: Path, monkeypa
 
 
 def test_dry_run_and_read_are_never_indefinite(state_dir: Path):
-    with rawsocket(state_dir / unix_http.CONTROL, lambda _: TORN) as asked:
+    with raw_socket(state_dir / unix_http.CONTROL, lambda _: TORN) as asked:
         found = [write(state_dir), hactl(state_dir, "sql", "SELECT 1")]
 
     assert [done.exit_code for done in found] == [5, 5]

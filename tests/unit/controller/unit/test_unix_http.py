@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from controller.unit import unix_http
-from rawsocket import rawsocket
+from fakes.raw_socket import raw_socket
 
 
 @pytest.fixture
@@ -65,7 +65,7 @@ def test_missing_socket_raises_no_socket(path: Path):
 
 @pytest.mark.parametrize("said", [b"", b"HTTP/1.1 2", b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf"])
 def test_torn_response_raises_connection_lost(path: Path, said: bytes):
-    with rawsocket(path, lambda _: said), pytest.raises(unix_http.ConnectionLost) as told:
+    with raw_socket(path, lambda _: said), pytest.raises(unix_http.ConnectionLost) as told:
         unix_http.request(path, "POST", "/machines/add", b"{}")
 
     assert told.value.sent

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-import awkwardcontent
 from dbaccessor.backup import archive, checking, restoring, sqlite_files
 from dbaccessor.backup.archive import BadArchive, Entry, Manifest
 from dbaccessor.backup.recover import force_new_cluster
 from dbaccessor.epoch import Epoch
+from samples import awkward_content
 
 
 def pack(path: Path, databases: dict[str, Path]) -> Path:
@@ -40,21 +40,21 @@ def restore(backup: Path) -> restoring.Restored:
 
 
 def test_no_content_fails_the_check_or_the_restore(tmp_path: Path):
-    scripts = {name.replace(" ", "-"): script for name, script in awkwardcontent.SOUND.items()}
-    backup = pack(tmp_path / "a.tar", {n: awkwardcontent.write(tmp_path / n, script) for n, script in scripts.items()})
+    scripts = {name.replace(" ", "-"): script for name, script in awkward_content.SOUND.items()}
+    backup = pack(tmp_path / "a.tar", {n: awkward_content.write(tmp_path / n, script) for n, script in scripts.items()})
 
     checking.check(backup)
 
     assert {name: tables["t"] for name, tables in restore(backup).rows.items()} == dict.fromkeys(scripts, 1)
 
 
-@pytest.mark.parametrize("damage", awkwardcontent.DAMAGES)
+@pytest.mark.parametrize("damage", awkward_content.DAMAGES)
 @pytest.mark.parametrize("is_wheel", [False, True])
 def test_damaged_page_fails_the_check_and_the_restore(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, damage: str, is_wheel: bool
 ):
     monkeypatch.setattr(archive, "_HAS_ENGINE", is_wheel)
-    backup = pack(tmp_path / "a.tar", {"bad": awkwardcontent.write_damaged(tmp_path / "bad", damage)})
+    backup = pack(tmp_path / "a.tar", {"bad": awkward_content.write_damaged(tmp_path / "bad", damage)})
 
     for step in (checking.check, restore):
         with pytest.raises(BadArchive, match="the database bad"):
@@ -62,7 +62,7 @@ def test_damaged_page_fails_the_check_and_the_restore(
 
 
 def test_changed_value_fails_the_check_and_the_restore(tmp_path: Path):
-    source = awkwardcontent.write(tmp_path / "main", "CREATE TABLE t AS SELECT 'right' || ' value' AS a")
+    source = awkward_content.write(tmp_path / "main", "CREATE TABLE t AS SELECT 'right' || ' value' AS a")
     backup = pack(tmp_path / "a.tar", {"main": source})
     backup.write_bytes(backup.read_bytes().replace(b"right value", b"wrong value"))
 
@@ -90,7 +90,7 @@ def test_sound_pages_that_cannot_be_restored_fail_the_check(tmp_path: Path, name
 
 
 def test_check_database_leaves_the_file_unchanged(tmp_path: Path):
-    before = awkwardcontent.write_damaged(tmp_path / "sound", None).read_bytes()
+    before = awkward_content.write_damaged(tmp_path / "sound", None).read_bytes()
 
     archive.check_database("sound", tmp_path / "sound")
 

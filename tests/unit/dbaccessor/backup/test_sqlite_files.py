@@ -5,12 +5,12 @@ import sqlite3
 
 import pytest
 
-import awkwardcontent
 from dbaccessor import errors
 from dbaccessor.backup import archive, checking, sqlite_files
 from dbaccessor.dqlite.workarounds import size_limit
 from dbaccessor.epoch import Epoch
 from dbaccessor.sql import column_types
+from samples import awkward_content
 
 MANIFEST = archive.Manifest(
     made="", version="0", dqlite_version="", controller_id="0", cluster_uuid="c", epoch=Epoch(0, "")
@@ -128,7 +128,7 @@ def test_restore_rewrites_a_large_database_only_if_that_gains_room(
     tmp_path, monkeypatch, deleted, is_full, is_rewritten
 ):
     script = f"""CREATE TABLE t AS SELECT zeroblob(390) FROM json_each('{[0] * 2000}'); DELETE FROM t WHERE {deleted}"""
-    size = (path := awkwardcontent.write(tmp_path / "main", script)).stat().st_size
+    size = (path := awkward_content.write(tmp_path / "main", script)).stat().st_size
     monkeypatch.setattr(sqlite_files, "_LARGE_BYTES", size)
     monkeypatch.setattr(size_limit, "MAX_BYTES", size if is_full else 2 * size)
 
@@ -146,9 +146,9 @@ def test_import_names_this_sqlite_if_it_cannot_parse_the_schema(tmp_path):
 
 
 def test_import_refuses_a_damaged_page(tmp_path):
-    source = awkwardcontent.write(tmp_path / "plain", "CREATE TABLE t AS SELECT zeroblob(9000)")
+    source = awkward_content.write(tmp_path / "plain", "CREATE TABLE t AS SELECT zeroblob(9000)")
     with source.open("r+b") as file:
-        file.seek(awkwardcontent.PAGE)
+        file.seek(awkward_content.PAGE)
         file.write(b"\xff")
 
     with pytest.raises(errors.Refused, match="cannot be imported.*malformed"):

@@ -14,7 +14,7 @@ from dbaccessor.backup import log_content, streaming
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.network.dial import DialError
 from dbaccessor.state.identity import Epoch
-from fakenode import FakeNode, healthy_leader
+from fakes.fake_node import FakeNode, healthy_leader
 
 MANIFEST = Manifest(
     made="t", version="1", dqlite_version="1.18", controller_id="0", cluster_uuid="u", epoch=Epoch(1, "a")

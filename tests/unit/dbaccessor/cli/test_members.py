@@ -10,7 +10,7 @@ from dbaccessor import ownconf
 from dbaccessor.cli import entry_point
 from dbaccessor.standalone import settings
 from dbaccessor.standalone.process import member_conf
-from situations import NAMED
+from samples.situations import NAMED
 
 
 @pytest.mark.parametrize(

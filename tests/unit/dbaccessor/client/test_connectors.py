@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-import jumpingloop
 from dbaccessor import errors, timing
 from dbaccessor.client.connectors import MemberConnector, OutsideConnector
 from dbaccessor.dqlite.local_node import Probe
@@ -16,6 +15,7 @@ from dbaccessor.network import handshake
 from dbaccessor.network.dial import AddressBook, Caller, Conversation, Dialer, DialError
 from dbaccessor.network.handshake import Answer
 from dbaccessor.state.identity import Epoch
+from fakes import jumping_loop
 
 
 class Questions:
@@ -59,7 +59,7 @@ def test_concurrent_leader_searches_share_requests_and_back_off(monkeypatch: pyt
         ends = await asyncio.gather(*searches, return_exceptions=True)
         assert [type(end) for end in ends] == [asyncio.CancelledError, *[errors.NotReady] * 49]
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
     assert questions.most_at_once == 1
     assert questions.count <= 300
 
@@ -102,7 +102,7 @@ def test_search_returns_the_first_answer_of_own_node_or_peer(
         async with asyncio.timeout(2):
             assert set(await asyncio.gather(*searches)) == {"controller-1-1"}
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_search_abandons_an_unreachable_leader_once_another_leads(monkeypatch: pytest.MonkeyPatch):
@@ -124,7 +124,7 @@ def test_search_abandons_an_unreachable_leader_once_another_leads(monkeypatch: p
         async with asyncio.timeout(4):
             assert await search == "a connection to controller-2-2"  # type: ignore[comparison-overlap]
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_failed_search_raises_not_ready_with_the_dial_error(monkeypatch: pytest.MonkeyPatch):
@@ -136,7 +136,7 @@ def test_failed_search_raises_not_ready_with_the_dial_error(monkeypatch: pytest.
             await member(OwnNode()).to_leader(deadline=soon(0.1))
 
     monkeypatch.setattr(Conversation, "ask", nobody)
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_error_in_the_address_callback_is_raised_at_once():
@@ -185,7 +185,7 @@ def test_connector_follows_only_the_first_of_two_rival_epochs(monkeypatch: pytes
         assert await found({"127.0.0.2": Epoch(3, "bb")}) == "node-2"
 
     monkeypatch.setattr(Conversation, "ask", ask)
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 class Peer:
@@ -296,4 +296,4 @@ def test_the_deadline_does_not_hide_why_the_same_leader_refused(last_leader, rea
         with pytest.raises(errors.NotReady, match=reason):
             await connector.to_leader(deadline=deadline)
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())

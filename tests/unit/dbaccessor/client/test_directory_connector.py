@@ -8,7 +8,7 @@ from dbaccessor.epoch import Epoch
 from dbaccessor.network.handshake import Answer
 from dbaccessor.state.identity import Tentative
 from dbaccessor.state.store import Store
-from situations import ME
+from samples.situations import ME
 
 OWN = Epoch(2, "id-own")
 

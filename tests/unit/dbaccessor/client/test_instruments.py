@@ -16,8 +16,8 @@ from dbaccessor import errors
 from dbaccessor.client import instruments
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.member.reporting.metrics import Metrics
-from fakenode import FakeNode, failure, healthy_leader
-from statuses import typed
+from fakes.fake_node import FakeNode, failure, healthy_leader
+from samples.statuses import typed
 
 PAGE = Path(__file__).parents[4] / "docs" / "reference" / "metrics.md"
 

@@ -9,7 +9,7 @@ import pytest
 from dbaccessor.dqlite import local_node
 from dbaccessor.dqlite.local_node import LocalNode, MemberFact, Probe
 from dbaccessor.dqlite.protocol.connection import Connection
-from fakenode import END, SILENCE, FakeNode, Request, failure, healthy_leader, leader
+from fakes.fake_node import END, SILENCE, FakeNode, Request, failure, healthy_leader, leader
 
 # The types of the two requests on the wire.
 LEADER, MEMBERS = 0, 16

@@ -7,7 +7,7 @@ import msgspec
 from dbaccessor.dqlite.local_node import MemberFact, Probe
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.network.handshake import Answer
-from situations import ME
+from samples.situations import ME
 
 NAMES = [f"controller-{n}-{100 + n}" for n in range(4)]
 MEMBERS = tuple(MemberFact(100 + n, name, "voter" if n else "spare") for n, name in enumerate(NAMES))

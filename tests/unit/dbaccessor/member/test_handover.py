@@ -6,11 +6,11 @@ import asyncio
 from types import SimpleNamespace
 from typing import Any, cast
 
-import jumpingloop
 from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.member import commands
 from dbaccessor.network.dial import DialError
 from dbaccessor.network.handshake import MembershipRequest, Outcome
+from fakes import jumping_loop
 
 MEMBERS = (
     Member(1, "controller-0-1", Role.VOTER),
@@ -77,7 +77,7 @@ def test_request_removal_retries_until_a_leader_removes_the_node():
     view = SimpleNamespace(removed=False, leader="", members=())
     dialer: Any = SimpleNamespace(membership=membership)
 
-    outcome = jumpingloop.run(
+    outcome = jumping_loop.run(
         commands.request_removal(dialer, lambda: view, cast(Any, me), cast(Any, SimpleNamespace(probe=probe)))
     )
 
@@ -93,6 +93,6 @@ def test_request_removal_refuses_the_last_member():
     local = cast(Any, SimpleNamespace(probe=probe))
     view = SimpleNamespace(removed=False, leader="controller-0-1", members=MEMBERS[:1])
 
-    outcome = jumpingloop.run(commands.request_removal(None, lambda: view, me, local))
+    outcome = jumping_loop.run(commands.request_removal(None, lambda: view, me, local))
 
     assert outcome == Outcome(False, "this is the last controller")

@@ -9,7 +9,7 @@ from typing import Any, cast
 from dbaccessor.member import node_rows
 from dbaccessor.member.node_rows import NodeRow
 from dbaccessor.state.identity import Epoch, Identity, Known
-from sqlitedatabase import SqliteDatabase
+from fakes.sqlite_database import SqliteDatabase
 
 LEFT = Known("2", "controller-2-102", "10.0.0.12", dropped=True)
 

@@ -12,7 +12,7 @@ import pytest
 from dbaccessor.dqlite.raft import file_format
 from dbaccessor.dqlite.raft.disk_log import LastEntry
 from dbaccessor.member.raft_log_end import UNKNOWN, End, LogEnd
-from situations import E2, ME
+from samples.situations import E2, ME
 
 
 def segment(directory: Path, *terms: int) -> Path:

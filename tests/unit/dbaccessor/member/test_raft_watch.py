@@ -7,16 +7,16 @@ import itertools
 
 import pytest
 
-import rafttalk
 from dbaccessor import timing
 from dbaccessor.dqlite.local_node import MemberFact, Probe
 from dbaccessor.dqlite.raft.following import Following
 from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES_RESULT, Message
 from dbaccessor.member.raft_watch import NOT_INSTALLED, REFUSING, STOPPED, RaftWatch
 from dbaccessor.network.raft_terms import Listener, Terms
+from samples import raft_messages
 
 LEADER = MemberFact(8, "leader", "voter")
-SNAPSHOT = rafttalk.install_snapshot(3, b"", b"x" * 8)  # It ends at index 10.
+SNAPSHOT = raft_messages.install_snapshot(3, b"", b"x" * 8)  # It ends at index 10.
 
 
 class Follower:
@@ -33,7 +33,7 @@ class Follower:
         self.terms = Terms(7)
         self.terms.following = Following(lambda: self.now)
         self.hear = Listener(self.terms, LEADER.dqlite_id)
-        self.hear(memoryview(rafttalk.opening(LEADER.dqlite_id)))
+        self.hear(memoryview(raft_messages.opening(LEADER.dqlite_id)))
         self.answer: tuple[int, int] | None = (0, 20)
         self.has_stopped = self.is_busy = False
 
@@ -48,7 +48,7 @@ class Follower:
         async def play() -> None:
             for _ in range(10 * seconds):
                 self.now += 0.1
-                self.hear(memoryview(rafttalk.append_entries(3, after=20)))
+                self.hear(memoryview(raft_messages.append_entries(3, after=20)))
                 if self.answer is not None and not self.has_stopped and not self.is_busy:
                     self.say(*self.answer)
                 named = LEADER.name if self.role == "voter" and not self.has_stopped else ""
@@ -113,7 +113,7 @@ def test_slow_install_of_a_snapshot_is_a_fault_only_if_it_fails(outcome: tuple[i
 
 def test_late_refusal_of_a_heartbeat_at_the_snapshots_index_is_no_failed_install():
     node = Follower("stand-by")
-    node.hear(memoryview(rafttalk.heartbeat(3) + SNAPSHOT))
+    node.hear(memoryview(raft_messages.heartbeat(3) + SNAPSHOT))
 
     node.say(10, 0)
 

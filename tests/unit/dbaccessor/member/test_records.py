@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-import jumpingloop
 from dbaccessor import errors
 from dbaccessor.client.aio import schema
 from dbaccessor.conf import ControllerConf
@@ -26,6 +25,7 @@ from dbaccessor.network.dial import AddressBook
 from dbaccessor.network.handshake import Answer
 from dbaccessor.state.identity import Epoch, Identity, Known, Members, controller_of
 from dbaccessor.state.store import Store
+from fakes import jumping_loop
 
 ME = Identity(cluster_uuid="u", controller_id="0", dqlite_id=1, epoch=Epoch(1, "a"), state="member", fingerprint="")
 
@@ -81,7 +81,7 @@ def test_too_old_schema_is_a_registry_wait_with_a_remedy(
 ):
     caplog.set_level(logging.INFO, "dbaccessor.member.records")
     watched = Watched(monkeypatch, schema.too_old(5, 3))
-    jumpingloop.run(watched.keep(60))
+    jumping_loop.run(watched.keep(60))
 
     status_record = StatusRecord(tmp_path)
     problems = Problems(None, None, None, {}, watched.records.problem)
@@ -112,7 +112,7 @@ def test_only_a_lasting_failure_to_write_the_row_is_a_problem(monkeypatch: pytes
         keeping.cancel()
         await asyncio.gather(keeping, return_exceptions=True)
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
     assert {problem for at, problem in shown if at < 5} == {""}
     assert "no leader" in dict(shown)[max(at for at, _ in shown if at < 8)]
@@ -129,7 +129,7 @@ def test_row_problem_is_cleared_without_a_leader(monkeypatch: pytest.MonkeyPatch
         watched.leader = ""
         await watched.keep(3)
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
     assert watched.records.problem == ""
 

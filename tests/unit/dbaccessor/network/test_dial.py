@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from clusters.proxy_pair import EPOCH
 from dbaccessor import timing
 from dbaccessor.client import connectors
 from dbaccessor.client.connectors import OutsideConnector
@@ -20,8 +21,7 @@ from dbaccessor.network import dial, handshake
 from dbaccessor.network.dial import AddressBook, Caller, Dialer, DialError
 from dbaccessor.network.handshake import Answer
 from dbaccessor.network.tls.tls_contexts import Keyring
-from proxypair import EPOCH
-from testauthority import TestAuthority
+from samples.certificate_authority import TestAuthority
 
 
 def dialer(port: int) -> Dialer:

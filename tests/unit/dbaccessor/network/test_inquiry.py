@@ -8,13 +8,13 @@ import threading
 import msgspec
 import pytest
 
+from clusters.proxy_pair import free_port
 from dbaccessor import timing
 from dbaccessor.network import lookup
 from dbaccessor.network.dial import AddressBook, Caller, Dialer
 from dbaccessor.network.handshake import Answer, MemberFact
 from dbaccessor.network.inquiry import Findings, Inquiry
 from dbaccessor.network.tls.tls_contexts import Keyring
-from proxypair import free_port
 
 
 @pytest.fixture(autouse=True)

@@ -11,7 +11,7 @@ from dbaccessor import timing
 from dbaccessor.network import handshake, peer_user
 from dbaccessor.network.dial import AddressBook, Caller, Dialer, DialError
 from dbaccessor.network.handshake import Answer
-from situations import E1
+from samples.situations import E1
 
 pytestmark = pytest.mark.needs("root")
 

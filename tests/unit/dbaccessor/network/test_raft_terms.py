@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dbaccessor.network.raft_terms import Listener, OwnTerms, TermReport, Terms
-from rafttalk import append_entries, append_entries_result, install_snapshot, opening, request_vote
+from samples.raft_messages import append_entries, append_entries_result, install_snapshot, opening, request_vote
 
 
 def started(stored: int | None) -> Terms:

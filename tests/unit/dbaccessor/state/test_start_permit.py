@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 
 from dbaccessor.state.start_permit import StartPermit
-from situations import ME
+from samples.situations import ME
 
 
 def polled_permit(file: Path | None, *, running: bool = False) -> StartPermit:

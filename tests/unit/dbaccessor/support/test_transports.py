@@ -7,7 +7,7 @@ from pathlib import Path
 
 from dbaccessor.network.tls.tls_contexts import Keyring
 from dbaccessor.support import transports
-from testauthority import TestAuthority
+from samples.certificate_authority import TestAuthority
 
 
 def test_a_tls_connection_that_was_closed_twice_can_be_aborted(tmp_path: Path):

@@ -18,7 +18,7 @@ from controller.api.agent.conf_file import AgentConfFile
 from controller.api.dial import Pace
 from controller.api.messages import RPCError
 from dbaccessor.epoch import Epoch
-from fakecontrollers import TAG, World, host
+from fakes.fake_controllers import TAG, World, host
 
 PACE = Pace(interval=0.02, attempt=0.3, total=5)
 PATIENCE = Timeouts(first_pause=0.01, longest_pause=0.05, refused_pause=0.2)

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-import preloaded
 from controller.api.agent import agent_conf
 from controller.api.agent.agent_conf import BadAgentConf
 from controller.api.agent.conf_file import AgentConfFile
 from controller.api.scopes import HostPort
+from system import preloaded
 
 ROOT = Path(__file__).parents[5]
 A, B = HostPort("10.0.0.1", 17070), HostPort("10.0.0.2", 17070)
@@ -143,7 +143,9 @@ def test_update_keeps_a_symlink(path: Path, tmp_path: Path):
 
 def writer(path: Path, *number: str) -> preloaded.Process:
     search = os.pathsep.join(str(ROOT / folder) for folder in ("lib", "tests/support"))
-    return preloaded.start("agentconfwriter", [str(path), *number], {**os.environ, "PYTHONPATH": search}, (0, 1, 2))
+    return preloaded.start(
+        "programs.agent_conf_writer", [str(path), *number], {**os.environ, "PYTHONPATH": search}, (0, 1, 2)
+    )
 
 
 def test_concurrent_writers_lose_no_change(path: Path):

@@ -8,10 +8,10 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
-import jumpingloop
 from controller.api import dial
 from controller.api.agent import order
 from controller.api.scopes import HostPort
+from fakes import jumping_loop
 
 
 def addresses(controller: int, count: int) -> list[HostPort]:
@@ -50,7 +50,7 @@ def test_agent_dials_spread_evenly_over_controllers():
             won[controller_of(address)] += 1
         return won
 
-    won = jumpingloop.run(all_dials())
+    won = jumping_loop.run(all_dials())
 
     assert chi_square(won) < CRITICAL, won
     # The same test finds the order out that shuffles addresses: 1/8, 2/8 and 5/8 of the dials.

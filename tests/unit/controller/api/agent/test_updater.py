@@ -12,7 +12,6 @@ from typing import Any
 
 import pytest
 
-import jumpingloop
 from controller.api import messages
 from controller.api.agent import agent_conf, updater
 from controller.api.agent.agent_conf import AgentConf, BadAgentConf
@@ -22,7 +21,8 @@ from controller.api.agent.updater import Updater
 from controller.api.dial import DialError, Pace
 from controller.api.interfaces import Interface
 from controller.api.scopes import HostPort
-from fakecontrollers import World, host
+from fakes import jumping_loop
+from fakes.fake_controllers import World, host
 
 PACE = Pace(interval=0.02, attempt=0.2, total=5)
 PATIENCE = Timeouts(first_pause=0.01, longest_pause=0.05, refused_pause=0.2)
@@ -220,7 +220,7 @@ def test_slow_failure_is_also_followed_by_a_pause(tmp_path: Path, monkeypatch: p
 
     monkeypatch.setattr(updater, "_AGAIN_SECONDS", 0.5)
     monkeypatch.setattr(Updater, "_take_addresses", fail_slowly)
-    jumpingloop.run(follow())
+    jumping_loop.run(follow())
     assert began == pytest.approx([began[0] + 1.5 * n for n in range(4)])
 
 

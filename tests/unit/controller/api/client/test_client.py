@@ -12,7 +12,7 @@ from pathlib import Path
 import filelock
 import pytest
 
-from apiserver import Served
+from clusters.apiserver import Served
 from controller.api import messages, passwords, registration
 from controller.api.client.client import Client, ClientError, Denied, NotNow, Unavailable, Untrusted
 from controller.api.client.entries import Account, Entry
@@ -23,8 +23,8 @@ from controller.api.messages import RPCError
 from controller.api.registration import BadRegistration, Registration
 from dbaccessor import errors
 from dbaccessor.epoch import Epoch
-from fakedomain import UUID, servers
-from testauthority import TestAuthority
+from fakes.fake_domain import UUID, servers
+from samples.certificate_authority import TestAuthority
 
 PACE = Pace(interval=2.0, attempt=3.0, total=9.0)
 

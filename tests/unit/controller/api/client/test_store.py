@@ -15,12 +15,12 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-import preloaded
 from controller.api.client import entries
 from controller.api.client.entries import Account, Content, Entry
 from controller.api.client.store import ACCOUNTS, CONTROLLERS, COOKIES, LOCK, Store, StoreError, Unknown
 from controller.api.scopes import HostPort
 from dbaccessor.epoch import Epoch
+from system import preloaded
 
 ROOT = Path(__file__).parents[5]
 UUID = "7f2e0a52-0000-4000-8000-000000000001"
@@ -272,7 +272,7 @@ def test_concurrent_writers_lose_no_entry_and_tear_no_file(tmp_path: Path, count
     environment = {**os.environ, "PYTHONPATH": search}
     waiting, go = os.pipe()
     words = [[str(store.directory), str(n)] for n in range(1, count + 1)]
-    writers = [preloaded.start("storewriter", each, environment, (waiting, 1, 2)) for each in words]
+    writers = [preloaded.start("programs.store_writer", each, environment, (waiting, 1, 2)) for each in words]
     os.close(waiting)
     try:
         os.close(go)

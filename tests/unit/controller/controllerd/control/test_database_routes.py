@@ -16,7 +16,7 @@ import pytest
 from controller.controllerd.control.database_routes import DatabaseRoutes
 from controller.unit import unix_http
 from dbaccessor import errors
-from statuses import typed
+from samples.statuses import typed
 
 
 class Leaderless:

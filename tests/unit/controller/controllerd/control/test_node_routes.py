@@ -14,7 +14,7 @@ import pytest
 from controller.controllerd.control import node_routes
 from controller.controllerd.control.node_routes import NodeRoutes
 from dbaccessor.member.reporting.charm_hooks import CharmHooks
-from statuses import typed
+from samples.statuses import typed
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ import pytest
 from controller.controllerd.control import routes
 from controller.controllerd.control.routes import Route
 from dbaccessor.support import decoding
-from statuses import typed
+from samples.statuses import typed
 
 SERVING = typed({"state": "serving"})
 LOST = typed(

@@ -10,7 +10,6 @@ from collections import Counter
 from collections.abc import AsyncIterator
 from typing import Any
 
-import jumpingloop
 from controller.controllerd.model_workers.manager import ModelWatch, ModelWorkerManager
 from controller.domain.models import store
 from controller.domain.models.listing import ModelList
@@ -18,6 +17,7 @@ from controller.domain.models.model import Model
 from controller.engine import Getter, Manifold, Manifolds, Worker, offer
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol.results import Rows
+from fakes import jumping_loop
 
 
 class FakeModels:
@@ -112,7 +112,7 @@ def test_engines_follow_the_rows_within_a_second():
             assert on.gone == ["here"]
             assert on.made == ["controller", "elsewhere", "here"]
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_models_are_listed_again_only_rarely_without_a_change():
@@ -123,7 +123,7 @@ def test_models_are_listed_again_only_rarely_without_a_change():
             await asyncio.sleep(200)
             assert on.models.lists == 2
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_machines_changed_is_set_only_for_the_changed_model():
@@ -137,7 +137,7 @@ def test_machines_changed_is_set_only_for_the_changed_model():
             assert on.watches["changed"].machines_changed.is_set()
             assert not on.watches["controller"].machines_changed.is_set()
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_engines_survive_a_database_outage_and_the_report_names_it():
@@ -154,7 +154,7 @@ def test_engines_survive_a_database_outage_and_the_report_names_it():
             assert "problem" not in on.manager.report()
             assert on.made == ["controller"]
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_broken_model_is_retried_without_affecting_others():
@@ -170,7 +170,7 @@ def test_broken_model_is_retried_without_affecting_others():
             await asyncio.sleep(1.1)
             assert "broken" in on.running()
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_model_that_returns_with_its_uuid_gets_a_new_engine():
@@ -187,7 +187,7 @@ def test_model_that_returns_with_its_uuid_gets_a_new_engine():
             await asyncio.sleep(1.1)
             assert "twice" in on.running()
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
 
 def test_manager_stop_waits_for_the_workers_of_a_stopping_engine():
@@ -225,4 +225,4 @@ def test_manager_stop_waits_for_the_workers_of_a_stopping_engine():
         assert asyncio.get_running_loop().time() - began < 10
         assert on.gone == [], "a stopping manager leaves the cleanup to another controller"
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())

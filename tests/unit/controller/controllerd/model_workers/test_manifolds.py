@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from unittest.mock import MagicMock
 
-import jumpingloop
 from controller.controllerd.model_workers import manifolds
 from controller.controllerd.model_workers.manager import ModelWatch
 from controller.domain.models.model import ALIVE, Model
+from fakes import jumping_loop
 
 
 def test_only_two_provisioners_of_a_controller_open_their_databases_at_a_time():
@@ -32,4 +32,4 @@ def test_only_two_provisioners_of_a_controller_open_their_databases_at_a_time():
         for task in running:
             task.cancel()
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())

@@ -9,13 +9,13 @@ from typing import TypeVar
 
 import pytest
 
-import jumpingloop
 from controller.domain.addresses import tables
 from controller.domain.addresses.reporter import AddressReporter
 from controller.domain.addresses.setter import AddressSetter
 from controller.domain.addresses.tables import BadSpace, Published
 from dbaccessor import errors
-from sqlitedatabase import SqliteDatabase
+from fakes import jumping_loop
+from fakes.sqlite_database import SqliteDatabase
 
 LIB = Path(__file__).parents[5] / "lib"
 PATCHES = (
@@ -52,13 +52,13 @@ class Controllers:
         )
 
     def do(self, step: Callable[[SqliteDatabase], Awaitable[_T]]) -> _T:
-        return jumpingloop.run(self.database.run(step))
+        return jumping_loop.run(self.database.run(step))
 
     def report(self, number: str, *addresses: str, port: int = 17070) -> bool:
         return self.do(lambda tx: tables.report(tx, number, addresses, port))
 
     def poll(self) -> bool:
-        return jumpingloop.run(self.setter.poll())
+        return jumping_loop.run(self.setter.poll())
 
     def published(self, audience: str) -> Published | None:
         return self.do(lambda tx: tables.published(tx, audience))
@@ -222,7 +222,7 @@ def test_setter_survives_a_database_error_and_logs_it_once(caplog: pytest.LogCap
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
     assert [r.message for r in caplog.records if "no leader" in r.message] == [
         "the lists of addresses stay as they are: no leader"
@@ -238,7 +238,7 @@ def test_fenced_setter_ends_without_publishing():
     them.database.trouble = Fenced("another holder")
 
     with pytest.raises(Fenced):
-        jumpingloop.run(them.setter.run())
+        jumping_loop.run(them.setter.run())
 
     assert them.published(tables.AGENTS) is None
 
@@ -280,4 +280,4 @@ def test_reporter_writes_changed_addresses_and_restores_deleted_rows():
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())

@@ -11,8 +11,8 @@ import pytest
 from controller.domain.addresses.controller_config import KEYS, LOCAL_PROVIDER, ControllerConfig
 from controller.domain.models import store
 from dbaccessor import errors
-from fakedomain import FakeConfig
-from sqlitedatabase import CONTROLLER, SqliteDatabase
+from fakes.fake_domain import FakeConfig
+from fakes.sqlite_database import CONTROLLER, SqliteDatabase
 
 
 @pytest.fixture(params=[lambda: ControllerConfig(SqliteDatabase(*CONTROLLER)), FakeConfig], ids=["rows", "fake"])

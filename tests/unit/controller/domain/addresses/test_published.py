@@ -6,14 +6,14 @@ import asyncio
 
 import pytest
 
-from apiserver import until
+from clusters.apiserver import until
 from controller.api.messages import RPCError
 from controller.api.scopes import HostPort
 from controller.domain.addresses import tables
 from controller.domain.addresses.published import PublishedAddresses, Watcher
 from controller.domain.addresses.tables import Published
 from dbaccessor import errors
-from sqlitedatabase import CONTROLLER, SqliteDatabase
+from fakes.sqlite_database import CONTROLLER, SqliteDatabase
 
 
 @pytest.fixture(autouse=True)

@@ -9,14 +9,14 @@ from typing import TypeVar
 
 import pytest
 
-import jumpingloop
 from controller.domain.addresses import space_updater, tables
 from controller.domain.addresses.controller_config import ControllerConfig
 from controller.domain.addresses.space_updater import SpaceKeeper
 from controller.domain.addresses.spaces import SpaceService
 from dbaccessor import errors
 from dbaccessor.conf import ControllerConf, ManagementSpace
-from sqlitedatabase import SqliteDatabase
+from fakes import jumping_loop
+from fakes.sqlite_database import SqliteDatabase
 
 LIB = Path(__file__).parents[5] / "lib"
 PATCHES = [LIB / "dbaccessor/schema/0001-controller.sql", *sorted((LIB / "controller/schema/controller").glob("*.sql"))]
@@ -46,19 +46,19 @@ class Rows:
         return self.poll()
 
     def poll(self) -> bool:
-        return jumpingloop.run(self.keeper.poll())
+        return jumping_loop.run(self.keeper.poll())
 
     def do(self, step: Callable[[SqliteDatabase], Awaitable[_T]]) -> _T:
-        return jumpingloop.run(self.database.run(step))
+        return jumping_loop.run(self.database.run(step))
 
     def shown(self) -> tuple[str, dict[str, list[str]]]:
         """The setting, and the spaces with their subnets."""
-        found = jumpingloop.run(self.spaces.all())
+        found = jumping_loop.run(self.spaces.all())
         return found.management_space, {s.name: list(s.subnets) for s in found.spaces if s.name != "alpha"}
 
     def operator_sets(self, space: str, *subnets: str) -> None:
-        jumpingloop.run(self.spaces.set(space, subnets))
-        jumpingloop.run(self.config.set({"juju-mgmt-space": space}))
+        jumping_loop.run(self.spaces.set(space, subnets))
+        jumping_loop.run(self.config.set({"juju-mgmt-space": space}))
 
 
 NOTHING: tuple[str, dict[str, list[str]]] = ("", {})
@@ -116,7 +116,7 @@ def test_keeper_restores_deleted_rows():
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())
 
     assert them.shown() == ("mgmt", {"mgmt": list(MGMT.subnets)})
 
@@ -159,11 +159,11 @@ def test_changing_the_charm_space_is_refused_with_the_juju_command():
 
     for asked, named in refused:
         with pytest.raises(errors.Refused, match="the charm's option juju-mgmt-space") as error:
-            jumpingloop.run(asked)
+            jumping_loop.run(asked)
         assert named in str(error.value)
 
     assert them.shown() == ("mgmt", {"mgmt": list(MGMT.subnets)})
-    assert jumpingloop.run(them.config.all())["local-provider"] == "", "a refused request changes no setting"
+    assert jumping_loop.run(them.config.all())["local-provider"] == "", "a refused request changes no setting"
 
 
 def test_remedy_has_a_placeholder_if_the_application_is_unknown():
@@ -172,25 +172,25 @@ def test_remedy_has_a_placeholder_if_the_application_is_unknown():
     them.configure(3, MGMT)
 
     with pytest.raises(errors.Refused, match="juju config <application> juju-mgmt-space="):
-        jumpingloop.run(them.config.set({"juju-mgmt-space": ""}))
+        jumping_loop.run(them.config.set({"juju-mgmt-space": ""}))
 
     them.application = "ctl"  # The unit was refreshed to a charm that says it.
     assert them.configure(3, MGMT)
     assert not them.poll()
     with pytest.raises(errors.Refused, match="juju config ctl juju-mgmt-space="):
-        jumpingloop.run(them.config.set({"juju-mgmt-space": ""}))
+        jumping_loop.run(them.config.set({"juju-mgmt-space": ""}))
 
 
 def test_only_the_charm_space_is_locked_until_the_option_is_unset():
     them = Rows()
     them.configure(3, MGMT)
 
-    jumpingloop.run(them.config.set({"local-provider": "http://h:1"}))
-    jumpingloop.run(them.spaces.set("wide", ("10.0.0.0/8",)))
+    jumping_loop.run(them.config.set({"local-provider": "http://h:1"}))
+    jumping_loop.run(them.spaces.set("wide", ("10.0.0.0/8",)))
     assert them.do(tables.spaces).of("10.1.0.7") == "mgmt", "the charm's subnet is narrower"
-    jumpingloop.run(them.spaces.remove("wide"))
+    jumping_loop.run(them.spaces.remove("wide"))
     with pytest.raises(errors.Refused, match="no subnet"):
-        jumpingloop.run(them.spaces.set("bad", ("10.1.0.1/24",)))
+        jumping_loop.run(them.spaces.set("bad", ("10.1.0.1/24",)))
 
     them.configure(4, None)
     them.operator_sets("mgmt", "10.1.0.0/24")
@@ -201,10 +201,10 @@ def test_charm_space_record_is_not_a_setting():
     them = Rows()
     them.configure(3, MGMT)
 
-    assert "charm-space" not in jumpingloop.run(them.config.all())
-    assert jumpingloop.run(them.spaces.all()).charm_space == "mgmt"
+    assert "charm-space" not in jumping_loop.run(them.config.all())
+    assert jumping_loop.run(them.spaces.all()).charm_space == "mgmt"
     with pytest.raises(errors.Refused, match="there is no setting"):
-        jumpingloop.run(them.config.set({"charm-space": ""}))
+        jumping_loop.run(them.config.set({"charm-space": ""}))
     assert them.do(space_updater.charm_space).space == "mgmt"
 
 
@@ -223,4 +223,4 @@ def test_keeper_waits_for_a_configuration_and_survives_errors():
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())

@@ -9,8 +9,8 @@ import pytest
 from controller.domain.machines import agent_secrets, tables
 from controller.domain.machines.agent_secrets import AgentSecrets
 from controller.domain.models.model import Model
-from fakedomain import MODEL_UUID, FakeAgents, model
-from sqlitedatabase import MODEL, SqliteDatabase
+from fakes.fake_domain import MODEL_UUID, FakeAgents, model
+from fakes.sqlite_database import MODEL, SqliteDatabase
 
 
 class Models:

@@ -6,15 +6,15 @@ import asyncio
 
 import pytest
 
-import jumpingloop
 from controller.domain.machines.compute_provisioner import ANOTHER_PROVIDER, NO_PROVIDER
 from controller.domain.machines.lifecycle import State
 from controller.domain.machines.schedule import Pace
 from controller.domain.providers.interface import NotDone, Refused, TryAgain
 from dbaccessor import errors
-from fakeprovider import FakeCloud
-from fencedsqlite import Fenced
-from provisionerworld import STRANGER, UUIDS, World, working
+from fakes import jumping_loop
+from fakes.fake_provider import FakeCloud
+from fakes.fenced_sqlite import Fenced
+from fakes.provisioner_world import STRANGER, UUIDS, World, working
 
 
 def test_machines_are_started_and_removed_ones_are_stopped():
@@ -35,7 +35,7 @@ def test_machines_are_started_and_removed_ones_are_stopped():
             assert world.cloud.ended == [UUIDS[1]]
             assert not task.done()
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_provider_calls_run_concurrently_up_to_the_limit():
@@ -48,7 +48,7 @@ def test_provider_calls_run_concurrently_up_to_the_limit():
             assert world.cloud.most_under_way == Pace().calls
             assert asyncio.get_running_loop().time() < 40 / Pace().calls + 2
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_machines_without_a_provider_stay_pending_with_a_reason():
@@ -64,7 +64,7 @@ def test_machines_without_a_provider_stay_pending_with_a_reason():
             await world.until_states("started", "started", "pending")
             assert world.reasons() == {"", "manual: waits for its agent"}
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_machine_of_another_provider_waits_for_that_provider():
@@ -92,7 +92,7 @@ def test_machine_of_another_provider_waits_for_that_provider():
             assert first.ended == [UUIDS[0]]
         assert provisioner.report()["counters"]["lost"] == 0
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 @pytest.mark.parametrize(
@@ -114,7 +114,7 @@ def test_uncertain_start_is_not_repeated_at_another_provider(trouble: TryAgain, 
             await world.until_states("started")
             assert [cloud.name for cloud in clouds if cloud.made] == [where]
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_row_without_a_provider_uses_the_current_one():
@@ -128,7 +128,7 @@ def test_row_without_a_provider_uses_the_current_one():
             await world.remove(0)
             await world.until_states("stopped")
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_try_again_is_retried_with_backoff_and_refused_is_not():
@@ -149,7 +149,7 @@ def test_try_again_is_retried_with_backoff_and_refused_is_not():
             await world.remove(1)
             await world.until_states("started", "stopped")
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_a_new_holder_counts_the_delay_from_when_it_saw_it():
@@ -165,7 +165,7 @@ def test_a_new_holder_counts_the_delay_from_when_it_saw_it():
             await world.until_states("started")
         assert 1 <= asyncio.get_running_loop().time() - begun < 1.2
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_a_stop_that_fails_is_repeated_until_it_is_done():
@@ -180,7 +180,7 @@ def test_a_stop_that_fails_is_repeated_until_it_is_done():
             await world.until_states("stopped")
             assert world.cloud.instances == {}
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_refused_start_succeeds_after_an_operator_retry():
@@ -198,7 +198,7 @@ def test_refused_start_succeeds_after_an_operator_retry():
             counters = provisioner.report()["counters"]
             assert (counters["failed-starts"], counters["started"]) == (1, 1)
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_operator_retry_skips_the_backoff():
@@ -214,7 +214,7 @@ def test_operator_retry_skips_the_backoff():
             await world.until_states("started")
             assert asyncio.get_running_loop().time() - began < Pace().again + 0.2, "the backoff is skipped"
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_report_counts_calls_and_machines():
@@ -240,7 +240,7 @@ def test_report_counts_calls_and_machines():
         assert (counters["stopped"], counters["lost"]) == (1, 0)
         assert told["machines"] == {**dict.fromkeys(State, 0), "started": 2, "stopped": 1}
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_only_the_latest_stopped_machines_keep_their_rows():
@@ -255,7 +255,7 @@ def test_only_the_latest_stopped_machines_keep_their_rows():
         (used,) = world.store.rows("SELECT numbers_used FROM machine_count")
         assert used == (12,)
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_failing_list_does_not_block_starts():
@@ -267,7 +267,7 @@ def test_failing_list_does_not_block_starts():
         async with working(provisioner):
             await world.until_states("started")
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 @pytest.mark.parametrize("trouble", [errors.NotReady("no leader"), errors.Indefinite("leadership lost")])
@@ -284,7 +284,7 @@ def test_provisioner_waits_out_a_database_outage(trouble: errors.DbAccessorError
         assert sorted(world.cloud.made) == UUIDS[:3]
         assert provisioner.report()["calls"] == 0
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_fenced_provisioner_ends_without_starting_machines():
@@ -296,7 +296,7 @@ def test_fenced_provisioner_ends_without_starting_machines():
             await world.holder(6).run()
         assert world.cloud.made == []
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_expired_lease_prevents_provider_calls():
@@ -311,7 +311,7 @@ def test_expired_lease_prevents_provider_calls():
         assert world.states() == {0: "starting"}
         assert world.cloud.made == []
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_a_machine_removed_while_it_starts_is_stopped_afterwards():
@@ -326,4 +326,4 @@ def test_a_machine_removed_while_it_starts_is_stopped_afterwards():
             assert world.cloud.instances == {}
             assert world.states() == {0: State.STOPPED}
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())

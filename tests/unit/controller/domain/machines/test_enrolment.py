@@ -7,7 +7,6 @@ import contextlib
 
 import pytest
 
-import jumpingloop
 from controller.api import passwords
 from controller.api.agent import agent_conf
 from controller.api.scopes import HostPort
@@ -18,8 +17,9 @@ from controller.domain.machines.lifecycle import Machine
 from controller.domain.providers.interface import Spec
 from dbaccessor import errors
 from dbaccessor.epoch import Epoch
-from fakeprovider import FakeCloud, FakeProvider
-from fencedsqlite import FencedStore, Store
+from fakes import jumping_loop
+from fakes.fake_provider import FakeCloud, FakeProvider
+from fakes.fenced_sqlite import FencedStore, Store
 
 UUID = "00000000-0000-4000-8000-000000000000"
 CACERT = "-----BEGIN CERTIFICATE-----\nx\n-----END CERTIFICATE-----\n"
@@ -112,7 +112,7 @@ def test_machine_gets_an_agent_conf_and_only_the_hash_stays():
         await world.work(world.holder(1), "stopped")
         assert world.kept() == {}, "the agent's secret is deleted"
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_agent_secret_stays_valid_after_a_kill_at_any_step():
@@ -145,7 +145,7 @@ def test_agent_secret_stays_valid_after_a_kill_at_any_step():
             assert at < 50
         assert at >= 4, "the kills hit several steps"
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_a_secret_that_the_agent_has_replaced_is_left_alone():
@@ -162,7 +162,7 @@ def test_a_secret_that_the_agent_has_replaced_is_left_alone():
         assert world.kept() == {"machine-0": "its own"}
         assert world.secrets() == []
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_replace_secret_voids_the_old_one_of_a_started_machine():
@@ -184,7 +184,7 @@ def test_replace_secret_voids_the_old_one_of_a_started_machine():
                 await world.apart(lambda tx, number=number: enrolment.replace_secret(tx, number, "late"))
         assert world.kept() == {}
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_no_machine_starts_until_the_draft_is_available():
@@ -201,4 +201,4 @@ def test_no_machine_starts_until_the_draft_is_available():
         world.trouble = None
         await world.work(provisioner, "started")
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())

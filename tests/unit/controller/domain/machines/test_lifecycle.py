@@ -10,7 +10,7 @@ import pytest
 from controller.domain.machines import lifecycle, tables
 from controller.domain.machines.lifecycle import BACK_OFF, Machine, NotNow, State, Want
 from dbaccessor import errors
-from fencedsqlite import FencedStore, Store
+from fakes.fenced_sqlite import FencedStore, Store
 
 UUIDS = [f"00000000-0000-4000-8000-{n:012d}" for n in range(5)]
 M = Machine(UUIDS[0], 0)

@@ -9,11 +9,11 @@ from collections import Counter
 
 import pytest
 
-import jumpingloop
 from controller.domain.machines import tables
 from controller.domain.machines.schedule import Pace
-from fencedsqlite import FencedStore
-from provisionerworld import UUIDS, World, working
+from fakes import jumping_loop
+from fakes.fenced_sqlite import FencedStore
+from fakes.provisioner_world import UUIDS, World, working
 
 
 def test_provisioner_finds_new_machines_promptly():
@@ -26,7 +26,7 @@ def test_provisioner_finds_new_machines_promptly():
             await world.until_states("started")
             assert asyncio.get_running_loop().time() - begun < Pace().again + 0.2
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_polling_backs_off_while_a_model_is_idle():
@@ -47,7 +47,7 @@ def test_polling_backs_off_while_a_model_is_idle():
             await FencedStore(world.store, world.store.fence).run(lambda tx: tables.add(tx, UUIDS[:1]))
             await world.until(lambda: world.states() == {0: "started"}, "the machine", 5)
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 @pytest.mark.parametrize(("provider", "manual"), [(True, False), (True, True), (False, True)])
@@ -68,7 +68,7 @@ def test_the_database_of_an_idle_model_with_machines_is_rarely_read(provider, ma
                 del world.cloud.instances[UUIDS[0]]
                 await world.until(lambda: world.states() == {0: "lost", 1: "started"}, "the loss", Pace().sweep + 1)
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_instance_is_stopped_when_its_row_vanishes_unannounced():
@@ -80,7 +80,7 @@ def test_instance_is_stopped_when_its_row_vanishes_unannounced():
             await FencedStore(world.store, world.store.fence).run(lambda tx: tx.execute("DELETE FROM machine"))
             await world.until(lambda: not world.cloud.instances, "the stop", Pace().idle + 1)
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_unused_model_is_polled_only_at_its_first_machine_or_sweep():
@@ -107,7 +107,7 @@ def test_unused_model_is_polled_only_at_its_first_machine_or_sweep():
                 await world.until_states("started")
 
     random.seed(1)
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_many_unused_models_ask_the_provider_at_a_few_common_moments():
@@ -125,7 +125,7 @@ def test_many_unused_models_ask_the_provider_at_a_few_common_moments():
         assert 20 < len(set(moments)) <= 41
 
     random.seed(1)
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_simultaneous_provisioners_list_at_different_times():
@@ -147,7 +147,7 @@ def test_simultaneous_provisioners_list_at_different_times():
         assert len(moments) > 100
         assert max(Counter(moments).values()) <= 4
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_late_first_turn_does_not_slow_the_sweeps():
@@ -165,4 +165,4 @@ def test_late_first_turn_does_not_slow_the_sweeps():
             world.cloud.instances.clear()
             await world.until(lambda: world.states() == {0: "lost"}, "the loss", Pace().sweep)
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())

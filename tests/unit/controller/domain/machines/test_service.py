@@ -13,7 +13,7 @@ from controller.domain.machines.service import Machines
 from controller.domain.models import store
 from controller.domain.models.service import Models
 from dbaccessor import errors
-from sqlitedatabase import CONTROLLER, MODEL, SqliteDatabase
+from fakes.sqlite_database import CONTROLLER, MODEL, SqliteDatabase
 
 UUID = "00000000-0000-4000-8000-000000000000"
 

@@ -8,10 +8,10 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-import jumpingloop
 from controller.domain.machines.schedule import Pace
-from fencedsqlite import Fenced
-from provisionerworld import STRANGER, UUIDS, World, working
+from fakes import jumping_loop
+from fakes.fenced_sqlite import Fenced
+from fakes.provisioner_world import STRANGER, UUIDS, World, working
 
 
 @contextlib.asynccontextmanager
@@ -60,7 +60,7 @@ def _steps() -> list[str]:
             await asyncio.sleep(Pace().sweep)
         judge(world)
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
     return steps
 
 
@@ -102,4 +102,4 @@ def test_next_holder_completes_work_stopped_at_any_step(at: int, wakes: bool):
         await asyncio.gather(first, return_exceptions=True)
         judge(world)
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())

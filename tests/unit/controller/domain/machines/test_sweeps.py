@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 
-import jumpingloop
 from controller.domain.machines.schedule import Pace
-from provisionerworld import STRANGER, UUIDS, World, working
+from fakes import jumping_loop
+from fakes.provisioner_world import STRANGER, UUIDS, World, working
 
 
 def test_sweep_stops_unknown_instances_of_its_own_model_only():
@@ -23,7 +23,7 @@ def test_sweep_stops_unknown_instances_of_its_own_model_only():
             assert len(world.cloud.instances) == 2
             assert not task.done()
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_new_epoch_spares_unknown_instances_for_ten_minutes():
@@ -51,7 +51,7 @@ def test_new_epoch_spares_unknown_instances_for_ten_minutes():
             await asyncio.sleep(Pace().spare - Pace().sweep)
             assert UUIDS[8] in world.cloud.instances, "a new epoch spares unknown instances again"
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_time_without_a_provider_does_not_count_towards_sparing():
@@ -68,7 +68,7 @@ def test_time_without_a_provider_does_not_count_towards_sparing():
             assert world.cloud.ended == []
             await world.until(lambda: world.cloud.ended == [STRANGER], "the time to be up")
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_sparing_ends_at_once_if_all_instances_have_rows():
@@ -81,7 +81,7 @@ def test_sparing_ends_at_once_if_all_instances_have_rows():
             world.cloud.make(STRANGER, "model")
             await world.until(lambda: world.cloud.ended == [STRANGER], "the unknown instance to stop", 2 * Pace().sweep)
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_one_sweep_stops_more_unknown_instances_than_the_call_limit():
@@ -92,7 +92,7 @@ def test_one_sweep_stops_more_unknown_instances_than_the_call_limit():
         async with working(world.holder()):
             await world.until(lambda: not world.cloud.instances, "all of them to go", Pace().sweep)
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_vanished_instance_is_lost_until_it_is_listed_again():
@@ -115,7 +115,7 @@ def test_vanished_instance_is_lost_until_it_is_listed_again():
         assert provisioner.report()["counters"]["lost"] == 1
         assert world.cloud.made == UUIDS[:2] and world.cloud.ended == []
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_machine_started_during_a_list_is_not_lost():
@@ -137,7 +137,7 @@ def test_machine_started_during_a_list_is_not_lost():
             assert provisioner.report()["counters"]["lost"] == 0
             assert world.states() == {0: "started"}
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
 
 
 def test_a_lost_machine_is_removed_like_any_other():
@@ -153,4 +153,4 @@ def test_a_lost_machine_is_removed_like_any_other():
             await world.until_states("stopped")
             assert UUIDS[0] in world.cloud.stopped
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())

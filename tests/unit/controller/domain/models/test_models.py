@@ -13,7 +13,7 @@ import pytest
 from controller.domain.models import model, service, store
 from controller.domain.models.service import Models
 from dbaccessor import errors
-from sqlitedatabase import SqliteDatabase
+from fakes.sqlite_database import SqliteDatabase
 
 SCHEMA = Path(__file__).parents[5] / "lib/controller/schema/controller"
 

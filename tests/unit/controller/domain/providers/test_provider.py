@@ -24,15 +24,15 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from localjuju.provider.cloud import Full, LaunchFailed
 from localjuju.provider.cloud_log import read
 
-import providercontract
+from contracts import provider_contract
 from controller.domain.providers import local
 from controller.domain.providers.interface import Archive, File, Gone, NotDone, Provider, Refused, Spec, TryAgain
 from controller.domain.providers.local import Endpoint, LocalProvider, parse_ca, parse_url, warning_for
-from fakeprovider import FakeCloud, FakeProvider
-from hostlesscloud import NoHosts, served
+from fakes.fake_provider import FakeCloud, FakeProvider
+from fakes.hostless_cloud import NoHosts, served
 
 
-@pytest.mark.parametrize("check", providercontract.CHECKS, ids=lambda c: c.__name__)
+@pytest.mark.parametrize("check", provider_contract.CHECKS, ids=lambda c: c.__name__)
 def test_the_provider_in_memory_keeps_the_contract(check):
     async def story() -> None:
         cloud = FakeCloud()
@@ -42,7 +42,7 @@ def test_the_provider_in_memory_keeps_the_contract(check):
     asyncio.run(story())
 
 
-@pytest.mark.parametrize("check", providercontract.CHECKS, ids=lambda c: c.__name__)
+@pytest.mark.parametrize("check", provider_contract.CHECKS, ids=lambda c: c.__name__)
 def test_the_local_provider_keeps_the_contract(tmp_path: Path, check):
     async def story() -> None:
         async with served(tmp_path / "cloud.log") as url:
@@ -57,7 +57,7 @@ def test_the_whole_spec_arrives(tmp_path: Path):
 
     async def story() -> None:
         async with served(tmp_path / "cloud.log", hosts) as url:
-            await LocalProvider(url, {"model": "m", "controller": "c"}, "me").start(providercontract.fresh(), spec)
+            await LocalProvider(url, {"model": "m", "controller": "c"}, "me").start(provider_contract.fresh(), spec)
 
     asyncio.run(story())
     assert hosts.specs == [
@@ -72,7 +72,7 @@ def test_the_whole_spec_arrives(tmp_path: Path):
 
 
 def test_full_cloud_and_failed_launch_are_retryable_and_logged(tmp_path: Path):
-    hosts, one = NoHosts(), providercontract.fresh()
+    hosts, one = NoHosts(), provider_contract.fresh()
     hosts.troubles = [Full("all places are taken"), LaunchFailed("no power"), OSError("no space left")]
 
     async def story() -> None:
@@ -94,7 +94,7 @@ def test_full_cloud_and_failed_launch_are_retryable_and_logged(tmp_path: Path):
 
 
 def test_an_instance_that_goes_down_by_itself_is_gone_for_good(tmp_path: Path):
-    hosts, one = NoHosts(), providercontract.fresh()
+    hosts, one = NoHosts(), provider_contract.fresh()
 
     async def story() -> None:
         async with served(tmp_path / "cloud.log", hosts) as url:
@@ -104,7 +104,7 @@ def test_an_instance_that_goes_down_by_itself_is_gone_for_good(tmp_path: Path):
             async with asyncio.timeout(5):
                 while await provider.list():
                     await asyncio.sleep(0.01)
-            assert (await providercontract.refusal(provider.start(one, Spec("m")))).__name__ == "Gone"
+            assert (await provider_contract.refusal(provider.start(one, Spec("m")))).__name__ == "Gone"
 
     asyncio.run(story())
     assert list(read(tmp_path / "cloud.log"))[-2]["event"] == "lost"
@@ -209,7 +209,7 @@ def test_bad_answers_map_to_provider_errors(answer: bytes, kind: type):
 
         async with await asyncio.start_server(converse, "127.0.0.1", 0) as server:
             url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-            assert await providercontract.refusal(LocalProvider(url, {}, "").list()) is kind
+            assert await provider_contract.refusal(LocalProvider(url, {}, "").list()) is kind
 
     asyncio.run(story())
 
@@ -251,7 +251,7 @@ def test_cancel_is_immediate_when_the_provider_does_not_read():
         async with await asyncio.start_server(converse, "127.0.0.1", 0, limit=1024) as server:
             url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
             spec = Spec("m", archives=(Archive("/var/lib/x", bytes(16 << 20)),))
-            asking = asyncio.create_task(LocalProvider(url, {}, "").start(providercontract.fresh(), spec))
+            asking = asyncio.create_task(LocalProvider(url, {}, "").start(provider_contract.fresh(), spec))
             await asyncio.sleep(0.2)
             asking.cancel()
             _, late = await asyncio.wait([asking], timeout=2)

@@ -17,7 +17,7 @@ from dbaccessor.network.inquiry import Inquiry
 from dbaccessor.state.identity import Epoch, Journal, Known, Members, Tentative
 from dbaccessor.state.reading import IDENTITY, JOURNAL, MEMBERS
 from dbaccessor.state.store import Store
-from situations import ME
+from samples.situations import ME
 
 
 def write_conf(state_dir: Path, **changes: object) -> None:

@@ -15,7 +15,7 @@ from dbaccessor.client.aio import batch_writer
 from dbaccessor.client.aio.batch_writer import Batch, GroupCommit
 from dbaccessor.client.aio.database import Database
 from dbaccessor.client.instruments import Namespace
-from sqlitenode import SqliteConnection, SqliteNode, Trouble
+from fakes.sqlite_node import SqliteConnection, SqliteNode, Trouble
 
 SCHEMA = (
     "CREATE TABLE lease (name TEXT NOT NULL PRIMARY KEY, holder TEXT NOT NULL CHECK (holder <> 'bad'),"

@@ -10,7 +10,7 @@ from dbaccessor import errors
 from dbaccessor.client.aio import budget
 from dbaccessor.client.aio.budget import ConnectionBudget
 from dbaccessor.client.aio.database import Database
-from fakenode import FakeNode
+from fakes.fake_node import FakeNode
 
 READ = {"sql": "SELECT n FROM t", "consistency": "leader"}
 

@@ -11,8 +11,17 @@ from dbaccessor import errors
 from dbaccessor.client.aio import voter_poll
 from dbaccessor.client.aio.confirm import Confirmer
 from dbaccessor.client.aio.database import Database, Transaction
-from fakenode import END, SILENCE, FakeNode, failure, leader, result, rows
-from fakevoters import SPARE, STANDBY, cluster_of, count_requests, hold, record_requests, reporting_leader, unconfirmed
+from fakes.fake_node import END, SILENCE, FakeNode, failure, leader, result, rows
+from fakes.fake_voters import (
+    SPARE,
+    STANDBY,
+    cluster_of,
+    count_requests,
+    hold,
+    record_requests,
+    reporting_leader,
+    unconfirmed,
+)
 
 INSERT = "INSERT INTO t VALUES(1)"
 

@@ -8,7 +8,6 @@ from collections.abc import Callable
 
 import pytest
 
-import fakevoters
 from dbaccessor import errors
 from dbaccessor.client.aio import voter_poll
 from dbaccessor.client.aio.confirm import Confirmer
@@ -17,8 +16,9 @@ from dbaccessor.client.aio.voter_poll import Round
 from dbaccessor.dqlite.protocol.connection import Connection, Member, Question, Role
 from dbaccessor.dqlite.protocol.results import Rows
 from dbaccessor.network.raft_terms import TermReport
-from fakenode import END, SILENCE, FakeNode, FakeTerms, failure, members, rows
-from fakevoters import SPARE, VOTER, Play, cluster_of, record_requests, reporting_leader, unconfirmed
+from fakes import fake_voters
+from fakes.fake_node import END, SILENCE, FakeNode, FakeTerms, failure, members, rows
+from fakes.fake_voters import SPARE, VOTER, Play, cluster_of, record_requests, reporting_leader, unconfirmed
 
 SQL = "SELECT n FROM t"
 READ = ["members", SQL]
@@ -39,7 +39,7 @@ def hold(play: Play, voters: int = 3) -> None:
         telling(rest, TermReport(1, 7, 1))
         await play(node, rest, database)
 
-    fakevoters.hold(play_with_terms, voters)
+    fake_voters.hold(play_with_terms, voters)
 
 
 def answering(node: FakeNode, rest: list[FakeNode], **answers: object) -> None:

@@ -7,20 +7,20 @@ import contextlib
 
 import pytest
 
-import fakenode
 from dbaccessor import errors
 from dbaccessor.client.aio import pool
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.protocol.results import Rows
-from fakenode import END, SILENCE, FakeNode, Request, failure, hold_database, rows
+from fakes import fake_node
+from fakes.fake_node import END, SILENCE, FakeNode, Request, failure, hold_database, rows
 
 INSERT = "INSERT INTO t VALUES(1)"
 # How a node is asked whether it has led without a break.
 STILL = ""
 
 
-def answering(**answers: object) -> fakenode.Script:
+def answering(**answers: object) -> fake_node.Script:
     """Answer normally, but give these answers to statements by their first word: once, or once for each list item."""
     left = {word: list(told) if isinstance(told, list) else [told] for word, told in answers.items()}
 
@@ -28,7 +28,7 @@ def answering(**answers: object) -> fakenode.Script:
         word = asked.text.split(" ")[0]
         if asked.type in (8, 9) and left.get(word):
             return left[word].pop(0)
-        return fakenode.healthy_leader(asked)
+        return fake_node.healthy_leader(asked)
 
     return script
 

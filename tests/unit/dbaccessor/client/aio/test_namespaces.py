@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-import jumpingloop
 from dbaccessor import errors
 from dbaccessor.client.aio import budget
 from dbaccessor.client.aio.namespaces import Databases
 from dbaccessor.client.instruments import Namespace
+from fakes import jumping_loop
 
 
 class Leader:
@@ -110,4 +110,4 @@ def test_dial_limit_exempts_the_leases_and_controller_databases(monkeypatch):
         for read in reads:
             read.cancel()
 
-    jumpingloop.run(play())
+    jumping_loop.run(play())

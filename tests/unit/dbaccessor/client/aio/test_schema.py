@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from dbaccessor.client.aio import schema
-from sqlitedatabase import SqliteDatabase
+from fakes.sqlite_database import SqliteDatabase
 
 
 def test_emptying_a_large_database_changes_few_of_its_pages(tmp_path: Path):

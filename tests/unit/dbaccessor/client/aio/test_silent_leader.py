@@ -6,13 +6,13 @@ import asyncio
 
 import pytest
 
-import fakenode
 from dbaccessor import errors
 from dbaccessor.client.aio import pool
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.protocol.results import Rows
-from fakenode import SILENCE, FakeNode, PlayDatabase, hold_database, members
+from fakes import fake_node
+from fakes.fake_node import SILENCE, FakeNode, PlayDatabase, hold_database, members
 
 INSERT = "INSERT INTO t VALUES(1)"
 
@@ -44,9 +44,9 @@ def play_with_a_frozen_leader(silent_at: str, play: PlayDatabase) -> None:
         async with FakeNode() as successor:
             successor.name = "controller-1-8"
             told = members((8, successor.name, 0))
-            successor.script = lambda asked: told if asked.type == 16 else fakenode.healthy_leader(asked)
+            successor.script = lambda asked: told if asked.type == 16 else fake_node.healthy_leader(asked)
             async with Deposed(successor) as frozen:
-                frozen.script = lambda asked: SILENCE if asked.text == silent_at else fakenode.healthy_leader(asked)
+                frozen.script = lambda asked: SILENCE if asked.text == silent_at else fake_node.healthy_leader(asked)
                 database = Database(frozen, "data")
                 await play(successor, database)
                 database.close()
@@ -157,7 +157,7 @@ def test_a_leader_that_is_only_slow_is_waited_for(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(pool, "_ASK_PAUSE_SECONDS", 0.02)
 
     async def play(node: FakeNode, database: Database) -> None:
-        node.script = lambda asked: SILENCE if asked.text == INSERT else fakenode.healthy_leader(asked)
+        node.script = lambda asked: SILENCE if asked.text == INSERT else fake_node.healthy_leader(asked)
         with pytest.raises(errors.NotReady):
             await database.run(insert, deadline_seconds=0.5)
         # It was asked for again and again, found to lead, and left in peace.

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftmodel import READING, Entry, World, read
+from models.raft_model import READING, Entry, World, read
 
 
 def verdicts(seeds: Iterable[int], leaves_out: str = "") -> Iterator[bool]:

@@ -6,8 +6,8 @@ from collections.abc import Container, Iterable, Iterator
 
 import pytest
 
-from copymodel import CopyWorld, read_locally
-from raftmodel import Entry, read
+from models.copy_model import CopyWorld, read_locally
+from models.raft_model import Entry, read
 
 ALL = range(100)
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-import fakenode
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.protocol.results import Result, Rows
-from fakenode import END, SILENCE, FakeNode, Request, always, failure, hold, rows
+from fakes import fake_node
+from fakes.fake_node import END, SILENCE, FakeNode, Request, always, failure, hold, rows
 
 WRITE, ASK = "INSERT INTO t SELECT value FROM json_each(?)", "SELECT n FROM t, json_each(?)"
 TOGETHER = f"BEGIN IMMEDIATE; {WRITE}"
@@ -18,14 +18,14 @@ class OfEarlier:
     """A node that binds parameters to the first statement of a request. `begun` is what it answers to BEGIN alone."""
 
     def __init__(self, begun: bytes | None = None, written: bytes | None = None) -> None:
-        self.begun = begun or fakenode.result()
-        self.written = written or fakenode.result(0, 1)
+        self.begun = begun or fake_node.result()
+        self.written = written or fake_node.result(0, 1)
         self.inside = False
 
     def __call__(self, asked: Request) -> object:
         match asked.text:
             case "BEGIN IMMEDIATE":
-                self.inside = self.begun == fakenode.result()
+                self.inside = self.begun == fake_node.result()
                 return self.begun
             case text if text == TOGETHER:
                 return failure(errors.RANGE, "bind parameters")
@@ -34,7 +34,7 @@ class OfEarlier:
                 return self.written
             case "COMMIT":
                 was, self.inside = self.inside, False
-                return fakenode.result() if was else failure(errors.ERROR, "no transaction is active")
+                return fake_node.result() if was else failure(errors.ERROR, "no transaction is active")
             case _:
                 return rows(7)
 
@@ -102,7 +102,7 @@ def test_batch_with_three_failures_is_indefinite_only_for_leadership_lost(code: 
 
 @pytest.mark.parametrize(
     "asked_then",
-    [failure(errors.LEADERSHIP_LOST, "leadership lost"), NOT_OPEN, fakenode.EMPTY, rows(7, done=False), END, SILENCE],
+    [failure(errors.LEADERSHIP_LOST, "leadership lost"), NOT_OPEN, fake_node.EMPTY, rows(7, done=False), END, SILENCE],
     ids=["leadership lost", "not open", "nonsense", "a part", "end", "silence"],
 )
 @pytest.mark.parametrize("written", [BEGIN_FAILED, NOT_OPEN], ids=["begin failed", "not open"])
@@ -120,7 +120,7 @@ def test_unwritten_batch_raises_not_ready_regardless_of_later_answers(written: b
 
 @pytest.mark.parametrize(
     "ended",
-    [failure(errors.BUSY, "checkpoint in progress"), fakenode.EMPTY, END, SILENCE],
+    [failure(errors.BUSY, "checkpoint in progress"), fake_node.EMPTY, END, SILENCE],
     ids=["busy", "nonsense", "end", "silence"],
 )
 def test_refused_batch_stays_refused_if_its_commit_fails(ended: object):
@@ -144,7 +144,7 @@ def test_written_batch_without_a_commit_answer_raises_indefinite(asked_then: obj
         with pytest.raises(errors.Indefinite):
             await connection.group(WRITE, ASK, "[]")
 
-    hold(play, lambda asked: asked_then if asked.text == ASK else fakenode.result(0, 1))
+    hold(play, lambda asked: asked_then if asked.text == ASK else fake_node.result(0, 1))
 
 
 def test_failed_begin_raises_not_ready_and_keeps_the_connection():
@@ -160,10 +160,10 @@ def test_failed_begin_raises_not_ready_and_keeps_the_connection():
 BROKEN = failure(787, "FOREIGN KEY constraint failed")
 
 
-def breaking_a_deferred_constraint(rolled_back: object) -> fakenode.Script:
+def breaking_a_deferred_constraint(rolled_back: object) -> fake_node.Script:
     """Return a script in which only COMMIT fails. `rolled_back` is the answer to ROLLBACK."""
     return lambda asked: {
-        TOGETHER: fakenode.result(0, 1),
+        TOGETHER: fake_node.result(0, 1),
         ASK: rows(7),
         "COMMIT": BROKEN,
         "ROLLBACK": rolled_back,
@@ -178,7 +178,7 @@ def test_batch_refused_at_commit_rolls_back_and_keeps_the_connection():
             assert connection.usable
         assert node.statements == [TOGETHER, ASK, "COMMIT", "ROLLBACK"] * 2
 
-    hold(play, breaking_a_deferred_constraint(fakenode.result()))
+    hold(play, breaking_a_deferred_constraint(fake_node.result()))
 
 
 @pytest.mark.parametrize(
@@ -203,4 +203,4 @@ def test_commit_during_checkpoint_raises_not_ready_and_closes_the_connection():
         assert "ROLLBACK" not in node.statements
 
     busy = failure(errors.BUSY, "checkpoint in progress")
-    hold(play, lambda asked: {TOGETHER: fakenode.result(0, 1), ASK: rows(7), "COMMIT": busy}[asked.text])
+    hold(play, lambda asked: {TOGETHER: fake_node.result(0, 1), ASK: rows(7), "COMMIT": busy}[asked.text])

@@ -10,14 +10,14 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-import dqlitenodes
-import fakenode
+from clusters import dqlite_nodes
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.connection import Connection, Member, Role
 from dbaccessor.dqlite.protocol.results import Result, Rows
 from dbaccessor.dqlite.workarounds import draining
-from fakenode import END, SILENCE, FakeNode, Request, always, failure, hold, message, rows, text, words
+from fakes import fake_node
+from fakes.fake_node import END, SILENCE, FakeNode, Request, always, failure, hold, message, rows, text, words
 
 # How to ask each kind of request, and whether it can change anything.
 READS: dict[str, Callable[[Connection], Awaitable[object]]] = {
@@ -40,13 +40,13 @@ def test_responses_are_decoded_into_results():
         assert await connection.leader() is None
         node.script = always(message(3, words(1, 7) + text("controller-0-7") + words(1)))
         assert await connection.cluster() == (Member(7, "controller-0-7", Role.STANDBY),)
-        node.script = always(fakenode.result(3, 2))
+        node.script = always(fake_node.result(3, 2))
         assert await connection.execute("INSERT INTO t VALUES (1), (1)") == Result(3, 2)
         # The node repeats the id of an earlier insert.
         assert await connection.execute("DELETE FROM t") == Result(None, 2)
         upsert = "INSERT INTO t VALUES (1) ON CONFLICT (n) DO UPDATE SET n = 2"
         assert await connection.execute(upsert) == Result(None, 2)
-        node.script = always(fakenode.result(3, 0))
+        node.script = always(fake_node.result(3, 0))
         assert await connection.execute("INSERT OR IGNORE INTO t VALUES (1)") == Result(None, 0)
         node.script = always(rows(1, 2, done=False) + rows(3))
         assert await connection.query("SELECT n FROM t") == Rows(("n",), ((1,), (2,), (3,)))
@@ -82,7 +82,7 @@ def test_response_of_the_wrong_type_closes_the_connection():
             await connection.execute("DELETE FROM t")
         assert not connection.usable
 
-    hold(play, always(fakenode.EMPTY))
+    hold(play, always(fake_node.EMPTY))
 
 
 @pytest.mark.parametrize(
@@ -215,7 +215,7 @@ def test_refused_request_is_not_sent():
             with pytest.raises(errors.Refused, match="no name"):
                 await connection.open_database(name)
         with pytest.raises(errors.Refused, match="NUL"):
-            await dqlitenodes.add(connection, 7, "a\0b")
+            await dqlite_nodes.add(connection, 7, "a\0b")
         assert node.asked == []
         assert connection.usable
 

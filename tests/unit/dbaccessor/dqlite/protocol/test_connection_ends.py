@@ -10,11 +10,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-import dqlitenodes
-import fakenode
+from clusters import dqlite_nodes
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol.connection import Connection
-from fakenode import DATABASE, EMPTY, END, FakeNode, failure, message, result, rows, text, words
+from fakes import fake_node
+from fakes.fake_node import DATABASE, EMPTY, END, FakeNode, failure, message, result, rows, text, words
 
 
 @dataclass(frozen=True)
@@ -34,8 +34,8 @@ QUESTIONS = {
         lambda c: c.query("SELECT n FROM t"), rows(1, 2, done=False) + rows(3, done=False) + rows(), False
     ),
     "execute": Question(lambda c: c.execute("DELETE FROM t"), result(1, 1), True),
-    "add": Question(lambda c: dqlitenodes.add(c, 7, "controller-0-7"), EMPTY, True),
-    "remove": Question(lambda c: dqlitenodes.remove(c, 7), EMPTY, True),
+    "add": Question(lambda c: dqlite_nodes.add(c, 7, "controller-0-7"), EMPTY, True),
+    "remove": Question(lambda c: dqlite_nodes.remove(c, 7), EMPTY, True),
     "transfer": Question(lambda c: c.transfer(7), EMPTY, True),
 }
 
@@ -57,13 +57,13 @@ def test_response_cut_at_any_byte_raises_not_ready_or_indefinite(name: str):
 
     async def play() -> None:
         for end in range(len(question.answer)):
-            async with FakeNode(lambda asked, end=end: fakenode.Cut(question.answer[:end])) as node:
+            async with FakeNode(lambda asked, end=end: fake_node.Cut(question.answer[:end])) as node:
                 connection = await node.connect()
                 with pytest.raises(errors.DbAccessorError) as caught:
                     await question.ask(connection)
                 assert type(caught.value) is kind, end
                 await assert_over(connection, node)
-        async with FakeNode(lambda asked: fakenode.Cut(question.answer)) as node:
+        async with FakeNode(lambda asked: fake_node.Cut(question.answer)) as node:
             await question.ask(await node.connect())
 
     asyncio.run(play())
@@ -79,7 +79,7 @@ def test_failure_cut_at_any_byte_is_not_refused(name: str, front: bytes):
 
     async def play() -> None:
         for end in range(len(answer)):
-            async with FakeNode(lambda asked, end=end: fakenode.Cut(answer[:end])) as node:
+            async with FakeNode(lambda asked, end=end: fake_node.Cut(answer[:end])) as node:
                 connection = await node.connect()
                 with pytest.raises(errors.DbAccessorError) as caught:
                     await question.ask(connection)
@@ -136,7 +136,7 @@ def _carry_out(question: Question, deed: object) -> object:
         case int():
             return failure(deed)
         case ("cut", int(size)):
-            return fakenode.Cut(question.answer[: min(size, len(question.answer) - 1)])
+            return fake_node.Cut(question.answer[: min(size, len(question.answer) - 1)])
         case "end":
             return END
         case "garbage":

@@ -9,7 +9,7 @@ import pytest
 
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol.connection import Inbox
-from fakenode import FakeNode
+from fakes.fake_node import FakeNode
 
 
 async def _streams() -> tuple[asyncio.StreamReader, asyncio.StreamWriter, socket.socket]:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-import fakenode
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.unanswered import PendingResponses
 from dbaccessor.dqlite.protocol.wire import Request, RequestType
+from fakes import fake_node
 
 ASK = wire.encode(Request(RequestType.QUERY_SQL, (0, "SELECT 1")))
 MEMBERS = wire.encode(Request(RequestType.CLUSTER, (1,)))
@@ -55,9 +55,9 @@ def test_client_is_idle_once_every_request_is_fully_answered(step: int):
     talk = Talk(step)
     talk.ask(ASK)
     assert talk.idle_after(100) == 0
-    talk.answer(fakenode.rows(1, 2, done=False))
+    talk.answer(fake_node.rows(1, 2, done=False))
     assert talk.idle_after(100) == 0
-    talk.answer(fakenode.rows(3))
+    talk.answer(fake_node.rows(3))
     assert talk.idle_after(20) == 20
     talk.ask(ASK)
     assert talk.idle_after(100) == 0
@@ -66,9 +66,9 @@ def test_client_is_idle_once_every_request_is_fully_answered(step: int):
 def test_client_is_not_idle_until_both_pipelined_requests_are_answered():
     talk = Talk()
     talk.ask(MEMBERS + ASK)
-    talk.answer(fakenode.members((7, "controller-0-7", 0)))
+    talk.answer(fake_node.members((7, "controller-0-7", 0)))
     assert talk.idle_after(100) == 0
-    talk.answer(fakenode.failure(1))
+    talk.answer(fake_node.failure(1))
     assert talk.idle_after(20) == 20
 
 
@@ -88,7 +88,7 @@ def test_client_with_unparsable_traffic_is_never_idle():
 def test_restart_idle_clock_resets_the_idle_time():
     talk = Talk()
     talk.ask(ASK)
-    talk.answer(fakenode.rows(1))
+    talk.answer(fake_node.rows(1))
     talk.idle_after(20)
     talk.owed.restart_idle_clock()
     assert talk.idle_after(5) == 5
@@ -100,14 +100,14 @@ def test_write_lock_is_awaited_until_begin_and_held_until_commit(step: int):
     for _ in range(2):  # Before 1.18.2, a node does not let BEGIN wait, but refuses it.
         talk.ask(BEGIN)
         talk.clock.now += 1
-        talk.answer(fakenode.failure(5))
+        talk.answer(fake_node.failure(5))
     assert (talk.owed.lock_wait_seconds, talk.owed.holds_lock) == (2, False)
     talk.ask(BEGIN)
-    talk.answer(fakenode.result())
+    talk.answer(fake_node.result())
     assert (talk.owed.lock_wait_seconds, talk.owed.holds_lock) == (0, True)
     talk.ask(ASK)
-    talk.answer(fakenode.rows(1))
+    talk.answer(fake_node.rows(1))
     assert talk.owed.holds_lock
     talk.ask(COMMIT)
-    talk.answer(fakenode.result())
+    talk.answer(fake_node.result())
     assert (talk.owed.lock_wait_seconds, talk.owed.holds_lock) == (0, False)

@@ -10,9 +10,9 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-import golden_conversation
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import Decoder, Failure, Member, ProtocolError, Request, RequestType, Role
+from samples import golden_conversation
 
 STORED = golden_conversation.stored()
 LIBRARIES = [conversation["library"] for conversation in STORED]

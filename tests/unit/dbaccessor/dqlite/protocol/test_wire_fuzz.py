@@ -9,10 +9,10 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-import golden_conversation
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import Decoder, Failure, Member, ProtocolError, Request, RequestType, Role
-from fakenode import message, text, words
+from fakes.fake_node import message, text, words
+from samples import golden_conversation
 
 examples = settings(suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
 

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from dbaccessor import errors
 from dbaccessor.dqlite.raft import disk_log, file_format, membership, new_log
-from raftlogs import FORMAT, batch, change, closed, flip, members, opened, snapshot
+from samples.raft_logs import FORMAT, batch, change, closed, flip, members, opened, snapshot
 
 
 def test_read_returns_the_last_term_and_index_across_segments(tmp_path: Path):

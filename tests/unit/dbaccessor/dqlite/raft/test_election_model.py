@@ -10,11 +10,12 @@ from pathlib import Path
 
 import pytest
 
-import rafttalk
+import models
+from samples import raft_messages
 
 pytestmark = pytest.mark.needs("spin", "gcc")
 
-MODELS = Path(rafttalk.__file__).parent
+MODELS = Path(models.__file__).parent
 IDS = (1, 2, 3)
 
 
@@ -23,8 +24,8 @@ def ids_after_a_proxy() -> list[int]:
     small = {dqlite_id: dqlite_id for dqlite_id in IDS}
     found = []
     for dqlite_id in IDS:
-        request = rafttalk.opening(dqlite_id) + rafttalk.request_vote(2, pre=False, candidate=dqlite_id)
-        _term, candidate, *_ = struct.unpack("<5Q", rafttalk.with_aliases(request)[-40:])
+        request = raft_messages.opening(dqlite_id) + raft_messages.request_vote(2, pre=False, candidate=dqlite_id)
+        _term, candidate, *_ = struct.unpack("<5Q", raft_messages.with_aliases(request)[-40:])
         found.append(small.setdefault(candidate, len(small) + 1))
     return found
 
@@ -48,7 +49,7 @@ def search(folder: Path, ids: Sequence[int], last_term: int) -> str:
 
 def search_changes(folder: Path, **settings: int) -> str:
     usual = {"AWAITS_COMMIT": 1, "HOLDS_VOTES": 1, "VOTERS": 4, "LAST_TERM": 2, "CHANGES": 2}
-    return verify(folder, "memberchanges.pml", **(usual | settings))
+    return verify(folder, "member_changes.pml", **(usual | settings))
 
 
 def assert_complete_and_safe(report: str) -> None:

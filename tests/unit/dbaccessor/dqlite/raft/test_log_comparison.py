@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-import raftlogs
 from dbaccessor.dqlite.raft import log_comparison
+from samples import raft_logs
 
 NAME = "controller-1-7"
 
@@ -21,10 +21,10 @@ def write(directory: Path, log: str, first: int = 1, snapshot: int = 0) -> Path:
     directory.mkdir()
     words = log.split()
     if words:
-        batches = [raftlogs.batch(int(w[0]), size=8 * (ord(w[1]) - 96)) for w in words]
-        (directory / f"{first:016d}-{first + len(words) - 1:016d}").write_bytes(raftlogs.FORMAT + b"".join(batches))
+        batches = [raft_logs.batch(int(w[0]), size=8 * (ord(w[1]) - 96)) for w in words]
+        (directory / f"{first:016d}-{first + len(words) - 1:016d}").write_bytes(raft_logs.FORMAT + b"".join(batches))
     if snapshot:
-        raftlogs.snapshot(directory, int(words[snapshot - first][0]) if words else 1, snapshot)
+        raft_logs.snapshot(directory, int(words[snapshot - first][0]) if words else 1, snapshot)
     return directory
 
 
@@ -90,7 +90,7 @@ def test_committed_entries_that_the_leader_lacks_are_a_contradiction(tmp_path: P
 
 def test_log_of_a_sole_voter_contradicts_another_leader(tmp_path: Path):
     own = write(tmp_path / "own", "1a")
-    (own / "open-1").write_bytes(raftlogs.FORMAT + raftlogs.change(NAME, "controller-2-7") + bytes(64))
+    (own / "open-1").write_bytes(raft_logs.FORMAT + raft_logs.change(NAME, "controller-2-7") + bytes(64))
 
     assert "names no other voter" in contradiction(own, write(tmp_path / "leader", "1a 1b 1c 1d"))
 
@@ -101,7 +101,7 @@ def test_leader_of_an_older_version_gives_no_contradiction(tmp_path: Path):
 
 def test_entries_are_found_in_closed_and_open_segments(tmp_path: Path):
     log = write(tmp_path / "log", "1a 2b 2c")
-    raftlogs.opened(log, 4, 2, 3)
+    raft_logs.opened(log, 4, 2, 3)
 
     found = [log_comparison.find(log, index) for index in (1, 3, 4, 5, 99)]
 

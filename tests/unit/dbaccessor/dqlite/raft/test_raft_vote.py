@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-import raftlogs
 from dbaccessor.dqlite.raft import disk_log
+from samples import raft_logs
 
 ME, OTHER = 7, 8
 
@@ -24,7 +24,7 @@ def newest(directory: Path) -> tuple[int, ...]:
 
 
 def test_a_node_that_has_both_files_keeps_its_vote(tmp_path: Path):
-    raftlogs.opened(tmp_path, 1, 1, 4)
+    raft_logs.opened(tmp_path, 1, 1, 4)
     write(tmp_path, (5, 4, 0), (6, 4, OTHER))
 
     disk_log.keep_one_vote(tmp_path, ME)
@@ -43,7 +43,7 @@ def test_a_node_that_has_both_files_keeps_its_vote(tmp_path: Path):
     ],
 )
 def test_node_that_may_have_lost_its_vote_votes_for_itself(tmp_path: Path, stored: list, term: int):
-    raftlogs.opened(tmp_path, 1, 1, 4)
+    raft_logs.opened(tmp_path, 1, 1, 4)
     write(tmp_path, *stored)
 
     disk_log.keep_one_vote(tmp_path, ME)

@@ -9,7 +9,7 @@ import pytest
 
 from dbaccessor.dqlite.raft import disk_log, file_format, salvage
 from dbaccessor.dqlite.raft.salvage import Segment, Snapshot
-from raftlogs import DAMAGES, FORMAT, batch, deleted, emptied, halved, snapshot, zeroed
+from samples.raft_logs import DAMAGES, FORMAT, batch, deleted, emptied, halved, snapshot, zeroed
 
 # 2 KiB in one LZ4 frame, with the checksum that libdqlite asks for.
 STATE = b"".join(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-import rafttalk
 from dbaccessor import timing
 from dbaccessor.dqlite.protocol.wire import Member, Role
 from dbaccessor.dqlite.raft.progress import Acknowledgement, Progress
@@ -12,6 +11,7 @@ from dbaccessor.dqlite.raft.protocol import Messages
 from dbaccessor.dqlite.roles.changes import Health
 from dbaccessor.dqlite.roles.health import HealthWatch, Report, Survey
 from dbaccessor.network.raft_terms import Listener, Terms
+from samples import raft_messages
 
 
 class Follower:
@@ -156,15 +156,15 @@ def test_member_is_sound_by_its_configuration_without_raft_progress():
 
 def test_progress_reads_the_leaders_last_index_and_accepted_results_from_raft_messages():
     terms = Terms(1)
-    heartbeat = rafttalk.message(1, rafttalk.words(7, 40, 7, 39, 0))
-    queued = rafttalk.message(1, rafttalk.words(7, 30, 7, 29, 0))
-    for _, message in Messages().feed(memoryview(rafttalk.opening(2) + heartbeat + queued)):
+    heartbeat = raft_messages.message(1, raft_messages.words(7, 40, 7, 39, 0))
+    queued = raft_messages.message(1, raft_messages.words(7, 30, 7, 29, 0))
+    for _, message in Messages().feed(memoryview(raft_messages.opening(2) + heartbeat + queued)):
         if message is not None:
             terms.progress.record_sent(message)
-    accepted = rafttalk.message(2, rafttalk.words(7, 0, 38))
-    rejected = rafttalk.message(2, rafttalk.words(7, 41, 99))
+    accepted = raft_messages.message(2, raft_messages.words(7, 0, 38))
+    rejected = raft_messages.message(2, raft_messages.words(7, 41, 99))
 
-    Listener(terms, 2)(memoryview(rafttalk.opening(2) + accepted + rejected))
+    Listener(terms, 2)(memoryview(raft_messages.opening(2) + accepted + rejected))
 
     assert (terms.progress.sent, terms.progress.stored[2].last_index) == ((7, 40), 38)
     assert list(terms.progress.refused_at) == [2]

@@ -6,7 +6,7 @@ import asyncio
 
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol.connection import Role
-from fakeleader import Leader, named, play
+from fakes.fake_leader import Leader, named, play
 
 
 def run(leader, seconds):

@@ -12,23 +12,27 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-import rafttalk
 from dbaccessor.dqlite.raft.protocol import Messages
 from dbaccessor.dqlite.workarounds.old_entries import OldEntries
 from dbaccessor.member.proxy.pump import Filter
+from samples import raft_messages
 
-OPENING = rafttalk.opening(8)
+OPENING = raft_messages.opening(8)
 # A leader's log: the term and the content of the entries 1 to 12.
 LOG = [(1 + index // 3, bytes([index]) * 8 * (index % 4 + 1)) for index in range(1, 13)]
-OTHERS = rafttalk.request_vote(9, pre=True) + rafttalk.install_snapshot(9, b"", rafttalk.append_entries(9, 8, after=0))
+OTHERS = raft_messages.request_vote(9, pre=True) + raft_messages.install_snapshot(
+    9, b"", raft_messages.append_entries(9, 8, after=0)
+)
 
 
 def sent(after: int, last: int = len(LOG)) -> bytes:
     """The message of a leader whose log ends at `last`, to a follower that it believes to be at `after`."""
     entries = LOG[after:last]
-    head = rafttalk.words(9, after, LOG[after - 1][0] if after else 0, 2, len(entries))
+    head = raft_messages.words(9, after, LOG[after - 1][0] if after else 0, 2, len(entries))
     described = b"".join(struct.pack("<QB3xI", term, 1, len(content)) for term, content in entries)
-    return rafttalk.message(1, head + described + rafttalk.words(0), b"".join(content for _, content in entries))
+    return raft_messages.message(
+        1, head + described + raft_messages.words(0), b"".join(content for _, content in entries)
+    )
 
 
 def add_snapshot(directory: Path, index: int) -> None:
@@ -86,7 +90,7 @@ def test_message_from_entry_1_is_not_completed_once_the_node_has_a_snapshot(tmp_
 
 def test_unknown_raft_messages_end_the_connection(tmp_path):
     add_snapshot(tmp_path, 7)
-    strange = OPENING + rafttalk.message(99, rafttalk.words(3)) + sent(0)
+    strange = OPENING + raft_messages.message(99, raft_messages.words(3)) + sent(0)
 
     with pytest.raises(ConnectionError, match="type 99"):
         passed(connection(tmp_path, lambda: False), strange, 5, len(strange) - 70)

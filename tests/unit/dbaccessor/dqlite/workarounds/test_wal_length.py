@@ -12,7 +12,7 @@ import pytest
 
 from dbaccessor.dqlite.workarounds import wal_length
 from dbaccessor.dqlite.workarounds.wal_length import WalIndexes
-from walheader import header
+from samples.wal_header import header
 
 
 @pytest.fixture

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-import jumpingloop
 from dbaccessor import errors
 from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS, Read
 from dbaccessor.dqlite.workarounds.wal_length import WalIndexes
 from dbaccessor.dqlite.workarounds.wal_watch import HUGE_FRAMES, LONG_FRAMES, WalWatch
+from fakes import jumping_loop
 
 
 class Told(WalIndexes):
@@ -52,7 +52,7 @@ def watched(
             await watch.poll()
             await asyncio.sleep(pause)
 
-    jumpingloop.run(story())
+    jumping_loop.run(story())
     return done, watch
 
 

@@ -9,11 +9,11 @@ from typing import Any
 import msgspec
 import pytest
 
-import jumpingloop
 from dbaccessor import errors
 from dbaccessor.member.leader.duties import LeaderDuties
 from dbaccessor.network.handshake import Answer
-from fakeleader import CONF, named
+from fakes import jumping_loop
+from fakes.fake_leader import CONF, named
 
 
 class Follower:
@@ -64,7 +64,7 @@ def requests_after_polls(follower: Follower, seconds: float) -> list[object]:
             await duties._take_leadership_over()
             await asyncio.sleep(0.5)
 
-    jumpingloop.run(work())
+    jumping_loop.run(work())
     return follower.requests
 
 

@@ -14,7 +14,7 @@ from dbaccessor import errors
 from dbaccessor.dqlite import quorum as cluster
 from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.member.leader.membership import Membership, removal_problem
-from fakeleader import CONF, Leader, failing, named, play, request
+from fakes.fake_leader import CONF, Leader, failing, named, play, request
 
 
 def test_concurrent_joins_are_all_added():

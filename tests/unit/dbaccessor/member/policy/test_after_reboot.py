@@ -14,7 +14,7 @@ from dbaccessor.member.policy.actions import Start, Supersede, Wait
 from dbaccessor.member.policy.decide import decide
 from dbaccessor.member.policy.situation import Disk, View
 from dbaccessor.state.identity import Identity, node_name
-from situations import E1, E1_OTHER, E2, GOOD, ME, NAMED, NAMES, UUID, blank, conf, member, silent
+from samples.situations import E1, E1_OTHER, E2, GOOD, ME, NAMED, NAMES, UUID, blank, conf, member, silent
 
 BOOTED = View(conf=conf(), disk=GOOD, members=NAMES, may_start=False, last_members=NAMES)
 

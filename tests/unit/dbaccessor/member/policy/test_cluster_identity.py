@@ -10,7 +10,7 @@ from dbaccessor.member.policy.actions import Join, Serve, Start, Wait
 from dbaccessor.member.policy.decide import decide
 from dbaccessor.member.policy.situation import Running, View
 from dbaccessor.state.identity import Epoch, new_epoch
-from situations import E1, GOOD, LAST, ME, NAMED, NAMES, UUID, blank, conf, member, silent
+from samples.situations import E1, GOOD, LAST, ME, NAMED, NAMES, UUID, blank, conf, member, silent
 
 OWN = conf(application="")
 OURS = cluster_identity.of(OWN, ME, NAMES)

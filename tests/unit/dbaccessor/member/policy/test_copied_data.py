@@ -16,7 +16,7 @@ from dbaccessor.dqlite.raft.disk_log import LastEntry
 from dbaccessor.member.policy.actions import Action, PutAside, Reconfigure, Start, Wait
 from dbaccessor.member.policy.decide import decide
 from dbaccessor.member.policy.situation import Disk, View
-from situations import GOOD, LAST, ME, NAMES, conf, member, silent
+from samples.situations import GOOD, LAST, ME, NAMES, conf, member, silent
 
 COPY = dataclasses.replace(GOOD, copied=True, last=LAST)
 BEHIND = LastEntry(LAST.term, LAST.index - 1)

@@ -23,7 +23,22 @@ from dbaccessor.member.policy.actions import (
 )
 from dbaccessor.member.policy.decide import decide, restart_problem
 from dbaccessor.member.policy.situation import Disk, Peer, Running, View
-from situations import ALONE, E1, E1_OTHER, E2, GOOD, LONELY, ME, NAMES, SURVIVOR, UUID, blank, conf, member, silent
+from samples.situations import (
+    ALONE,
+    E1,
+    E1_OTHER,
+    E2,
+    GOOD,
+    LONELY,
+    ME,
+    NAMES,
+    SURVIVOR,
+    UUID,
+    blank,
+    conf,
+    member,
+    silent,
+)
 
 
 def test_missing_configuration_waits_unless_the_node_already_runs():

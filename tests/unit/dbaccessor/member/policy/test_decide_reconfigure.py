@@ -12,7 +12,7 @@ from dbaccessor.dqlite.raft.disk_log import LastEntry
 from dbaccessor.member.policy.actions import Reconfigure, Serve, Wait
 from dbaccessor.member.policy.decide import decide
 from dbaccessor.member.policy.situation import View
-from situations import ALONE, E1_OTHER, E2, GOOD, LONELY, ME, NAMES, SURVIVOR, blank, conf, member, silent
+from samples.situations import ALONE, E1_OTHER, E2, GOOD, LONELY, ME, NAMES, SURVIVOR, blank, conf, member, silent
 
 
 def test_last_survivor_reconfigures_when_all_conditions_hold():

@@ -26,7 +26,7 @@ from dbaccessor.member.policy.actions import (
 from dbaccessor.member.policy.decide import decide
 from dbaccessor.member.policy.situation import Disk, Peer, Running, View
 from dbaccessor.state.identity import Identity
-from situations import ALONE, E1, E1_OTHER, E2, GOOD, LAST, ME, NAMED, NAMES, conf, member
+from samples.situations import ALONE, E1, E1_OTHER, E2, GOOD, LAST, ME, NAMED, NAMES, conf, member
 
 
 def disk(**changes: object) -> Disk:

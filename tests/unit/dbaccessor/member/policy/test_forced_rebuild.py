@@ -13,7 +13,7 @@ from dbaccessor.member.policy import forced_rebuild
 from dbaccessor.member.policy.actions import Reconfigure
 from dbaccessor.member.policy.situation import Disk, Peer, View
 from dbaccessor.state.identity import Epoch
-from situations import E1, E1_OTHER, E2, GOOD, LONELY, ME, NAMED, NAMES, silent
+from samples.situations import E1, E1_OTHER, E2, GOOD, LONELY, ME, NAMED, NAMES, silent
 
 VOTERS = frozenset(NAMES)
 

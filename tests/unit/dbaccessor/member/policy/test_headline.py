@@ -8,7 +8,7 @@ import pytest
 
 from dbaccessor.member.policy import headline
 from dbaccessor.member.policy.headline import Headline, Line
-from statuses import typed
+from samples.statuses import typed
 
 REVIVE = "revive controller 2, or remove the units that are gone for good"
 UNANSWERED = "controller 2 does not answer"

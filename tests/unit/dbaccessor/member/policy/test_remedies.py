@@ -16,7 +16,7 @@ from dbaccessor import conf
 from dbaccessor.member.policy import remedies
 from dbaccessor.standalone import settings
 from dbaccessor.standalone.process import member_conf
-from situations import NAMED
+from samples.situations import NAMED
 
 LIBRARY = Path(dbaccessor.__file__).parent
 OF_OTHERS = re.compile(r"hactl|DbAccessor\.|ownconf\.|found=|force=|juju (run|status)|\baction [a-z]")

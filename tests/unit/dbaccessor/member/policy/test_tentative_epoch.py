@@ -8,7 +8,7 @@ import pytest
 from dbaccessor.member.policy.actions import PutAside, Supersede, Wait
 from dbaccessor.member.policy.tentative_epoch import Announce, Other, Withdraw, judge
 from dbaccessor.state.identity import Epoch, Tentative
-from situations import ME
+from samples.situations import ME
 
 OLD = Epoch(1, "id")
 RIVAL = Epoch(2, "id-rival")

@@ -6,7 +6,7 @@ import pytest
 
 from dbaccessor.member.policy.actions import Reconfigure, Wait
 from dbaccessor.member.policy.decide import decide
-from situations import GOOD, LAST, LONELY, NAMES, SURVIVOR, blank, conf, member
+from samples.situations import GOOD, LAST, LONELY, NAMES, SURVIVOR, blank, conf, member
 
 EMPTY = (blank("1"), blank("2"))
 THREE = dataclasses.replace(SURVIVOR, conf=conf(application=""), peers=EMPTY)

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
+from clusters.proxy_pair import Controller, free_port
 from dbaccessor.member.proxy import revocation
 from dbaccessor.network.tls.tls_contexts import Keyring
-from proxypair import Controller, free_port
-from testauthority import TestAuthority
+from samples.certificate_authority import TestAuthority
 
 
 @pytest.fixture(autouse=True)

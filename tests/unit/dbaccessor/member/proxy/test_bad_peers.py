@@ -13,12 +13,12 @@ import time
 
 import pytest
 
+from clusters.proxy_pair import Controller, ask, connect, connect_for_payload, raw, wait_for_log
 from dbaccessor.member.proxy import proxy
 from dbaccessor.network import handshake
 from dbaccessor.network.dial import AddressBook, DialError
 from dbaccessor.network.tls.tls_contexts import Keyring
 from dbaccessor.state.identity import node_name
-from proxypair import Controller, ask, connect, connect_for_payload, raw, wait_for_log
 
 
 def test_nothing_readable_is_on_the_wire(pair):

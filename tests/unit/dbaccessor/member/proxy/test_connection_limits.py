@@ -9,10 +9,10 @@ import threading
 
 import pytest
 
+from clusters.proxy_pair import Controller, ask, connect, frame, joining, raw, wait_for_log
 from dbaccessor.member.proxy import proxy
 from dbaccessor.network import handshake
 from dbaccessor.network.dial import Caller, Conversation, Dialer, DialError, RefusedByPeer
-from proxypair import Controller, ask, connect, frame, joining, raw, wait_for_log
 
 
 def test_silent_connections_do_not_keep_a_controller_out(pair):

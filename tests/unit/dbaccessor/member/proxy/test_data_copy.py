@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-import raftlogs
+from clusters.proxy_pair import Controller
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.dqlite.workarounds import data_copy
-from proxypair import Controller
+from samples import raft_logs
 
 
 def fetch(pair: tuple[Controller, Controller], into: Path, min_bytes: int = 0) -> bool:
@@ -32,11 +32,11 @@ def source(tmp_path: Path, pair: tuple[Controller, Controller]) -> Path:
     """The data directory of controller 1: a snapshot up to entry 3, and segments from before and after it."""
     directory = pair[1].proxy._data_dir = tmp_path / "source"
     directory.mkdir()
-    raftlogs.closed(directory, 1, 1, 1)
-    raftlogs.closed(directory, 3, 1, 2)
-    raftlogs.closed(directory, 5, 2)
-    raftlogs.opened(directory, 1, 2)
-    raftlogs.snapshot(directory, 1, 3)
+    raft_logs.closed(directory, 1, 1, 1)
+    raft_logs.closed(directory, 3, 1, 2)
+    raft_logs.closed(directory, 5, 2)
+    raft_logs.opened(directory, 1, 2)
+    raft_logs.snapshot(directory, 1, 3)
     return directory
 
 
@@ -57,7 +57,7 @@ def test_copy_is_complete_although_the_node_deletes_old_segments(tmp_path: Path,
     for path in [p for p in source.iterdir() if p.name != "open-1"]:
         path.unlink()
     (source / "open-1").rename(source / f"{6:016d}-{6:016d}")
-    raftlogs.opened(source, 2, 3)
+    raft_logs.opened(source, 2, 3)
 
     names = [name for name, *_ in (begun, *parts)]
 

@@ -7,10 +7,10 @@ import asyncio
 import msgspec
 import pytest
 
+from clusters.proxy_pair import EPOCH, Controller, ask, connect, connect_for_payload, joining, members, wait_for_log
 from dbaccessor.member.proxy import revocation
 from dbaccessor.network.dial import Caller, DialError, RefusedByPeer
 from dbaccessor.state.identity import Epoch
-from proxypair import EPOCH, Controller, ask, connect, connect_for_payload, joining, members, wait_for_log
 
 
 class TestGoneForGood:

@@ -9,11 +9,11 @@ import socket
 
 import pytest
 
-import rafttalk
 from dbaccessor.member.proxy.advertisement import Presence
+from samples import raft_messages
 
-ENTRIES = rafttalk.append_entries(3, 80_000, after=10)
-NEXT = rafttalk.append_entries(3, 8, after=11)
+ENTRIES = raft_messages.append_entries(3, 80_000, after=10)
+NEXT = raft_messages.append_entries(3, 8, after=11)
 
 
 @pytest.mark.parametrize(
@@ -34,7 +34,7 @@ def test_entries_behind_duplicates_arrive_only_after_an_acknowledgement(
         with near, far:
             far.settimeout(10)
             with contextlib.suppress(ConnectionError):
-                near.sendall(rafttalk.opening(8) + 4 * ENTRIES + NEXT)
+                near.sendall(raft_messages.opening(8) + 4 * ENTRIES + NEXT)
                 near.shutdown(socket.SHUT_WR)
             while part := far.recv(1 << 20):
                 arrived += part
@@ -53,5 +53,5 @@ def test_entries_behind_duplicates_arrive_only_after_an_acknowledgement(
 
     arrived = asyncio.run(play())
 
-    assert arrived.startswith(rafttalk.opening(8) + ENTRIES)
+    assert arrived.startswith(raft_messages.opening(8) + ENTRIES)
     assert arrived.endswith(NEXT) == arrives

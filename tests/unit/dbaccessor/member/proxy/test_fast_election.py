@@ -14,9 +14,6 @@ from typing import Any, cast
 
 import pytest
 
-import fakenode
-import jumpingloop
-import rafttalk
 from dbaccessor import timing
 from dbaccessor.dqlite import local_node, native
 from dbaccessor.dqlite.raft.disk_log import LastEntry
@@ -29,11 +26,20 @@ from dbaccessor.network.dial import DialError
 from dbaccessor.network.handshake import Answer
 from dbaccessor.network.raft_terms import Listener, Terms
 from dbaccessor.state.identity import controller_of, node_name
-from rafttalk import append_entries, append_entries_result, heartbeat, install_snapshot, opening, request_vote
+from fakes import fake_node, jumping_loop
+from samples import raft_messages
+from samples.raft_messages import (
+    append_entries,
+    append_entries_result,
+    heartbeat,
+    install_snapshot,
+    opening,
+    request_vote,
+)
 
 TERM = 3
 LATE, OTHER = node_name("1", 11), node_name("2", 12)
-# What rafttalk's AppendEntries of one entry makes of the log.
+# What raft_messages's AppendEntries of one entry makes of the log.
 END = LastEntry(TERM, 11)
 
 Answering = Callable[[], Answer]
@@ -84,14 +90,14 @@ class Node:
                 body = await reader.readexactly(8 * count)
                 if kind == 11:
                     await self._be_told(int.from_bytes(body[:8], "little"), reader)
-                writer.write(fakenode.leader(11 if self.leader else 0, self.leader) if kind == 0 else self._members())
+                writer.write(fake_node.leader(11 if self.leader else 0, self.leader) if kind == 0 else self._members())
         except (asyncio.IncompleteReadError, ConnectionError):
             pass
         finally:
             writer.close()
 
     def _members(self) -> bytes:
-        return fakenode.members((self.dqlite_id, self.name, self.role), (11, LATE, 0), (12, OTHER, 0))
+        return fake_node.members((self.dqlite_id, self.name, self.role), (11, LATE, 0), (12, OTHER, 0))
 
     async def _be_told(self, sender: int, reader: asyncio.StreamReader) -> None:
         while True:
@@ -125,7 +131,7 @@ def told(node: Node, late: Answering, other: Answering) -> list[tuple[int, int]]
         terms = Terms(node.dqlite_id)
         terms.begin(1)
         listener = Listener(terms, 11)
-        listener(memoryview(rafttalk.opening(11) + rafttalk.append_entries(TERM, 8)))
+        listener(memoryview(raft_messages.opening(11) + raft_messages.append_entries(TERM, 8)))
         assert fast_election.log_end(terms) is None
         assert listener.end()
         answers = {"1": late, "2": other}
@@ -178,12 +184,12 @@ def test_silent_leader_starts_a_succession_before_the_election_timeout():
         terms = Terms(1)
         terms.begin(1)
         listener = Listener(terms, 11)
-        listener(memoryview(rafttalk.opening(11) + rafttalk.append_entries(TERM, 8)))
+        listener(memoryview(raft_messages.opening(11) + raft_messages.append_entries(TERM, 8)))
         pace = dataclasses.replace(timing.for_latency(), silence_seconds=0.05)
         with pytest.raises(Heard):
             async with asyncio.timeout(5):
                 await Watching(cast(Any, SimpleNamespace(timing=pace))).watch(lambda: terms)
-        listener(memoryview(rafttalk.append_entries(TERM, 9)))
+        listener(memoryview(raft_messages.append_entries(TERM, 9)))
         assert fast_election.log_end(terms) is None, "the leader sends again"
 
     asyncio.run(run())
@@ -216,7 +222,7 @@ def silence_until_succession(monkeypatch, heartbeats, paused_seconds=0.0):
         watching.cancel()
         return seconds
 
-    return jumpingloop.run(run())
+    return jumping_loop.run(run())
 
 
 @pytest.mark.parametrize("heartbeats", range(20, 28))

@@ -14,15 +14,15 @@ from types import SimpleNamespace
 
 import pytest
 
-import fakenode
-import rafttalk
+from clusters.proxy_pair import MEGABYTES, connect, connect_for_payload, frame, wait_for_log
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import Request, RequestType
 from dbaccessor.member.proxy import proxy, raft_dial, revocation
 from dbaccessor.network import handshake
 from dbaccessor.network.dial import Conversation
 from dbaccessor.network.handshake import Answer
-from proxypair import MEGABYTES, connect, connect_for_payload, frame, wait_for_log
+from fakes import fake_node
+from samples import raft_messages
 
 _BEGIN = wire.encode(Request(RequestType.EXEC_SQL, (0, "BEGIN IMMEDIATE"), mark=wire.LOCKS))
 
@@ -39,9 +39,9 @@ def test_raft_bytes_pass_both_ways_between_blocking_sockets(pair):
 def test_new_entries_do_not_wait_behind_repeated_entries(pair):
     """The leader sends all that is not acknowledged at each heartbeat, and much of it at once after a cut."""
     near, far = connect(*pair)
-    log, new = rafttalk.append_entries(3, MEGABYTES), rafttalk.append_entries(3, 8, after=11)
-    expected = rafttalk.opening(8) + log + new
-    sender = threading.Thread(target=lambda: near.sendall(rafttalk.opening(8) + 30 * log + new))
+    log, new = raft_messages.append_entries(3, MEGABYTES), raft_messages.append_entries(3, 8, after=11)
+    expected = raft_messages.opening(8) + log + new
+    sender = threading.Thread(target=lambda: near.sendall(raft_messages.opening(8) + 30 * log + new))
     with near, far:
         sender.start()
         arrived = bytearray()
@@ -105,7 +105,7 @@ def test_idle_client_is_disconnected(pair, monkeypatch, caplog):
         far.settimeout(5)
         client.sendall(wire.HELLO + _BEGIN)
         assert far.recv(1 << 16)
-        far.sendall(fakenode.result())
+        far.sendall(fake_node.result())
         assert client.recv(1 << 16)
         assert far.recv(1) == b""
         wait_for_log(caplog, "no request was pending, and none came for 0.5 s")
@@ -129,7 +129,7 @@ def test_silent_holder_of_the_write_lock_is_disconnected_for_a_waiter(pair, monk
 
     client, far = begin()
     with client, far:
-        far.sendall(fakenode.result())
+        far.sendall(fake_node.result())
         assert client.recv(1 << 16)
         with pytest.raises(TimeoutError):
             far.recv(1)
@@ -268,9 +268,9 @@ def received(stream: socket.socket, count: int) -> bytes:
 def test_vote_request_gets_an_alias_if_only_one_side_sets_it(pair, monkeypatch, earlier_version):
     monkeypatch.setattr(earlier_version, "raft_aliases", SimpleNamespace(rewrite=lambda pieces: pieces))
     near, far = connect(*pair)
-    wanted = rafttalk.opening(8) + rafttalk.request_vote(3, pre=False, candidate=8 + 2**63)
+    wanted = raft_messages.opening(8) + raft_messages.request_vote(3, pre=False, candidate=8 + 2**63)
 
     with near, far:
-        near.sendall(rafttalk.opening(8) + rafttalk.request_vote(3, pre=False, candidate=8))
+        near.sendall(raft_messages.opening(8) + raft_messages.request_vote(3, pre=False, candidate=8))
 
         assert received(far, len(wanted)) == wanted

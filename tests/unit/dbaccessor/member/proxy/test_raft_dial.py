@@ -12,12 +12,12 @@ from collections.abc import Callable, Iterator
 import msgspec
 import pytest
 
+from clusters.proxy_pair import EPOCH, free_port
 from dbaccessor import timing
 from dbaccessor.member.proxy.proxy_thread import ProxyThread
 from dbaccessor.member.proxy.raft_dial import RaftDialer
 from dbaccessor.network.dial import AddressBook, Caller, Dialer, DialError, RefusedByPeer
 from dbaccessor.state.identity import Epoch
-from proxypair import EPOCH, free_port
 
 NAME = "controller-1-101"
 

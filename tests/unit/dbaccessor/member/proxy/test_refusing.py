@@ -11,13 +11,13 @@ from unittest.mock import ANY
 import msgspec
 import pytest
 
+from clusters.proxy_pair import EPOCH, Controller, ask, connect, joining, wait_for_log
 from dbaccessor.client.sync import dialing
 from dbaccessor.network import handshake, peer_user
 from dbaccessor.network.dial import DialError, RefusedByPeer
 from dbaccessor.network.handshake import Answer, Hello
 from dbaccessor.network.tls.tls_contexts import Keyring
-from proxypair import EPOCH, Controller, ask, connect, joining, wait_for_log
-from testauthority import TestAuthority
+from samples.certificate_authority import TestAuthority
 
 
 def every_way(zero: Controller, one: Controller) -> Iterator[str]:

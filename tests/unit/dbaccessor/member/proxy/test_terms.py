@@ -8,12 +8,12 @@ import time
 
 import pytest
 
+from clusters.proxy_pair import Controller, connect, wait_for_log
 from dbaccessor.client.sync import dialing
 from dbaccessor.dqlite.raft import protocol, read_index
 from dbaccessor.dqlite.raft.read_index import ReadIndex
 from dbaccessor.network.raft_terms import RemoteTerms, TermReport
-from proxypair import Controller, connect, wait_for_log
-from rafttalk import append_entries, append_entries_result, message, opening, request_vote, words
+from samples.raft_messages import append_entries, append_entries_result, message, opening, request_vote, words
 
 
 def test_raft_connection_is_closed_while_no_terms_are_tracked(pair):

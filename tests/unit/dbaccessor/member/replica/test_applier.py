@@ -12,7 +12,6 @@ from pathlib import Path
 
 import pytest
 
-import raftlogs
 from dbaccessor.client.local_reads import shared_state
 from dbaccessor.dqlite.raft import file_format
 from dbaccessor.epoch import Epoch
@@ -21,6 +20,7 @@ from dbaccessor.member.replica.applier import CopyKeeper
 from dbaccessor.network.raft_terms import Terms
 from dbaccessor.state import store
 from dbaccessor.state.identity import Identity
+from samples import raft_logs
 
 
 def until(fact: Callable[[], object]) -> None:
@@ -45,7 +45,7 @@ def running(tmp_path: Path, monkeypatch):
     monkeypatch.setattr(applier, "_MIN_PAUSE_SECONDS", 0.01)
     monkeypatch.setattr(applier, "_TICK_SECONDS", 0.01)
     (tmp_path / store.DATA).mkdir()
-    (tmp_path / store.DATA / "open-1").write_bytes(raftlogs.FORMAT + raftlogs.change("a", "b", "c", "spare"))
+    (tmp_path / store.DATA / "open-1").write_bytes(raft_logs.FORMAT + raft_logs.change("a", "b", "c", "spare"))
     terms = Terms(1)
     terms.begin(1)
     terms.indexes.committed = 1, 2
@@ -99,8 +99,8 @@ def test_the_copy_ends_with_its_node(running: CopyKeeper, tmp_path: Path):
 
 
 def test_a_damaged_snapshot_is_named(running: CopyKeeper, tmp_path: Path):
-    raftlogs.snapshot(tmp_path / store.DATA, 1, 9)
-    raftlogs.flip(tmp_path / store.DATA / "snapshot-1-9-77.meta", 20)
+    raft_logs.snapshot(tmp_path / store.DATA, 1, 9)
+    raft_logs.flip(tmp_path / store.DATA / "snapshot-1-9-77.meta", 20)
     running.terms.indexes.committed = 1, 9
 
     until(lambda: "snapshot-1-9-77.meta is damaged" in running.reason)

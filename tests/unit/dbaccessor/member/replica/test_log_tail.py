@@ -7,14 +7,16 @@ from pathlib import Path
 
 import pytest
 
-import raftlogs
 from dbaccessor.member.replica import log_tail
 from dbaccessor.member.replica.log_tail import Gap, LogTail
+from samples import raft_logs
 
 
 def segment(path: Path, *entries: tuple[int, int]) -> Path:
     """Write entries of these terms and sizes. The size tells them apart."""
-    path.write_bytes(raftlogs.FORMAT + b"".join(raftlogs.batch(term, size=size) for term, size in entries) + bytes(512))
+    path.write_bytes(
+        raft_logs.FORMAT + b"".join(raft_logs.batch(term, size=size) for term, size in entries) + bytes(512)
+    )
     return path
 
 
@@ -34,7 +36,7 @@ def tail(tmp_path: Path):
 
 def test_entries_come_in_order_across_segments_and_only_up_to_the_committed_one(tmp_path: Path, tail: LogTail):
     closed(tmp_path, 1, (1, 8), (1, 100_000))
-    (tmp_path / "open-3").write_bytes(raftlogs.FORMAT + raftlogs.batch(2, 2, 2))
+    (tmp_path / "open-3").write_bytes(raft_logs.FORMAT + raft_logs.batch(2, 2, 2))
     segment(tmp_path / "open-4", (2, 16))
 
     assert read(tail, 2, 4) == [(1, 8), (2, 100_000), (3, 24), (4, 24)]
@@ -83,7 +85,7 @@ def test_an_entry_that_is_half_written_comes_when_it_is_whole(tmp_path: Path, ta
 
 
 def test_entries_that_only_a_snapshot_has_raise_gap(tmp_path: Path, tail: LogTail):
-    raftlogs.snapshot(tmp_path, 1, 5)
+    raft_logs.snapshot(tmp_path, 1, 5)
     segment(tmp_path / "open-1", (1, 8))
 
     with pytest.raises(Gap):

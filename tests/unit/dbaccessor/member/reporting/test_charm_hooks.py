@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-import situations
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.member.policy.headline import Headline, Line
 from dbaccessor.member.reporting import charm_hooks
 from dbaccessor.member.reporting.charm_hooks import CharmHooks, Shown
+from samples import situations
 
 
 def hooks() -> CharmHooks:

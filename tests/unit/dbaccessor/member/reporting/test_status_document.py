@@ -20,8 +20,8 @@ from dbaccessor.network.dial import AddressBook
 from dbaccessor.network.handshake import Answer, RolesReport
 from dbaccessor.state.identity import Epoch, Known
 from dbaccessor.status import Cluster
-from situations import GOOD, LONELY, ME, NAMED, NAMES, conf, silent
-from statuses import typed
+from samples.situations import GOOD, LONELY, ME, NAMED, NAMES, conf, silent
+from samples.statuses import typed
 
 
 def document(**changes: Any) -> dict[str, Any]:

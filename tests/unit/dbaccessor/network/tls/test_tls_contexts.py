@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from dbaccessor.network.tls import cert_files, signing, tls_contexts
 from dbaccessor.network.tls.cert_files import BadCredentials
 from dbaccessor.network.tls.tls_contexts import Keyring, Peer
-from testauthority import NOW, TestAuthority, put, run_handshake
+from samples.certificate_authority import NOW, TestAuthority, put, run_handshake
 
 YEAR = datetime.timedelta(days=365)
 

@@ -10,7 +10,7 @@ from dbaccessor import errors
 from dbaccessor.conf import Change, Changes
 from dbaccessor.standalone.command_socket import Request
 from dbaccessor.standalone.process import membership_plan
-from situations import NAMED, conf
+from samples.situations import NAMED, conf
 
 ALL, TWO = frozenset("012"), frozenset("01")
 NEW = "10.0.0.13"

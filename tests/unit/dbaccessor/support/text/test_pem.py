@@ -5,7 +5,7 @@ import pytest
 from controller.domain.providers import local
 from dbaccessor.network.tls import cert_files, signing
 from dbaccessor.support.text import pem
-from testauthority import TestAuthority
+from samples.certificate_authority import TestAuthority
 
 FORMS = {
     "a comment": lambda text: f"# Autorité\n\n{text}",

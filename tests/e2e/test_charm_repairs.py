@@ -1,0 +1,142 @@
+"""An operator's maintenance on real units, by the commands of the how-to pages: stop, restore, recover."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from localjuju.client import Client
+
+from system.typed_commands import Terminal, commands
+
+APP = "controller"
+UNITS = [f"{APP}/{n}" for n in range(3)]
+
+
+class Operator:
+    """Maintains the units. `terminal` is where the commands of the pages are typed."""
+
+    def __init__(self, client: Client, folder: Path) -> None:
+        self._client = client
+        self.terminal = Terminal(client, folder)
+
+    def run(self, unit: str, action: str, **params: str) -> dict[str, Any]:
+        done = self._client.call(
+            "run", unit=unit, action=action, params=params, wait_seconds=100, deadline_seconds=110
+        )[unit]
+        assert done["status"] == "completed", done
+        results: dict[str, Any] = done["results"]
+        return results
+
+    def hactl(self, unit: str, *words: str) -> str:
+        done = self._client.exec(unit, ["hactl", *words])
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def write(self, unit: str, number: int) -> None:
+        self.hactl(unit, "sql", "--write", "--yes", f"INSERT INTO story VALUES ({number})")
+
+    def numbers(self, unit: str) -> str:
+        return self.hactl(unit, "sql", "--format", "json", "SELECT n FROM story ORDER BY n").replace("\n", "")
+
+    def has(self, unit: str, *numbers: int) -> bool:
+        rows = ",".join(f"[{n}]" for n in numbers)
+        return f'"rows":[{rows}]' in self.numbers(unit).replace(" ", "")
+
+    def message(self, unit: str) -> str:
+        status = self._client.units(APP)[unit]["workload-status"]
+        return f"{status['current']}: {status['message']}"
+
+    def wait_for_three_voters(self) -> None:
+        def settled(status: dict[str, Any]) -> bool:
+            app = status["applications"][APP]
+            active = all(unit["workload-status"]["current"] == "active" for unit in app["units"].values())
+            return active and app["application-status"]["message"].startswith("3 voters; may lose 1")
+
+        self._client.wait(settled, 120, "three voters")
+        self._client.wait_settled(180)
+
+
+@pytest.fixture
+def operator(three_units: Client, tmp_path: Path) -> Iterator[Operator]:
+    """Three units with a table, in which is the number 1. Afterwards, the data that was put aside is removed."""
+    operator = Operator(three_units, tmp_path)
+    operator.wait_for_three_voters()
+    operator.hactl(UNITS[1], "sql", "--write", "--yes", "DROP TABLE IF EXISTS story")
+    operator.hactl(UNITS[1], "sql", "--write", "--yes", "CREATE TABLE story (n INTEGER PRIMARY KEY)")
+    operator.write(UNITS[0], 1)
+    yield operator
+    for unit in UNITS:
+        assert three_units.exec(unit, ["rm", "-rf", "/var/lib/ha-controller/aside"]).returncode == 0
+        three_units.call("update-status", unit=unit)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(280)
+@pytest.mark.long
+def test_stop_service_survives_reboot_and_unit_rejoins_after_restore(three_units: Client, operator: Operator):
+    client = three_units
+    operator.terminal.add_ssh_key()
+    operator.terminal.type(*commands("backup", "Download a backup"))
+    operator.write(UNITS[0], 2)
+
+    operator.run(UNITS[2], "stop-service")
+    client.call("reboot", unit=UNITS[2])
+    client.call("update-status", unit=UNITS[2])
+    client.wait_settled(180)
+    assert client.exec(UNITS[2], ["systemctl", "start", "ha-controller"]).returncode != 0
+    assert client.exec(UNITS[2], ["systemctl", "is-active", "ha-controller"]).stdout.strip() != "active"
+    assert operator.message(UNITS[2]).startswith("maintenance: controllerd is stopped on purpose")
+
+    # The other two have a leader. Their data yields to the backup.
+    *plan, restore = commands("backup", "Restore")
+    said = operator.terminal.type(*plan)
+    assert operator.has(UNITS[1], 1, 2), "a dry run changes nothing"
+    (proposed,) = (line.split()[1:] for line in said.splitlines() if line.startswith("next: "))
+    assert sorted(proposed) == sorted(restore.partition("#")[0].split())
+    operator.terminal.type(restore)
+    operator.run(UNITS[2], "start-service")
+    operator.wait_for_three_voters()
+    assert all(operator.has(unit, 1) for unit in UNITS)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(280)
+def test_stopped_units_rejoin_after_recover_cluster(operator: Operator):
+    for unit in UNITS[1:]:
+        operator.run(unit, "stop-service")
+    assert "go on with the data in" in operator.run(UNITS[0], "recover-cluster")["would-do"]
+
+    operator.run(UNITS[0], "recover-cluster", apply=UNITS[0])
+    operator.write(UNITS[0], 2)
+    for unit in UNITS[1:]:
+        operator.run(unit, "start-service")
+
+    operator.wait_for_three_voters()
+    assert all(operator.has(unit, 1, 2) for unit in UNITS)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_documented_restore_and_recover_commands_work_repeatedly(three_units: Client, operator: Operator):
+    terminal = operator.terminal
+    terminal.add_ssh_key()
+    for n in range(3):
+        terminal.type(*commands("backup", "Download a backup"))
+        operator.write(UNITS[0], 10 + n)
+        terminal.type(*commands("backup", "Restore"))
+        operator.wait_for_three_voters()
+        assert all(operator.has(unit, *range(1, 2 + n)) for unit in UNITS)
+
+        # Two units are lost, and one of them has its disk left.
+        operator.write(UNITS[0], 2 + n)
+        three_units.call("pause", unit=UNITS[2])
+        terminal.type(*commands("recover", "Compare the data of several units"))
+        terminal.type(*commands("recover", "Recover on a unit"))
+        assert operator.has(UNITS[0], *range(1, 3 + n))
+        terminal.type("rm ha.tar 1.tar", f"juju run {UNITS[1]} start-service", f"juju ssh {UNITS[0]} rm -r /root/1")
+        three_units.call("resume", unit=UNITS[2])
+        operator.wait_for_three_voters()
+        assert all(operator.has(unit, *range(1, 3 + n)) for unit in UNITS)

@@ -1,0 +1,43 @@
+"""Machines come late, and are removed by force."""
+
+import json
+
+import pytest
+
+from clusters import pulse_run
+from clusters.pulse_run import APP
+from system.typed_commands import Terminal
+
+
+def test_a_unit_is_in_the_goal_state_before_it_has_a_machine(tmp_path):
+    with pulse_run.pulse_run(tmp_path) as run:
+        terminal = Terminal(run.client, tmp_path)
+        run.deploy()
+
+        terminal.type("juju model-config provisioning-delay=1h", f"juju add-unit {APP} -n 2")
+        goals = json.loads(terminal.type(f"juju exec -u {APP}/0 'goal-state --format json'"))["units"]
+        assert [goal["status"] for goal in goals.values()] == ["active", "waiting", "waiting"]
+        assert run.client.units(APP)[f"{APP}/1"]["juju-status"]["current"] == "allocating"
+
+        terminal.type(f"juju remove-unit --no-prompt {APP}/2")
+        pulse_run.until(lambda: len(run.client.units(APP)) == 2, 20, "the unit without a machine is gone")
+        assert not run.disk(1).exists()
+
+        terminal.type("juju model-config provisioning-delay=0.1")
+        run.settle()
+        assert run.workload(1)[0] == "active"
+
+
+@pytest.mark.long
+def test_remove_machine_with_a_unit_needs_force(tmp_path):
+    with pulse_run.pulse_run(tmp_path) as run:
+        terminal = Terminal(run.client, tmp_path)
+        run.deploy(2)
+
+        assert f'has unit "{APP}/1" assigned' in terminal.type("! juju remove-machine --no-prompt 1 2>&1")
+        assert "machine 7 not found" in terminal.type("! juju remove-machine --force --no-prompt 1 7 2>&1")
+        terminal.type("juju remove-machine --force --no-wait --no-prompt 1")
+        run.settle()
+
+        assert list(run.client.status()["machines"]) == ["0"]
+        assert "departed 1" in run.hook_names(0)

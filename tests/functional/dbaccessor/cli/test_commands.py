@@ -1,0 +1,178 @@
+"""The command `dbaccessor` on real members."""
+
+import contextlib
+import io
+import json
+import sqlite3
+import sys
+from pathlib import Path
+
+import pytest
+
+import dbaccessor
+from clusters.embedded_members import Members
+from dbaccessor import dbapi
+from dbaccessor.cli import entry_point
+from dbaccessor.dqlite.workarounds import size_limit
+from dbaccessor.embedded import launcher
+from samples import awkward_content
+
+# Starts a member whose databases have at most 1 MiB.
+SMALL_LAUNCHER = f"""
+import pathlib, sys
+sys.path.insert(0, {str(Path(dbaccessor.__file__).parents[1])!r})
+from dbaccessor.dqlite.workarounds import size_limit
+from dbaccessor.embedded import launcher
+size_limit.MAX_BYTES = 1 << 20
+launcher._import_package = len
+launcher._main(pathlib.Path(sys.argv[1]))
+"""
+
+
+@pytest.fixture
+def run(capsys):
+    def run(*words, status=0):
+        found = entry_point.main(list(map(str, words)))
+        said = capsys.readouterr()
+        assert found == status, said
+        return said.err if status in (1, 5) else said.out
+
+    return run
+
+
+@pytest.fixture
+def directory(alone, empty):
+    return alone.root / "0"
+
+
+def dump(path):
+    with contextlib.closing(sqlite3.connect(path)) as database:
+        return sorted(database.iterdump())
+
+
+def test_status_lists_members_or_reports_that_none_runs(run, alone, directory, tmp_path):
+    first, *_, head, row, _, last, _reads = run("status", directory).splitlines()
+    assert first.startswith("cluster healthy, not HA: may lose 0 of 1 voter")
+    assert head.startswith("MEMBER ") and f"{alone.addresses[0]}:17666" in row and "answers, leader, here" in row
+    assert f"dbaccessor {dbaccessor.__version__}, Dqlite 1." in last
+    assert "DQLITE ID" in run("--state-dir", directory, "status", "-v")
+    assert json.loads(run("status", directory, "--format", "json"))["cluster"]["health"] == "healthy"
+    assert "no member answers in" in run("status", tmp_path, status=5)
+
+
+def test_sql_writes_only_when_allowed_and_escapes_what_it_prints(run, directory):
+    script = "CREATE TABLE t (a, b); INSERT INTO t VALUES (char(27) || '[2J', x'00'), (NULL, 9e999)"
+    assert "add --write" in run("sql", directory, script, status=1)
+    assert run("sql", directory, "--write", script) == "rows changed: 2\n"
+    assert "had no COMMIT" in run("sql", "--write", directory, "BEGIN; DELETE FROM t", status=1)
+
+    assert run("sql", directory, "SELECT * FROM t").split() == ["a", "b", "\\x1b[2J", "x'00'", "NULL", "inf"]
+    found = json.loads(run("sql", "--format", "json", directory, "SELECT b FROM t"))
+    assert found["rows"] == [[{"blob": "00"}], [{"real": "inf"}]]
+    assert "t" in run("sql", directory, ".tables").split()
+
+
+def test_sql_loads_a_dump_keeps_cr_in_texts_and_names_the_line_of_an_error(run, directory, monkeypatch):
+    dump = (
+        b"PRAGMA foreign_keys=OFF;\r\nBEGIN TRANSACTION;\rCREATE TABLE t (a -- comment\r REFERENCES later);\n"
+        b"INSERT INTO t VALUES('a\r\nb\rc'), (CAST(x'ff' AS TEXT));\r\nCOMMIT;\n\n-- comment\nSELECT\n missing;"
+    )
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(dump)))
+
+    assert "line 11: no such column" in run("sql", "--write", directory, status=1)
+
+    found = json.loads(run("sql", "--format", "json", directory, "SELECT a FROM t"))
+    assert found["rows"] == [["a\r\nb\rc"], [{"blob": "ff"}]]
+
+
+def test_wrong_files_and_names_change_nothing(run, directory, tmp_path):
+    (tmp_path / "text").write_text("not a database " * 100)
+    new = ("import", tmp_path / "new")
+
+    assert "add --member" in run(*new, tmp_path / "text", status=1)
+    assert "not a database" in run(*new, tmp_path / "text", "--member", "127.0.0.1", status=1)
+    assert "cannot be imported" in run(*new, tmp_path / "missing", "--member", "127.0.0.1", status=1)
+    assert "exists: name a new file" in run("export", directory, tmp_path / "text", status=1)
+    assert "there is no database maim" in run("export", directory, tmp_path / "out", "--database", "maim", status=1)
+    assert "stop it first" in run("restore", directory, tmp_path / "text", "--put-aside", status=1)
+    assert sorted(path.name for path in tmp_path.rglob("*")) == ["new", "text"]
+
+
+@pytest.mark.long
+def test_recover_goes_on_with_the_newest_data_and_refuses_beside_a_leader(run, tmp_path):
+    with Members(tmp_path, block=82) as members:
+        members.form()
+        members.connect().executescript("CREATE TABLE t (a); INSERT INTO t VALUES ('old')")
+        members.wait_for_status(0, lambda status: status["cluster"]["health"] == "healthy")
+        members.kill(0)
+        members.connect().executescript("INSERT INTO t VALUES ('new')")
+        assert "that cluster lives" in run("recover", tmp_path / "0", "--apply", status=1)
+        assert "stop it first" in run("recover", tmp_path / "1", "--apply", "--force", status=1)
+        members.kill(1, 2)
+        dbaccessor.close_all()
+
+        words = ("recover", tmp_path / "0", tmp_path / "1", "--into")
+        assert "there is no directory" in run(*words, tmp_path / "typo", "--apply", status=1)
+        assert f"would recover {tmp_path / '1'} into" in run(*words, tmp_path / "0")
+        assert "start this member first" in run(*words, tmp_path / "0", "--apply")
+        members.start(0)
+
+        assert members.said(0) == "ready"
+        assert members.connect().execute("SELECT a FROM t").fetchall() == [("old",), ("new",)]
+
+
+def test_a_file_with_a_custom_collation_is_imported_with_a_warning(run, tmp_path):
+    script = """CREATE TABLE plain (a COLLATE NoCase, b COLLATE "binary", c DEFAULT 'COLLATE text');
+        CREATE TABLE t (a COLLATE own); CREATE TABLE u (a); CREATE INDEX i ON u (a COLLATE [OWN])"""
+    source = awkward_content.write(tmp_path / "source", script)
+
+    said = run("import", tmp_path / "0", source, "--member", "127.82.0.1")
+
+    (warning,) = (line for line in said.splitlines() if "collation" in line)
+    assert warning.startswith("main: members lack the collation own,") and " fail on t, u: replace it" in warning
+
+
+def test_a_file_above_the_size_limit_is_imported_with_a_warning(run, tmp_path, monkeypatch):
+    monkeypatch.setattr(size_limit, "MAX_BYTES", 1 << 20)
+    with contextlib.closing(sqlite3.connect(tmp_path / "large")) as local:
+        local.execute("CREATE TABLE t AS SELECT zeroblob(2200000) AS b")
+
+    with Members(tmp_path, count=1, block=82) as members:
+        said = run("import", tmp_path / "0", tmp_path / "large", "--member", members.addresses[0])
+        monkeypatch.setattr(launcher, "__file__", str(small := tmp_path / "embedded" / "launcher.py"))
+        small.parent.mkdir()
+        small.write_text(SMALL_LAUNCHER)
+        db = dbaccessor.connect(**members.arguments(0), autocommit=True)
+
+        assert "main: cannot grow, because it has 2 MiB, and the limit is 1 MiB" in said
+        assert db.execute("SELECT length(b) FROM t").scalar() == 2200000
+        with pytest.raises(dbapi.OperationalError, match="delete rows"):
+            db.execute("INSERT INTO t VALUES (zeroblob(9000))")
+        db.execute("DELETE FROM t")
+        db.execute("INSERT INTO t VALUES (zeroblob(9000))")
+
+
+def test_a_file_is_imported_backed_up_restored_and_exported_unchanged(run, tmp_path):
+    source = tmp_path / "my #1.sqlite"
+    with contextlib.closing(sqlite3.connect(source)) as local, Members(tmp_path, block=82) as members:
+        local.executescript(
+            "PRAGMA page_size = 1024; PRAGMA journal_mode = WAL;"
+            "CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, done BOOLEAN, at DATETIME);"
+            "CREATE INDEX i ON t (at); INSERT INTO t (done, at) VALUES ('text', 1.5), (NULL, NULL)"
+        )
+        rows = local.execute("SELECT * FROM t").fetchall()
+        assert "main: 2 rows" in run("import", tmp_path / "1", source, "--member", members.addresses[1])
+        members.form()
+        assert members.connect().execute("SELECT * FROM t").fetchall() == rows
+        run("backup", tmp_path / "2", tmp_path / "backup.tar")
+        assert "is whole" in run("backup", "--check", tmp_path / "backup.tar")
+        members.connect().executescript("DELETE FROM t")
+
+        members.kill(0, 1, 2)
+        dbaccessor.close_all()
+        assert "add --put-aside" in run("restore", tmp_path / "0", tmp_path / "backup.tar", status=1)
+        run("restore", tmp_path / "0", tmp_path / "backup.tar", "--put-aside")
+        members.form()
+        run("export", tmp_path / "1", tmp_path / "out.sqlite")
+
+        assert dump(tmp_path / "out.sqlite") == dump(source)

@@ -1,0 +1,261 @@
+"""A transaction whose connection is lost at a chosen request, on a real member. test_members.py loses real leaders."""
+
+import asyncio
+import contextlib
+
+import pytest
+
+import dbaccessor
+from dbaccessor import dbapi, errors
+from dbaccessor.client.core import journal, marking, replay
+from dbaccessor.client.sync import session
+from dbaccessor.client.sync.link import finish
+from dbaccessor.dqlite.protocol import channel
+from dbaccessor.sql import marks
+from injection.lost_requests import MARK
+from injection.lost_requests import lose as lose
+from plugins import library_version
+
+ADD = "UPDATE counter SET n = n + 1"
+COUNT = "SELECT n FROM counter"
+
+
+@pytest.fixture
+def other(empty):
+    """It stands for another process, so it does not let a replay go first."""
+    with contextlib.closing(dbaccessor.connect(**empty, autocommit=True)) as made:
+        made._session._is_claimed = lambda link: False
+        made.executescript("CREATE TABLE counter (n); INSERT INTO counter VALUES (0); CREATE TABLE t (x UNIQUE)")
+        yield made
+
+
+@pytest.fixture
+def db(empty, other):
+    with contextlib.closing(dbaccessor.connect(**empty)) as made:
+        yield made
+
+
+def count(connection):
+    return connection.execute(COUNT).fetchone()[0]
+
+
+@pytest.mark.parametrize("arrives", [True, False])
+@pytest.mark.parametrize("text", [MARK, ADD.encode()])
+def test_a_lost_request_or_answer_commits_once(db, other, lose, text, arrives):
+    db.execute("INSERT INTO t VALUES (1)")
+    with pytest.raises(dbapi.IntegrityError):
+        db.execute("INSERT INTO t VALUES (1)")
+    db.execute("CREATE TEMP TABLE scratch AS SELECT 5 AS x")
+    lost = lose(text, arrives=arrives)
+
+    db.execute(ADD)
+    db.execute("INSERT INTO t SELECT x FROM scratch")
+    db.commit()
+
+    assert lost and count(other) == 1
+    assert other.execute("SELECT x FROM t").fetchall() == [(1,), (5,)]
+
+
+@pytest.mark.parametrize("arrives", [True, False])
+@pytest.mark.parametrize("way", ["block", "run", "execute"])
+def test_a_database_commits_once_too(empty, other, lose, way, arrives):
+    async def add():
+        async with await dbaccessor.connect_async(**empty) as database:
+            if way == "block":
+                async with database.transaction() as tx:
+                    return await tx.execute(ADD)
+            return await (database.run(lambda tx: tx.execute(ADD)) if way == "run" else database.execute(ADD))
+
+    lost = lose(MARK, arrives=arrives)
+
+    assert asyncio.run(add()).rows_affected == 1
+    assert lost and count(other) == 1
+
+
+@pytest.mark.parametrize("arrives", [True, False])
+@pytest.mark.parametrize("recent_seconds", [0, 60])
+def test_an_autocommit_statement_commits_once_with_its_counts(other, lose, monkeypatch, recent_seconds, arrives):
+    monkeypatch.setattr(session, "_RECENT_SECONDS", recent_seconds)
+    lost = lose(MARK, arrives=arrives)
+
+    cursor = other.execute("INSERT INTO t VALUES (random()), (random()), (random())")
+
+    assert lost and (cursor.rowcount, cursor.lastrowid) == (3, 3)
+    assert other.execute("SELECT count(*) FROM t").fetchone() == (3,)
+
+
+@library_version.begin_with_parameters
+@pytest.mark.parametrize("is_pruned", [False, True])
+def test_a_request_that_arrives_after_the_question_never_commits(other, lose, monkeypatch, is_pruned):
+    monkeypatch.setattr(session, "_RECENT_SECONDS", 60)
+    lost = lose(MARK, arrives=False)
+    other.execute(ADD)
+    if is_pruned:
+        prune(other, monkeypatch)
+
+    async def deliver(link):
+        async with link.conversation(True, 5):
+            link.send(lost[0])
+            return await link.receive()
+
+    with contextlib.closing(finish(other._session._route.take(other._session._route.wait_deadline()))) as link:
+        finish(deliver(link))
+
+    assert count(other) == 1
+
+
+def prune(connection, monkeypatch):
+    monkeypatch.setattr(marks, "KEPT", 2)
+    monkeypatch.setattr(marks, "_SURPLUS", 1)
+    monkeypatch.setattr(marking, "_ANCHOR_SECONDS", 0)
+    for _ in range(8):
+        connection.execute("INSERT INTO t VALUES (random())")
+    assert connection.execute("SELECT count(*) FROM schema_commit_mark").fetchone()[0] <= 5
+
+
+def test_a_pruned_mark_leaves_the_commit_in_doubt(db, other, lose, monkeypatch):
+    db.execute(ADD)
+    lose(MARK, arrives=True, then=lambda _: prune(other, monkeypatch))
+
+    with pytest.raises(dbapi.CommitInDoubt, match="marks of that time are deleted"):
+        db.commit()
+
+    assert count(other) == 1
+
+
+def test_a_missing_mark_proves_nothing_in_another_epoch(db, other, lose):
+    db.execute(ADD)
+    lose(MARK, arrives=False, then=lambda link: setattr(link, "dialled_as", "an earlier epoch"))
+
+    with pytest.raises(dbapi.CommitInDoubt, match="new epoch"):
+        db.commit()
+
+    assert count(other) == 0
+
+
+@pytest.mark.parametrize("change", [ADD, "UPDATE counter SET n = 0.0"])
+def test_a_replay_with_another_result_commits_nothing(db, other, lose, change):
+    with pytest.raises(dbapi.Unavailable, match="nothing was committed.*another result"), db.transaction():
+        db.execute("INSERT INTO t VALUES (?)", (count(db),))
+        lose(MARK, arrives=False, then=lambda _: other.execute(change))
+
+    assert other.execute("SELECT * FROM t").fetchall() == []
+
+
+def test_a_replay_changes_a_rowid_that_the_program_has_not_read(db, other, lose):
+    cursor = db.execute("INSERT INTO t VALUES ('mine')")
+    lose(MARK, arrives=False, then=lambda _: other.execute("INSERT INTO t VALUES ('other')"))
+
+    db.commit()
+
+    assert cursor.lastrowid == db.execute("SELECT last_insert_rowid()").scalar() == 2
+    assert other.execute("SELECT x FROM t ORDER BY rowid").fetchall() == [("other",), ("mine",)]
+
+
+@pytest.mark.parametrize("in_sql", [False, True])
+def test_a_replay_with_another_rowid_than_the_program_has_read_commits_nothing(db, other, lose, in_sql):
+    cursor = db.execute("INSERT INTO t VALUES ('mine')")
+    db.execute(f"UPDATE counter SET n = {'last_insert_rowid()' if in_sql else cursor.lastrowid}")
+    lose(MARK, arrives=False, then=lambda _: other.execute("INSERT INTO t VALUES ('other')"))
+
+    with pytest.raises(dbapi.Unavailable, match="statement 1 has another result"):
+        db.commit()
+
+    assert count(other) == 0
+
+
+@pytest.mark.parametrize("is_idle_too_long", [False, True])
+def test_a_lost_transaction_keeps_the_write_lock_within_its_process(empty, db, other, is_idle_too_long):
+    db.execute(ADD)
+    db._session._transaction.work.link.close()
+
+    with contextlib.closing(dbaccessor.connect(**empty, autocommit=True, timeout=0.05)) as beside:
+        with pytest.raises(dbapi.Unavailable, match="database is locked"):
+            beside.execute(ADD)
+        if is_idle_too_long:
+            db._session._transaction.work.link.used_at -= 3600
+        else:
+            db.commit()
+        beside.execute(ADD)
+
+    assert count(other) == (1 if is_idle_too_long else 2)
+
+
+def test_a_write_that_gives_way_to_a_replay_is_not_in_doubt(empty, db, lose):
+    db.execute(ADD)
+    db._session._transaction.work.link.close()
+    lost = lose(b"ROLLBACK", arrives=True)
+
+    beside = dbaccessor.connect(**empty, autocommit=True, timeout=0.05)
+    with contextlib.closing(beside), pytest.raises(dbapi.Unavailable, match="database is locked"):
+        beside.execute(ADD)
+
+    assert lost
+
+
+def test_a_transaction_that_is_too_large_to_keep_commits_nothing(db, other, lose, monkeypatch):
+    monkeypatch.setattr(journal, "MAX_BYTES", 1000)
+    db.execute("INSERT INTO t VALUES (?)", (bytes(1000),))
+    lose(ADD.encode(), arrives=True)
+
+    with pytest.raises(dbapi.Unavailable, match="nothing was committed.*MiB"):
+        db.execute(ADD)
+    with pytest.raises(dbapi.Unavailable):
+        db.commit()
+
+    assert count(other) == 0
+
+
+def test_a_statement_is_not_sent_to_one_leader_after_another(db, lose):
+    db.execute("INSERT INTO t VALUES (1)")
+    lost = lose(ADD.encode(), arrives=True, times=10)
+
+    with pytest.raises(dbapi.Unavailable):
+        db.execute(ADD)
+
+    assert len(lost) == replay.MAX_LOSSES
+
+
+def after_a_long_run(link):
+    link.led_at = link.asked_at + 2 * channel.SLOW_STATEMENT_SECONDS
+
+
+@pytest.mark.parametrize("recent_seconds", [0, 60])
+@pytest.mark.parametrize("before", ["", "BEGIN", "BEGIN; DELETE FROM t"])
+@pytest.mark.parametrize("sql", [COUNT, ADD])
+def test_a_slow_statement_is_not_sent_to_the_next_leader(other, lose, monkeypatch, recent_seconds, before, sql):
+    monkeypatch.setattr(session, "_RECENT_SECONDS", recent_seconds)
+    other.executescript(before)
+    lose(sql.encode(), arrives=False, then=after_a_long_run)
+
+    with pytest.raises(dbapi.Unavailable, match="had run for 3 s.*not sent to the next leader"):
+        other.execute(sql)
+
+    other.rollback()
+    assert count(other) == 0
+
+
+@pytest.mark.parametrize(("method", "sql"), [("read", COUNT), ("execute", ADD)])
+def test_a_database_does_not_resend_a_slow_statement_either(empty, other, lose, method, sql):
+    async def story():
+        async with await dbaccessor.connect_async(**empty) as database:
+            await getattr(database, method)(sql)
+
+    lose(sql.encode(), arrives=False, then=after_a_long_run)
+
+    with pytest.raises(errors.NotReady, match="not sent to the next leader"):
+        asyncio.run(story())
+
+
+def test_a_deferred_constraint_fails_the_commit_and_a_dropped_table_of_marks_does_not(empty, other):
+    other.execute("CREATE TABLE child (x REFERENCES t (x) DEFERRABLE INITIALLY DEFERRED)")
+
+    async def story():
+        async with await dbaccessor.connect_async(**empty) as database:
+            with pytest.raises(errors.ConstraintFailed):
+                await database.execute("INSERT INTO child VALUES (1)")
+            await database.executescript(f"{ADD}; DROP TABLE schema_commit_mark")
+            await database.execute(ADD)
+            return await database.scalar("SELECT count(*) FROM schema_commit_mark")
+
+    assert (asyncio.run(story()), count(other)) == (2, 2)

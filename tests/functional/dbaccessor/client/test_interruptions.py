@@ -1,0 +1,414 @@
+"""An exception of a signal handler at each point of the client, one point at a time, on three members under TLS."""
+
+import contextlib
+import gc
+import itertools
+import os
+import random
+import signal
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import dbaccessor
+from clusters.embedded_members import Members
+from dbaccessor import dbapi
+from dbaccessor.client.core import group_commit
+from dbaccessor.client.sync import session
+from injection.interrupter import Anything, Exit, Interrupter
+
+pytestmark = [
+    # An exception can come between making a socket or a coroutine, and its first use.
+    pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore:coroutine .* was never awaited"),
+]
+
+INSERT = "INSERT INTO entry VALUES (?, ?)"
+SAMPLE = 25
+SEED = int(os.environ.get("HA_CONTROLLER_SEEDS", "1").split()[0])
+_keys = itertools.count()
+
+
+@pytest.fixture(scope="module")
+def three(tmp_path_factory):
+    with Members(tmp_path_factory.mktemp("three"), block=111) as members:
+        members.form(local_reads=True)
+        members.directory = str(members.root / str(members.leader()))  # A local read there asks a voter too.
+        members.connect(autocommit=True).executescript(
+            "CREATE TABLE entry (key, part NOT NULL); CREATE INDEX by_key ON entry (key)"
+        )
+        yield members
+    gc.collect()  # While the warnings are still ignored.
+
+
+class Story:
+    """One call of a program. It stores `whole`, or after an exception one of `outcomes`."""
+
+    whole = ""
+    outcomes = ("",)
+    result = None
+
+    def __init__(self, members, threads):
+        self.threads = threads
+        self.db = self.connect(members)
+        self.others = [self.connect(members) for _ in range(3)]
+        self.client = self.db._session._client
+
+    def connect(self, members):
+        return members.connect(autocommit=True)
+
+    def prepare(self):
+        pass
+
+    def call(self):
+        raise NotImplementedError
+
+    def go_on(self):
+        """Do what the program does next. Return what must be stored, if the program has been told."""
+
+    def play(self, interrupter):
+        self.key = key = next(_keys)
+        self.prepare()
+        outcome = interrupter.run(self.call)
+
+        assert outcome is interrupter.raised if interrupter.raised else outcome == self.result
+        promised = self.go_on()
+        assert not self.db.in_transaction
+        # The exception is still alive, with all its frames. Another thread must get every lock nevertheless.
+        stored = self.threads.submit(self.read_under_lock, self.others[0]).result(60)
+        assert stored in (self.outcomes if interrupter.raised else [self.whole])
+        assert promised in (None, stored)
+        assert self.threads.submit(self.read_under_lock, self.db).result(60) in (stored, self.whole)
+        assert self.db.execute("SELECT ?", [key]).fetchall() == [(key,)]
+
+    def read_under_lock(self, db):
+        db.execute("BEGIN")
+        rows = db.execute("SELECT part FROM entry WHERE key = ? ORDER BY part", [self.key]).fetchall()
+        db.rollback()
+        return "".join(part for (part,) in rows)
+
+    def insert(self, part, db=None):
+        assert (db or self.db).execute(INSERT, [self.key, part]).rowcount == 1
+
+    def commit_or_roll_back(self):
+        try:
+            self.db.commit()
+        except dbapi.DatabaseError as error:
+            self.db.rollback()
+            return None if isinstance(error, dbapi.CommitInDoubt) else ""
+        stored = self.read_under_lock(self.db)
+        assert stored, "commit() has returned"
+        return stored
+
+
+class Connect(Story):
+    def __init__(self, members, threads):
+        super().__init__(members, threads)
+        self.directory = members.directory
+        self.made = []
+
+    def call(self):
+        self.made.append(dbaccessor.connect(self.directory, local_reads=True))
+
+
+class Read(Story):
+    def call(self):
+        rows = self.db.execute("SELECT * FROM (SELECT :key, count(*) FROM entry WHERE key = :key)", {"key": self.key})
+        assert rows.fetchall() == [(self.key, 0)]
+
+
+class ReadOnNewLink(Read):
+    def prepare(self):
+        self.client._close_idle(lambda _: True)
+
+
+class LocalRead(Story):
+    whole = "a"
+    outcomes = ("a",)
+
+    def connect(self, members):
+        return dbaccessor.connect(members.directory, autocommit=True, local_reads=True, wait_seconds=30)
+
+    def prepare(self):
+        self.insert("a")
+        self.db.execute("SELECT 1")  # This notices if the last exception has spoilt the attachment.
+        wait_until(self.db._session.reader.attachment)
+
+    def call(self):
+        """The text is new, so SQLite compiles it."""
+        assert self.db.execute(f"SELECT part FROM entry WHERE key = {self.key}").fetchall() == [("a",)]
+
+
+class LocalReadOnNewConnection(LocalRead):
+    def prepare(self):
+        super().prepare()
+        self.db._session.reader.close_idle()
+
+
+class Write(Story):
+    whole = "a"
+    outcomes = ("", "a")
+
+    def call(self):
+        self.insert("a")
+
+
+class WriteInSteps(Write):
+    def call(self):
+        self.db.execute(f"{INSERT} -- A statement with a comment gets a request of its own.", [self.key, "a"])
+
+
+class FailingWrite(Story):
+    def call(self):
+        with contextlib.suppress(dbapi.IntegrityError):
+            self.db.execute("INSERT OR FAIL INTO entry VALUES (?1, 'a'), (?1, NULL)", [self.key])
+
+
+class WriteMany(Story):
+    whole = "abcd"
+    outcomes = ("", "abcd")
+
+    def call(self):
+        self.db.executemany(INSERT, [(self.key, part) for part in self.whole])
+
+
+class WriteInTransaction(Story):
+    whole = "ab"
+    outcomes = ("", "a", "ab")
+    go_on = Story.commit_or_roll_back
+
+    def prepare(self):
+        self.db.execute("BEGIN")
+        self.insert("a")
+
+    def call(self):
+        self.insert("b")
+
+
+class Replay(WriteInTransaction):
+    def prepare(self):
+        super().prepare()
+        self.db._session._transaction.work.link.close()
+
+
+class Commit(WriteInTransaction):
+    whole = "a"
+    outcomes = ("", "a")
+
+    def call(self):
+        self.db.commit()
+
+
+class NestedBlock(WriteInTransaction):
+    whole = "abc"
+    outcomes = ("", "a", "abc")
+
+    def call(self):
+        with self.db.transaction():
+            self.insert("b")
+            self.insert("c")
+
+
+class Block(Story):
+    whole = "ab"
+    outcomes = ("", "ab")
+
+    def call(self):
+        with self.db.transaction():
+            self.insert("a")
+            self.insert("b")
+
+
+class FailingBlock(Story):
+    def call(self):
+        with contextlib.suppress(ZeroDivisionError), self.db.transaction():
+            self.insert("a")
+            raise ZeroDivisionError
+
+
+class ConnectionAsBlock(Write):
+    def connect(self, members):
+        return members.connect()
+
+    def call(self):
+        with self.db:
+            self.insert("a")
+
+
+class SharedCommit(Story):
+    """Three statements queue up behind a transaction. The first one's thread commits all of them."""
+
+    whole = "axy"
+    outcomes = ("xy", "axy")
+    position = 0
+
+    def prepare(self):
+        self.has_ended = False
+        self.turns = self.db._session._turns()
+        self.turns._expects_others = True
+        self.turns._groups.cut()
+        self.others[0].execute("BEGIN IMMEDIATE")
+        self.writes = []
+        self.joined = 0
+        for _ in range(self.position):
+            self.start_write()
+        self.rest = self.threads.submit(self.start_the_rest)
+
+    def start_write(self):
+        number = len(self.writes)
+        self.writes.append(self.threads.submit(self.insert, "xy"[number], self.others[1 + number]))
+        self.wait_for_one_more()
+
+    def wait_for_one_more(self):
+        self.joined += 1
+        groups = self.turns._groups
+        wait_until(lambda: self.has_ended or (groups._open and len(groups._open.shares) >= self.joined))
+
+    def start_the_rest(self):
+        self.wait_for_one_more()
+        while len(self.writes) < 2:
+            self.start_write()
+        self.others[0].rollback()
+
+    def call(self):
+        self.insert("a")
+
+    def go_on(self):
+        self.has_ended = True
+        self.rest.result(60)
+        for write in self.writes:
+            write.result(60)
+
+
+class WaitForSharedCommit(SharedCommit):
+    position = 1
+
+
+STORIES = [
+    Connect,
+    Read,
+    ReadOnNewLink,
+    LocalRead,
+    LocalReadOnNewConnection,
+    Write,
+    WriteInSteps,
+    FailingWrite,
+    WriteMany,
+    WriteInTransaction,
+    Replay,
+    Commit,
+    NestedBlock,
+    Block,
+    FailingBlock,
+    ConnectionAsBlock,
+    SharedCommit,
+    WaitForSharedCommit,
+]
+
+
+def wait_until(fact):
+    deadline = time.monotonic() + 60
+    while not fact():
+        assert time.monotonic() < deadline
+        time.sleep(0.001)
+
+
+@pytest.fixture
+def interrupt(three, monkeypatch):
+    """Play a story once for each point that `choose` takes from the list of all. Returns the points that it reached."""
+    monkeypatch.setattr(session, "_RECENT_SECONDS", 60)
+    monkeypatch.setattr(session, "_TURN_SECONDS", 60)
+    monkeypatch.setattr(group_commit, "REST_SECONDS", 0)
+    monkeypatch.setattr("dbaccessor.client.local_reads.reader._PAUSE_SECONDS", 0)
+    monkeypatch.setattr("dbaccessor.client.sync.voters._DIAL_PAUSE_SECONDS", 0)
+
+    def play(story_class, choose, kinds=(Anything, Exit)):
+        with ThreadPoolExecutor(4) as threads:
+            story = story_class(three, threads)
+            for _ in range(4):  # The first runs open connections, and fill caches.
+                story.play(rehearsal := Interrupter())
+            chosen = choose(rehearsal.passed)
+            reached = [point for point, kind in zip(chosen, itertools.cycle(kinds)) if reach(story, point, kind)]
+        # The others lie on a path that depends on the clock, such as the renewal of an anchor.
+        print(f"{story_class.__name__}: reached {len(reached)} of {len(chosen)} points")
+        assert len(reached) > len(chosen) / 3
+
+    return play
+
+
+def reach(story, point, kind):
+    for _ in range(3):
+        try:
+            story.play(interrupter := Interrupter(point, kind))
+        except BaseException as error:
+            error.add_note(f"{kind.__name__} at {point}")
+            story.db._session.abandon()
+            raise
+        if interrupter.raised:
+            return True
+    return False
+
+
+@pytest.mark.parametrize("story", [Read, LocalRead, Write, WriteInTransaction, Commit, Block, SharedCommit])
+def test_an_exception_at_a_sample_of_points(interrupt, story):
+    interrupt(story, lambda points: random.Random(SEED).sample(points, SAMPLE))
+
+
+@pytest.mark.parametrize(
+    ("story", "file"),
+    [
+        (WriteInTransaction, "client/sync/stream.py"),
+        (Block, "dbapi/block.py"),
+        (SharedCommit, "dqlite/protocol/channel.py"),
+    ],
+)
+def test_an_exception_at_the_last_points_of_a_file(interrupt, story, file):
+    interrupt(story, lambda points: [point for point in points if point.file.endswith(file)][-SAMPLE:], [Anything])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("story", "kind"),
+    [*itertools.product(STORIES, [Anything]), *itertools.product([Read, Write, Commit, SharedCommit], [Exit])],
+)
+def test_an_exception_at_each_point(interrupt, story, kind):
+    interrupt(story, list, [kind])
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600, method="thread")
+def test_a_storm_of_signals_doubles_nothing_and_hangs_nothing(three, monkeypatch):
+    """Unlike above, further exceptions arrive while the client cleans up after the first."""
+    monkeypatch.setattr("sys.unraisablehook", id)  # Some arrive in the warning about a dropped socket.
+    calls = 1000
+    db, beside = three.connect(autocommit=True), three.connect(autocommit=True)
+    chance, key, acknowledged, is_armed = random.Random(SEED), next(_keys), set(), False
+
+    def handler(_number, frame):
+        if is_armed and frame.f_code.co_filename != __file__:
+            raise TimeoutError
+
+    before = signal.signal(signal.SIGALRM, handler)
+    with ThreadPoolExecutor(1) as thread, contextlib.ExitStack() as ending:
+        ending.callback(signal.signal, signal.SIGALRM, before)
+        ending.callback(gc.enable)
+        gc.disable()
+        for n in range(0, 2 * calls, 2):
+            other = thread.submit(beside.execute, INSERT, [key, n + 1])
+            try:
+                is_armed = True
+                signal.setitimer(signal.ITIMER_REAL, 10 ** chance.uniform(-4.5, -1.5), 0.0001)
+                db.execute(INSERT, [key, n])
+                acknowledged.add(n)
+            except TimeoutError:
+                pass
+            finally:
+                is_armed = False
+                signal.setitimer(signal.ITIMER_REAL, 0)
+            assert db.execute("SELECT ?", [n]).scalar() == n
+            assert other.result(60).rowcount == 1
+            acknowledged.add(n + 1)
+
+    stored = [part for (part,) in db.execute("SELECT part FROM entry WHERE key = ?", [key])]
+    assert len(stored) == len(set(stored)) and acknowledged <= set(stored)
+    assert len(acknowledged) < 2 * calls

@@ -1,0 +1,258 @@
+"""The member limits its clients' values, ends a slow read, and frees a node that waits for a statement."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+
+import pytest
+
+from clusters import dqlite_nodes
+from clusters.dqlite_nodes import InProcess, until
+from dbaccessor import errors
+from dbaccessor.client.aio.database import Database
+from dbaccessor.dqlite import native
+from dbaccessor.dqlite.protocol.connection import Connection
+from dbaccessor.dqlite.workarounds import commit_limit, interrupts, value_limit, wal_length, wal_watch
+from dbaccessor.dqlite.workarounds.blocked_loop import BlockedLoopWatch
+from dbaccessor.dqlite.workarounds.client_connections import CONNECTIONS
+
+MIB = 1 << 20
+ENDLESS = "WITH RECURSIVE c(i) AS (SELECT count(*) FROM t UNION ALL SELECT i + 1 FROM c) SELECT max(i) FROM c"
+
+
+@pytest.fixture
+def threaded(nodes: InProcess) -> InProcess:
+    if native.load().version_info < (1, 18, 2):
+        pytest.skip("this libdqlite runs statements on the thread of its loop")
+    return nodes
+
+
+@contextlib.asynccontextmanager
+async def client(nodes: InProcess, *, writes: bool = False, database: str = "data") -> AsyncIterator[Connection]:
+    """Connect to the leader with a token. A writer creates the table `t`."""
+    token = interrupts.new_token()
+    streams = await nodes.streams(await nodes.wait_for_leader())
+
+    async def is_closed() -> bool:
+        return token not in interrupts._open
+
+    try:
+        async with Connection(*streams, deadline_seconds=50, token=token) as connection:
+            await connection.prepare(database, writes=writes, deadline_seconds=30)
+            if writes:
+                await connection.execute("CREATE TABLE IF NOT EXISTS t (b)")
+            yield connection
+    finally:
+        await until(is_closed, "the end of the connection")
+
+
+@contextlib.asynccontextmanager
+async def running(statement) -> AsyncIterator[asyncio.Task]:
+    async def runs() -> bool:
+        before = CONNECTIONS.running()
+        await asyncio.sleep(0.05)
+        return bool(before and CONNECTIONS.running())
+
+    task = asyncio.create_task(statement)
+    try:
+        await until(runs, "the start of the statement")
+        yield task
+    finally:
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
+
+
+def test_the_default_length_covers_every_stored_value_and_no_more(nodes: InProcess, monkeypatch):
+    monkeypatch.setattr(value_limit, "MIN_DEFAULT_BYTES", MIB)
+    monkeypatch.setattr(commit_limit, "limit_bytes", MIB)
+    nodes.found()
+
+    async def story() -> None:
+        async with client(nodes) as early:
+            commit_limit.limit_bytes = 8 * MIB
+            CONNECTIONS.raise_limits()
+            async with client(nodes, writes=True) as writer:
+                await writer.execute("INSERT INTO t VALUES (zeroblob(?))", (3 * MIB,))
+            assert (await early.query("SELECT b FROM t")).scalar() == bytes(3 * MIB)
+        commit_limit.limit_bytes = MIB
+        async with client(nodes) as late:
+            assert (await late.query("SELECT b FROM t")).scalar() == bytes(3 * MIB)
+            with pytest.raises(errors.Refused, match=r"too big.*max-value-mib"):
+                await late.query("SELECT length(hex(b)) FROM t")
+
+    asyncio.run(story())
+
+
+class Log:
+    """A real watch on a log that is huge at 1,200 frames. `reliefs` is what the watch has done."""
+
+    def __init__(self) -> None:
+        self.reliefs: list[str] = []
+        indexes = wal_length.WalIndexes()
+        self.watch = wal_watch.WalWatch(indexes, lambda: True, self._hand_over, self._hand_over, self.reliefs.append)
+
+    async def grow(self, writer: Connection) -> list[str]:
+        await writer.execute("INSERT INTO t VALUES (zeroblob(400000))")
+        await self.watch.poll()
+        return self.reliefs
+
+    async def _hand_over(self):
+        return "another"
+
+
+@pytest.fixture
+def log(threaded: InProcess, monkeypatch) -> Log:
+    monkeypatch.setattr(wal_watch, "LONG_FRAMES", 200)
+    monkeypatch.setattr(wal_watch, "HUGE_FRAMES", 1200)
+    monkeypatch.setattr(wal_length, "_LIST_SECONDS", 0)
+    threaded.found()
+    return Log()
+
+
+def test_a_slow_query_ends_at_a_huge_log_and_the_leader_stays(nodes: InProcess, log: Log):
+    async def story() -> None:
+        async with client(nodes, writes=True) as writer, client(nodes) as reader, client(nodes) as idle:
+            async with running(reader.query(ENDLESS)) as query:
+                assert await until(lambda: log.grow(writer), "a relief") == ["reader"]
+                assert log.watch.frames >= wal_watch.HUGE_FRAMES
+                with pytest.raises(errors.Refused, match="the leader has ended this read"):
+                    await query
+
+            assert await log.grow(writer) == ["reader"]
+            assert not log.watch.frames
+            assert (await idle.query("SELECT count(*) FROM t")).scalar()
+
+    asyncio.run(story())
+
+
+def test_a_transaction_that_begins_while_the_slow_one_is_ended_keeps_its_snapshot(threaded: InProcess, monkeypatch):
+    threaded.found()
+    is_intercepted = CONNECTIONS._is_intercepted
+
+    async def story() -> None:
+        loop = asyncio.get_running_loop()
+        async with client(threaded, writes=True) as writer, client(threaded) as reader:
+
+            async def begin_anew() -> None:
+                await reader.execute("COMMIT")
+                await reader.execute("BEGIN")
+                await reader.query("SELECT count(*) FROM t")
+
+            def overtaken(connection) -> bool:
+                monkeypatch.setattr(CONNECTIONS, "_is_intercepted", is_intercepted)
+                asyncio.run_coroutine_threadsafe(begin_anew(), loop).result(30)
+                return True
+
+            await reader.execute("BEGIN")
+            await reader.query("SELECT count(*) FROM t")
+            CONNECTIONS.long_reads(0)
+            (slow,) = CONNECTIONS.long_reads(0)
+            monkeypatch.setattr(CONNECTIONS, "_is_intercepted", overtaken)
+
+            await asyncio.to_thread(CONNECTIONS.end_read, slow.token)
+
+            await writer.execute("INSERT INTO t VALUES (1)")
+            assert (await reader.query("SELECT count(*) FROM t")).scalar() == 0
+
+    asyncio.run(story())
+
+
+def test_an_ended_transaction_reads_no_newer_data_and_other_databases_go_on(nodes: InProcess, log: Log):
+    async def story() -> None:
+        async with client(nodes, writes=True) as writer, client(nodes) as reader, client(nodes, database="b") as other:
+            for each in (reader, other):
+                await each.execute("BEGIN")
+                await each.query("SELECT count(*) FROM sqlite_schema")
+
+            while not await log.grow(writer):
+                assert (await reader.query("SELECT count(*) FROM t")).scalar() == 0
+
+            assert await log.grow(writer) == ["reader"]
+            assert not log.watch.frames
+            await other.execute("COMMIT")
+            with pytest.raises(errors.Refused, match="the leader has ended this read"):
+                await reader.query("SELECT count(*) FROM t")
+            assert not reader.usable
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("doing", ["a query", "a query for all columns", "a query in a block", "nothing in a block"])
+def test_an_ended_read_is_told_why_and_is_not_retried(nodes: InProcess, log: Log, monkeypatch, doing: str):
+    monkeypatch.setattr(dqlite_nodes, "Connection", lambda *a, **k: Connection(*a, **k, token=interrupts.new_token()))
+
+    async def read(database: Database, writer: Connection) -> None:
+        if "block" not in doing:
+            await outgrow(database.read(f"SELECT * FROM ({ENDLESS})" if "all" in doing else ENDLESS), writer)
+            return
+        async with database.transaction(read_only=True) as tx:
+            await tx.query("SELECT count(*) FROM t")
+            if "query" in doing:
+                await outgrow(tx.query(ENDLESS), writer)
+            await until(lambda: log.grow(writer), "a relief")
+
+    async def outgrow(query, writer: Connection) -> None:
+        async with running(query) as task:
+            await until(lambda: log.grow(writer), "a relief")
+            await task
+
+    async def story() -> None:
+        async with client(nodes, writes=True) as writer:
+            with contextlib.closing(Database(nodes, "data")) as database:
+                with pytest.raises(errors.Refused, match="the leader has ended this read"):
+                    await read(database, writer)
+
+                assert (await database.read("SELECT count(*) FROM t")).scalar()
+
+    asyncio.run(story())
+
+
+def test_many_short_reads_do_not_count_as_one_slow_read(nodes: InProcess, log: Log):
+    async def story() -> None:
+        async with client(nodes, writes=True) as writer, client(nodes) as reader:
+            while not log.reliefs:
+                await reader.execute("BEGIN")
+                await reader.query("SELECT count(*) FROM t")
+                await log.grow(writer)
+                await reader.execute("COMMIT")
+
+            assert log.reliefs == ["handover"]
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("writes", [False, True])
+def test_a_slow_statement_ends_only_when_its_leader_has_stepped_down(threaded: InProcess, writes: bool):
+    async def story() -> None:
+        await threaded.grow(3, latency_ms=30)
+        await threaded.wait_for_equal_logs()
+        leader = await threaded.wait_for_leader()
+        down, stalled = threaded.running - {leader}
+        watch = BlockedLoopWatch(lambda: ask(leader, 5 if stalled in threaded.running else 0.05))
+        async with client(threaded, writes=True), client(threaded, writes=writes) as slow:
+            await slow.execute("BEGIN")
+            async with running(slow.execute(f"INSERT INTO t {ENDLESS}") if writes else slow.query(ENDLESS)) as task:
+                for _ in range(10):
+                    await watch.poll()
+                assert not task.done()
+
+                threaded.stop(down)
+                threaded.stop(stalled)
+                await until(lambda: has_ended(watch, task), "the end of the statement", 15)
+                threaded.start(stalled, latency_ms=30)
+
+                assert isinstance(task.exception(), errors.NotReady)
+                await threaded.wait_for_leader()
+
+    async def ask(index: int, seconds: float) -> None:
+        with contextlib.suppress(errors.NotReady, OSError):
+            async with threaded.connect(index, seconds) as connection:
+                await connection.leader()
+
+    async def has_ended(watch: BlockedLoopWatch, task: asyncio.Task) -> bool:
+        await watch.poll()
+        return task.done()
+
+    asyncio.run(story())

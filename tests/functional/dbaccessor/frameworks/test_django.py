@@ -1,0 +1,91 @@
+"""Django's backend on one real member. `tox -e conformance` runs Django's own suites."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from plugins import library_version
+
+# Django is configured once for each process.
+SET_UP = """
+import json, os, sqlite3, sys
+sqlite3.dbapi2.sqlite_version_info = (3, 99, 0)
+import django
+from django.conf import settings
+options = {"timeout": 20, "transaction_mode": "immediate", **json.loads(sys.argv[1])}
+options["init_command"] = "PRAGMA cache_size = 9; PRAGMA busy_timeout = 7000"
+default = {"ENGINE": "dbaccessor.frameworks.django", "OPTIONS": options, "CONN_MAX_AGE": 600}
+settings.configure(DATABASES={"default": default})
+django.setup()
+from django.db import NotSupportedError, connection, models, transaction
+
+def ask(sql):
+    return connection.cursor().execute(sql).fetchall()
+"""
+OPTIONS_AND_FORK = """
+assert ask("PRAGMA busy_timeout") == [(7000,)]
+assert ask("SELECT sqlite_version()") == [(".".join(map(str, connection.get_database_version())),)]
+assert connection.features.supports_aggregate_order_by_clause == (connection.get_database_version() >= (3, 44))
+ask("CREATE TABLE t (a)")
+with transaction.atomic():
+    try:
+        connection.Database.connect(**json.loads(sys.argv[1]), timeout=0).execute("DELETE FROM t")
+        sys.exit("the block does not have the write lock")
+    except sqlite3.OperationalError:
+        pass
+if not (child := os.fork()):
+    ask("INSERT INTO t VALUES ('child')")
+    os._exit(0)
+assert os.waitpid(child, 0)[1] == 0 and ask("SELECT a FROM t") == [("child",)]
+"""
+LARGE_TABLE = """
+from dbaccessor.dqlite.workarounds import commit_limit
+from dbaccessor.frameworks.django import schema
+
+class Note(models.Model):
+    text = models.TextField()
+    class Meta:
+        app_label = "app"
+
+def add(name, field):
+    field.set_attributes_from_name(name)
+    with connection.schema_editor() as editor:
+        editor.add_field(Note, field)
+
+with connection.schema_editor() as editor:
+    editor.create_model(Note)
+ask("INSERT INTO app_note (text) VALUES (hex(zeroblob(1100000)))")
+assert ask(f"SELECT {commit_limit.FUNCTION}()") == [(commit_limit.MAX_ALONE_BYTES,)]
+schema.LARGE_TABLE_BYTES, commit_limit.FUNCTION = 1 << 20, "(1 << 20) + 0 * random"
+
+add("done", models.BooleanField(default=True))
+add("share", models.CharField(max_length=9, null=True, default="5%"))
+add("count", models.PositiveIntegerField(default=int, db_index=True))
+assert ask("SELECT done, share, count FROM app_note") == [(1, "5%", 0)]
+try:
+    add("code", models.IntegerField(null=True, unique=True))
+    sys.exit("the table was copied")
+except NotSupportedError as error:
+    assert "app_note with 2 MiB, but a transaction holds at most 1 MiB" in str(error), error
+with connection.schema_editor() as editor:
+    editor.remove_field(Note, Note._meta.get_field("text"))
+assert ask("SELECT * FROM app_note") == [(1, 1, "5%", 0)]
+"""
+
+
+@library_version.returning
+@pytest.mark.parametrize(
+    "story",
+    [
+        pytest.param(OPTIONS_AND_FORK, id="options of SQLite apply, and a fork gets its own connection"),
+        pytest.param(LARGE_TABLE, id="a large table gains a field in place, and is never copied in vain"),
+    ],
+)
+def test_django(empty, story):
+    line = [sys.executable, "-c", SET_UP + story, json.dumps(empty)]
+
+    done = subprocess.run(line, capture_output=True, text=True, timeout=120)
+
+    assert done.returncode == 0, done.stderr

@@ -1,0 +1,190 @@
+"""SQLAlchemy and Alembic on one real member. `tox -e conformance` runs SQLAlchemy's own suite."""
+
+import asyncio
+import datetime
+import tomllib
+from pathlib import Path
+
+import pytest
+import sqlalchemy as sa
+from alembic.autogenerate import compare_metadata
+from alembic.migration import MigrationContext
+from alembic.operations import Operations
+from sqlalchemy import orm
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+
+import dbaccessor
+from dbaccessor import dbapi
+from plugins import library_version
+
+
+class Base(orm.DeclarativeBase):
+    pass
+
+
+class Shop(Base):
+    __tablename__ = "shop"
+    id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+    name: orm.Mapped[str] = orm.mapped_column(unique=True)
+    open: orm.Mapped[bool | None]
+    founded: orm.Mapped[datetime.date | None]
+    items: orm.Mapped[list["Item"]] = orm.relationship()
+
+
+class Item(Base):
+    __tablename__ = "item"
+    id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+    shop_id: orm.Mapped[int] = orm.mapped_column(sa.ForeignKey("shop.id", ondelete="CASCADE"))
+
+
+@pytest.fixture
+def url(empty):
+    return f"dbaccessor:///main?members={empty['members'][0]}&tls={empty['tls']}"
+
+
+@pytest.fixture
+def engine(url):
+    if library_version.IS_OLD:
+        pytest.skip("this libdqlite cannot run RETURNING")
+    engine = sa.create_engine(url)
+    Base.metadata.create_all(engine)
+    with orm.Session(engine) as session, session.begin():
+        session.add(Shop(name="first", founded=datetime.date(2026, 1, 2), items=[Item(), Item()]))
+    yield engine
+    engine.dispose()
+
+
+def rebuild_shop(engine):
+    with engine.begin() as connection:
+        operations = Operations(MigrationContext.configure(connection))
+        with operations.batch_alter_table("shop", recreate="always") as batch:
+            batch.drop_column("open")
+
+
+def count_items(engine):
+    with engine.connect() as connection:
+        return connection.scalar(sa.select(sa.func.count(Item.id)))
+
+
+def test_a_session_goes_on_after_a_nested_transaction_has_failed(engine):
+    with orm.Session(engine) as session:
+        with pytest.raises(sa.exc.IntegrityError), session.begin_nested():
+            session.add(Shop(name="first"))
+        session.add(Shop(name="second", open=False))
+        session.commit()
+
+        shops = session.scalars(sa.select(Shop).where(Shop.name.regexp_match("^(f|s)")).order_by(Shop.id))
+        assert [(shop.open, shop.founded) for shop in shops] == [(None, datetime.date(2026, 1, 2)), (False, None)]
+
+
+def test_autogenerate_sees_neither_our_tables_nor_our_column_types(engine):
+    with engine.connect() as connection:
+        assert compare_metadata(MigrationContext.configure(connection), Base.metadata) == []
+
+
+def test_batch_mode_keeps_child_rows_or_is_refused(engine, url):
+    strict = sa.create_engine(url + "&foreign_keys=on")
+    with pytest.raises(sa.exc.ProgrammingError, match="would delete or change rows of item"):
+        rebuild_shop(strict)
+    strict.dispose()
+
+    rebuild_shop(engine)
+
+    assert count_items(engine) == 2
+
+
+@pytest.mark.parametrize(("level", "locks", "items"), [("SERIALIZABLE", True, 2), ("AUTOCOMMIT", False, 0)])
+def test_isolation_levels(engine, level, locks, items):
+    with engine.connect().execution_options(isolation_level=level) as connection:
+        connection.execute(sa.select(Item))
+        assert connection.connection.in_transaction == locks
+        connection.execute(sa.delete(Item))
+
+    assert count_items(engine) == items
+
+
+def is_locked(empty):
+    try:
+        dbaccessor.connect(**empty, timeout=0.2, autocommit=True).execute("DELETE FROM item WHERE false")
+    except dbapi.Unavailable:
+        return True
+    return False
+
+
+def test_with_for_update_takes_the_write_lock_also_from_the_cache(engine, empty):
+    for locks in (False, True, True, False):
+        with orm.Session(engine) as session:
+            session.get(Shop, 1, with_for_update=locks or None)
+            assert is_locked(empty) == locks
+
+
+def test_a_ping_begins_no_transaction(engine, url, empty):
+    pinging = sa.create_engine(url, isolation_level="SERIALIZABLE", pool_pre_ping=True)
+    pinging.connect().close()
+
+    with pinging.connect() as connection:
+        assert not is_locked(empty)
+        connection.execute(sa.select(Item))
+        assert is_locked(empty)
+    pinging.dispose()
+
+
+def test_the_scheme_of_sqlite_streams_and_takes_the_recipes_for_sqlite(engine, url):
+    project = tomllib.loads((Path(__file__).parents[4] / "pyproject.toml").read_text())["project"]
+    target = project["entry-points"]["sqlalchemy.dialects"]["sqlite.dbaccessor"]
+    sa.dialects.registry.register("sqlite.dbaccessor", *target.split(":"))
+    streaming = create_async_engine(f"sqlite+{url}&timeout=5", connect_args={"check_same_thread": True})
+
+    @sa.event.listens_for(streaming.sync_engine, "connect")
+    def set_up(connection, _):
+        connection.isolation_level = None
+        connection.execute("PRAGMA journal_mode = WAL")
+
+    async def play():
+        async with streaming.connect() as connection:
+            found = [row.id async for row in await connection.stream(sa.select(Item))]
+            await connection.execute(sa.delete(Item))
+        await streaming.dispose()
+        return found
+
+    assert (asyncio.run(play()), count_items(engine)) == ([1, 2], 0)
+
+
+def test_tasks_write_at_once_and_a_cancelled_one_releases_the_lock(engine, url):
+    async def add(engine, linger=False):
+        async with AsyncSession(engine) as session, session.begin():
+            session.add(Item(shop_id=1))
+            await session.flush()
+            if linger:
+                raise asyncio.CancelledError
+
+    async def play():
+        engine = create_async_engine(url + "&wait_seconds=60")
+        await asyncio.gather(add(engine, linger=True), *(add(engine) for _ in range(10)), return_exceptions=True)
+        await engine.dispose()
+
+    asyncio.run(play())
+
+    assert count_items(engine) == 12
+
+
+@pytest.mark.parametrize(
+    ("url", "reason"),
+    [("//10.0.0.1/main", "has no host"), ("///?addr=1", "unknown argument addr"), ("///?port=x", "not valid")],
+)
+def test_a_wrong_url_is_explained(url, reason):
+    with pytest.raises(sa.exc.ArgumentError, match=reason):
+        sa.create_engine(f"dbaccessor:{url}")
+
+
+def test_a_failed_commit_does_not_fail_the_next_user_of_its_pooled_connection(engine):
+    with engine.connect() as connection:
+        connection.exec_driver_sql("DELETE FROM item")
+        connection.connection.driver_connection._session.spoil()
+        with pytest.raises(sa.exc.OperationalError):
+            connection.commit()
+        with pytest.raises(sa.exc.PendingRollbackError):
+            connection.commit()
+
+    with engine.begin() as connection:
+        assert connection.exec_driver_sql("SELECT count(*) FROM item").scalar() == 2

@@ -1,0 +1,107 @@
+"""A deposed leader's uncommitted writes are in no member's database, not even in its own after it is re-elected."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import signal
+import time
+
+import pytest
+
+from clusters.loopback import Cluster
+from dbaccessor import errors
+from dbaccessor.client import retry
+from dbaccessor.dqlite.protocol.connection import Connection
+from dbaccessor.dqlite.raft import disk_log
+from dbaccessor.state.reading import DATA
+from plugins import library_version
+
+# SQLite needs half a page for each row.
+_ROWS = (
+    "INSERT OR REPLACE INTO big (id, pad)"
+    " WITH RECURSIVE s (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < 1000)"
+    " SELECT 1000 * ? + i, randomblob(2000) FROM s"
+)
+
+
+async def leader_of(cluster: Cluster) -> Connection:
+    return await cluster.connector(0, 1, 2).to_leader(deadline=asyncio.get_running_loop().time() + 20)
+
+
+async def fill(cluster: Cluster, thousands: int) -> None:
+    """On a busy machine the leader may be lost on the way: all of it may be done twice."""
+    with contextlib.closing(await leader_of(cluster)) as connection:
+        await connection.open_database("large")
+        await connection.execute("CREATE TABLE IF NOT EXISTS big (id INTEGER NOT NULL PRIMARY KEY, pad BLOB NOT NULL)")
+        for n in range(thousands):
+            await connection.execute(_ROWS, (n,), deadline_seconds=20)
+
+
+async def count(cluster: Cluster) -> tuple[str, object]:
+    """Return who leads, and how many rows it has."""
+    with contextlib.closing(await leader_of(cluster)) as connection:
+        await connection.open_database("large")
+        rows = await connection.query("SELECT count(*) FROM big", deadline_seconds=10)
+        return connection.name.split("-")[1], rows.rows[0][0]
+
+
+def last_index(cluster: Cluster, n: int) -> int:
+    return disk_log.last_entry_on_disk(cluster.state_dir(n) / DATA).index
+
+
+async def lead(cluster: Cluster, n: int) -> None:
+    with contextlib.closing(await leader_of(cluster)) as connection:
+        (heir,) = [m for m in await connection.cluster() if m.name.startswith(f"controller-{n}-")]
+        with contextlib.suppress(errors.DbAccessorError):
+            await connection.transfer(heir.dqlite_id)
+
+
+async def open_at_leader(cluster: Cluster) -> Connection:
+    """On a busy machine the leader may change between the search and the request."""
+    while True:
+        connection = await leader_of(cluster)
+        try:
+            await connection.open_database("large")
+        except errors.NotLeader:
+            connection.close()
+        else:
+            return connection
+
+
+async def lose_leadership_with(cluster: Cluster, statement: str) -> tuple[int, list[int]]:
+    """Carry the statement out on a leader that is alone by then, and let the others elect one of them.
+
+    Return the number of the former leader, and those of the others.
+    """
+    with contextlib.closing(await open_at_leader(cluster)) as connection:
+        leader = int(connection.name.split("-")[1])
+        others = [n for n in range(3) if n != leader]
+        await connection.query("PRAGMA secure_delete = ON")  # So that a DELETE writes every page that it frees.
+        cluster.kill(*others)
+        with pytest.raises(errors.Indefinite):
+            await connection.execute(statement, deadline_seconds=20)
+    cluster.freeze(leader)
+    cluster.start(*others)
+    await asyncio.to_thread(cluster.wait, lambda: cluster.leader(others[0]) in others, "one of the others leads")
+    return leader, others
+
+
+@pytest.mark.parametrize(("thousands", "deleted"), [(3, 1200), pytest.param(4, 3900, marks=pytest.mark.long)])
+def test_deposed_leader_has_no_uncommitted_rows_after_reelection(cluster: Cluster, thousands: int, deleted: int):
+    """Without the repair, three thousand rows would make the database malformed, and four would only make it wrong."""
+    cluster.form(3)
+    asyncio.run(retry.run_idempotent(lambda: fill(cluster, thousands), time.monotonic() + 60))
+    cluster.wait(lambda: len({last_index(cluster, n) for n in range(3)}) == 1, "all have it")
+    leader, others = asyncio.run(lose_leadership_with(cluster, f"DELETE FROM big WHERE id <= {deleted}"))
+    cluster.signal(leader, signal.SIGCONT)
+    cluster.wait(lambda: cluster.leader(leader) in others and cluster.serving(leader), "it follows")
+
+    def leads() -> bool:
+        asyncio.run(lead(cluster, leader))
+        return cluster.leader(leader) == leader
+
+    cluster.wait(leads, "it leads again", 30)
+    assert asyncio.run(count(cluster)) == (str(leader), thousands * 1000)
+    restarted = "restarts from its log" in (cluster.state_dir(leader).parent / f"{leader}.log").read_text()
+    assert library_version.IS_OLD or not restarted  # Without the hooks, only a restart repairs the node.

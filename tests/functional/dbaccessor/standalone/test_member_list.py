@@ -1,0 +1,382 @@
+"""`dbaccessor add-member`, `remove-member`, `replace-member` and `rebuild` on real members."""
+
+import concurrent.futures
+import contextlib
+import re
+import shutil
+import threading
+
+import pytest
+
+import dbaccessor
+from clusters.embedded_members import Members
+from dbaccessor import authority, dbapi, errors
+from dbaccessor.cli import entry_point
+from dbaccessor.standalone import command_socket
+from dbaccessor.state.store import Store
+from system import preloaded
+
+
+class Cluster(Members):
+    """Five addresses. The first `founders` are the list that these members, and the client, are always started with."""
+
+    def __init__(self, root, capsys, founders=3):
+        super().__init__(root, count=5, block=91)
+        self.first = self.outside["members"] = self.addresses[:founders]
+        self._capsys = capsys
+
+    def found(self):
+        self.boot(*range(len(self.first)))
+        self.connect().executescript("CREATE TABLE t (n INTEGER PRIMARY KEY)")
+
+    def boot(self, *numbers):
+        for n in numbers:
+            self.start(n, members=list(dict.fromkeys([*self.first, self.addresses[n]])))
+        assert [self.said(n) for n in numbers] == ["ready"] * len(numbers)
+
+    def serve(self, n, members):
+        """Start a member with `dbaccessor serve`, and without a program."""
+        self._directories[n], secret = self.root / str(n), self.arguments(n)["secret"]
+        words = ["serve", str(self.root / str(n)), "--address", self.addresses[n], "--members", members]
+        self.processes[n] = preloaded.converse("dbaccessor", [*words, "--secret", secret], preloaded.environment())
+
+    def run(self, command, n, *words, status=0):
+        """Run a command on member `n`. A number among the words stands for that member's address."""
+        words = [self.addresses[word] if isinstance(word, int) else str(word) for word in words]
+        found = entry_point.main([command, str(self.root / str(n)), *words])
+        said = self._capsys.readouterr()
+        assert found == status, said
+        return said.out + said.err
+
+    def settle(self, n, *numbers):
+        """Wait until member `n` lists exactly these members, and sees them all in good health."""
+        wanted = {self.addresses[i] for i in numbers}
+
+        def settled(status):
+            cluster = status["cluster"] or {"members": [], "health": ""}
+            nodes = {member["controller-id"] for member in cluster["members"]}
+            return nodes == wanted == set(status["conf"]["db-bind-addresses"]) and cluster["health"] == "healthy"
+
+        self.wait_for_status(n, settled)
+
+    def wait_until_silent(self, n, count=1):
+        self.wait_for_status(n, lambda s: sum(not m["answers"] for m in s["cluster"]["members"]) == count)
+
+    @contextlib.contextmanager
+    def writing(self):
+        """Write rows during the block. None that was acknowledged may be lost, and none may wait for 30 s."""
+        acknowledged, done = set(), threading.Event()
+
+        def write():
+            with contextlib.closing(self.connect(autocommit=True)) as db:
+                while not done.wait(0.05):
+                    with contextlib.suppress(dbapi.CommitInDoubt):
+                        acknowledged.add(db.execute("INSERT INTO t VALUES (NULL)").lastrowid)
+                return {n for (n,) in db.execute("SELECT n FROM t")}
+
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            stored = pool.submit(write)
+            try:
+                yield
+            finally:
+                done.set()
+        assert stored.result() >= acknowledged > set()
+
+
+@pytest.fixture
+def three(tmp_path, capsys):
+    with Cluster(tmp_path, capsys) as cluster:
+        cluster.found()
+        cluster.settle(0, 0, 1, 2)
+        yield cluster
+
+
+@pytest.fixture
+def one(tmp_path, capsys):
+    with Cluster(tmp_path, capsys, founders=1) as cluster:
+        cluster.found()
+        yield cluster
+
+
+@pytest.mark.long
+def test_one_member_survives_mistakes_and_hands_everything_to_a_new_one(one):
+    assert "is the last member" in one.run("remove-member", 0, 0, status=1)
+    assert "is no address" in one.run("add-member", 0, "10.0.0.1.", status=1)
+    assert "the cluster has a quorum" in one.run("rebuild", 0, "--force", status=1)
+    assert "may join: start it" in one.run("add-member", 0, f"never={one.addresses[4]}")
+    one.kill(0)
+    one.boot(0)
+    one.wait_for_status(0, lambda status: "never is listed, but has not joined" in status["cluster"]["advice"])
+    one.run("remove-member", 0, "never")
+
+    with one.writing():
+        one.run("add-member", 0, 1)
+        one.boot(1)
+        one.settle(1, 0, 1)
+        assert "is removed" in one.run("remove-member", 0, 0)
+        one.settle(1, 1)
+
+    one.kill(0, 1)
+    one.start(0, members=one.first, start_seconds=1)
+    one.wait_for_status(0, lambda status: "was removed from the cluster" in status["reason"])
+    one.start(1, members=one.addresses[:2], database="new")
+    assert one.said(1) == "ready"
+
+
+def test_new_machine_on_a_new_address_needs_no_restart_of_the_survivors(tmp_path, capsys):
+    with Cluster(tmp_path, capsys) as cluster:
+        for n in range(3):
+            cluster.serve(n, ",".join(cluster.first))
+        cluster.settle(0, 0, 1, 2)
+        cluster.wait_for_status(0, lambda _: entry_point.main(["ready", str(tmp_path / "0")]) == 0)
+        cluster.run("sql", 0, "--write", "CREATE TABLE t (n INTEGER PRIMARY KEY)")
+
+        with cluster.writing():
+            cluster.kill(2)
+            (members,) = re.findall(r"with the members (\S+)", cluster.run("replace-member", 1, 2, 3))
+            cluster.serve(3, members)
+            cluster.settle(3, 0, 1, 3)
+            assert [cluster.processes[n].poll() for n in (0, 1)] == [None, None]
+            cluster.kill(0)
+            cluster.run("sql", 3, "--write", "INSERT INTO t VALUES (-1)")
+
+
+@pytest.mark.long
+def test_member_with_another_secret_is_told_so(one):
+    authority.found(one.root / "other")
+
+    one.start(1, members=one.addresses[:2], secret=str(one.root / "other"))
+
+    status = one.wait_for_status(1, lambda status: "but a certificate is refused" in status["reason"])
+    assert all("the same authority.json" in wait["remedy"] for wait in status["waits"])
+
+
+@pytest.mark.long
+def test_corrected_list_is_accepted_after_a_typo(three):
+    three.kill(1)
+    three.start(1, members=[*three.addresses[:2], three.addresses[4]])
+    assert three.said(1) == "ready"
+    three.kill(1)
+
+    three.boot(1)
+
+    three.settle(1, 0, 1, 2)
+    assert three.status(1)["conf"]["departed"] == []
+    three.wait_for_status(1, lambda _: three.addresses[4] not in Store(three.root / "1").members().addresses)
+
+
+@pytest.mark.long
+def test_moved_member_rejoins_without_its_disk_under_its_first_id(three):
+    moved = {"address": three.addresses[3], "members": three.addresses[1:4]}
+    three.connect().executescript("INSERT INTO t VALUES (7)")
+    three.kill(0)
+    three.start(0, **moved)
+    assert three.said(0) == "ready"
+    for n in (1, 2):
+        three.wait_for_status(n, lambda status: moved["address"] in status["conf"]["db-bind-addresses"].values())
+    three.kill(0)
+    shutil.rmtree(three.root / "0")
+
+    three.start(0, **moved)
+
+    assert three.said(0) == "ready"
+    three.settle(0, 0, 1, 2)
+    assert not (three.root / "0" / "aside").exists()
+    three.kill(0, 1)
+    three.start(0, **moved)
+    assert three.said(0) == "ready"
+    assert dbaccessor.connect(three.root / "0", wait_seconds=30).execute("SELECT n FROM t").fetchall() == [(7,)]
+
+
+@pytest.mark.long
+def test_dead_machine_is_replaced_and_stays_out_when_it_returns(three):
+    with three.writing():
+        assert "still runs" in three.run("replace-member", 0, 2, 3, status=1)
+        three.kill(2)
+        assert "writes would stop" in three.run("remove-member", 0, 1, status=1)
+        three.run("replace-member", 1, 2, 3)
+        three.boot(3)
+        three.start(2, members=three.first)
+
+        three.wait_for_status(2, lambda status: "was removed" in status["reason"])
+        three.kill(0)
+        three.boot(0)
+        for n in (0, 1, 3):
+            three.settle(n, 0, 1, 3)
+        assert not (three.root / "2" / "aside").exists()
+
+        three.run("add-member", 3, 2)
+        three.settle(2, 0, 1, 2, 3)
+
+
+@pytest.mark.long
+def test_member_that_was_down_finds_a_cluster_of_members_that_it_has_never_known(three):
+    with three.writing():
+        three.kill(2)
+        for new in (3, 4):
+            three.run("add-member", 0, new)
+            three.boot(new)
+        three.wait_for_status(
+            3, lambda s: sum(m["role"] == "voter" and m["answers"] for m in s["cluster"]["members"]) == 3
+        )
+        for old in (0, 1):
+            three.run("remove-member", 3, old)
+            three.kill(old)
+
+        three.boot(2)
+
+        three.settle(2, 2, 3, 4)
+        three.kill(2)
+        shutil.rmtree(three.root / "2")
+        assert "may join" in three.run("replace-member", 3, 2)
+        three.start(2, members=three.addresses[1:4])
+        three.settle(2, 2, 3, 4)
+
+
+@pytest.mark.long
+def test_commands_at_once_leave_one_member_with_all_data(three):
+    def remove(n):
+        with contextlib.suppress(errors.Refused, errors.NotReady):
+            return command_socket.ask(three.root / str(n), command_socket.Request("remove-member", three.addresses[n]))
+
+    with three.writing(), concurrent.futures.ThreadPoolExecutor(3) as pool:
+        (stays,) = [n for n, said in enumerate(pool.map(remove, range(3))) if said is None]
+
+        three.settle(stays, stays)
+        assert three.status(stays)["cluster"]["epoch"]["number"] == 1
+
+
+@pytest.mark.long
+def test_rebuild_needs_force_and_the_lost_members_are_then_removed(three):
+    three.connect().executescript("INSERT INTO t VALUES (7)")
+    survivor = three.leader()
+    lost = [n for n in range(3) if n != survivor]
+    three.kill(*lost)
+    three.wait_for_status(survivor, lambda status: "dbaccessor rebuild" in status["cluster"]["advice"])
+
+    assert "dbaccessor rebuild" in three.run("remove-member", survivor, lost[0], status=4)
+    assert "do it with --force" in three.run("rebuild", survivor, status=1)
+    assert "the only member now" in three.run("rebuild", survivor, "--force")
+    for n in lost:
+        three.run("remove-member", survivor, n)
+
+    three.settle(survivor, survivor)
+    assert three.connect().execute("SELECT n FROM t").fetchall() == [(7,)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("place", [1, 2], ids=["on a member", "on the removed member"])
+def test_restore_of_an_older_backup_keeps_the_changes(three, place):
+    three.run("backup", 0, three.root / "old.tar")
+    three.run("add-member", 0, 3)
+    three.boot(3)
+    three.settle(3, 0, 1, 2, 3)
+    three.run("remove-member", 0, 2)
+    three.kill(0, 1, 2, 3)
+    dbaccessor.close_all()
+
+    three.run("restore", place, three.root / "old.tar", "--put-aside")
+    three.boot(place)
+    three.boot(*{0, 1, 3} - {place})
+
+    three.settle(0, *{0, 1, 3, place})
+
+
+@pytest.mark.long
+def test_machine_with_other_data_or_another_id_is_not_added(one):
+    one.start(1, members=one.addresses[1:2])
+    one.start(2, members=[*one.first, f"c={one.addresses[2]}"])
+    assert one.said(1) == "ready"
+    one.wait_for_status(2, lambda status: status["waits"])
+
+    assert "the data of another cluster" in one.run("add-member", 0, 1, status=1)
+    assert "answers as member c" in one.run("add-member", 0, f"d={one.addresses[2]}", status=1)
+    one.run("add-member", 0, 2)
+
+    assert one.said(2) == "ready"
+
+
+@pytest.mark.long
+def test_new_member_learns_the_members_that_its_list_lacks(three):
+    three.run("add-member", 0, 3)
+    three.start(3, members=[three.addresses[0], three.addresses[3]])
+    three.settle(3, 0, 1, 2, 3)
+
+    three.run("remove-member", 1, 0)
+
+    three.settle(3, 1, 2, 3)
+
+
+@pytest.mark.long
+def test_member_that_brings_another_id_along_survives_restarts_and_is_removed(one):
+    def ids(status):
+        nodes = {member["controller-id"] for member in (status["cluster"] or {"members": []})["members"]}
+        return nodes == set(status["conf"]["db-bind-addresses"]) and nodes - {one.addresses[0]}
+
+    one.run("add-member", 0, 1)
+    one.start(1, members=[*one.first, f"b={one.addresses[1]}"])
+    assert one.said(1) == "ready"
+    one.kill(0)
+    one.boot(0)
+    one.wait_for_status(0, lambda status: ids(status) == {"b"} and status["cluster"]["health"] == "healthy")
+
+    one.run("remove-member", 0, "b")
+
+    one.settle(0, 0)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("leads", [False, True], ids=["a follower", "the leader"])
+def test_member_of_version_0_3_0_stops_every_change_but_its_own_removal(tmp_path, capsys, released, leads):
+    with Cluster(tmp_path, capsys) as cluster:
+        old = 0 if leads else 2  # The founder leads.
+        cluster.start(old, members=cluster.first, library=released)
+        cluster.boot(*{0, 1, 2} - {old})
+        cluster.connect().executescript("CREATE TABLE t (n INTEGER PRIMARY KEY)")
+        cluster.settle(1, 0, 1, 2)
+
+        with cluster.writing():
+            assert "would not learn of the change" in cluster.run("add-member", 1, 3, status=1)
+            assert "would not learn of the change" in cluster.run("remove-member", 1, 1, status=1)
+            assert "upgrade the program" in cluster.run("add-member", old, 3, status=1)
+            cluster.run("remove-member", 1, old)
+            cluster.run("add-member", 1, 3)
+            cluster.boot(3)
+            cluster.settle(3, *{0, 1, 2, 3} - {old})
+
+
+def grow_into_three(one):
+    """Leave member 0 killed, and a row that only the other two have."""
+    for n in (1, 2):
+        one.run("add-member", 0, n)
+    one.boot(1, 2)
+    for n in range(3):
+        one.settle(n, 0, 1, 2)
+    one.kill(0)
+    one.connect(members=one.addresses[1:3]).executescript("INSERT INTO t VALUES (7)")
+
+
+@pytest.mark.long
+def test_member_that_lists_only_itself_does_not_go_on_alone_without_its_conf(one):
+    grow_into_three(one)
+    one.kill(1, 2)
+    (one.root / "0" / "controller.conf").unlink()
+
+    one.start(0, members=one.first)
+
+    status = one.wait_for_status(0, lambda s: s["state"] == "serving" or "no quorum" in s["reason"])
+    assert status["state"] != "serving"
+    one.boot(1, 2)
+    one.settle(0, 0, 1, 2)
+    assert one.connect().execute("SELECT n FROM t").fetchall() == [(7,)]
+
+
+@pytest.mark.long
+def test_member_that_lists_only_itself_joins_again_without_its_disk(one):
+    grow_into_three(one)
+    shutil.rmtree(one.root / "0")
+
+    one.boot(0)
+
+    assert dbaccessor.connect(one.root / "0", wait_seconds=30).execute("SELECT n FROM t").fetchall() == [(7,)]
+    one.settle(0, 0, 1, 2)

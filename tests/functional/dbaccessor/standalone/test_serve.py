@@ -1,0 +1,125 @@
+"""`dbaccessor serve` and `dbaccessor ready`, as a service manager or a container runs them."""
+
+import os
+import socket
+import time
+
+import pytest
+
+import dbaccessor
+from dbaccessor.cli import entry_point
+from plugins import member_processes
+from system import preloaded
+
+NETWORK = f"127.87.{os.getpid() % 250}."
+
+
+@pytest.fixture
+def serve(tmp_path):
+    """Return a function that starts `dbaccessor serve`. All output goes to the file `said`."""
+
+    def start(*words, **variables):
+        streams = nothing.fileno(), said.fileno(), said.fileno()
+        started.append(
+            preloaded.start("dbaccessor", ["serve", *map(str, words)], preloaded.environment(**variables), streams)
+        )
+        return started[-1]
+
+    started = []
+    with open(os.devnull) as nothing, (tmp_path / "said").open("a") as said:
+        yield start
+    dbaccessor.close_all()
+    for process in started:
+        process.kill()
+        process.wait()
+
+
+def until(fact):
+    deadline = time.monotonic() + 60
+    while not fact():
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+
+
+def is_ready(directory):
+    return entry_point.main(["ready", str(directory)]) == 0
+
+
+def test_a_member_from_variables_tells_systemd_serves_clients_and_stops_quietly(serve, tmp_path):
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(str(tmp_path / "notify"))
+        systemd.settimeout(60)
+        variables = {"DBACCESSOR_DIRECTORY": str(tmp_path / "a"), "DBACCESSOR_ADDRESS": NETWORK + "1"}
+        variables |= {"DBACCESSOR_SERVICE_PORT": "1", "DBACCESSOR_PORT_1_TCP": "tcp://a:1"}  # As Kubernetes sets them.
+        member = serve(**variables, DBACCESSOR_PORT="17700", NOTIFY_SOCKET=str(tmp_path / "notify"))
+
+        until(lambda: b"READY=1" in systemd.recv(4096))
+        assert is_ready(tmp_path / "a")
+        db = dbaccessor.connect(tmp_path / "a")
+        assert db.execute("SELECT 'abc' REGEXP 'b', django_date_extract('year', '2031-01-02')").fetchall() == [
+            (1, 2031)
+        ]
+        assert dbaccessor.connect(members=NETWORK + "1", port=17700).execute("SELECT 1").scalar() == 1
+        member.terminate()
+
+        until(lambda: b"STOPPING=1" in systemd.recv(4096))
+    assert (member.wait(60), (tmp_path / "said").read_text()) == (0, "")
+    assert not is_ready(tmp_path / "a")
+
+
+def test_ready_needs_a_quorum_and_sigterm_hands_leadership_over(serve, tmp_path, capsys):
+    addresses = [NETWORK + n for n in "123"]
+
+    def start(n):
+        return serve(tmp_path / str(n), "--address", addresses[n], "--members", ",".join(addresses))
+
+    def says(n, text):
+        return not is_ready(tmp_path / str(n)) and text in capsys.readouterr().err
+
+    members = [start(0)]
+    until(lambda: says(0, "founds the cluster only when all others answer"))
+    assert entry_point.main(["status", str(tmp_path / "0")]) == 5 and "all others answer" in capsys.readouterr().err
+    members += [start(1), start(2)]
+    until(lambda: all(is_ready(tmp_path / str(n)) for n in range(3)))
+    dbaccessor.connect(tmp_path / "1").executescript("CREATE TABLE t AS SELECT 7")
+
+    members[0].terminate()
+    assert members[0].wait(60) == 0
+    assert dbaccessor.connect(tmp_path / "1").execute("SELECT * FROM t").scalar() == 7
+    assert "starts an election" not in (tmp_path / "said").read_text()
+    members[1].kill()
+    until(lambda: says(2, "not ready"))
+
+
+def test_serve_replaces_the_member_of_a_program_and_outlives_that_program(serve, tmp_path):
+    place = tmp_path / "a", NETWORK + "1"
+    db = dbaccessor.connect(*place, autocommit=True, wait_seconds=60)
+    db.execute("CREATE TABLE t AS SELECT 7")
+
+    member = serve(place[0], "--address", place[1])
+    until(lambda: not member_processes.below(tmp_path) and is_ready(place[0]))
+
+    assert db.execute("SELECT * FROM t").scalar() == 7
+    assert serve(place[0], "--address", place[1]).wait(60) == 1
+    assert "another `dbaccessor serve` runs in" in (tmp_path / "said").read_text()
+    dbaccessor.close_all()
+    assert dbaccessor.connect(*place).execute("SELECT * FROM t").scalar() == 7
+    assert member.poll() is None and member_processes.below(tmp_path) == []
+
+
+@pytest.mark.parametrize(
+    ("words", "variables", "status", "reason"),
+    [
+        ([], {}, 1, "set DBACCESSOR_DIRECTORY"),
+        (["DIR"], {}, 1, "set DBACCESSOR_ADDRESS"),
+        (["DIR"], {"DBACCESSOR_PORT": "many"}, 2, "--port: invalid int value: 'many'"),
+        (["DIR", "--address", NETWORK + "1"], {"DBACCESSOR_MEMBER": "a,b"}, 1, "rename it to DBACCESSOR_MEMBERS"),
+        (["DIR", "--address", NETWORK + "1", "--database", "a b"], {}, 1, "no name for a database"),
+        (["DIR", "--address", NETWORK + "1"], {"HA_CONTROLLER_LIBDQLITE": "/none"}, 1, "/none cannot be loaded"),
+    ],
+)
+def test_serve_says_why_it_cannot_start(serve, tmp_path, words, variables, status, reason):
+    member = serve(*(tmp_path / "a" if word == "DIR" else word for word in words), **variables)
+
+    assert member.wait(60) == status
+    assert reason in (said := (tmp_path / "said").read_text()) and "Traceback" not in said

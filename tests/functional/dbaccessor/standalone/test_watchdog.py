@@ -1,0 +1,102 @@
+"""A member that burns CPU time without a turn of a loop ends and says why. A busy or stopped member goes on."""
+
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+import time
+
+import pytest
+
+import dbaccessor
+from clusters.served_members import LIBRARY, Served
+from dbaccessor import dbapi
+from dbaccessor.dqlite import native
+from dbaccessor.standalone.program import supervisor
+from injection import freezing
+from programs import stuck_member
+
+AS_FIRST_PROCESS = ("unshare", "--map-root-user", "--pid", "--kill-child", "--mount-proc")
+
+
+@contextlib.contextmanager
+def member(directory, prefix=()):
+    line = [*prefix, sys.executable, stuck_member.__file__, directory, "--address", f"127.78.{os.getpid() % 250}.2"]
+    with subprocess.Popen(
+        line, env={**os.environ, "PYTHONPATH": LIBRARY}, stderr=subprocess.PIPE, text=True
+    ) as process:
+        try:
+            deadline = time.monotonic() + 60
+            while not ((state := supervisor.ask(directory)) and state.is_ready):
+                assert process.poll() is None, process.stderr.read()
+                assert time.monotonic() < deadline
+                time.sleep(0.05)
+            yield process
+        finally:
+            process.kill()
+            dbaccessor.close_all()
+
+
+def run(directory, sql, seconds=30):
+    limits = {"wait_seconds": seconds, "statement_seconds": seconds}
+    return dbaccessor.connect(directory, autocommit=True, local_reads=False, **limits).execute(sql).fetchall()
+
+
+@pytest.mark.parametrize(
+    "prefix",
+    [(), pytest.param(AS_FIRST_PROCESS, marks=[pytest.mark.long, pytest.mark.needs("localjuju")])],
+    ids=["plain", "pid 1"],
+)
+def test_a_call_that_keeps_the_gil_ends_the_member(tmp_path, prefix):
+    with member(tmp_path, prefix) as process:
+        run(tmp_path, "SELECT 1")
+        with pytest.raises(dbapi.Error):
+            run(tmp_path, "SELECT hold_gil()", 1)
+
+        _, said = process.communicate(timeout=30)
+
+    assert process.returncode == 1
+    assert "stuck_member.py" in said
+    assert "without a turn of its event loop" in said
+
+
+def test_a_stuck_loop_of_libdqlite_ends_the_member(tmp_path):
+    if native.load().version_info < (1, 18, 4):
+        pytest.skip("this libdqlite runs statements in its loop, so that loop is not watched")
+    with member(tmp_path) as process:
+        run(tmp_path, "SELECT burn_in_node_loop(1000, FALSE)")
+        with pytest.raises(dbapi.Error):
+            run(tmp_path, "CREATE TABLE t (x)", 1)
+
+        _, said = process.communicate(timeout=30)
+
+    assert process.returncode == 1
+    assert "because libdqlite has burnt" in said
+
+
+@pytest.mark.long
+def test_a_slow_statement_and_a_long_replay_end_no_member(tmp_path):
+    with member(tmp_path) as process:
+        run(tmp_path, "SELECT burn(2), burn_in_node_loop(2, TRUE)")
+        run(tmp_path, "CREATE TABLE t (x)")
+
+        assert process.poll() is None
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_three_members_survive_a_stop_of_two_minutes(tmp_path):
+    with Served(tmp_path) as served, contextlib.ExitStack() as ending:
+        ending.callback(dbaccessor.close_all)
+        run(tmp_path / "0", "CREATE TABLE t AS SELECT 1 AS x")
+
+        for process in served._processes.values():
+            freezing.freeze(process)
+        time.sleep(120)  # The length of the pause is the fault.
+        for process in served._processes.values():
+            process.send_signal(signal.SIGCONT)
+
+        run(tmp_path / "1", "INSERT INTO t VALUES (2)")
+        served.leader()
+        assert run(tmp_path / "2", "SELECT x FROM t") == [(1,), (2,)]

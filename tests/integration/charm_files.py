@@ -1,0 +1,74 @@
+"""Makes other charms from the packed one, with its packages and libraries, so that charmcraft runs only once."""
+
+from __future__ import annotations
+
+import io
+import platform
+import subprocess
+import tarfile
+import zipfile
+from collections.abc import Mapping
+from pathlib import Path
+
+import yaml
+
+from samples import releases
+
+ROOT = Path(__file__).resolve().parents[2]
+_DESCRIPTIONS = ("metadata.yaml", "config.yaml", "actions.yaml")
+
+
+def newer(packed: Path, folder: Path) -> Path:
+    """Return a charm in which controllerd's code differs."""
+    return _copy(packed, folder / "newer.charm", (), {"lib/controller/newer.py": b"NEWER = True\n"})
+
+
+def released(packed: Path, folder: Path, commit: str) -> Path:
+    """Return the charm of an earlier commit. The checkout must have that commit."""
+    parts = ("src", "lib", *_DESCRIPTIONS)
+    archive = subprocess.run(["git", "-C", ROOT, "archive", commit, *parts], check=True, stdout=subprocess.PIPE).stdout
+    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+        files = {entry.name: tar.extractfile(entry).read() for entry in tar if entry.isfile()}
+    with zipfile.ZipFile(packed) as charm:
+        if releases.ENGINE in charm.namelist():
+            files |= _libraries_of_a_release(charm.read(releases.ENGINE))
+    return _copy(packed, folder / f"{commit}.charm", parts, files)
+
+
+def _libraries_of_a_release(engine: bytes) -> dict[str, bytes]:
+    """A release had an unpatched libdqlite that used the unit's SQLite. If this machine has none, take the engine."""
+    folder = f"usr/lib/{platform.machine()}-linux-gnu"
+    if not releases.machine_has_libdqlite():
+        return {f"{folder}/libdqlite.so.0": engine}
+    return {f"{folder}/{name}": Path("/", folder, name).read_bytes() for name in ("libdqlite.so.0", "libuv.so.1")}
+
+
+def model_count(packed: Path, folder: Path) -> Path:
+    """Return the charm of docs/how-to/use-the-api.md."""
+    return _support_charm(packed, folder, "modelcount")
+
+
+def s3_provider(packed: Path, folder: Path) -> Path:
+    return _support_charm(packed, folder, "s3provider")
+
+
+def _support_charm(packed: Path, folder: Path, name: str) -> Path:
+    source = ROOT / "tests" / "support" / "charms" / name
+    described = yaml.safe_load((source / "charmcraft.yaml").read_text())
+    metadata = {k: v for k, v in described.items() if k in ("name", "summary", "description", "requires", "provides")}
+    files = {f"{key}.yaml": yaml.safe_dump(described[key]).encode() for key in {"actions", "config"} & set(described)}
+    files["metadata.yaml"] = yaml.safe_dump(metadata).encode()
+    files["src/charm.py"] = (source / "src" / "charm.py").read_bytes()
+    return _copy(packed, folder / f"{described['name']}.charm", ("src", *_DESCRIPTIONS), files)
+
+
+def _copy(packed: Path, target: Path, without: tuple[str, ...], files: Mapping[str, bytes]) -> Path:
+    with zipfile.ZipFile(packed) as old, zipfile.ZipFile(target, "w") as new:
+        for entry in old.infolist():
+            if entry.filename.partition("/")[0] not in without:
+                new.writestr(entry, old.read(entry))
+        for name, content in files.items():
+            entry = zipfile.ZipInfo(name)
+            entry.external_attr = 0o100755 << 16
+            new.writestr(entry, content)
+    return target

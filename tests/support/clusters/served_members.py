@@ -1,0 +1,77 @@
+"""Three `dbaccessor serve` processes under TLS. Unlike `embedded_members`, this needs no pidfd, which conda lacks."""
+
+import json
+import os
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from dbaccessor import authority
+from dbaccessor.standalone.program import supervisor
+from dbaccessor.state import status_socket
+
+LIBRARY = str(Path(__file__).parents[3] / "lib")
+
+
+class Served:
+    """A context manager that starts the members, waits until they are healthy, and ends them."""
+
+    def __init__(self, root, databases=("main",), packages=()):
+        self.root = root
+        self.addresses = [f"127.81.{os.getpid() % 250}.{10 + n}" for n in range(3)]
+        self._databases = ",".join(databases)
+        self._path = os.pathsep.join([*map(str, packages), LIBRARY])
+        self._processes = {}
+        authority.found(root / "authority")
+        authority.sign_client(root / "authority", root / "client")
+        self.outside = {"members": ",".join(self.addresses), "tls": str(root / "client")}
+
+    def __enter__(self):
+        try:
+            for n in range(3):
+                self.start(n)
+            self.leader()
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        for n in list(self._processes):
+            self.kill(n)
+
+    def arguments(self, n):
+        place = {"directory": str(self.root / str(n)), "address": self.addresses[n], "members": self.outside["members"]}
+        if local_reads := os.environ.get("HA_CONTROLLER_LOCAL_READS"):
+            place["local_reads"] = local_reads
+        return {**place, "secret": str(self.root / "authority" / authority.FILE_NAME)}
+
+    def start(self, n):
+        given = {**self.arguments(n), "database": self._databases}
+        variables = {f"DBACCESSOR_{name.upper()}": value for name, value in given.items()}
+        line = [sys.executable, "-m", "dbaccessor", "serve", "--log-level", "error"]
+        self._processes[n] = subprocess.Popen(line, env={**os.environ, **variables, "PYTHONPATH": self._path})
+
+    def kill(self, n):
+        (process := self._processes.pop(n)).kill()
+        process.wait(30)
+
+    def leader(self):
+        """Wait until all members are ready, and each says that the cluster is healthy. Return the leader's number."""
+        deadline = time.monotonic() + 120
+        while None in (leaders := {self._leader_of(n) for n in range(3)}) or len(leaders) > 1:
+            assert time.monotonic() < deadline, leaders
+            time.sleep(0.2)
+        return self.addresses.index(leaders.pop())
+
+    def _leader_of(self, n):
+        assert self._processes[n].poll() is None, f"member {n} has ended"
+        try:
+            cluster = json.loads(status_socket.ask(self.root / str(n)))["cluster"]
+        except (OSError, ValueError, KeyError):
+            return None
+        state = supervisor.ask(self.root / str(n))
+        if not (state and state.is_ready and cluster and cluster["health"] == "healthy"):
+            return None
+        return next((member["address"].rpartition(":")[0] for member in cluster["members"] if member["leader"]), None)

@@ -1,0 +1,1 @@
+"""Checks that a fake and the real thing must both pass."""

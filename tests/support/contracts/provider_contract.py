@@ -1,0 +1,163 @@
+"""The contract of a provider, as checks that any provider can run.
+
+`python -m contracts.provider_contract URL` runs them on the local provider, from a host that can reach the service at
+URL.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import uuid
+from collections.abc import Awaitable, Callable
+
+from controller.domain.providers.interface import Gone, Instance, Provider, Refused, Spec, TryAgain
+from controller.domain.providers.local import LocalProvider
+
+SPEC = Spec("machine-1")
+_TRIES = 3
+# Gives a provider whose instances have this tag.
+Maker = Callable[[str], Provider]
+
+
+async def start_is_listed_and_idempotent(make: Maker) -> None:
+    provider, one = make("a"), fresh()
+
+    started = await provider.start(one, SPEC)
+
+    assert started.uuid == one and started.id
+    assert await provider.start(one, SPEC) == started
+    assert await provider.list() == (started,)
+
+
+async def concurrent_starts_create_one_instance(make: Maker) -> None:
+    one = fresh()
+
+    found: list[Instance] = await asyncio.gather(*(make("b").start(one, SPEC) for _ in range(8)))
+
+    assert len(set(found)) == 1
+    assert len(await make("b").list()) == 1
+
+
+async def list_shows_only_instances_of_its_model(make: Maker) -> None:
+    mine, other = fresh(), fresh()
+    await make("c").start(mine, SPEC)
+    await make("d").start(other, SPEC)
+
+    assert [i.uuid for i in await make("c").list()] == [mine]
+
+
+async def stop_ignores_instance_with_other_tags(make):
+    owner, one = make("l"), fresh()
+    started = await owner.start(one, SPEC)
+
+    await make("m").stop(one)
+
+    assert await owner.list() == (started,)
+    assert await owner.start(one, SPEC) == started
+
+
+async def stopped_instance_cannot_be_started_again(make: Maker) -> None:
+    provider, one = make("e"), fresh()
+    await provider.start(one, SPEC)
+
+    await provider.stop(one)
+    await provider.stop(one)
+
+    assert await provider.list() == ()
+    assert await refusal(provider.start(one, SPEC)) is Gone
+    assert await provider.list() == ()
+
+
+async def stop_before_start_prevents_the_start(make: Maker) -> None:
+    provider, one = make("f"), fresh()
+
+    await provider.stop(one)
+
+    assert await refusal(provider.start(one, SPEC)) is Gone
+    assert await provider.list() == ()
+
+
+async def stop_during_start_leaves_no_instance(make: Maker) -> None:
+    provider = make("g")
+    for _ in range(5):
+        one = fresh()
+        starting = asyncio.create_task(outcome(provider.start(one, SPEC)))
+        await asyncio.sleep(0)
+        await provider.stop(one)
+        await starting
+
+        assert await provider.list() == ()
+        assert await refusal(provider.start(one, SPEC)) is Gone
+
+
+async def cancelled_start_can_be_repeated_with_one_instance(make: Maker) -> None:
+    provider, one = make("h"), fresh()
+    starting = asyncio.create_task(provider.start(one, SPEC))
+    await asyncio.sleep(0.02)
+    starting.cancel()
+    await asyncio.wait([starting])
+
+    started = await provider.start(one, SPEC)
+
+    assert await provider.list() == (started,)
+
+
+async def invalid_request_is_refused(make: Maker) -> None:
+    assert await refusal(make("i").start("nonsense", SPEC)) is Refused
+    assert await refusal(make("i").start(fresh(), Spec("Not A Host!"))) is Refused
+    assert await make("i").list() == ()
+
+
+async def provider_name_is_the_same_for_all_models(make: Maker) -> None:
+    assert make("j").name == make("k").name != ""
+
+
+CHECKS = (
+    start_is_listed_and_idempotent,
+    concurrent_starts_create_one_instance,
+    list_shows_only_instances_of_its_model,
+    stop_ignores_instance_with_other_tags,
+    stopped_instance_cannot_be_started_again,
+    stop_before_start_prevents_the_start,
+    stop_during_start_leaves_no_instance,
+    cancelled_start_can_be_repeated_with_one_instance,
+    invalid_request_is_refused,
+    provider_name_is_the_same_for_all_models,
+)
+
+
+def fresh() -> str:
+    return str(uuid.uuid4())
+
+
+async def outcome(work: Awaitable[object]) -> object:
+    """Return what came of it, an error included."""
+    (found,) = await asyncio.gather(work, return_exceptions=True)
+    return found
+
+
+async def refusal(work: Awaitable[object]) -> type:
+    return type(await outcome(work))
+
+
+class RetryingProvider(LocalProvider):
+    """Asks again where it is told to, as everybody who starts machines has to: a host may fail to boot."""
+
+    async def start(self, uuid: str, spec: Spec) -> Instance:
+        for _ in range(_TRIES - 1):
+            try:
+                return await super().start(uuid, spec)
+            except TryAgain as error:
+                print(error, file=sys.stderr, flush=True)
+        return await super().start(uuid, spec)
+
+
+async def _main(url: str) -> None:
+    for check in CHECKS:
+        await check(lambda tag: RetryingProvider(url, {"model": tag}, "the contract"))
+        print(check.__name__, flush=True)
+
+
+if __name__ == "__main__":
+    asyncio.run(_main(sys.argv[1]))

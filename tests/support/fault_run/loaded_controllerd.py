@@ -1,0 +1,54 @@
+"""controllerd with clients of its own inside: `-m fault_run.loaded_controllerd FOLDER SEED ARGUMENTS…`.
+
+They ask as the workers of a controller do, through the worker's own database handles: stopped with their node, woken
+with it, and ended with it. What a killed one did not write down counts as indefinite. Each start is a file of its own.
+The clients stop when FOLDER/enough exists. After its clients' last question, each process makes a file `ended-PID`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+from pathlib import Path
+
+from controller import daemon
+from dbaccessor.member.worker import Worker
+from fault_run.client import KINDS
+
+_INSIDE = ("append", "register", "late", "bank")
+
+
+async def ask(worker: Worker, folder: Path, name: str, seed: int) -> None:
+    stop = asyncio.Event()
+    async with asyncio.TaskGroup() as group:
+        for kind in _INSIDE:
+            group.create_task(KINDS[kind](f"{name}-{kind}", seed, worker.databases.unlisted, stop).run())
+        while not (folder / "enough").exists():
+            await asyncio.sleep(0.1)
+        stop.set()
+    (folder / f"ended-{os.getpid()}").touch()
+
+
+def main() -> int:
+    folder, seed = Path(sys.argv[1]), int(sys.argv[2])
+    name = f"inside-{Path(sys.argv[sys.argv.index('--state-dir') + 1]).name}-{os.getpid()}"
+    real_run = Worker.run
+
+    async def run(self: Worker) -> None:
+        """The worker as it is, and clients beside it for as long as it runs."""
+        async with asyncio.TaskGroup() as group:
+            clients = group.create_task(ask(self, folder, name, seed))
+            try:
+                await real_run(self)
+            finally:
+                clients.cancel()
+
+    Worker.run = run  # type: ignore[method-assign]
+    out = os.open(folder / f"{name}.jsonl", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
+    os.dup2(out, 1)  # Where clients write what they saw; controllerd itself says everything on stderr.
+    return daemon.main(sys.argv[3:])
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

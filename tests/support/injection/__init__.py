@@ -1,0 +1,1 @@
+"""Injects one fault at a chosen point: a signal, an exception, or lost bytes."""

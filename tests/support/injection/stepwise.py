@@ -1,0 +1,35 @@
+"""Running the same story once for each durable step at which something is killed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from clusters.loopback import Cluster
+
+# These runs mostly wait, so several go side by side, each with loopback addresses of its own.
+_AT_ONCE = 8
+# More steps than any of these changes has.
+_MAX_STEPS = 48
+
+
+def at_steps(root: Path, run: Callable[[Cluster, int], bool], steps: Collection[int]) -> list[bool]:
+    """Call run(cluster, step) for each of these steps, side by side. Return what the calls return."""
+
+    def one(step: int) -> bool:
+        with Cluster(root / str(step), block=100 + step) as cluster:
+            return run(cluster, step)
+
+    with ThreadPoolExecutor(len(steps)) as pool:
+        return list(pool.map(one, steps))
+
+
+def enumerate_steps(root: Path, run: Callable[[Cluster, int], bool], at_once: int = _AT_ONCE) -> int:
+    """Call run(cluster, step) for step 1, 2, … until one comes through unharmed (False); return that step."""
+    for first in range(1, _MAX_STEPS, at_once):
+        steps = range(first, first + at_once)
+        for step, crashed in zip(steps, at_steps(root, run, steps), strict=True):
+            if not crashed:
+                return step
+    raise AssertionError(f"still killed at step {_MAX_STEPS}")

@@ -1,0 +1,59 @@
+"""Deliberate bugs in the rules for host names, and for members that move."""
+
+from mutation.change import Change
+
+_WATCH = "dbaccessor.member.address_watch:AddressWatch"
+_TESTS = "tests/unit/dbaccessor/member/test_address_watch.py"
+
+CHANGES = (
+    Change(
+        "a member is followed to a new address while its earlier process may be in a quorum",
+        "dbaccessor.member.policy.moves:_MIN_QUORUM",
+        "99",
+        "tests/unit/dbaccessor/member/policy/test_moves.py::test_obstacle",
+    ),
+    Change(
+        "a member is followed to a new address while another reaches its earlier process",
+        "dbaccessor.member.address_watch:_sightings",
+        "lambda answers, member: ()",
+        f"{_TESTS}::test_a_member_is_not_followed_while_another_reaches_its_earlier_process",
+    ),
+    Change(
+        "a member's earlier process may still vote after a move to a new address",
+        f"{_WATCH}._accept",
+        "lambda self, answer: asyncio.sleep(0)",
+        f"{_TESTS}::test_a_member_is_followed_and_its_earlier_process_is_barred",
+    ),
+    Change(
+        "a copy at a new address may vote beside its original",
+        f"{_WATCH}._bar_second_processes",
+        "lambda self, answers, calls: original(self, answers, {})",
+        f"{_TESTS}::test_a_copy_that_calls_while_the_member_answers_is_barred",
+    ),
+    Change(
+        "a barred process at a new address gets a raft connection",
+        "dbaccessor.member.proxy.admission:refusal",
+        "lambda hello, own, *more: original(hello, __import__('msgspec').structs.replace(own, barred=()), *more)",
+        "tests/unit/dbaccessor/member/proxy/test_admission.py::test_each_refusal_has_a_keyword_and_a_matching_reason",
+    ),
+    Change(
+        "a member with a new address among its members does not start a second time",
+        "dbaccessor.standalone.member_ids:assign",
+        "lambda *given: original(*given)._replace(kept=set())",
+        "tests/unit/dbaccessor/standalone/test_settings.py"
+        "::test_arguments_that_were_accepted_once_are_accepted_at_every_restart",
+    ),
+    Change(
+        "a member that `members` omits by mistake is forgotten without a leader's word",
+        "dbaccessor.standalone.member_ids:assign",
+        "lambda *given: original(*given[:4], ['127.0.0.4'])",
+        "tests/unit/dbaccessor/standalone/test_settings.py"
+        "::test_an_omitted_entry_stays_listed_until_a_leader_has_no_node_of_it",
+    ),
+    Change(
+        "another cluster's member at a new address is taken for this cluster's",
+        f"{_WATCH}._is_ours",
+        "lambda self, answer: True",
+        f"{_TESTS}::test_an_address_of_another_member_or_cluster_is_not_followed",
+    ),
+)

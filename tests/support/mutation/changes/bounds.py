@@ -1,0 +1,68 @@
+"""Deliberate bugs in the bounds that keep one call from costing the quorum."""
+
+from mutation.change import Change
+
+_CLIENTS = "tests/functional/dbaccessor/dqlite/test_client_connections.py"
+
+CHANGES = (
+    Change(
+        "a slow REGEXP runs in the member's own process, without a time limit",
+        "dbaccessor.frameworks.matching.worst_case:quick_length",
+        "lambda pattern: 1 << 30",
+        "tests/unit/dbaccessor/frameworks/matching/test_search.py::test_a_search_ends_at_its_limit_and_the_next_one_works",
+    ),
+    Change(
+        "one value of 1 GB fills the leader's memory",
+        "dbaccessor.dqlite.workarounds.value_limit:choose",
+        "lambda database_bytes: MAX_BYTES",
+        f"{_CLIENTS}::test_the_default_length_covers_every_stored_value_and_no_more",
+    ),
+    Change(
+        "a long value that is stored cannot be read",
+        "dbaccessor.dqlite.workarounds.client_connections:ClientConnections._database_bytes",
+        "lambda self, db: 0",
+        f"{_CLIENTS}::test_the_default_length_covers_every_stored_value_and_no_more",
+    ),
+    Change(
+        "a slow read deposes the leader",
+        "dbaccessor.dqlite.workarounds.client_connections:ClientConnections.long_reads",
+        "lambda self, min_frames: []",
+        f"{_CLIENTS}::test_a_slow_query_ends_at_a_huge_log_and_the_leader_stays",
+    ),
+    Change(
+        "an ended transaction goes on with newer data",
+        "dbaccessor.dqlite.workarounds.client_connections:ClientConnections._lock_index",
+        "lambda self, file, *rest: self._ended_files.clear() or original(self, file, *rest)",
+        f"{_CLIENTS}::test_an_ended_transaction_reads_no_newer_data_and_other_databases_go_on",
+    ),
+    Change(
+        "short reads are ended as if they were one slow read",
+        "dbaccessor.dqlite.workarounds.client_connections:ClientConnections._lock_index",
+        "lambda self, *arguments: self._original_lock(*arguments)",
+        f"{_CLIENTS}::test_many_short_reads_do_not_count_as_one_slow_read",
+    ),
+    Change(
+        "a deposed leader waits for a slow statement, and does not vote",
+        "dbaccessor.dqlite.workarounds.blocked_loop:_interrupt",
+        "lambda tokens: None",
+        f"{_CLIENTS}::test_a_slow_statement_ends_only_when_its_leader_has_stepped_down",
+    ),
+    Change(
+        "the watchdog leaves a member frozen behind the GIL",
+        "dbaccessor.member.cpu_timer:CpuTimer.start",
+        "lambda self, cpu_seconds: None",
+        "tests/functional/dbaccessor/standalone/test_watchdog.py::test_a_call_that_keeps_the_gil_ends_the_member",
+    ),
+    Change(
+        "the watchdog leaves a member frozen in libdqlite's loop",
+        "dbaccessor.member.watchdog:_ask",
+        "lambda node: asyncio.sleep(0)",
+        "tests/functional/dbaccessor/standalone/test_watchdog.py::test_a_stuck_loop_of_libdqlite_ends_the_member",
+    ),
+    Change(
+        "an ended read is taken for a failover",
+        "dbaccessor.dqlite.workarounds.interrupts:ASK_CAUSE",
+        '"SELECT 1"',
+        f"{_CLIENTS}::test_a_slow_query_ends_at_a_huge_log_and_the_leader_stays",
+    ),
+)

@@ -1,0 +1,39 @@
+"""Deliberate bugs that leave a member behind."""
+
+from mutation.change import Change
+
+CHANGES = (
+    Change(
+        "a member that began with a snapshot is sent entries from before it",
+        "dbaccessor.dqlite.workarounds.old_entries:OldEntries.without",
+        "lambda self, pieces: memoryview(b''.join(piece for piece, _ in pieces))",
+        "tests/functional/dbaccessor/member/test_catching_up.py"
+        "::test_member_that_began_with_a_snapshot_follows_a_leader_that_it_has_missed",
+    ),
+    Change(
+        "a stand-by whose raft has stopped is never restarted",
+        "dbaccessor.member.raft_watch:RaftWatch._stays_mute",
+        "lambda self, node, following, leader, timing: original(self, node, following, None, timing)",
+        "tests/unit/dbaccessor/member/test_raft_watch.py"
+        "::test_node_that_ignores_its_leader_restarts_and_is_faulty_until_it_follows",
+    ),
+    Change(
+        "a node goes on after it has failed to install a snapshot",
+        "dbaccessor.member.raft_watch:_fault_in",
+        'lambda following, timing: ""',
+        "tests/unit/dbaccessor/member/test_raft_watch.py::test_slow_install_of_a_snapshot_is_a_fault_only_if_it_fails",
+    ),
+    Change(
+        "the leader waits for ever for a stand-by that stores nothing",
+        "dbaccessor.timing:for_latency",
+        "lambda *latency: Timing(**{**vars(original(*latency)), 'stall_seconds': float('inf')})",
+        "tests/unit/dbaccessor/dqlite/roles/test_health.py"
+        "::test_a_stand_by_that_stores_nothing_has_failed_after_the_stall_time",
+    ),
+    Change(
+        "large transactions lead to no snapshot, so that a start replays them all",
+        "dbaccessor.member.node_manager:OwnNode.pace_snapshots",
+        "lambda self: None",
+        "tests/functional/dbaccessor/member/test_catching_up.py::test_few_large_transactions_lead_to_snapshots_and_a_short_log",
+    ),
+)

@@ -1,0 +1,24 @@
+"""Deliberate bugs in what the charm does for jobs, and in the sandbox of controllerd."""
+
+from mutation.change import Change
+
+CHANGES = (
+    Change(
+        "a removed unit leaves the secrets of jobs on its disk",
+        "storage:forget_job_settings",
+        "lambda folder: None",
+        "tests/unit/charm/jobs/test_jobs.py::test_a_removed_unit_leaves_no_secret",
+    ),
+    Change(
+        "jobs keep the old revision of a Juju secret",
+        "jobs.settings_file:is_for_jobs",
+        "lambda model, secret: False",
+        "tests/unit/charm/jobs/test_jobs.py::test_a_changed_secret_is_written_at_once_and_nowhere_else",
+    ),
+    Change(
+        "the first trial of a manifold runs in the sandbox",
+        "controller.unit.confinement:loads_manifolds",
+        "lambda at: original(at) and json.loads((at / 'workers/state.json').read_text())['current']",
+        "tests/unit/charm/jobs/test_sandboxes.py::test_exactly_the_processes_that_load_manifolds_are_unconfined",
+    ),
+)

@@ -1,0 +1,44 @@
+"""Deliberate bugs in what makes a transaction commit exactly once."""
+
+from mutation.change import Change
+
+_TESTS = "tests/functional/dbaccessor/client/test_failover.py"
+
+CHANGES = (
+    Change(
+        "a replay goes on without comparing the results",
+        "dbaccessor.client.core.journal:digest",
+        'lambda outcome: b""',
+        f"{_TESTS}::test_a_replay_with_another_result_commits_nothing",
+    ),
+    Change(
+        "a replay changes a rowid that the program has read",
+        "dbaccessor.client.core.journal:Entry.accept",
+        "lambda self, replayed: digest(replayed) == self.digest",
+        f"{_TESTS}::test_a_replay_with_another_rowid_than_the_program_has_read_commits_nothing",
+    ),
+    Change(
+        "a missing mark is believed, though its transaction can still commit",
+        "dbaccessor.client.core.marking:_make_void",
+        """
+async def changed(route, link, mark, deadline):
+    return None
+""",
+        f"{_TESTS}::test_a_request_that_arrives_after_the_question_never_commits",
+    ),
+    Change(
+        "a transaction is replayed without asking whether it has committed",
+        "dbaccessor.client.core.marking:_ask",
+        """
+async def changed(route, mark, dialled_as, deadline):
+    return None
+""",
+        f"{_TESTS}::test_a_pruned_mark_leaves_the_commit_in_doubt",
+    ),
+    Change(
+        "a slow statement that has lost its leader is sent to the next one",
+        "dbaccessor.dqlite.protocol.channel:Channel.conversation",
+        "lambda self, *arguments, is_statement=False: original(self, *arguments)",
+        f"{_TESTS}::test_a_slow_statement_is_not_sent_to_the_next_leader",
+    ),
+)

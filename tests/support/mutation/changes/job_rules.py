@@ -1,0 +1,51 @@
+"""Deliberate bugs in the rules of jobs: one process at a time, each slot once, no privileges, and no secret shown."""
+
+from mutation.change import Change
+
+_LAUNCHER = "tests/unit/controller/scheduler/test_launcher.py"
+_RECORDS = "tests/unit/controller/scheduler/test_records.py"
+
+CHANGES = (
+    Change(
+        "a job outlives its lease while controllerd hangs",
+        "controller.jobs.messages:deadline_line",
+        "lambda boottime: original(boottime + 30)",
+        f"{_LAUNCHER}::test_job_is_killed_at_the_deadline_while_controllerd_hangs",
+    ),
+    Change(
+        "a job outlives its lease while its supervisor hangs",
+        "controller.jobs.processes:KillTimer.set",
+        "lambda self, boottime: None",
+        f"{_LAUNCHER}::test_job_is_killed_at_the_deadline_while_its_supervisor_hangs_too",
+    ),
+    Change(
+        "a job's children outlive its run",
+        "controller.jobs.processes:kill_descendants",
+        "lambda: None",
+        f"{_LAUNCHER}::test_processes_that_a_job_leaves_behind_are_gone_when_the_run_ends",
+    ),
+    Change(
+        "a job runs as root",
+        "controller.jobs.processes:_NOBODY",
+        "0",
+        f"{_LAUNCHER}::test_job_has_no_privileges_and_nothing_of_controllerds_environment",
+    ),
+    Change(
+        "a job's error shows its secret",
+        "controller.jobs.redaction:Redactor.redact",
+        "lambda self, text: text",
+        f"{_LAUNCHER}::test_secret_reaches_neither_the_log_nor_the_error",
+    ),
+    Change(
+        "a restore starts a slot again",
+        "controller.scheduler.records:Record.adopt",
+        "lambda self, definition, epoch, now: original(self, definition, self.epoch or epoch, now)",
+        f"{_RECORDS}::test_no_slot_starts_twice_under_failovers_restores_pauses_and_skewed_clocks",
+    ),
+    Change(
+        "the trial of a job keeps its patches",
+        "controller.scheduler.patches:apply",
+        "lambda database, definition, seconds, rehearse=False: original(database, definition, seconds)",
+        "tests/functional/controller/jobs/test_one_controller.py::test_failed_trial_changes_nothing",
+    ),
+)

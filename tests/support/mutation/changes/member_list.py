@@ -1,0 +1,67 @@
+"""The commands that add, remove and replace members."""
+
+from __future__ import annotations
+
+from mutation.change import Change
+
+_PLANNING = "tests/unit/dbaccessor/standalone/process/test_membership_plan.py::"
+_OVERLAY = "tests/unit/dbaccessor/standalone/test_overlay.py::"
+_REFUSED = _PLANNING + "test_command_that_could_cost_the_quorum_or_data_is_refused"
+
+CHANGES = (
+    Change(
+        "remove-member takes the last copy of the data, or the quorum",
+        "dbaccessor.standalone.process.membership_plan:_check_quorum",
+        "lambda *_: None",
+        _REFUSED,
+    ),
+    Change(
+        "a command changes the members behind the back of an earlier version",
+        "dbaccessor.standalone.process.membership_plan:plan",
+        "lambda request, facts: original(request, Facts(**{**vars(facts), 'earlier': frozenset()}))",
+        _REFUSED,
+    ),
+    Change(
+        "a command gives a member's id to a second machine",
+        "dbaccessor.standalone.process.membership_plan:_last_address",
+        "lambda *_: ''",
+        _REFUSED,
+    ),
+    Change(
+        "a removal leaves a member with a short list alone in it, beside the other voters",
+        "dbaccessor.standalone.process.membership_plan:whole_list",
+        "lambda planned, facts: {**facts.changes.members, **planned.changes}",
+        _PLANNING + "test_changes_name_every_node_at_its_present_address",
+    ),
+    Change(
+        "a member whose controller.conf was deleted goes on without the members that commands have added",
+        "dbaccessor.member.policy.single_member:_not_known_to_have_left",
+        "lambda *_: set()",
+        "tests/unit/dbaccessor/member/policy/test_decide_reconfigure.py"
+        "::test_member_of_connect_goes_on_alone_only_if_all_others_have_departed",
+    ),
+    Change(
+        "a restart with the old arguments brings a removed member back",
+        "dbaccessor.standalone.overlay:of",
+        "lambda *given: original(*given[:-1], given[-1] or Changes())",
+        _OVERLAY + "test_old_arguments_neither_drop_an_added_member_nor_bring_a_removed_one_back",
+    ),
+    Change(
+        "a command in another cluster removes a member of this one",
+        "dbaccessor.conf:Changes.of_cluster",
+        "staticmethod(lambda own, told: original(own, [Changes(own, changes.members) for changes in told]))",
+        _OVERLAY + "test_latest_change_of_the_own_cluster_counts_in_any_order",
+    ),
+    Change(
+        "a member that has lost its disk founds a cluster beside the members that commands have added",
+        "dbaccessor.standalone.process.bootstrap:hear_cluster",
+        "lambda _, on_wait: asyncio.sleep(0, on_wait(''))",
+        "tests/unit/dbaccessor/standalone/process/test_bootstrap.py::test_member_without_data_hears_only_a_cluster_that_counts_it",
+    ),
+    Change(
+        "root restores into files that the service cannot read",
+        "dbaccessor.cli.backups:_check_user",
+        "lambda *_: None",
+        "tests/unit/dbaccessor/cli/test_members.py::test_root_makes_no_file_where_another_user_runs_the_service",
+    ),
+)

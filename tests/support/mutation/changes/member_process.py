@@ -1,0 +1,28 @@
+"""The process that `dbaccessor.connect` starts."""
+
+from __future__ import annotations
+
+from mutation.change import Change
+
+_TESTS = "tests/functional/dbaccessor/standalone/test_process.py::"
+
+CHANGES = (
+    Change(
+        "root leaves files in the service's directory that keep the service from starting",
+        "dbaccessor.standalone.process.owner:become",
+        "lambda *_: None",
+        _TESTS + "test_a_user_without_root_runs_a_member_before_and_after_root_has_used_its_directory",
+    ),
+    Change(
+        "a member runs on with arguments that no program has any more",
+        "dbaccessor.standalone.messages:Hello.asks_the_same",
+        "lambda *_: True",
+        _TESTS + "test_new_arguments_apply_when_the_last_program_with_the_old_ones_has_gone",
+    ),
+    Change(
+        "a program's exit does not wait for its member's handover",
+        "dbaccessor.standalone.program.shutdown_policy:afterwards",
+        "lambda: 'linger'",
+        _TESTS + "test_the_program_and_its_member_share_nothing",
+    ),
+)

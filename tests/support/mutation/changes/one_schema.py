@@ -1,0 +1,75 @@
+"""Deliberate bugs in the rule that a result belongs to one schema, and to its own caller."""
+
+from mutation.change import Change
+
+_LOCAL = "tests/functional/dbaccessor/client/test_local_reads.py"
+_COPY = "tests/unit/dbaccessor/client/local_reads"
+_COUNTERS = "tests/functional/dbaccessor/client/test_task_counters.py"
+_MIGRATIONS = "tests/functional/dbaccessor/dbapi/test_migrations.py"
+
+CHANGES = (
+    Change(
+        "a migration comes between a result's names and its rows",
+        "dbaccessor.dqlite.protocol.pipeline:run_between",
+        """
+def changed(channel, before, call, after, *more):
+    from dbaccessor.dqlite.protocol import one_schema
+    return original(channel, one_schema.REFRESH, call, b"", *more)
+""",
+        f"{_MIGRATIONS}::test_names_match_values_with_a_migration_before_each_request",
+    ),
+    Change(
+        "a pooled connection answers from a view that was replaced",
+        "dbaccessor.dqlite.protocol.one_schema:is_needed",
+        "lambda verb, tokens: verb != 'SELECT'",
+        f"{_MIGRATIONS}::test_a_view_without_a_table_is_never_stale",
+    ),
+    Change(
+        "a pooled connection refuses a value for a new column",
+        "dbaccessor.dqlite.protocol.one_schema:LOCK",
+        "_requests('BEGIN IMMEDIATE')[0]",
+        f"{_MIGRATIONS}::test_a_write_is_compiled_with_the_newest_schema",
+    ),
+    Change(
+        "a connection returns to the pool within its read transaction",
+        "dbaccessor.dqlite.protocol.one_schema:RELEASE",
+        "REFRESH[0]",
+        f"{_MIGRATIONS}::test_a_refused_query_leaves_no_old_state_on_its_connection",
+    ),
+    Change(
+        "another program commits to the copy",
+        "dbaccessor.member.replica.wal_file:WalFile._take_write_lock",
+        "lambda self: None",
+        "tests/unit/dbaccessor/member/replica/test_wal_file.py::test_another_sqlite_cannot_write_before_or_after_a_checkpoint",
+    ),
+    Change(
+        "a copy that another program has overwritten is served",
+        "dbaccessor.member.replica.wal_file:WalFile.check_unchanged",
+        "lambda self: None",
+        f"{_LOCAL}::test_an_overwritten_copy_answers_no_query_and_is_built_again",
+    ),
+    Change(
+        "the copy answers from a view that was replaced",
+        "dbaccessor.client.local_reads.queries:CopyConnection._refresh_schema",
+        "lambda self: None",
+        f"{_COPY}/test_queries.py::test_a_cached_query_follows_a_view_without_a_table",
+    ),
+    Change(
+        "the copy's rows get the declared types of an earlier schema",
+        "dbaccessor.client.local_reads.queries:CopyConnection._require_schema",
+        "lambda self, version: None",
+        f"{_LOCAL}::test_declared_types_are_those_of_the_rows_if_a_migration_comes_between",
+    ),
+    Change(
+        "changes() counts the rows of another task",
+        "dbaccessor.sql.counters:called_by",
+        "lambda tokens: frozenset()",
+        f"{_COUNTERS}::test_changes_counts_only_within_the_transaction",
+    ),
+    Change(
+        "a task gets the rowid of another task",
+        "dbaccessor.dqlite.workarounds.sqlite_hooks:Hooks._forget_rowid",
+        "lambda self, db: None",
+        f"{_COUNTERS}::test_each_task_finds_only_its_own_rowid",
+    ),
+)

@@ -1,0 +1,30 @@
+"""Deliberate bugs in the removal and the refresh of units."""
+
+from mutation.change import Change
+
+CHANGES = (
+    Change(
+        "a unit with the last copy goes although another unit stays",
+        "removal.last_copy:may_go",
+        "lambda view: True",
+        "tests/unit/charm/removal/test_last_copy.py::test_stop_fails_at_its_deadline_and_leaves_controllerd_running",
+    ),
+    Change(
+        "a new unit waits for a leader unit that waits for it",
+        "removal.early_join:_has_leaving_member",
+        "lambda now: False",
+        "tests/unit/charm/removal/test_early_join.py::test_the_unit_gives_itself_an_address_and_a_certificate",
+    ),
+    Change(
+        "the charm uses a storage only where Juju 3.6 mounts it",
+        "storage:adopt",
+        "lambda model: Path('/var/lib/juju/storage/data').exists() and original(model)",
+        "tests/unit/charm/test_storage.py::test_a_new_unit_keeps_its_state_directory_in_its_storage",
+    ),
+    Change(
+        "controllerd keeps its old libdqlite after a refresh",
+        "workload:_code_files",
+        "lambda charm_dir: (file for file in original(charm_dir) if '.so' not in file.name)",
+        "tests/unit/charm/test_workload.py::test_a_library_with_the_same_name_and_other_content_requires_a_restart",
+    ),
+)

@@ -1,0 +1,54 @@
+"""Deliberate bugs in leases and fences."""
+
+from mutation.change import Change
+
+CHANGES = (
+    Change(
+        "a claim takes a lease whatever its row says by then",
+        "controller.leases.store:MOVES",
+        'Batch(original.write.replace(" WHERE ", " WHERE 1 OR "), original.ask, original.key_width, original.rising)',
+        "tests/unit/controller/leases/test_store.py::test_the_real_statements_keep_the_contract",
+    ),
+    Change(
+        "a heartbeat bypasses the trigger for the first release",
+        "controller.leases.store:BEATS",
+        'Batch(original.write.replace("NULL", "h.rowid"), original.ask, original.key_width, original.rising)',
+        "tests/unit/controller/leases/test_store.py::test_every_heartbeat_renews_the_rows_that_the_first_release_reads",
+    ),
+    Change(
+        "a lease is taken before its duration has passed",
+        "controller.leases.observed_state:Sightings.free_at",
+        "lambda self, key: self.unchanged_since(key) or 0.0",
+        "tests/unit/controller/leases/test_observed_state.py::test_unchanged_row_is_free_after_its_duration",
+    ),
+    Change(
+        "a heartbeat that is answered late extends a lease that is over",
+        "controller.leases.renewer:Keeper.end_if_over",
+        "lambda self, held: False",
+        "tests/unit/controller/leases/test_manager.py::test_heartbeat_answer_read_after_a_pause_does_not_renew",
+    ),
+    Change(
+        "a holder works until the very moment at which another may begin",
+        "controller.leases.timing:Timing.margin_seconds",
+        "staticmethod(lambda duration_seconds: 0.0)",
+        "tests/unit/controller/leases/test_timing.py::test_up_to_the_default_latency_a_lease_lasts_five_seconds",
+    ),
+    Change(
+        "a controller that stops keeps its leases",
+        "controller.leases.renewer:Keeper.leave_all",
+        """
+async def changed(self, why, seconds):
+    return None
+""",
+        "tests/unit/controller/leases/test_manager_release.py::test_a_clean_stop_gives_the_lease_up_at_once",
+    ),
+    Change(
+        "a former holder can still write: no fence in its transaction",
+        "controller.leases.fence:FencedDatabase._check_fence",
+        """
+async def changed(self, tx):
+    return None
+""",
+        "tests/unit/controller/leases/test_fence.py::test_former_holder_is_fenced_from_reads_and_writes",
+    ),
+)

@@ -1,0 +1,52 @@
+"""Deliberate bugs in how a restore treats the other members."""
+
+from mutation.change import Change
+
+_MISTAKES = "tests/functional/dbaccessor/standalone/test_mistakes.py::"
+_SERVING = _MISTAKES + "test_a_restored_member_that_finds_the_others_serving_never_replaces_their_data"
+
+CHANGES = (
+    Change(
+        "a restore takes a slow member for a stopped one",
+        "dbaccessor.network.inquiry:Inquiry.ask",
+        "lambda self, dialer, addresses: ask_briefly(dialer, addresses)",
+        "tests/unit/dbaccessor/network/test_inquiry.py::test_a_slow_member_is_found_at_any_ip_address_of_its_name",
+    ),
+    Change(
+        "a restore goes on although a lookup has failed",
+        "dbaccessor.network.inquiry:Findings.doubt",
+        "lambda *_: None",
+        "tests/unit/dbaccessor/backup/recover/test_force_new_cluster.py::test_a_failed_lookup_refuses_the_command_unless_it_is_forced",
+    ),
+    Change(
+        "a restored member supersedes members that serve at its start",
+        "dbaccessor.member.policy.tentative_epoch:_objection",
+        "lambda *_: None",
+        _SERVING,
+    ),
+    Change(
+        "a restored member names its epoch in the very question",
+        "dbaccessor.network.dial:Dialer.encode",
+        "lambda self, hello: handshake.encode(hello)",
+        _SERVING,
+    ),
+    Change(
+        "restored members do not give way to each other",
+        "dbaccessor.member.policy.tentative_epoch:_goes_first",
+        "lambda *_: False",
+        "tests/unit/dbaccessor/member/policy/test_tentative_epoch.py"
+        "::test_of_two_restored_members_one_gives_way_and_the_other_waits_for_that",
+    ),
+    Change(
+        "members are ready although a restore has split them",
+        "dbaccessor.member.policy.decide:_split",
+        "lambda *_: None",
+        "tests/unit/dbaccessor/member/policy/test_decide.py::test_a_split_lasts_until_the_rival_is_absent",
+    ),
+    Change(
+        "a program of a restored directory writes into another epoch",
+        "dbaccessor.client.directory_connector:DirectoryConnector._other_cluster",
+        "lambda self, answer, epoch: original(self, answer, Epoch(99, epoch.tag))",
+        "tests/unit/dbaccessor/client/test_directory_connector.py::test_a_program_accepts_no_earlier_and_no_rival_epoch",
+    ),
+)

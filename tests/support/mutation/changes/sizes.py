@@ -1,0 +1,45 @@
+"""Deliberate bugs in the limits on the size of a transaction, a database and a search."""
+
+from mutation.change import Change
+
+_HOOKS = "tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py"
+_WORKAROUNDS = "dbaccessor.dqlite.workarounds"
+
+CHANGES = (
+    Change(
+        "a runaway write fills the leader's memory",
+        f"{_WORKAROUNDS}.runaway:Guard.attach",
+        "lambda self, db, limit_bytes: None",
+        f"{_HOOKS}::test_a_runaway_write_is_rolled_back_as_soon_as_it_is_too_large",
+    ),
+    Change(
+        "after its first commit, a connection spills pages into the log",
+        f"{_WORKAROUNDS}.runaway:Guard._intercept",
+        "lambda self, log, *committed: 0 if committed else original(self, log)",
+        f"{_HOOKS}::test_a_runaway_write_is_rolled_back_as_soon_as_it_is_too_large",
+    ),
+    Change(
+        "a database grows to the size at which libdqlite loses a page",
+        f"{_WORKAROUNDS}.size_limit:pragma",
+        'lambda: b""',
+        f"{_HOOKS}::test_a_full_database_refuses_to_grow",
+    ),
+    Change(
+        "a full database fails the check of its snapshot, so no member starts",
+        f"{_WORKAROUNDS}.size_limit:LIFT",
+        '"SELECT 1"',
+        "tests/functional/dbaccessor/cli/test_commands.py::test_a_file_above_the_size_limit_is_imported_with_a_warning",
+    ),
+    Change(
+        "an import says nothing about a database that cannot grow",
+        f"{_WORKAROUNDS}.size_limit:warning",
+        "lambda name, size_bytes: None",
+        "tests/functional/dbaccessor/cli/test_commands.py::test_a_file_above_the_size_limit_is_imported_with_a_warning",
+    ),
+    Change(
+        "a search with a long chain of NOT overflows the leader's stack",
+        "dbaccessor.sql.statements:MAX_NEGATIONS",
+        "10**6",
+        "tests/functional/dbaccessor/dbapi/test_limits.py::test_a_search_has_up_to_50000_negations",
+    ),
+)

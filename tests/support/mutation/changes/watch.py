@@ -1,0 +1,32 @@
+"""Deliberate bugs in the watch of a table."""
+
+from mutation.change import Change
+
+_WATCH = "tests/functional/dbaccessor/client/test_watch.py"
+
+CHANGES = (
+    Change(
+        "a watch rounds a real key",
+        "dbaccessor.client.aio.changelog:_encode",
+        'lambda values: original(values).replace("%!.20E", "%!.14E")',
+        f"{_WATCH}::test_keys_of_every_type_come_back_exactly",
+    ),
+    Change(
+        "a watch trusts changes under a newer trigger",
+        "dbaccessor.client.aio.changelog:_before",
+        'lambda table, operation: original(table, operation).replace(" WHEN ", " WHEN 0 AND ")',
+        f"{_WATCH}::test_a_change_under_a_later_trigger_raises_changes_missed_once",
+    ),
+    Change(
+        "a watch trusts triggers that a migration has made again",
+        "dbaccessor.client.aio.changelog:judge",
+        "lambda table, rowids: Triggers.CURRENT if len(rowids) == 7 else original(table, rowids)",
+        f"{_WATCH}::test_a_rebuild_that_keeps_the_triggers_raises_changes_missed",
+    ),
+    Change(
+        "a watch writes into the user's table schema_change",
+        "dbaccessor.client.aio.watch:Watch._check_names",
+        "lambda self, query: asyncio.sleep(0)",
+        f"{_WATCH}::test_a_table_of_the_user_with_the_name_of_the_log_is_left_alone",
+    ),
+)

@@ -1,0 +1,1 @@
+"""Hooks, markers and fixtures that extend pytest."""

@@ -1,0 +1,1 @@
+"""Programs that tests run as processes: `python -m programs.NAME`."""

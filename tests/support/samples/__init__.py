@@ -1,0 +1,1 @@
+"""Builds test input: certificates, wheels, raft logs, SQL, and released versions."""

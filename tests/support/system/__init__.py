@@ -1,0 +1,1 @@
+"""The test's surroundings: namespaces, processes, shells, and other people's servers."""

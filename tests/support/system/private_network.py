@@ -1,0 +1,37 @@
+"""Scenarios in which addresses are removed, each in its own network namespace.
+
+Packets to a removed address are dropped silently, like packets to a machine without power.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+_ROOT = Path(__file__).parents[3]
+_PATHS = (_ROOT / "lib", _ROOT / "src", _ROOT / "tests" / "support")
+
+
+def address(change: str, address: str) -> None:
+    """`add` or `del` an address of this namespace's loopback interface. For the story."""
+    subprocess.run(["ip", "address", change, f"{address}/32", "dev", "lo"], check=True)
+
+
+def run_isolated(story: str, *arguments: object) -> str:
+    """Run this program where nothing but loopback is, and return what it printed. Fails unless it ends well."""
+    from plugins import capabilities  # The stories import this module too, and have no use for pytest.
+
+    capabilities.require("namespaces")
+    done = subprocess.run(
+        ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$0" - "$@"', sys.executable, *map(str, arguments)],
+        input=story,
+        env={**os.environ, "PYTHONPATH": ":".join(map(str, _PATHS))},
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout

@@ -1,0 +1,45 @@
+"""tests/functional/conftest.py: what a failed test leaves open is not found in the next."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+FUNCTIONAL = Path(__file__).parents[2] / "functional"
+# pytest treats its own failures and other people's exceptions differently.
+TESTS = """
+import gc, pytest, socket
+
+def test_that_fails():
+    left_open = socket.socket()
+    assert False
+
+def test_after_it():
+    gc.collect()
+
+def test_that_fails_on_its_own_word():
+    left_open = socket.socket()
+    pytest.fail("so it says")
+
+def test_after_that():
+    gc.collect()
+"""
+
+
+@pytest.mark.parametrize(("freed", "outcome"), [(True, "2 failed, 2 passed"), (False, "4 failed")])
+def test_a_failed_test_is_blamed_alone(tmp_path: Path, freed: bool, outcome: str):
+    (tmp_path / "test_four.py").write_text(TESTS)
+    if freed:
+        shutil.copy(FUNCTIONAL / "conftest.py", tmp_path)
+
+    command = [sys.executable, "-m", "pytest", "-q", "-W", "error", "-c", "/dev/null", "--rootdir", str(tmp_path)]
+    # Without the plugins that other tools have brought along: they take longer than the tests.
+    plain = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    ran = subprocess.run([*command, str(tmp_path)], capture_output=True, text=True, timeout=60, cwd=tmp_path, env=plain)
+
+    assert outcome in ran.stdout, ran.stdout + ran.stderr

@@ -1,0 +1,56 @@
+"""What `tox -e mutation` makes of a run, and that its list keeps up with the tree."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from mutation import __main__ as mutation
+from mutation.change import Change
+from mutation.changes import CHANGES
+
+ROOT = Path(__file__).parents[3]
+REPORT = '<testsuites><testsuite><testcase><{} message="{}"/></testcase></testsuite></testsuites>'
+
+
+@pytest.mark.parametrize("change", CHANGES, ids=lambda change: change.breaks)
+def test_a_known_bad_change_names_what_exists(change: Change):
+    """Where something was renamed, rename it in tests/support/mutation/changes/."""
+    file, _, test = change.test.partition("::")
+    name = re.escape(change.where.rpartition(":")[2].rpartition(".")[2])
+
+    assert re.search(
+        rf"(def|class) {name}\b|^{name}\b.* = ", mutation.module_file(ROOT, change.where).read_text(), re.M
+    )
+    assert f"def {test}(" in (ROOT / file).read_text()
+
+
+@pytest.mark.parametrize(
+    ("status", "report", "word"),
+    [
+        (0, REPORT.format("properties", ""), "MISSED"),
+        (1, REPORT.format("failure", "AssertionError: assert 1 == 2"), "caught"),
+        (1, REPORT.format("failure", "Failed: DID NOT RAISE"), "caught"),
+        (1, REPORT.format("failure", "NameError: name &quot;originl&quot; is not defined"), "BROKEN"),
+        (1, REPORT.format("error", "failed on setup"), "BROKEN"),
+        (2, REPORT.format("error", "collection failure"), "BROKEN"),
+        (5, "", "BROKEN"),
+    ],
+)
+def test_only_a_test_that_fails_by_itself_has_caught_a_change(status: int, report: str, word: str):
+    assert mutation.verdict(status, report).word == word
+
+
+def test_a_change_is_seen_by_every_importer_and_taken_back(tmp_path: Path):
+    rule, user = tmp_path / "lib" / "rule.py", tmp_path / "test_rule.py"
+    rule.parent.mkdir()
+    shutil.copy(ROOT / "pyproject.toml", tmp_path)  # It keeps pytest from loading plugins that take seconds.
+    rule.write_text("def allowed(age):\n    return age >= 18\n")
+    user.write_text("from rule import allowed\n\ndef test_a_child():\n    assert not allowed(7)\n")
+    change = Change("children are let in", "rule:allowed", "lambda age: original(age) or age < 18", "test_rule.py")
+
+    assert mutation.attempt(tmp_path, change).word == "caught"
+    assert rule.read_text() == "def allowed(age):\n    return age >= 18\n"
